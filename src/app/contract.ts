@@ -1,6 +1,6 @@
 /** An app as its user holds it: defined, started, written to and asked in the user's own process. */
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
-import type { Link, OwnerStatus } from '../link/contract.ts'
+import type { Link, NodeAddress, OwnerStatus } from '../link/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import type { AnyCommand, Command } from './command.ts'
 import type { Definition } from './definition.ts'
@@ -80,6 +80,8 @@ export interface App<
   readonly deadLetters: DeadLetterBox
   /** What the routes of a server speak to. It answers 'app-not-started' until the app is started. */
   readonly link: Link
+  /** How a server tells where it listens for this app, before or after the start. */
+  listens?(address: NodeAddress): void
   /** Opens the databases, recovers, and takes commands. Once. */
   start(options?: StartOptions): Promise<void>
   /** Stops taking, finishes what is in flight, and closes; within stopTimeoutMs. What is safe on disk goes on at the next start. */

@@ -5,6 +5,8 @@ export interface Target {
   /** An IP address. */
   readonly host: string
   readonly port: number
+  /** Where it answers GET /readyz: its own port, or inside the server of a user that for operators. */
+  readonly check: Place
   /** False when it answers what it has, and gets nothing new: it leaves, or gives no sign of life. */
   readonly open: boolean
   /** Its share of the requests, beside the other nodes. */
@@ -21,7 +23,7 @@ export interface Shape {
   readonly algorithm: Algorithm
 }
 
-/** Where a balancer that is started takes requests. */
+/** Where something listens. */
 export interface Place {
   readonly host: string
   readonly port: number

@@ -4,31 +4,45 @@
  * answers first, so the ones that were given may be gone later.
  */
 import { lookup } from 'node:dns/promises'
+import { networkInterfaces } from 'node:os'
+import type { NodeStatus } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isLoopback } from '../std/loopback.ts'
+import { addressOf, type Place } from './contract.ts'
 
 /** Longest wait for the list, in milliseconds. */
 const answerTimeoutMs = 1_000
 
 /** A node that can be reached. */
-export interface ListedNode {
+export interface ListedNode extends Place {
   readonly name: string
   readonly url: string
-  /** An IP address. */
-  readonly host: string
-  readonly port: number
-  readonly state: 'ready' | 'draining' | 'gone'
+  /** Where it answers /readyz. */
+  readonly check: Place
+  readonly state: NodeStatus['state']
 }
+
+export interface Listing {
+  /** Each host is an IP address. */
+  readonly nodes: readonly ListedNode[]
+  /** Why nodes are left out or cannot be checked, where their operator can mend it. */
+  readonly trouble: HeadraceError | null
+}
+
+type Urls = Pick<NodeStatus, 'operationsUrl'> & { readonly url: string }
 
 /** What `GET /admin/nodes` answers, as far as it is read here. */
 interface NodesDocument {
-  readonly nodes: readonly { readonly name: string; readonly url: string | null; readonly state: ListedNode['state'] }[]
+  readonly nodes: readonly Pick<NodeStatus, 'name' | 'url' | 'operationsUrl' | 'state'>[]
 }
 
 export class Nodes {
   readonly #given: readonly string[]
   readonly #token: string | undefined
   /** Urls by name, of the last list. A node whose process was started anew tells its own a moment later. */
-  #learned: ReadonlyMap<string, string> = new Map()
+  #learned: ReadonlyMap<string, Urls> = new Map()
+  /** Where the nodes of the last list tell the others. */
+  #tellers: readonly string[] = []
   /** Who answered last. */
   #source: string | null = null
   /** Addresses by name, for when a name server is away. */
@@ -40,25 +54,56 @@ export class Nodes {
   }
 
   /** The nodes at this moment. Throws 'nodes-unreachable' when none answers, and 'admin-refused' when none may tell. */
-  async list(): Promise<readonly ListedNode[]> {
-    const answer = await this.#ask()
-    const nodes = answer.nodes.map((node) => ({ ...node, url: node.url ?? this.#learned.get(node.name) ?? null }))
-    this.#learned = new Map(nodes.flatMap(({ name, url }) => (url === null ? [] : [[name, url]])))
-    const found = await Promise.all(nodes.map((node) => this.#locate(node)))
-    return found.flatMap((node) => node ?? [])
+  async list(): Promise<Listing> {
+    const { nodes: all } = await this.#ask()
+    const told = all.flatMap(({ url, ...node }) => {
+      const urls = url === null ? this.#learned.get(node.name) : { url }
+      return urls === undefined ? [] : [{ ...node, ...urls }]
+    })
+    this.#learned = new Map(told.map(({ name, state: _, ...urls }) => [name, urls]))
+    const troubles: string[] = []
+    const found = await Promise.all(told.map((node) => this.#locate(node, (why) => node.state !== 'gone' && troubles.push(why))))
+    const nodes = found.flatMap((node) => node ?? [])
+    this.#tellers = nodes.map(({ check }) => `http://${addressOf(check)}`)
+    // Programs without HTTP are nodes too, and beside others no trouble.
+    if (told.length === 0)
+      troubles.push('No node tells where it listens, so every request gets 503. Inside Fastify, the server must listen on a TCP port.')
+    return { nodes, trouble: troubles.length === 0 ? null : new HeadraceError('nodes-unusable', troubles.sort().join(' ')) }
   }
 
-  /** Null for a node that nobody can find. Balancers get addresses: they would look a name up once, and refuse an unknown one. */
-  async #locate({ name, url, state }: NodesDocument['nodes'][number]): Promise<ListedNode | null> {
-    if (url === null) return null
+  /** Null for a node that no balancer can use. */
+  async #locate(
+    { name, state, url, operationsUrl }: NodesDocument['nodes'][number] & Urls,
+    trouble: (why: string) => void,
+  ): Promise<ListedNode | null> {
+    const { protocol, pathname } = new URL(url)
+    const place = await this.#placeOf(url)
+    if (place === null || protocol !== 'http:') {
+      trouble(
+        `${name} at ${url} is left out: ${place === null ? 'its host is not known' : 'the balancer speaks HTTP without TLS to nodes'}.`,
+      )
+      return null
+    }
+    const operations = operationsUrl === undefined ? null : await this.#placeOf(operationsUrl)
+    // The loopback address of another machine would lead to this one.
+    const check = operations !== null && (!isLoopback(operations.host) || isOwn(place.host)) ? operations : null
+    if (check === null && pathname !== '/')
+      trouble(`${name} at ${url} cannot be checked. Give its plugin a port that this machine reaches: operations: { port, host, token }.`)
+    return { name, url, state, ...place, check: check ?? place }
+  }
+
+  /** Balancers get addresses: they would look a name up once, and refuse an unknown one. */
+  async #placeOf(url: string): Promise<Place | null> {
     const { hostname, port } = new URL(url)
-    const plain = hostname.replace(/^\[|\]$/g, '')
+    // Only a node that is alone says so: it is the one that was asked.
+    const named = hostname === '0.0.0.0' ? new URL(this.#source ?? url).hostname : hostname
+    const plain = named.replace(/^\[|\]$/g, '')
     const addresses = await lookup(plain, { all: true }).catch(() => [])
     // In order, since a name server may turn them each time.
     const [host = this.#addresses.get(plain)] = addresses.map(({ address }) => address).sort()
     if (host === undefined) return null
     this.#addresses.set(plain, host)
-    return { name, url, state, host, port: Number(port || 80) }
+    return { host, port: Number(port || 80) }
   }
 
   async #ask(): Promise<NodesDocument> {
@@ -68,7 +113,7 @@ export class Nodes {
       const answer = await this.#askOne(source).catch(() => null)
       if (answer !== null) return answer
     }
-    const known = [...new Set([...this.#given, ...this.#learned.values()])]
+    const known = [...new Set([...this.#given, ...this.#tellers])]
     try {
       return await Promise.any(known.map((url) => this.#askOne(url)))
     } catch (error) {
@@ -98,10 +143,13 @@ export class Nodes {
     if (status === 403)
       throw new HeadraceError(
         'admin-refused',
-        `${url} does not tell its nodes to strangers. Start the nodes with --admin-token, and give the same here.`,
+        `${url} does not tell its nodes to strangers. Start the nodes with --admin-token (inside Fastify: the token of operations), and give the same here.`,
       )
     if (!isList(document))
-      throw new HeadraceError('nodes-unreachable', `${url}/admin/nodes answers ${status}, and no list of nodes. Is it a node of Headrace?`)
+      throw new HeadraceError(
+        'nodes-unreachable',
+        `${url}/admin/nodes answers ${status}, and no list of nodes. Is it a node of Headrace? Inside Fastify, name its port for operations.`,
+      )
     this.#source = url
     return document
   }
@@ -112,8 +160,18 @@ function isList(document: unknown): document is NodesDocument {
   return (
     Array.isArray(nodes) &&
     nodes.every(
-      ({ name, url, state }: Record<string, unknown>) =>
-        typeof name === 'string' && typeof state === 'string' && (url === null || (typeof url === 'string' && URL.canParse(url))),
+      ({ name, url, operationsUrl, state }: Record<string, unknown>) =>
+        typeof name === 'string' &&
+        typeof state === 'string' &&
+        (url === null || isUrl(url)) &&
+        (operationsUrl === undefined || isUrl(operationsUrl)),
     )
   )
+}
+
+const isUrl = (text: unknown): boolean => typeof text === 'string' && URL.canParse(text)
+
+/** Whether this machine has the address. */
+function isOwn(host: string): boolean {
+  return isLoopback(host) || Object.values(networkInterfaces()).some((own) => own?.some(({ address }) => address === host))
 }

@@ -53,7 +53,7 @@ export interface Balance {
 export async function startBalancer(options: BalanceOptions): Promise<Balance> {
   const { running, place: given } = options
   const nodes = new Nodes(options.nodes, options.adminToken)
-  const first = await nodes.list()
+  const { nodes: first } = await nodes.list()
   const place = running === undefined ? (given ?? { host: '127.0.0.1', port: await freePort() }) : null
   const balancer = await open(options, place, targetsOf(first, options.weights))
   options.onNodes?.(first)
@@ -78,7 +78,9 @@ export async function startBalancer(options: BalanceOptions): Promise<Balance> {
 export async function configurationOf(options: BalanceOptions, place: Place): Promise<string> {
   const { program, running, nodes, adminToken, weights } = options
   const shape = shapeOf(options)
-  const targets = nodes.length === 0 ? [] : targetsOf(await new Nodes(nodes, adminToken).list(), weights)
+  const listing = nodes.length === 0 ? null : await new Nodes(nodes, adminToken).list()
+  if (listing?.trouble) options.onTrouble?.(listing.trouble)
+  const targets = targetsOf(listing?.nodes ?? [], weights)
   if (program === 'haproxy') {
     const { configuration } = await import('./haproxy/configuration.ts')
     return configuration(
@@ -134,7 +136,9 @@ async function follow(
   for (await pause(lookMs, signal); !signal.aborted; await pause(lookMs, signal)) {
     let error: Error | null = null
     try {
-      known = await nodes.list()
+      const listing = await nodes.list()
+      known = listing.nodes
+      error = listing.trouble
     } catch (cause) {
       error = cause as Error
     }
@@ -159,10 +163,10 @@ function targetsOf(nodes: readonly ListedNode[], weights: BalanceOptions['weight
   // When all seem gone, nobody could tell: they lost their database, and wait for it with their callers.
   const open: ReadonlySet<ListedNode['state']> = new Set([nodes.some(({ state }) => state === 'ready') ? 'ready' : 'gone'])
   const targets = new Map<string, Target>()
-  for (const { host, port, url, state } of nodes) {
+  for (const { host, port, check, url, state } of nodes) {
     const address = addressOf({ host, port })
     const weight = weights[address] ?? weights[new URL(url).host] ?? 1
-    targets.set(address, { host, port, weight, open: open.has(state) || targets.get(address)?.open === true })
+    targets.set(address, { host, port, check, weight, open: open.has(state) || targets.get(address)?.open === true })
   }
   return [...targets.values()]
 }

@@ -47,5 +47,7 @@ function fieldsText(fields: object): string {
 
 function fieldText(value: unknown): string {
   const text = value instanceof Error ? value.message : typeof value === 'string' ? value : JSON.stringify(value)
-  return text === undefined || text.length <= fieldLengthMax ? String(text) : `${text.slice(0, fieldLengthMax)}…`
+  const short = text === undefined || text.length <= fieldLengthMax ? String(text) : `${text.slice(0, fieldLengthMax)}…`
+  // Keys and ids are chosen by callers: they begin no line of their own, and give the terminal no orders.
+  return short.replace(/\p{Cc}/gu, (control) => `\\x${control.charCodeAt(0).toString(16).padStart(2, '0')}`)
 }

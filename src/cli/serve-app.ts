@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FastifyBaseLogger } from 'fastify'
 import { environmentName, limitTable } from '../app/options.ts'
+import { resolveServerOptions } from '../edge/options.ts'
 import { Child } from '../node/child.ts'
 import { Node } from '../node/node.ts'
 import { withoutPasswords } from './action.ts'
@@ -92,7 +93,8 @@ async function openEdges(
   }
   try {
     const [url = ''] = await Promise.all(children.map(({ ready }) => ready))
-    node.listens(url)
+    const given = resolveServerOptions(host === undefined ? {} : { host }, process.env).host
+    node.listens([given === '0.0.0.0' || given === '::' ? url.replace(/\/\/.*:/, '//0.0.0.0:') : url])
     return { url, close }
   } catch (error) {
     await close()

@@ -19,9 +19,9 @@
  * and nobody else.
  */
 import { createHash, timingSafeEqual } from 'node:crypto'
-import { isIP } from 'node:net'
 import type { FastifyPluginAsync, FastifyRequest } from 'fastify'
 import { HeadraceError } from '../std/errors.ts'
+import { isLoopback } from '../std/loopback.ts'
 import type { DeadLetter } from '../home/contract.ts'
 import type { Link } from '../link/contract.ts'
 import { asHeadraceError, reported, sendProblem } from './problem.ts'
@@ -128,9 +128,4 @@ function isFromHere(request: FastifyRequest): boolean {
   const passedOn = headers['forwarded'] ?? headers['x-forwarded-for'] ?? headers['x-real-ip'] ?? headers['via']
   const fromPage = headers['origin'] ?? headers['sec-fetch-site']
   return passedOn === undefined && fromPage === undefined && isLoopback(request.socket.remoteAddress ?? '')
-}
-
-function isLoopback(address: string): boolean {
-  const plain = address.replace(/^::ffff:/i, '')
-  return plain === '::1' || (isIP(plain) === 4 && plain.startsWith('127.'))
 }

@@ -1,6 +1,6 @@
 /** What a server serves, whoever applies the commands. */
 import type { Limits } from '../app/options.ts'
-import type { Link } from '../link/contract.ts'
+import type { Link, NodeAddress } from '../link/contract.ts'
 
 export interface Served {
   readonly link: Link
@@ -15,8 +15,8 @@ export interface Served {
   stop(): Promise<void>
   /** The server has closed; an app object goes on without it. */
   release(): Promise<void>
-  /** Clients reach the node under this url. */
-  listens(url: string): void
+  /** The node listens there. It may be told before the start. */
+  listens(address: NodeAddress): void
   /** Takes what this process counts of itself, for the metrics of the node. */
   counts(figures: () => Promise<string>): void
 }

@@ -5,6 +5,7 @@
  */
 import { fastify as createFastify, type FastifyBaseLogger } from 'fastify'
 import { checkNames, checkWhole } from '../std/bounds.ts'
+import { urlOf } from './address.ts'
 import { adminRoutes } from './admin.ts'
 import type { Edge } from './edge.ts'
 import { getLivez, getMetrics, getReadyz } from './health.ts'
@@ -25,8 +26,13 @@ export interface OperationsOptions {
 /** Longest time for a request of an operator to arrive, in milliseconds. */
 const requestMsMax = 10_000
 
-/** Listens, and returns the way to close. Throws 'option-unknown', 'option-invalid' and 'listen-failed'. */
-export async function openOperations(edge: Edge, log: FastifyBaseLogger, given: OperationsOptions): Promise<() => Promise<void>> {
+export interface OperationsPort {
+  readonly url: string
+  close(): Promise<void>
+}
+
+/** Listens. Throws 'option-unknown', 'option-invalid' and 'listen-failed'. */
+export async function openOperations(edge: Edge, log: FastifyBaseLogger, given: OperationsOptions): Promise<OperationsPort> {
   checkNames('operations', given, ['port', 'host', 'token'])
   const { port, host = '127.0.0.1', token } = given
   checkWhole('port of operations', port, serverTable.port.min, serverTable.port.max)
@@ -50,5 +56,5 @@ export async function openOperations(edge: Edge, log: FastifyBaseLogger, given: 
     await server.close()
     throw error
   }
-  return () => server.close()
+  return { url: urlOf(server.server) as string, close: () => server.close() }
 }

@@ -17,13 +17,14 @@
  * streams to their end. The timeouts of connections are the server's own: its
  * requestTimeout bounds bulk requests too.
  *
- * Probes and `headrace dlq` are not to pass the authentication of callers: with
- * `operations` they have a port of their own.
+ * Probes, `headrace dlq` and `headrace balance` are not to pass the authentication
+ * of callers: with `operations` they have a port of their own.
  */
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import fastifyPlugin from 'fastify-plugin'
 import type { App } from '../app/contract.ts'
 import { late, within } from '../std/within.ts'
+import { onListening } from './address.ts'
 import type { Served } from './contract.ts'
 import { openOperations, type OperationsOptions } from './operations.ts'
 import { type EdgeOptions, resolveEdgeOptions } from './options.ts'
@@ -35,7 +36,7 @@ export interface HeadraceOptions extends EdgeOptions {
   readonly app: App | string
   /** The path that the routes lie under, such as '/hr'. Default: none. */
   readonly prefix?: string
-  /** Answers operators on a port of their own, beside your server: /livez, /readyz, /metrics, and /admin for `headrace dlq`. Default: nowhere. */
+  /** Answers operators on a port of their own, beside your server: /livez, /readyz, /metrics, and /admin for `headrace dlq` and `headrace balance`. Default: nowhere. */
   readonly operations?: OperationsOptions
 }
 
@@ -55,9 +56,9 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
       (error: unknown) => fastify.log.error({ err: error }, 'the app cannot start'),
     )
   }
-  if (operations === undefined) return
-  const close = await openOperations(edge, fastify.log, operations)
-  fastify.addHook('onClose', close)
+  const port = operations === undefined ? null : await openOperations(edge, fastify.log, operations)
+  if (port !== null) fastify.addHook('onClose', () => port.close())
+  onListening(fastify.server, (url) => served.listens(port === null ? [url + edge.prefix] : [url + edge.prefix, port.url]))
 }
 
 /**

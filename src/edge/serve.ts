@@ -13,10 +13,10 @@ import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import { fastify as createFastify, type FastifyBaseLogger, type FastifyInstance } from 'fastify'
 import type { App } from '../app/contract.ts'
-import { logEvents } from '../observe/log.ts'
 import type { Link } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
+import { onListening } from './address.ts'
 import { clientErrorHandler } from './client-error.ts'
 import type { Edge } from './edge.ts'
 import { listen } from './listen.ts'
@@ -50,8 +50,6 @@ interface Built {
   readonly edge: Promise<Edge>
 }
 
-/** Stands for the address of the machine. */
-const everywhere = '0.0.0.0'
 /** How often connections that came to rest are closed while the server closes. */
 const sweepMs = 25
 /** How much longer than its own stopTimeoutMs the app may take to stop. */
@@ -97,10 +95,7 @@ function build(app: Servable, { logger, register, ...given }: CreateServerOption
   fastify.setErrorHandler(answerAllErrors)
   fastify.setNotFoundHandler(answerNotFound)
   const served = servedBy(app, fastify.log)
-  if (typeof app === 'object' && 'kind' in app) {
-    const stopLogging = logEvents(app.name, fastify.log)
-    fastify.addHook('onClose', async () => stopLogging())
-  }
+  onListening(fastify.server, (url) => served.listens([url]))
   register?.(fastify, served.link)
   const edge = deferred<Edge>()
   fastify.register(async (scope) => {
@@ -122,7 +117,6 @@ export async function serve(app: Servable, given: CreateServerOptions = {}): Pro
     await served.load()
     const url = await listen(fastify, { host: options.host, port: options.port, text: 'Listening on' })
     await served.start()
-    served.listens(options.host === '0.0.0.0' || options.host === '::' ? url.replace(/\/\/.*:/, `//${everywhere}:`) : url)
     ;(await built.edge).started = true
     let closing: Promise<void> | undefined
     const close = (): Promise<void> => {

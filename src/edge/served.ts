@@ -5,7 +5,7 @@
  */
 import type { App } from '../app/contract.ts'
 import type { Link } from '../link/contract.ts'
-import type { Logger } from '../observe/log.ts'
+import { logEvents, type Logger } from '../observe/log.ts'
 import { createMetrics } from '../observe/metrics.ts'
 import { Node } from '../node/node.ts'
 import type { Served } from './contract.ts'
@@ -16,13 +16,14 @@ export type Servable = App | string | Served
 
 export function servedBy(app: Servable, log: Logger): Served {
   if (typeof app === 'string') return new Node({ file: app, log })
-  return 'kind' in app ? servedApp(app) : app
+  return 'kind' in app ? servedApp(app, log) : app
 }
 
 /** The app object as a link whose operators are answered, too: its owner alone knows neither schemas nor what is counted. */
-function servedApp(app: App): Served {
+function servedApp(app: App, log: Logger): Served {
   const { definition, link } = app
   const metrics = createMetrics(definition)
+  const stopLogging = logEvents(app.name, log)
   const withServices: Link = {
     describe: () => link.describe(),
     identity: link.identity,
@@ -42,7 +43,7 @@ function servedApp(app: App): Served {
       blockedKeys: async () => link.operations.blockedKeys(),
       nodes: async () => link.operations.nodes(),
       drain: async (node, draining) => link.operations.drain(node, draining),
-      reached: async (url) => link.operations.reached(url),
+      reached: async (...address) => link.operations.reached(...address),
     },
   }
   return {
@@ -54,8 +55,11 @@ function servedApp(app: App): Served {
       if ((await app.status()).state === 'starting') await app.start()
     },
     stop: () => app.stop(),
-    release: async () => metrics.close(),
-    listens: (url) => void link.operations.reached(url).catch(() => undefined),
+    release: async () => {
+      stopLogging()
+      metrics.close()
+    },
+    listens: (address) => app.listens?.(address),
     counts: () => {},
   }
 }

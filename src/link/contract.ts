@@ -123,11 +123,16 @@ export interface OwnerStatus {
   readonly cache: Readonly<Record<string, unknown>> | null
 }
 
+/** The urls of a node, as in its status. The host 0.0.0.0 stands for every address of its machine. */
+export type NodeAddress = readonly [url: string, operationsUrl?: string]
+
 /** A node, as operators and balancers are told of it. */
 export interface NodeStatus {
   readonly name: string
-  /** Where clients reach it; null while it listens for none. */
+  /** Where clients reach it, with the prefix of its routes; null while it listens for none. */
   readonly url: string | null
+  /** Where it answers /readyz and /admin, when that is another port: inside the server of a user. */
+  readonly operationsUrl?: string
   /** 'draining': it wants no new requests, and answers those that come. 'gone': it gives no sign of life. */
   readonly state: 'ready' | 'draining' | 'gone'
   /** Whether it applies the commands. */
@@ -164,8 +169,8 @@ export interface Operations {
   nodes(): Promise<readonly NodeStatus[]>
   /** Lets a node drain, or take requests again. Throws 'node-unknown', and 'node-alone' where nobody could take over. */
   drain(node: string, draining: boolean): Promise<void>
-  /** Clients reach this node under this url. */
-  reached(url: string): Promise<void>
+  /** This node listens there. */
+  reached(...address: NodeAddress): Promise<void>
 }
 
 export interface Link {

@@ -301,9 +301,10 @@ export class Member implements Link, Holder {
           throw new HeadraceError('node-unknown', `There is no node '${node}'. List them: headrace nodes.`)
         this.#tenure.beats.look()
       },
-      reached: async (url) => {
+      reached: async (url, operationsUrl) => {
         // A server that listens everywhere is reached where other nodes reach this one.
-        this.#tenure.url = url.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
+        const here = (given: string): string => given.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
+        this.#tenure.urls = { url: here(url), ...(operationsUrl === undefined ? {} : { operationsUrl: here(operationsUrl) }) }
         this.#tenure.beats.look()
       },
     }
@@ -332,12 +333,13 @@ function mayBeDone(error: unknown): never {
 }
 
 function nodesOf({ census: { ownership, batch, nodes }, signs }: Beats): NodeStatus[] {
-  return nodes.map(({ name, draining, about: { url, version, seen } }) => {
+  return nodes.map(({ name, draining, about: { url, operationsUrl, version, seen } }) => {
     const silentMs = Math.round(signs.silentMs(name))
     const owner = ownership?.node === name && !ownership.closed
     return {
       name,
       url,
+      ...(operationsUrl === undefined ? {} : { operationsUrl }),
       state: silentMs > silentMsMax ? 'gone' : draining ? 'draining' : 'ready',
       owner,
       epoch: owner ? ownership.epoch : null,

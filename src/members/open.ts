@@ -74,15 +74,15 @@ export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
 
 /** What a node answers about nodes when it can only be one. */
 function alone(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
-  let url: string | null = null
-  const self = (): NodeStatus => ({ name, url, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })
+  let urls: Pick<NodeStatus, 'url' | 'operationsUrl'> = { url: null }
+  const self = (): NodeStatus => ({ name, ...urls, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })
   return {
     nodes: async () => [self()],
     drain: async (node) => {
       throw new HeadraceError(node === name ? 'node-alone' : 'node-unknown')
     },
-    reached: async (reached) => {
-      url = reached
+    reached: async (url, operationsUrl) => {
+      urls = { url, ...(operationsUrl === undefined ? {} : { operationsUrl }) }
     },
   }
 }

@@ -67,8 +67,8 @@ export interface Kept {
 export class Tenure {
   role: 'standby' | 'changing' | 'owner' | 'ended' = 'changing'
   owner: Owner | null = null
-  /** Where clients reach this node; null while it does not listen for any. */
-  url: string | null = null
+  /** Where clients and operators reach this node. */
+  urls: Pick<NodeAbout, 'url' | 'operationsUrl'> = { url: null }
   /** Resolves when the change that is under way has ended. */
   change: Promise<void> = Promise.resolve()
   readonly #parts: TenureParts
@@ -142,7 +142,7 @@ export class Tenure {
     const { host, version, definition, freshness } = this.#parts
     const fit = this.role !== 'standby' || this.#fitness.isFit
     const sends = this.#kept.size > 0 || (this.#remote !== null && (this.role === 'changing' || this.#remote.isUnread))
-    return { host, port, url: this.url, version, commands: [...definition.commands.keys()], seen: freshness.known, fit, sends }
+    return { host, port, ...this.urls, version, commands: [...definition.commands.keys()], seen: freshness.known, fit, sends }
   }
 
   #heard(census: Census, askedAt: number): void {

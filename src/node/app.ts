@@ -8,7 +8,7 @@ import { inputText } from '../app/input.ts'
 import type { Query } from '../app/query.ts'
 import { noCounts, type OpenHome, type Readers } from '../home/contract.ts'
 import { openReaders } from '../home/open.ts'
-import type { CommandAddress, Link, OwnerStatus, Sender, Settled, Taken } from '../link/contract.ts'
+import type { CommandAddress, Link, NodeAddress, OwnerStatus, Sender, Settled, Taken } from '../link/contract.ts'
 import { traced } from '../link/traced.ts'
 import { abortable } from '../owner/abortable.ts'
 import { loaderIn } from '../owner/loader.ts'
@@ -39,6 +39,7 @@ export class HeadraceApp implements App {
   #stopping: Promise<void> | null = null
   readonly #stops = new AbortController()
   #failure: unknown = null
+  #address: NodeAddress | null = null
   readonly #parts: AppParts
 
   constructor(definition: Definition, parts: AppParts = {}) {
@@ -84,6 +85,12 @@ export class HeadraceApp implements App {
       this.#failure = error
       throw error
     }
+    if (this.#address !== null) this.listens(this.#address)
+  }
+
+  listens(address: NodeAddress): void {
+    this.#address = address
+    void this.#running?.owner.operations.reached(...address).catch(() => undefined)
   }
 
   async #start({ dataDir = this.definition.options.dataDir, queue }: StartOptions): Promise<Running> {

@@ -56,7 +56,7 @@ export type ToParent =
   | { readonly kind: 'loaded'; readonly reads: boolean }
   | { readonly kind: 'ready'; readonly url: string }
   | { readonly kind: 'failed'; readonly error: string }
-  | { readonly kind: 'log'; readonly level: 'info' | 'warn' | 'error'; readonly fields: object; readonly message: string }
+  | { readonly kind: 'log'; readonly level: 'debug' | 'info' | 'warn' | 'error'; readonly fields: object; readonly message: string }
 
 export type ToChild<Order> = { readonly kind: 'start'; readonly order: Order } | { readonly kind: 'stop' }
 

@@ -12,9 +12,9 @@ import { connect } from 'node:net'
 import { limitTable } from '../app/options.ts'
 import type { Served } from '../edge/contract.ts'
 import { LinkClient } from '../link/client.ts'
-import { awayMsMax } from '../link/contract.ts'
+import { awayMsMax, type NodeAddress } from '../link/contract.ts'
 import { newLife } from '../members/life.ts'
-import type { Logger } from '../observe/log.ts'
+import { type Logger, wantsCommands } from '../observe/log.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import type { HeadraceError } from '../std/errors.ts'
 import { Child, mainModule } from './child.ts'
@@ -52,7 +52,7 @@ export class Node implements Served {
   readonly #owner: Child<OwnerOrder>
   readonly #started: Promise<void>
   readonly #life = newLife()
-  #url: string | null = null
+  #address: NodeAddress | null = null
   readonly #removeFolder = (): void => rmSync(this.places.folder, { recursive: true, force: true })
   #reader: Child<ReaderOrder> | null = null
   #stopping: Promise<void> | null = null
@@ -68,7 +68,14 @@ export class Node implements Served {
       fork: () => fork(mainModule('owner-main')),
       signs: [places.batchSigns, places.checkSigns],
       log,
-      order: (past) => ({ ...app, places, life: this.#life, url: this.#url, past: past === null ? null : pastOwner(past) }),
+      order: (past) => ({
+        ...app,
+        places,
+        life: this.#life,
+        address: this.#address,
+        logCommands: wantsCommands(log),
+        past: past === null ? null : pastOwner(past),
+      }),
       cannotStart: (error) => this.link.lose(error),
       failed: (error) => this.#fail(error),
     })
@@ -121,11 +128,10 @@ export class Node implements Served {
     )
   }
 
-  /** Clients reach this node under this url. */
-  listens(url: string): void {
-    this.#url = url
+  listens(address: NodeAddress): void {
+    this.#address = address
     // An owner that is started anew hears it with its order.
-    void this.link.operations.reached(url).catch(() => undefined)
+    void this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)
   }
 
   counts(figures: () => Promise<string>): void {

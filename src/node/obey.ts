@@ -13,8 +13,8 @@ export interface Superior {
   loaded(reads: boolean): void
   /** Tells that this process has to give up, and ends it. */
   failed(error: unknown): void
-  /** Hands what happens in an app to the log of the node. */
-  logFrom(app: string): void
+  /** Hands what happens in an app to the log of the node; with `commands`, a line for each of them too. */
+  logFrom(app: string, commands?: boolean): void
 }
 
 /**
@@ -44,7 +44,7 @@ export function obey<Order extends { readonly places: Places }>(start: (order: O
   const superior: Superior = {
     loaded: (reads) => tell({ kind: 'loaded', reads }),
     failed,
-    logFrom: (app) => void logEvents(app, parentLog(tell)),
+    logFrom: (app, commands) => void logEvents(app, parentLog(tell, commands === true ? 'debug' : 'info')),
   }
   let started: Promise<Started> | undefined
   process.on('message', (message: ToChild<Order>) => {
@@ -80,14 +80,14 @@ export function strayRejections(app: string, blame: (error: unknown) => boolean 
 }
 
 /** Errors among the fields cross as their messages. */
-function parentLog(tell: (message: ToParent) => void): Logger {
+function parentLog(tell: (message: ToParent) => void, wanted: string): Logger {
   const at =
-    (level: 'info' | 'warn' | 'error') =>
+    (level: 'debug' | 'info' | 'warn' | 'error') =>
     (fields: object, message: string): void => {
       const plain = Object.fromEntries(
         Object.entries(fields).map(([name, value]) => [name, value instanceof Error ? value.message : (value as unknown)]),
       )
       tell({ kind: 'log', level, fields: plain, message })
     }
-  return { info: at('info'), warn: at('warn'), error: at('error') }
+  return { level: wanted, debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }
 }

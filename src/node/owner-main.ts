@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs'
 import { describeApp } from '../app/openapi.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { Life } from '../home/nodes-contract.ts'
-import type { PastOwner } from '../link/contract.ts'
+import type { NodeAddress, PastOwner } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
 import { createMetrics } from '../observe/metrics.ts'
 import { openApp, type RunningApp } from '../members/open.ts'
@@ -21,16 +21,18 @@ import { ReaderLink } from './reader-link.ts'
 export interface OwnerOrder extends AppOrder {
   readonly places: Places
   readonly life: Life
-  /** Where clients reach the node, if that is known already. */
-  readonly url: string | null
+  /** Where the node listens, if that is known already. */
+  readonly address: NodeAddress | null
+  /** Whether the log wants a line for each command. */
+  readonly logCommands: boolean
   readonly past: (PastOwner & { readonly sent: PastSent }) | null
 }
 
 obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
-  const { places, past, life, url } = order
+  const { places, past, life, address, logCommands } = order
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
   loaded(definition.queries.size > 0 || definition.identify !== null)
-  logFrom(definition.name)
+  logFrom(definition.name, logCommands)
   // Before the first batch: it may have waited in home.
   strayRejections(definition.name, blame)
   const metrics = createMetrics(definition)
@@ -55,7 +57,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
     },
   })
   rmSync(places.owner, { force: true })
-  if (url !== null) await owner.operations.reached(url)
+  if (address !== null) await owner.operations.reached(...address)
   const server = await LinkServer.open(owner, { at: { path: places.owner }, ...links })
   watch.flushing(() => {
     server.flush()

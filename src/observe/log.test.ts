@@ -13,13 +13,13 @@ afterEach(() => {
   for (const stop of stops.splice(0)) stop()
 })
 
-function logOf(app: string, options: Parameters<typeof logEvents>[2] = {}): { lines: Line[]; stop: () => void } {
+function logOf(app: string, options: Parameters<typeof logEvents>[2] = {}, level = 'info'): { lines: Line[]; stop: () => void } {
   const lines: Line[] = []
   const at =
     (level: string) =>
     (fields: object, message: string): void =>
       void lines.push({ level, message, fields: fields as Record<string, unknown> })
-  const logger: Logger = { info: at('info'), warn: at('warn'), error: at('error') }
+  const logger: Logger = { level, debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }
   const stop = logEvents(app, logger, options)
   stops.push(stop)
   return { lines, stop }
@@ -88,4 +88,15 @@ test('a flood of one kind is cut, told of, and does not silence the others', () 
   now = 100
   tell('headrace:dead-letter', () => letter)
   expect(lines.at(-1)?.fields).toMatchObject({ leftOut: 997 })
+})
+
+test('a flood of commands is cut at a thousand lines, and told of', () => {
+  let now = 0
+  const { lines } = logOf('a', { now: () => now }, 'debug')
+  const refusal = { app: 'a', command: 'order.buy', answer: 'overloaded', refused: { tenant: 'default', id: 'i', reason: 'Too many.' } }
+  for (let number = 0; number < 1_500; number++) tell('headrace:admission', () => refusal)
+  expect(lines).toHaveLength(1_000)
+  now = 1_000
+  tell('headrace:admission', () => refusal)
+  expect(lines.at(-1)).toMatchObject({ level: 'debug', message: 'refused', fields: { leftOut: 500 } })
 })

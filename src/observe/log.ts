@@ -3,15 +3,24 @@
  *
  * A flood is cut: of each kind at most `linesMax` lines are written in
  * `windowMs`; the first line after it says how many were left out.
+ *
+ * A logger at the level 'debug' gets a line for each command, too: its outcome,
+ * or why it was refused. Others pay nothing for that.
  */
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import type { AppEventName } from './app-events.ts'
 
 /** The part of a pino logger that is used. */
 export interface Logger {
+  readonly level?: string
+  debug(fields: object, message: string): void
   info(fields: object, message: string): void
   warn(fields: object, message: string): void
   error(fields: object, message: string): void
+}
+
+interface LeftOut {
+  readonly leftOut?: number
 }
 
 export interface LogOptions {
@@ -23,30 +32,45 @@ export interface LogOptions {
   readonly now?: () => number
 }
 
+/** Lines about single commands, of each kind per window. More would hold up the commands, and nobody reads them. */
+const commandLinesMax = 1_000
+
+/** Whether a logger wants a line for each command. */
+export function wantsCommands({ level }: Logger): boolean {
+  return level === 'debug' || level === 'trace'
+}
+
 /** Logs notices, dead letters, retries and recoveries of the app, and parked sagas of the process; returns the way to stop. */
 export function logEvents(app: string, logger: Logger, options: LogOptions = {}): () => void {
   const { linesMax = 20, windowMs = 1_000, now = () => performance.now() } = options
-  const on = <Name extends AppEventName | 'headrace:saga-parked'>(
-    name: Name,
-    write: (event: DiagnosticEvents[Name], leftOut: { readonly leftOut?: number }) => void,
-  ): (() => void) => {
+  /** Counts a line of one kind: null when it is left out, else the field that tells of those before it. */
+  const budget = (most: number): (() => LeftOut | null) => {
     let windowStart = now()
     let lines = 0
     let leftOut = 0
-    return listen(name, (event) => {
-      if ('app' in event && event.app !== app) return
+    return () => {
       if (now() - windowStart >= windowMs) {
         windowStart = now()
         lines = 0
       }
       lines += 1
-      if (lines > linesMax) {
+      if (lines > most) {
         leftOut += 1
-        return
+        return null
       }
       const told = leftOut
       leftOut = 0
-      write(event, told === 0 ? {} : { leftOut: told })
+      return told === 0 ? {} : { leftOut: told }
+    }
+  }
+  const on = <Name extends AppEventName | 'headrace:saga-parked'>(
+    name: Name,
+    write: (event: DiagnosticEvents[Name], leftOut: LeftOut) => void,
+  ): (() => void) => {
+    const take = budget(linesMax)
+    return listen(name, (event) => {
+      const leftOut = 'app' in event && event.app !== app ? null : take()
+      if (leftOut !== null) write(event, leftOut)
     })
   }
 
@@ -68,10 +92,35 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
     on('headrace:recovery', ({ queued, redone, ms }, leftOut) =>
       logger.info({ app, queued, redone, ms, ...leftOut }, `Recovered: ${queued} commands wait, ${redone} batches were finished.`),
     ),
+    ...(wantsCommands(logger) ? logCommands(app, logger, budget(commandLinesMax)) : []),
   ]
   return () => {
     for (const close of closers.splice(0)) close()
   }
+}
+
+/** The message is one word, what became of the command; what callers have chosen stands in fields. */
+function logCommands(app: string, logger: Logger, take: () => LeftOut | null): (() => void)[] {
+  const write = (message: string, command: string, tenant: string, fields: () => object): void => {
+    const leftOut = take()
+    if (leftOut !== null) logger.debug({ app, command, ...(tenant === 'default' ? {} : { tenant }), ...fields(), ...leftOut }, message)
+  }
+  return [
+    listen('headrace:batch', (batch) => {
+      if (batch.app !== app) return
+      for (const [applied, { status, body }] of batch.outcomes) {
+        const { command, tenant, key } = applied.entry
+        write(batch.repeated.has(applied) ? 'repeated' : status, command, tenant, () => {
+          const { id, code } = JSON.parse(body) as { id: string; code?: string }
+          return { id, key, ...(code === undefined ? {} : { code }), ms: Math.round((performance.now() - applied.takenAt) * 10) / 10 }
+        })
+      }
+    }),
+    listen('headrace:admission', ({ app: its, command, answer, refused }) => {
+      if (its !== app || refused === undefined) return
+      write('refused', command, refused.tenant, () => ({ id: refused.id, code: answer, reason: refused.reason }))
+    }),
+  ]
 }
 
 const retryWords: Readonly<Record<DiagnosticEvents['headrace:retry']['way'], string>> = {

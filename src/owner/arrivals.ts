@@ -8,10 +8,10 @@
  * Those of one name are let in in the order in which they came.
  */
 import type { Caller, CommandAddress, CommandMessage, Settled, Taken } from '../link/contract.ts'
-import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Checked } from './accept.ts'
 import { isFatal } from './judgement.ts'
+import { reportRefusal } from './report.ts'
 import { type Told, Waiter } from './waiter.ts'
 
 export interface ArrivalsParts {
@@ -130,7 +130,7 @@ export class Arrivals {
   async #refuse(arrival: Arrival, cause: unknown): Promise<void> {
     const { message } = arrival
     const error = HeadraceError.is(cause) ? cause : new HeadraceError('internal', undefined, { cause })
-    tell('headrace:admission', () => ({ app: this.#parts.app, command: message.command, answer: error.code }))
+    reportRefusal(this.#parts.app, message, error)
     arrival.tell(message.again ? await this.#past(message, error) : error)
     this.#here.delete(arrival)
     this.#parts.refused(message, error)

@@ -23,9 +23,10 @@ import type { Answer } from './callers.ts'
 import type { Command } from './command.ts'
 import { crowded } from './crowd.ts'
 import { isFatal, isPassing } from './judgement.ts'
+import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
-import { reportBatch } from './report.ts'
+import { reportBatch, reportRefusal } from './report.ts'
 import type { Waiting } from './waiting.ts'
 
 /** A sign of life is sent when the last one is as old as this, in milliseconds. */
@@ -85,7 +86,8 @@ export class Loop {
         await new Promise(setImmediate)
         const tooMany = waiting.tooMany()
         waiting.refuse(tooMany, crowded)
-        for (const { entry } of tooMany) tell('headrace:admission', () => ({ app, command: entry.command, answer: crowded.code }))
+        for (const { entry } of tooMany)
+          reportRefusal(app, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, crowded)
         await this.#keep()
         await this.#readBack()
         await this.#apply(waiting.takeBatch(), false)

@@ -1,6 +1,8 @@
-/** Tells the diagnostics channels of a batch, its outcomes and its dead letters. */
+/** Tells the diagnostics channels of a batch, its outcomes and its dead letters, and of refusals. */
 import type { StoredOutcome } from '../home/contract.ts'
+import type { CommandAddress } from '../link/contract.ts'
 import { tell } from '../std/diagnostics.ts'
+import type { HeadraceError } from '../std/errors.ts'
 import type { BatchResult } from './batch.ts'
 
 export function reportBatch(app: string, { outcomes, repeated, dead, times }: BatchResult, ms: number): void {
@@ -25,6 +27,10 @@ export function reportBatch(app: string, { outcomes, repeated, dead, times }: Ba
     }))
   for (const { command, key, id, position, code, message } of dead)
     tell('headrace:dead-letter', () => ({ app, command, key, id, position, code, message }))
+}
+
+export function reportRefusal(app: string, { command, tenant, id }: CommandAddress, { code, message }: HeadraceError): void {
+  tell('headrace:admission', () => ({ app, command, answer: code, refused: { tenant, id, reason: message } }))
 }
 
 function codeOf({ status, body }: StoredOutcome): string | null {

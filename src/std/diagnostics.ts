@@ -12,7 +12,12 @@ export interface DiagnosticEvents {
   /** A command is about to be sent to the owner. Who traces puts a message with its trace, and a caller that hears the end, in their place. */
   'headrace:request': { message: CommandMessage; caller: Caller }
   /** A command was taken or refused; or refused after it was taken, since too many wait. */
-  'headrace:admission': { readonly app: string; readonly command: string; readonly answer: 'taken' | string }
+  'headrace:admission': {
+    readonly app: string
+    readonly command: string
+    readonly answer: 'taken' | string
+    readonly refused?: { readonly tenant: string; readonly id: string; readonly reason: string }
+  }
   /** A batch was applied. `waitMs` is the queue wait of its oldest command. */
   'headrace:batch': {
     readonly app: string
@@ -24,7 +29,7 @@ export interface DiagnosticEvents {
     readonly commitMs: number
     readonly waitMs: number
     /** By command; `repeated` are those that had their outcome before. */
-    readonly outcomes: ReadonlyMap<{ readonly entry: Entry }, StoredOutcome>
+    readonly outcomes: ReadonlyMap<{ readonly entry: Entry; readonly takenAt: number }, StoredOutcome>
     readonly repeated: ReadonlySet<{ readonly entry: Entry }>
   }
   /** A command got its outcome. */

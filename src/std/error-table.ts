@@ -368,6 +368,7 @@ export const errorTable = Object.freeze({
   'balancer-unreachable': entry(503, true, 'The balancer cannot be reached', 'Start it, or correct the path of its socket.'),
   'balancer-taken': entry(503, true, 'Another headrace balance writes the same file', 'Stop it, or name another file.'),
   'nodes-unreachable': entry(503, true, 'No node tells which nodes there are', 'Start one, or correct the addresses.'),
+  'nodes-unusable': entry(500, false, 'A balancer cannot use nodes that are listed', 'Let them listen as the message says.'),
 
   // The client.
   'node-unreachable': entry(503, true, 'No node could be reached', 'Correct the url that the message names, or start the node.'),

@@ -11,6 +11,8 @@ export interface Answering {
   /** host:port, which it answers with. */
   readonly address: string
   ready: boolean
+  /** What it tells as its port for operators. */
+  operationsUrl?: string | undefined
   /** While this is a list, the node answers no check, and keeps its requests here until they are called. */
   held: (() => void)[] | null
   /** Of the last request that was none of a balancer. */
@@ -67,7 +69,14 @@ export class Answerers {
 
   /** As nodes answer it. */
   document(): object {
-    return { nodes: [...this.states].map(([node, state]) => ({ name: node.address, url: node === this.unnamed ? null : node.url, state })) }
+    return {
+      nodes: [...this.states].map(([node, state]) => ({
+        name: node.address,
+        url: node === this.unnamed ? null : node.url,
+        operationsUrl: node.operationsUrl,
+        state,
+      })),
+    }
   }
 }
 

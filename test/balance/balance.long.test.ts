@@ -166,7 +166,7 @@ it('remembers where a node is that does not tell its address for a moment', asyn
   const followed = new Nodes(urls(nodes), undefined)
   const before = await followed.list()
   nodes.unnamed = nodes.all[1] ?? null
-  expect(before).toHaveLength(2)
+  expect(before.nodes).toHaveLength(2)
   expect(await followed.list()).toEqual(before)
 })
 

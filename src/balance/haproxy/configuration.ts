@@ -25,8 +25,10 @@ const nowhere = '127.0.0.1:1'
 export function configuration({ name, algorithm }: Shape, place: Place, socket: string, targets: readonly Target[]): string {
   const taken = targets.slice(0, slotsMax)
   const free = taken.length + 1
+  const line = ({ check, weight, ...node }: Target): string =>
+    `${addressOf(node)} weight ${weight}${addressOf(check) === addressOf(node) ? '' : ` addr ${check.host} port ${check.port}`}`
   const slots = (prefix: string, more: string): string =>
-    taken.map((target, index) => `  server ${prefix}${index + 1} ${addressOf(target)} weight ${target.weight}${more}\n`).join('') +
+    taken.map((target, index) => `  server ${prefix}${index + 1} ${line(target)}${more}\n`).join('') +
     (free > slotsMax ? '' : `  server-template ${prefix} ${free}-${slotsMax} ${nowhere} disabled${more}\n`)
   return `global
   stats socket ${socket} mode 600 level admin

@@ -91,9 +91,11 @@ function changesOf(slots: readonly Slot[], targets: readonly Target[]): string[]
   return changes
 }
 
-function settings({ name, state, weight }: Slot, target: Target): string[] {
+function settings({ name, state, weight, check }: Slot, target: Target): string[] {
   const wanted = target.open ? 'ready' : 'drain'
   return [
+    ...((check.host ?? target.host) === target.check.host ? [] : [`${name} check-addr ${target.check.host}`]),
+    ...((check.port ?? target.port) === target.check.port ? [] : [`${name} check-port ${target.check.port}`]),
     ...(weight === target.weight ? [] : [`${name} weight ${target.weight}`]),
     // A node that leaves, and never had requests, gets none.
     ...(state === wanted || (state === 'maint' && !target.open) ? [] : [`${name} state ${wanted}`]),

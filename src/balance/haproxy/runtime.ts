@@ -14,6 +14,8 @@ export interface Slot {
   readonly name: string
   readonly host: string
   readonly port: number
+  /** Where its checks go; null for what was never set, and is that of the server. */
+  readonly check: { readonly host: string | null; readonly port: number | null }
   readonly weight: number
   readonly state: 'ready' | 'drain' | 'maint'
 }
@@ -52,6 +54,8 @@ export class Runtime {
         name: value('srv_name'),
         host: value('srv_addr'),
         port: Number(value('srv_port')),
+        // HAProxy before 2.4 has no address for checks.
+        check: { host: value('srv_check_addr').replace(/^-$/, '') || null, port: Number(value('srv_check_port')) || null },
         weight: Number(value('srv_uweight')),
         state: admin & maintenance ? 'maint' : admin & draining ? 'drain' : 'ready',
       } as const
@@ -61,7 +65,7 @@ export class Runtime {
 
   /** Sets servers, and those that stand in for them: `n3 state drain`. Throws 'balancer-refused' when the socket may not. */
   async set(changes: readonly string[]): Promise<void> {
-    const both = changes.flatMap((change) => (/^n\d/.test(change) ? [change, lastPrefix + change.slice(1)] : [change]))
+    const both = changes.flatMap((change) => (/^n\d+ (?!check-)/.test(change) ? [change, lastPrefix + change.slice(1)] : [change]))
     const answer = await this.#send(both.map((change) => `set server ${this.#backend}/${change}`).join('; '))
     if (answer.includes('Permission denied')) {
       throw new HeadraceError(

@@ -1,0 +1,22 @@
+/** Where a server listens, as its node tells operators and balancers. */
+import type { Server } from 'node:net'
+import { Server as TlsServer } from 'node:tls'
+
+/** Null for a server that does not listen on a TCP port. */
+export function urlOf(server: Server): string | null {
+  const place = server.address()
+  if (place === null || typeof place === 'string') return null
+  const { address, family, port } = place
+  const host = address === '::' ? '0.0.0.0' : family === 'IPv6' ? `[${address}]` : address
+  return `${server instanceof TlsServer ? 'https' : 'http'}://${host}:${port}`
+}
+
+/** Calls `tell` whenever the server has begun to listen on a TCP port, whoever made it listen. */
+export function onListening(server: Server, tell: (url: string) => void): void {
+  const look = (): void => {
+    const url = urlOf(server)
+    if (url !== null) tell(url)
+  }
+  server.on('listening', look)
+  look()
+}

@@ -1,0 +1,158 @@
+/** A balancer in front of nodes that run inside Fastify: under a prefix, and behind the authentication of their server. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fastify as createFastify } from 'fastify'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { Nodes } from '../../src/balance/nodes.ts'
+import { configurationOf } from '../../src/balance/start.ts'
+import { createServer, headrace } from '../../src/edge/index.ts'
+import { postgres } from '../../src/entries/postgres.ts'
+import { type App, accept, command, defineApp } from '../../src/index.ts'
+import { migrated } from '../../src/members/nodes-harness.ts'
+import { freePort, serverMissing, startBalancerProgram } from '../../src/testing/servers/index.ts'
+import { get, social, spawnHeadrace, startNode } from '../cli/headrace.ts'
+import { because } from '../crash/disk.ts'
+import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { newDatabase } from '../support/shared-servers.ts'
+import { Answerers, answersOf } from './answering.ts'
+import { balanced } from './in-front.ts'
+
+interface Inside {
+  readonly url: string
+  readonly operations: string
+  close(): Promise<void>
+}
+
+/** A server that answers `/` with its url, and nothing at all without a session. */
+async function inside(app: App | string, listen: { path: string } | { host: string } = { host: '127.0.0.1' }): Promise<Inside> {
+  const server = createFastify()
+  afterTest(() => server.close())
+  server.addHook('onRequest', async ({ headers }, reply) => (headers.cookie === undefined ? reply.code(401).send() : undefined))
+  const port = await freePort()
+  await server.register(headrace, { app, prefix: '/notes', operations: { port } })
+  server.get('/', async () => JSON.stringify(url))
+  const url: string = await server.listen('path' in listen ? listen : { ...listen, port: 0 })
+  return { url, operations: `http://127.0.0.1:${port}`, close: () => server.close() }
+}
+
+function newApp(database?: string): App {
+  const databases = database === undefined ? {} : { counters: postgres('counters', { url: database }) }
+  const commands = [command('note.add', { input: z.object({}), key: () => 'all', databases, run: () => accept() })]
+  const app = defineApp({ name: 'notes', commands, dataDir: temporaryFolder() })
+  afterTest(() => app.stop())
+  return app
+}
+
+const session = { cookie: 'session=1' }
+const answering = async (url: string): Promise<string[]> => [...(await answersOf(url, 20, session)).keys()].sort()
+const listed = async ({ operations }: Pick<Inside, 'operations'>): Promise<unknown> =>
+  (await get(`${operations}/admin/nodes`)).body['nodes']
+
+describe.each(['haproxy', 'nginx'] as const)('%s', (program) => {
+  const missing = serverMissing(program) ?? serverMissing('postgres')
+
+  it.skipIf(missing !== null)(`follows nodes inside Fastify, and checks them on their port for operators${because(missing)}`, async () => {
+    const database = await migrated(await newDatabase('postgres'))
+    const join = async (): Promise<Inside & { app: App }> => {
+      const app = newApp(database)
+      const node = await inside(app)
+      // After the server listens: the address is told all the same.
+      await app.start()
+      return { ...node, app }
+    }
+    const [first, second] = [await join(), await join()]
+    const { url } = await balanced({ program, nodes: [first.operations] })
+    await expect.poll(() => answering(url)).toEqual([first.url, second.url].sort())
+
+    // The one that was named goes: the other one tells of a third.
+    await first.close()
+    await first.app.stop()
+    const third = await join()
+    await expect.poll(() => answering(url)).toEqual([second.url, third.url].sort())
+
+    // Nobody tells this configuration anything: only a check can find that a node is not ready.
+    if (program === 'nginx') return
+    const text = await configurationOf({ program, nodes: [second.operations] }, { host: '127.0.0.1', port: 54_321 })
+    const fixed = await startBalancerProgram(program, (folder, port) => text.replace('54321', String(port)).replace('/run/', `${folder}/`))
+    afterTest(() => fixed.stop())
+    await third.app.stop()
+    await expect.poll(() => answering(fixed.url)).toEqual([second.url])
+  })
+
+  it.skipIf(missing !== null)(`leaves a node out whose port for operators says that it is not ready${because(missing)}`, async () => {
+    const [nodes, ports] = [await Answerers.start(2), await Answerers.start(2)]
+    for (const [index, node] of nodes.all.entries()) {
+      node.operationsUrl = ports.all[index]?.url
+      // As a server that wants a session.
+      node.ready = false
+    }
+    const [first, second] = nodes.all.map(({ address }) => address)
+    const { url } = await balanced({ program, nodes: nodes.all.map((node) => node.url) })
+    Object.assign(ports.all[0] ?? {}, { ready: false })
+    await expect.poll(() => answering(url)).toEqual([second])
+
+    // The same address, now a node of headrace start.
+    Object.assign(nodes.all[0] ?? {}, { ready: true, operationsUrl: undefined })
+    await expect.poll(() => answering(url)).toEqual([first, second].sort())
+  })
+})
+
+describe('a node tells where it listens', () => {
+  it('when the plugin has the file of the app', async () => {
+    const file = join(temporaryFolder(), 'app.ts')
+    writeFileSync(
+      file,
+      `import { defineApp } from 'headrace'\nexport default defineApp({ name: 'a', commands: [], dataDir: '${file}.data' })`,
+    )
+    const node = await inside(file)
+    await expect.poll(() => listed(node)).toMatchObject([{ url: `${node.url}/notes`, operationsUrl: node.operations }])
+  })
+
+  it('when its user makes a server of createServer listen', async () => {
+    const app = newApp()
+    const server = createServer(app, { logLevel: 'silent' })
+    afterTest(() => server.close())
+    await app.start()
+    const url = await server.listen({ host: '127.0.0.1', port: 0 })
+    expect(await app.link.operations.nodes()).toMatchObject([{ url }])
+  })
+
+  it('when several edges listen on every address', async () => {
+    const node = await startNode(social, temporaryFolder(), ['--edges', '2', '--host', '0.0.0.0'])
+    afterTest(() => node.stop())
+    const { port } = new URL(node.url)
+    const operations = `http://127.0.0.1:${port}`
+    await expect.poll(() => listed({ operations })).toMatchObject([{ url: `http://0.0.0.0:${port}` }])
+    expect(await new Nodes([operations], undefined).list()).toMatchObject({ nodes: [{ host: '127.0.0.1' }], trouble: null })
+  })
+})
+
+describe('headrace balance says why', () => {
+  const missing = serverMissing('haproxy')
+
+  it.skipIf(missing !== null)(`it has no node${because(missing)}`, async () => {
+    const app = newApp()
+    await app.start()
+    const { operations } = await inside(app, { path: join(temporaryFolder(), 'server.sock') })
+    const running = spawnHeadrace(['balance', '--node', operations, '--port', String(await freePort()), '--json'])
+    afterTest(() => running.child.kill())
+    expect(JSON.parse(await running.line(/"event":"trouble"/))).toMatchObject({
+      code: 'nodes-unusable',
+      message: expect.stringContaining('No node tells where it listens') as string,
+    })
+  })
+
+  it.each([
+    // An address that is kept for documents. It is only listed: no balancer is started.
+    [{ url: 'http://192.0.2.1:3000/notes', operationsUrl: 'http://127.0.0.1:9090' }, 'cannot be checked'],
+    [{ url: 'http://127.0.0.1:3000/notes' }, 'operations: { port, host, token }'],
+    [{ url: 'https://127.0.0.1:3000' }, 'without TLS'],
+  ])('it cannot use %j', async (urls, why) => {
+    const nodes = await Answerers.start(1)
+    nodes.document = () => ({ nodes: [{ name: 'web-1', state: 'ready', ...urls }] })
+    const { trouble } = await new Nodes([nodes.all[0]?.url ?? ''], undefined).list()
+    expect(trouble?.message).toMatch(/^web-1 at http/)
+    expect(trouble?.message).toContain(why)
+  })
+})

@@ -1,0 +1,51 @@
+/** A line for each command in the log, for whoever asks for the level 'debug'. */
+import { fastify as createFastify } from 'fastify'
+import { expect, test } from 'vitest'
+import { createLog } from '../../src/cli/log.ts'
+import { createTerminal } from '../../src/cli/terminal.ts'
+import { headrace } from '../../src/edge/index.ts'
+import { afterTest, type Notes, notes, started } from '../support/apps.ts'
+
+type Line = Readonly<Record<string, unknown>>
+
+async function logged(level: string, options: Parameters<typeof notes>[0] = {}): Promise<Notes & { readonly lines: Line[] }> {
+  const n = notes({ ...options, does: ({ value }) => (value === 1 ? 'accept' : value === 2 ? 'reject' : 'throw') })
+  await started(n.app)
+  const lines: Line[] = []
+  const server = createFastify({ logger: { level, stream: { write: (line) => void lines.push(JSON.parse(line) as Line) } } })
+  afterTest(() => server.close())
+  await server.register(headrace, { app: n.app })
+  return { ...n, lines }
+}
+
+test('says what became of each command', async () => {
+  const { app, run, lines } = await logged('debug')
+  await app.submit(run, { key: 'a', value: 1 }, { id: 'one' })
+  await app.submit(run, { key: 'a', value: 1 }, { id: 'one' })
+  await app.submit(run, { key: 'b', value: 2 }, { id: 'two', tenant: 'ann' })
+  await expect(app.submit(run, { key: 'a' } as never, { id: 'three' })).rejects.toThrow()
+  expect(lines).toMatchObject([
+    { level: 20, msg: 'committed', command: 'note.run', id: 'one', key: 'a', ms: expect.any(Number) as number },
+    { msg: 'repeated', id: 'one' },
+    { msg: 'rejected', id: 'two', tenant: 'ann', code: expect.any(String) as string },
+    { msg: 'refused', id: 'three', code: 'input-invalid', reason: expect.stringContaining('value') as string },
+  ])
+})
+
+test('says nothing of them at the level info, but tells the server of a dead letter', async () => {
+  const { app, run, lines } = await logged('info', { retryBaseMs: 1, retryMaxMs: 1 })
+  await app.submit(run, { key: 'a', value: 1 })
+  expect(lines).toEqual([])
+  await app.submit(run, { key: 'a', value: 3 })
+  expect(lines.at(-1)?.['msg']).toContain('was dead-lettered')
+})
+
+test('a key begins no line of its own, and gives a terminal no orders', () => {
+  const written: string[] = []
+  const stream = { write: (chunk: string) => void written.push(chunk) } as unknown as NodeJS.WritableStream
+  createLog(createTerminal(false, { stdout: stream, stderr: stream, environment: {} }), 'debug').debug(
+    { key: 'a\nb\u001b[2J' },
+    'committed',
+  )
+  expect(written.join('')).toMatch(/^ +[\d:.]+ {2}debug {2}committed {2}key=a\\x0ab\\x1b\[2J\n$/)
+})
