@@ -72,3 +72,20 @@ describe('a test app', () => {
     expect(await codeOf(createTestApp(remote))).toBe('option-invalid')
   })
 })
+
+test('a test app has SQLite files in the place of several servers, when it is told to', async ({ onTestFinished }) => {
+  const on = (name: string) =>
+    postgres(name, { url: `postgres://${nowhere}/${name}`, schema: 'create table t (id text primary key not null)' })
+  const databases = { a: on('a'), b: on('b') }
+  const both = command('both.put', {
+    input: z.string(),
+    key: (id) => id,
+    databases,
+    run: async ({ input, databases: { a, b } }) =>
+      accept((await a.insertMany('t', [{ id: input }])) + (await b.insertMany('t', [{ id: input }]))),
+  })
+  const app = await createTestApp(defineApp({ name: 'remote', commands: [both] }), { onSqlite: true })
+  onTestFinished(() => app.stop())
+  expect(await app.submit(both, 'x')).toMatchObject({ status: 'committed', result: 2 })
+  expect(await app.database(databases.b).sql`select id from t`).toEqual([{ id: 'x' }])
+})

@@ -29,6 +29,8 @@ export interface TestEvent {
 export interface TestAppOptions {
   /** What `acceptedAt` of a command says, in milliseconds since 1970. Default: the time. */
   readonly now?: () => number
+  /** Puts a SQLite file in the place of each database on a server. Its schema and the SQL of the app must fit both. Default: false. */
+  readonly onSqlite?: boolean
 }
 
 export interface TestApp extends App {
@@ -48,9 +50,10 @@ const retryMs = 1
 /**
  * Starts a copy of the app for one test. The app itself stays as it is, and the
  * files that it names are not touched. Throws 'option-invalid' for an app with
- * databases on servers.
+ * databases on servers, unless `onSqlite` is set.
  */
-export async function createTestApp(app: App, options: TestAppOptions = {}): Promise<TestApp> {
+export async function createTestApp(app: App, { onSqlite = false, ...options }: TestAppOptions = {}): Promise<TestApp> {
+  if (!onSqlite) refuseServers(app.definition)
   const folder = mkdtempSync(join(tmpdir(), 'headrace-test-'))
   const test = new AppInTest(inFolder(app.definition, folder), folder, options)
   try {
@@ -101,17 +104,21 @@ class AppInTest extends HeadraceApp implements TestApp {
   }
 }
 
-/** The same app, with every file in this folder, and no queue in front. */
-function inFolder(definition: Definition, folder: string): Definition {
-  const { databases, events, options } = definition
+function refuseServers({ databases }: Definition): void {
   const server = databases.find(({ engine }) => engine !== 'sqlite')
   if (server !== undefined)
     throw new HeadraceError(
       'option-invalid',
-      `createTestApp runs apps on SQLite files alone, and '${server.name}' is on a server: give the app sqlite('${server.name}', …) in this test, or start it as it is on a database for tests.`,
+      `createTestApp runs apps on SQLite files alone, and '${server.name}' is on a server: pass { onSqlite: true } when its SQL fits SQLite too, or start it as it is on a database for tests.`,
     )
+}
+
+/** The same app, with every database a file in this folder, and no queue in front. */
+function inFolder(definition: Definition, folder: string): Definition {
+  const { databases, events, options } = definition
   return {
     ...definition,
+    home: definition.home ?? databases[0]?.name ?? null,
     databases: databases.map(({ name, options: { schema } }) => sqlite(name, schema === undefined ? {} : ({ schema } as SqliteOptions))),
     options: { ...options, retryBaseMs: retryMs, retryMaxMs: retryMs },
     queue: null,
