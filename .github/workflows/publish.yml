@@ -36,4 +36,6 @@ jobs:
       - run: npm ci
       # npm refuses a provenance whose repository is not the one of package.json.
       - run: npm pkg set repository.type=git "repository.url=git+https://github.com/$GITHUB_REPOSITORY.git"
+      # Projects of `headrace new` then depend on this version, and not on a packed copy.
+      - run: npm pkg set --json published=true
       - run: npm publish --provenance

@@ -1,7 +1,10 @@
+/** What asks a command that goes on to end. */
+import { watched } from './watch/watched.ts'
+
 /** How often the process is looked for that started this one. */
 const parentEveryMs = 250
 
-/** What asks a command that serves to end: signals, and the end of the process that started this one and was to stop it. */
+/** Signals, and the end of the process that started this one and was to stop it. */
 export function endOfLife(): { readonly first: Promise<string>; readonly second: Promise<void> } {
   let signals = 0
   let onFirst: (reason: string) => void = () => {}
@@ -20,14 +23,20 @@ export function endOfLife(): { readonly first: Promise<string>; readonly second:
   process.on('SIGINT', () => heard('SIGINT'))
   process.on('SIGTERM', () => heard('SIGTERM'))
   if (process.connected) process.once('disconnect', () => heard('parent gone'))
-  // npx and npm end by a signal and hand it to nobody but their shell: the node would go on, with its port and its files.
-  if (process.env['npm_lifecycle_event'] !== undefined) {
-    const { ppid } = process
-    const watch = setInterval(() => {
-      if (process.ppid === ppid) return
-      clearInterval(watch)
-      heard('parent gone')
-    }, parentEveryMs)
-  }
+  whenOrphaned(() => heard('parent gone'))
   return { first, second }
+}
+
+/**
+ * Tells once that the watcher, or the npm, has gone that started this process. npx and npm
+ * end by a signal and hand it to nobody but their shell: a node would go on, with its port and its files.
+ */
+export function whenOrphaned(tell: () => void): void {
+  if (watched === null && process.env['npm_lifecycle_event'] === undefined) return
+  const parent = watched?.watcher ?? process.ppid
+  const look = setInterval(() => {
+    if (process.ppid === parent) return
+    clearInterval(look)
+    tell()
+  }, parentEveryMs).unref()
 }

@@ -10,10 +10,12 @@ import { addDoctor } from './commands/doctor.ts'
 import { addLoad } from './commands/load.ts'
 import { addLock } from './commands/lock.ts'
 import { addMigrate } from './commands/migrate.ts'
+import { addNew } from './commands/new.ts'
 import { addNodes } from './commands/nodes.ts'
 import { addOutcomes } from './commands/outcomes.ts'
 import { addPlan } from './commands/plan.ts'
 import { addRestore } from './commands/restore.ts'
+import { addRun, withProgramArguments } from './commands/run.ts'
 import { addSaga } from './commands/saga.ts'
 import { addQueue } from './commands/queue.ts'
 import { addStart } from './commands/start.ts'
@@ -25,7 +27,9 @@ import { createTerminal } from './terminal.ts'
 const help = `
 Examples:
   headrace demo flash-sale --kill 3      see what it is for
+  headrace new shop                      a small project that runs
   headrace start app.ts                  serve an app on http://127.0.0.1:8080
+  headrace run worker.ts                 any program in TypeScript
   headrace load post.like --input '{ post: "p", fan: "f" + i }'
   headrace balance --node http://10.0.0.5:8080   HAProxy in front of all nodes
   headrace plan run.json --rate 5000     how many nodes that needs
@@ -57,7 +61,9 @@ const program = new Command()
   .exitOverride()
   .configureOutput({ outputError: () => {} })
 
+addNew(program)
 addStart(program)
+addRun(program)
 addDemo(program)
 addLoad(program)
 addBalance(program)
@@ -75,7 +81,7 @@ addQueue(program)
 addDoctor(program)
 
 try {
-  await program.parseAsync()
+  await program.parseAsync(withProgramArguments(process.argv.slice(2)), { from: 'user' })
 } catch (error) {
   if (!(error instanceof CommanderError)) throw error
   const shown = ['commander.helpDisplayed', 'commander.version', 'commander.help'].includes(error.code)

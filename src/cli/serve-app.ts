@@ -17,12 +17,14 @@ import { givenLimits } from './flags.ts'
 import { type InputSchemas, invitation } from './invitation.ts'
 import { version } from '../node/package.ts'
 import { counted, duration, table, type Terminal } from './terminal.ts'
+import { watched } from './watch/watched.ts'
 
 export interface StartOptions extends ServerFlags {
   readonly data?: string
   /** Url of the queue that commands go through, or 'none'. */
   readonly queue?: string
   readonly edges?: number
+  readonly watch?: boolean
 }
 
 /** What callers reach, and the way to close it. */
@@ -46,14 +48,16 @@ export async function start(terminal: Terminal, options: StartOptions, file: str
     ...(queue === undefined || queue === '' ? {} : { queue }),
     log,
   })
-  const door = await (edges === 1 ? serveEdge(node, options, log) : openEdges(node, options, edges, log))
-  await announce(terminal, node, door.url, queue === undefined || queue === 'none' ? null : withoutPasswords(queue))
+  // A start may wait for long, for its file or its database: it is ended by a signal, too.
+  const opened = await Promise.race([edges === 1 ? serveEdge(node, options, log) : openEdges(node, options, edges, log), end.first])
+  const door = typeof opened === 'string' ? { close: () => node.stop() } : opened
+  if (typeof opened !== 'string')
+    await announce(terminal, node, opened.url, queue === undefined || queue === 'none' ? null : withoutPasswords(queue))
 
   const reason = await Promise.race([end.first, node.failure])
   terminal.document({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
-  if (typeof reason === 'string')
-    terminal.note(terminal.style('dim', `${reason}: finishing what is in flight; a second signal stops at once`))
-  else terminal.note(`${terminal.style('red', 'error')}: ${reason.message}`)
+  if (typeof reason !== 'string') terminal.note(`${terminal.style('red', 'error')}: ${reason.message}`)
+  else if (watched === null) terminal.note(terminal.style('dim', `${reason}: finishing what is in flight; a second signal stops at once`))
   const stopped = await Promise.race([door.close().then(() => true), end.second.then(() => false)])
   terminal.document({ event: 'stopped', graceful: stopped })
   if (typeof reason !== 'string') return exitCodes.failed
@@ -122,6 +126,7 @@ async function announce(terminal: Terminal, { link }: Node, url: string, queue: 
   })
   if (terminal.json) return
   const dim = (text: string): string => terminal.style('dim', text)
+  if (watched?.again === true) return terminal.print(`${terminal.style('bold', name)} is ready again at ${terminal.style('cyan', url)}`)
   terminal.print(
     `${terminal.style('bold', name)} is ready ${dim(`after ${duration(readyMs)}; Headrace ${version}, Node ${process.version.slice(1)}, process ${process.pid}`)}`,
   )
@@ -146,5 +151,5 @@ async function announce(terminal: Terminal, { link }: Node, url: string, queue: 
     for (const line of invitation(description, JSON.parse(openapi) as InputSchemas, url)) terminal.print(`  ${line}`)
     terminal.print()
   }
-  terminal.print(dim('Ctrl-C stops it.'))
+  terminal.print(dim(watched === null ? 'Ctrl-C stops it.' : 'A change of its files starts it again. Ctrl-C stops it.'))
 }

@@ -5,19 +5,29 @@ import type { App } from '../app/contract.ts'
 import { entryFiles } from './package.ts'
 import { HeadraceError } from '../std/errors.ts'
 
-/**
- * Imports a module of the user. `headrace` and its subpaths are those of the
- * running code, whatever is installed beside the file: one copy in the process.
- * Throws 'file-missing', 'file-failed', and what a definition in the file throws.
- */
-export async function importFile(file: string): Promise<Readonly<Record<string, unknown>>> {
+/** The whole path of a file. Throws 'file-missing'. */
+export function existing(file: string): string {
   const path = resolve(file)
   if (!existsSync(path)) throw new HeadraceError('file-missing', `There is no file ${path}.`)
+  return path
+}
+
+/**
+ * Imports a module of the user, and throws what that throws. `headrace` and its subpaths
+ * are those of the running code, whatever is installed beside the file: one copy in the process.
+ */
+export async function importProgram(file: string): Promise<Readonly<Record<string, unknown>>> {
   // A third of the time of a command that loads no file, if it were imported above.
   const { createJiti } = await import('jiti')
   const jiti = createJiti(import.meta.url, { alias: entryFiles(), interopDefault: false })
+  return jiti.import<Record<string, unknown>>(resolve(file))
+}
+
+/** The same for a file that only defines things. Throws 'file-missing', 'file-failed', and what a definition in the file throws. */
+export async function importFile(file: string): Promise<Readonly<Record<string, unknown>>> {
+  const path = existing(file)
   try {
-    return await jiti.import<Record<string, unknown>>(path)
+    return await importProgram(path)
   } catch (error) {
     if (HeadraceError.is(error)) throw new HeadraceError(error.code, `${file}: ${error.message}`)
     throw new HeadraceError('file-failed', `${file} cannot be loaded: ${describe(error)}`)

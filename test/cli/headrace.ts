@@ -33,8 +33,8 @@ interface RunOptions {
 export interface Running {
   readonly child: ChildProcess
   readonly ended: Promise<Ended>
-  /** Resolves with the first line of standard output that matches; rejects when the process ends before. */
-  line(pattern: RegExp): Promise<string>
+  /** Resolves with the first line of standard output that matches, or the `nth`; rejects when the process ends before. */
+  line(pattern: RegExp, nth?: number): Promise<string>
 }
 
 /** Starts `headrace …` and does not wait for its end. */
@@ -68,7 +68,7 @@ export function spawnHeadrace(
   return {
     child,
     ended,
-    line: (pattern) =>
+    line: (pattern, nth = 1) =>
       new Promise((resolve, reject) => {
         const look = (): void => {
           // A line that ends with a backslash goes on in the next one, as in a shell.
@@ -76,7 +76,7 @@ export function spawnHeadrace(
             .replace(/\\\n */g, '')
             .split('\n')
             .slice(0, -1)
-            .find((line) => pattern.test(line))
+            .filter((line) => pattern.test(line))[nth - 1]
           if (found === undefined) return
           waiting.delete(look)
           resolve(found)

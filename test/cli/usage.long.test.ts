@@ -4,7 +4,9 @@ import { nowhere } from '../support/nowhere.ts'
 import { headrace } from './headrace.ts'
 
 const commands = [
+  ['new'],
   ['start'],
+  ['run'],
   ['demo', 'flash-sale'],
   ['load'],
   ['balance'],
@@ -46,6 +48,9 @@ describe('the command line', () => {
     [[]],
     [['dlq']],
     [['start']],
+    [['start', 'nowhere.ts', '--watch']],
+    [['run', 'nowhere.ts']],
+    [['new', 'shop', '--database', 'oracle']],
     [['outcomes', 'get', 'x']],
     [['start', 'a.ts', '--port', 'x']],
     [['load', 'x', '--repeat', '2', '--input', '{}']],

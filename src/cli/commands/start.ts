@@ -7,6 +7,7 @@ import { exitCodesHelp } from '../exit.ts'
 import { addLimitFlags, wholeNumber } from '../flags.ts'
 import { logLevels } from '../log.ts'
 import type { StartOptions } from '../serve-app.ts'
+import { watched } from '../watch/watched.ts'
 
 const help = `
 The file exports an app: export default defineApp({ … }). TypeScript runs as it
@@ -22,6 +23,7 @@ was acknowledged.
 
 Examples:
   headrace start app.ts
+  headrace start app.ts --watch --log-level debug
   headrace start app.ts --port 3000 --data /var/lib/shop
   headrace start app.ts --json --log-level warn >node.log
   headrace start app.ts --batch-commands-max 1024
@@ -49,15 +51,24 @@ export function addStart(program: Command): void {
         "queue that commands go through: amqp://…, postgres://… or sqlite:file; 'none' leaves the one used before",
       ).env('HEADRACE_QUEUE'),
     )
-    .addOption(new Option('--log-level <level>', 'how much the log tells (warn; info with --json)').choices(logLevels))
+    .addOption(
+      new Option('--log-level <level>', 'how much the log tells; debug has a line for each command (warn; info with --json)').choices(
+        logLevels,
+      ),
+    )
     .addOption(
       new Option('--admin-token <token>', 'lets callers from other machines use /admin, with this token').env('HEADRACE_ADMIN_TOKEN'),
     )
     .option('--edges <n>', 'processes that speak HTTP, for machines with more cores (1)', wholeNumber(1, edgesMax))
+    .option('--watch', 'start again when the app, or a file that it imports, has changed')
     .option('--json', 'events and log as JSON lines on standard output')
     .addHelpText('after', help)
   for (const [heading, limits] of Object.entries(limitTables)) addLimitFlags(command, heading, limits)
   command.action(
-    act<StartOptions>(async ({ terminal, options, words }) => (await import('../serve-app.ts')).start(terminal, options, words[0] ?? '')),
+    act<StartOptions>(async ({ terminal, options, words: [file = ''] }) =>
+      options.watch === true && watched === null
+        ? (await import('../watch/watch.ts')).watch(terminal, file)
+        : (await import('../serve-app.ts')).start(terminal, options, file),
+    ),
   )
 }

@@ -1,0 +1,57 @@
+/** `headrace run worker.ts`: runs a program in TypeScript, as an app is run: without a build, on every Node. */
+import type { Command } from 'commander'
+import { existing, importProgram } from '../../node/app-file.ts'
+import { act, leave, report } from '../action.ts'
+import { whenOrphaned } from '../end-of-life.ts'
+import { exitCodesHelp } from '../exit.ts'
+import { createTerminal } from '../terminal.ts'
+import { watched } from '../watch/watched.ts'
+
+const help = `
+The program is what it would be under node: the words after its file are its
+arguments, it ends when it has nothing left to do, it handles signals itself,
+and its exit code is that of this command. Types are not checked.
+
+Examples:
+  headrace run worker.ts
+  headrace run --watch worker.ts
+  headrace run import.ts orders.csv --dry-run
+
+When the program is not run:
+${exitCodesHelp}`
+
+interface Flags {
+  readonly watch?: boolean
+  readonly json?: boolean
+}
+
+export function addRun(program: Command): void {
+  program
+    .command('run')
+    .description('run a program in TypeScript, such as the worker of a queue')
+    .argument('<program>', 'its file, such as worker.ts')
+    .argument('[arguments...]', 'for the program')
+    .option('--watch', 'start it again when it, or a file that it imports, has changed')
+    .option('--json', 'what this command itself says, as JSON lines on standard output')
+    .addHelpText('after', help)
+    .action(async (file: string, words: string[], _own: Flags, command: Command) => {
+      const { watch, json } = command.optsWithGlobals<Flags>()
+      if (watch === true && watched === null)
+        return act(async ({ terminal }) => (await import('../watch/watch.ts')).watch(terminal, file))(command)
+      try {
+        process.argv = [process.execPath, existing(file), ...words]
+      } catch (error) {
+        await leave(report(createTerminal(json === true), error))
+      }
+      whenOrphaned(() => process.kill(process.pid, 'SIGTERM'))
+      // What it throws is left to Node, which shows it with its stack.
+      await importProgram(file)
+    })
+}
+
+/** The words of the command line, with an end of options after the file of `run`: `--json` and `--version` there are not ours. */
+export function withProgramArguments(words: readonly string[]): string[] {
+  const [command, file] = words.flatMap((word, at) => (word.startsWith('-') ? [] : [at]))
+  if (command === undefined || file === undefined || words[command] !== 'run' || words.slice(0, file).includes('--')) return [...words]
+  return words.toSpliced(file, 0, '--')
+}

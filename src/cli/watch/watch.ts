@@ -1,0 +1,103 @@
+/**
+ * `--watch`: runs the same command line in a process of its own, and again when
+ * a source of the program has changed.
+ *
+ *   runs ──a change──> is stopped ──has ended──> runs
+ *     └──ends by itself──> waits ──a change──> runs
+ *
+ * Never do two run at once: the next one wants the port and the files of the last.
+ */
+import { spawn } from 'node:child_process'
+import { relative } from 'node:path'
+import { isatty } from 'node:tty'
+import { existing } from '../../node/app-file.ts'
+import { mainFile } from '../../node/package.ts'
+import { pause } from '../../std/backoff.ts'
+import { errorMessage } from '../../std/errors.ts'
+import { late, within } from '../../std/within.ts'
+import { endOfLife } from '../end-of-life.ts'
+import { exitCodes } from '../exit.ts'
+import type { Terminal } from '../terminal.ts'
+import { Sources } from './sources.ts'
+import { type Watched, watchedVariable } from './watched.ts'
+
+/** Between two looks at the files, in milliseconds. */
+const lookMs = 150
+/** Looks for which a restart waits while files go on changing, as when a branch is checked out. */
+const restlessLooksMax = 20
+/** How long the program may take to stop before it is killed, in milliseconds. An app loses nothing by that. */
+const stopMsMax = 5_000
+
+/** Resolves with the exit code, when a signal has ended the watching. Throws 'file-missing'. */
+export async function watch(terminal: Terminal, file: string): Promise<number> {
+  const sources = new Sources(existing(file))
+  const end = endOfLife()
+  const over = new AbortController()
+  void end.first.then((reason) => over.abort(reason))
+  for (let again = false; !over.signal.aborted; ) {
+    const program = new Program(terminal, again)
+    const changed = await nextChange(sources, over.signal)
+    again = program.runs
+    if (changed !== null) {
+      terminal.document({ event: 'changed', file: changed })
+      terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: starting again`))
+    }
+    // Ctrl-C has reached the program too, and it would take one more signal for a second one.
+    await program.stop(over.signal.reason === 'SIGINT' && atTerminal() ? null : 'SIGTERM', end.second)
+    // The next one loads what was written meanwhile.
+    sources.look()
+  }
+  return exitCodes.ok
+}
+
+/** Whether a SIGINT may have come from the keyboard. */
+const atTerminal = (): boolean => [0, 1, 2].some(isatty)
+
+/** The first file that has changed, once the files are at rest; null when the watching is over. */
+async function nextChange(sources: Sources, over: AbortSignal): Promise<string | null> {
+  let first: string | undefined
+  for (let restless = 0; restless < restlessLooksMax; ) {
+    await pause(lookMs, over)
+    if (over.aborted) return null
+    const [changed] = sources.look()
+    if (changed === undefined && first !== undefined) break
+    if (changed !== undefined) restless += 1
+    first ??= changed
+  }
+  return first ?? null
+}
+
+class Program {
+  runs = true
+  readonly #terminal: Terminal
+  readonly #process
+  readonly #ended: Promise<void>
+  #stopping = false
+
+  constructor(terminal: Terminal, again: boolean) {
+    this.#terminal = terminal
+    this.#process = spawn(process.execPath, [...process.execArgv, mainFile, ...process.argv.slice(2)], {
+      stdio: 'inherit',
+      env: { ...process.env, [watchedVariable]: JSON.stringify({ watcher: process.pid, again } satisfies Watched) },
+    })
+    this.#ended = new Promise<string>((resolve) => {
+      this.#process.on('exit', (code, signal) => resolve(signal === null ? `with code ${code}` : `by ${signal}`))
+      this.#process.on('error', (error) => this.#process.pid === undefined && resolve(`at its start (${errorMessage(error)})`))
+    }).then((how) => {
+      this.runs = false
+      if (this.#stopping) return
+      terminal.document({ event: 'waiting', ended: how })
+      terminal.note(terminal.style('dim', `Ended ${how}. A change of its files starts it again.`))
+    })
+  }
+
+  /** Resolves when it has ended. */
+  async stop(signal: NodeJS.Signals | null, atOnce: Promise<void>): Promise<void> {
+    this.#stopping = true
+    if (signal !== null) this.#process.kill(signal)
+    if ((await within(Promise.race([this.#ended, atOnce]), stopMsMax)) === late)
+      this.#terminal.note(this.#terminal.style('dim', `It has not stopped within ${stopMsMax / 1000} s, and is killed.`))
+    this.#process.kill('SIGKILL')
+    await this.#ended
+  }
+}

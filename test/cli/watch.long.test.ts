@@ -1,0 +1,121 @@
+/** `headrace run`, and `--watch` for programs and apps. */
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, test } from 'vitest'
+import { freePort } from '../../src/testing/servers/index.ts'
+import { root } from '../structure/tree.ts'
+import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { get, headrace, post, type Running, spawnHeadrace } from './headrace.ts'
+
+function project(files: Readonly<Record<string, string>> = {}) {
+  const cwd = temporaryFolder()
+  const write = (file: string, text: string): void => writeFileSync(join(cwd, file), text)
+  for (const [file, text] of Object.entries(files)) write(file, text)
+  const start = (...args: string[]): Running => {
+    const running = spawnHeadrace(args, { cwd })
+    afterTest(() => running.child.kill('SIGKILL') && running.ended)
+    return running
+  }
+  return { cwd, write, start }
+}
+
+/** Says when it begins and ends, and goes on until it is told to stop. */
+const worker = (name: string): string => `
+  const busy: NodeJS.Timeout = setInterval(() => {}, 1000)
+  process.on('SIGTERM', () => setTimeout(() => { console.log('${name} ends'); clearInterval(busy) }, 300))
+  console.log('${name} runs')`
+
+describe('headrace run', () => {
+  test('gives a program its arguments, lets it go on, and ends with its code', async () => {
+    const { cwd } = project({
+      'job.ts': `
+        import { createLocks } from 'headrace/lock'
+        enum Code { odd = 7 }
+        await Promise.resolve()
+        setTimeout(() => { console.log(typeof createLocks, ...process.argv.slice(1)); process.exitCode = Code.odd }, 200)`,
+    })
+    const ended = await headrace(['run', 'job.ts', '--json', '--version', '--watch', '--', '-h'], { cwd })
+    expect(ended).toMatchObject({ code: 7, stderr: '', stdout: `function ${join(cwd, 'job.ts')} --json --version --watch -- -h\n` })
+  })
+
+  test('shows what a program throws, with its line', async () => {
+    const { cwd } = project({ 'job.ts': "type Unused = string\n\nthrow new Error('no settings')" })
+    const { code, stderr } = await headrace(['run', 'job.ts'], { cwd })
+    expect(code).toBe(1)
+    expect(stderr).toMatch(/Error: no settings\n.*job\.ts:3:/)
+  })
+
+  test('leaves signals to the program', async () => {
+    const running = project({ 'worker.ts': worker('it') }).start('run', 'worker.ts')
+    await running.line(/runs/)
+    running.child.kill()
+    expect(await running.ended).toMatchObject({ code: 0, stdout: 'it runs\nit ends\n' })
+  })
+})
+
+describe('--watch', () => {
+  test('starts a program again when the last one has ended', async () => {
+    const { write, start } = project({ 'worker.ts': worker('old') })
+    const running = start('run', '--watch', 'worker.ts')
+    await running.line(/old runs/)
+    write('worker.ts', worker('new'))
+    await running.line(/new runs/)
+    running.child.kill()
+    expect(await running.ended).toMatchObject({ code: 0, stdout: 'old runs\nold ends\nnew runs\nnew ends\n' })
+  })
+
+  test('kills a program that does not stop', async () => {
+    const { write, start } = project({ 'worker.ts': "process.on('SIGTERM', () => {})\nsetInterval(() => {}, 1000)\nconsole.log('deaf')" })
+    const running = start('run', '--watch', 'worker.ts')
+    await running.line(/deaf/)
+    write('worker.ts', "console.log('next')")
+    await running.line(/next/)
+  })
+
+  test('leaves no program behind when it is killed', async () => {
+    const running = project({ 'worker.ts': worker('it') }).start('run', '--watch', 'worker.ts')
+    await running.line(/runs/)
+    running.child.kill('SIGKILL')
+    expect((await running.ended).stdout).toBe('it runs\nit ends\n')
+  })
+
+  test('serves an app as it is now, on the same data, outlives a fault in it, and logs each command', async () => {
+    const { cwd, write, start } = project()
+    cpSync(join(root, 'templates/sqlite'), cwd, { recursive: true })
+    symlinkSync(join(root, 'node_modules'), join(cwd, 'node_modules'))
+    const [app, database] = ['app.ts', 'database.ts'].map((file) => readFileSync(join(cwd, file), 'utf8')) as [string, string]
+    const url = `http://127.0.0.1:${await freePort()}`
+    const running = start('start', 'app.ts', '--watch', '--port', new URL(url).port, '--log-level', 'debug', '--json')
+    const order = { sku: 'pen', buyer: 'ann', units: 5 }
+    await running.line(/"event":"ready"/)
+    await post(url, 'stock.add', 'first', { sku: 'pen', units: 3 })
+    expect(JSON.parse(await running.line(/"id":"first"/))).toMatchObject({ msg: 'committed', command: 'stock.add', key: 'pen' })
+
+    write('app.ts', app.replace('sold-out', 'none-left'))
+    await running.line(/"event":"ready"/, 2)
+    expect((await post(url, 'order.buy', 'second', order)).body).toMatchObject({ code: 'none-left' })
+
+    write('database.ts', `${database}\nthis is no TypeScript`)
+    await running.line(/"code":"file-failed"/)
+    await running.line(/"event":"waiting"/)
+    write('database.ts', database)
+    await running.line(/"event":"ready"/, 3)
+    expect((await get(`${url}/queries/stock.left?sku=pen`)).body).toMatchObject({ units: 3 })
+
+    running.child.kill()
+    const { code, stdout } = await running.ended
+    expect(code).toBe(0)
+    // What the app wrote has started nothing.
+    expect(stdout.match(/"event":"changed"/g)).toHaveLength(3)
+    expect(stdout.trimEnd().split('\n').at(-1)).toBe('{"event":"stopped","graceful":true}')
+  })
+})
+
+test('a signal ends a start that waits for the file of its app', async () => {
+  const running = project({ 'app.ts': "console.log('loads')\nawait new Promise((resolve) => setTimeout(resolve, 600_000))" }).start(
+    ...['start', 'app.ts', '--port', '0'],
+  )
+  await running.line(/loads/)
+  running.child.kill()
+  expect(await running.ended).toMatchObject({ code: 0 })
+})
