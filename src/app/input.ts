@@ -1,6 +1,7 @@
 /** An input as JSON text, from code in this process: what callers over HTTP send as a body. */
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { jsonDepth } from '../std/json.ts'
+import { errorMessage } from '../std/thrown.ts'
 import type { Limits } from './options.ts'
 
 /** Throws 'body-too-deep', 'body-missing' and 'input-invalid'. */

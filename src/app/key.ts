@@ -1,6 +1,7 @@
 /** The key of a command: what orders it. */
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { isStorable } from '../std/text.ts'
+import { errorMessage } from '../std/thrown.ts'
 import type { AnyCommand, Identity } from './command.ts'
 
 const keyBytesMax = 512

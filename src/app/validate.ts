@@ -1,7 +1,8 @@
 /** Checks an input against the schema of a command or a query, within a bound on time. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { isThenable } from '../std/thenable.ts'
+import { errorMessage } from '../std/thrown.ts'
 import type { AnyCommand } from './command.ts'
 import { withinTime } from './within-time.ts'
 

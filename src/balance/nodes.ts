@@ -9,6 +9,7 @@ import type { NodeStatus } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isLoopback } from '../std/loopback.ts'
 import { addressOf, type Place } from './contract.ts'
+import { errorMessage, fieldOf } from '../std/thrown.ts'
 
 /** Longest wait for the list, in milliseconds. */
 const answerTimeoutMs = 1_000
@@ -134,10 +135,9 @@ export class Nodes {
       status = response.status
       document = await response.json().catch(() => null)
     } catch (error) {
-      const { cause, message } = error as Error
       throw new HeadraceError(
         'nodes-unreachable',
-        `No node tells the others: ${url} does not answer (${(cause as Error | undefined)?.message ?? message}).`,
+        `No node tells the others: ${url} does not answer (${errorMessage(fieldOf(error, 'cause') ?? error)}).`,
       )
     }
     if (status === 403)

@@ -7,8 +7,9 @@
  * learns from the store only.
  */
 import type { CacheBus, Change } from './contract.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { backoffMs } from '../std/backoff.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { everyTag } from './tags.ts'
 import { within } from '../std/within.ts'
 import type { Core } from './core.ts'

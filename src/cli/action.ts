@@ -1,6 +1,7 @@
 /** Runs the action of a command: gives it a terminal, turns what it throws into a message and an exit code. */
 import type { Command } from 'commander'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage, isInstance, textFieldOf } from '../std/thrown.ts'
 import { CliError, exitCodes } from './exit.ts'
 import { createTerminal, type Terminal } from './terminal.ts'
 
@@ -59,12 +60,12 @@ const usageCodes: ReadonlySet<string> = new Set([
 ])
 
 function asCliError(error: unknown): CliError {
-  if (error instanceof CliError) return error
+  if (isInstance(error, CliError)) return error
   if (HeadraceError.is(error)) {
     const usage = usageCodes.has(error.code)
     return new CliError(usage ? exitCodes.usage : exitCodes.unavailable, error.code, error.message)
   }
-  return new CliError(exitCodes.failed, 'unexpected', error instanceof Error ? (error.stack ?? error.message) : String(error))
+  return new CliError(exitCodes.failed, 'unexpected', textFieldOf(error, 'stack') || errorMessage(error))
 }
 
 /** Ends the process once what was written has gone out. */

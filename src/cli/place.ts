@@ -1,6 +1,7 @@
 /** Where locks, queues and sagas are: what a --url of the command line names. */
 import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
+import { errorMessage } from '../std/thrown.ts'
 import { CliError, exitCodes } from './exit.ts'
 
 const schemes = {
@@ -45,7 +46,7 @@ function fileOf(url: string): string {
   try {
     return fileURLToPath(url)
   } catch (error) {
-    throw new CliError(exitCodes.usage, 'usage', `'${url}' names no file: ${(error as Error).message}.`, 'Give its path.')
+    throw new CliError(exitCodes.usage, 'usage', `'${url}' names no file: ${errorMessage(error)}.`, 'Give its path.')
   }
 }
 
@@ -72,6 +73,6 @@ export async function requireTables(file: string, names: readonly string[], what
     }
   } catch (error) {
     if (error === missing) throw error
-    throw new CliError(exitCodes.usage, 'file-failed', `${file} cannot be read: ${(error as Error).message}.`)
+    throw new CliError(exitCodes.usage, 'file-failed', `${file} cannot be read: ${errorMessage(error)}.`)
   }
 }

@@ -1,4 +1,5 @@
 /** Asks a running node over HTTP, for commands of the command line that look and repair. */
+import { errorMessage, fieldOf, textFieldOf } from '../std/thrown.ts'
 import { CliError, exitCodes } from './exit.ts'
 
 export interface RemoteOptions {
@@ -41,10 +42,9 @@ export async function askNode(
 }
 
 function reasonOf(error: unknown): string {
-  const { name, message, cause } = error as Error
-  if (name === 'TimeoutError') return `no answer in ${replyTimeoutMs / 1000} s`
-  const { code } = (cause ?? {}) as NodeJS.ErrnoException
-  return code === 'ECONNREFUSED' ? 'nothing listens there' : code === 'ENOTFOUND' ? 'the name is not known' : (code ?? message)
+  if (fieldOf(error, 'name') === 'TimeoutError') return `no answer in ${replyTimeoutMs / 1000} s`
+  const code = textFieldOf(fieldOf(error, 'cause'), 'code')
+  return code === 'ECONNREFUSED' ? 'nothing listens there' : code === 'ENOTFOUND' ? 'the name is not known' : code || errorMessage(error)
 }
 
 /** The same, with the reply as JSON; a problem document ends the command with its code and words. */

@@ -1,5 +1,6 @@
 /** `createClient`: an app as an object, whose calls go to its nodes over HTTP. */
 import type { App } from '../app/contract.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { sendCommand, sendQuery } from './call.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './exchange.ts'
@@ -100,7 +101,7 @@ function checkHeaders(fields: HeaderFields): void {
   try {
     new Headers(fields)
   } catch (error) {
-    throw new ClientError('option-invalid', `The headers cannot be sent: ${(error as Error).message}.`, { cause: error })
+    throw new ClientError('option-invalid', `The headers cannot be sent: ${errorMessage(error)}.`, { cause: error })
   }
 }
 

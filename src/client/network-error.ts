@@ -1,17 +1,25 @@
 /** What the errors of `fetch` mean. Browsers tell no more than that it failed; Node.js, Bun and Deno name the reason. */
+import { errorMessage, fieldOf, textFieldOf } from '../std/thrown.ts'
 
-interface Named {
-  readonly code?: unknown
-  readonly message?: unknown
-  readonly cause?: unknown
+/** Causes that are followed: a `fetch` of the user may throw a ring of them. */
+const causesMax = 8
+
+function rootOf(error: unknown): unknown {
+  let root = error
+  for (let causes = 0; causes < causesMax; causes++) root = fieldOf(root, 'cause') ?? root
+  return root
+}
+
+/** What decides about another try. Not inner errors: one that was never sent says nothing about the rest. */
+function signOf(error: unknown): string {
+  const root = rootOf(error)
+  return typeof root === 'string' ? root : textFieldOf(root, 'code') || textFieldOf(root, 'message')
 }
 
 /** The code of the system, or else what the error says. */
 export function reasonOf(error: unknown): string {
-  const { code, message, cause } = (error ?? {}) as Named
-  if (cause !== undefined) return reasonOf(cause)
-  if (typeof code === 'string' && code !== '') return explained.get(code) ?? code
-  return String(message ?? error)
+  const sign = signOf(error)
+  return explained.get(sign) ?? errorMessage(sign || rootOf(error))
 }
 
 const explained: ReadonlyMap<string, string> = new Map([
@@ -27,9 +35,9 @@ const lasting = /ENOTFOUND|bad port|CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER/
 const unconnected = /ECONNREFUSED|EAI_AGAIN|CONNECT_TIMEOUT|ConnectionRefused|\(Connect\)/
 
 export function isLasting(error: unknown): boolean {
-  return lasting.test(reasonOf(error))
+  return lasting.test(signOf(error))
 }
 
 export function wasNeverSent(error: unknown): boolean {
-  return isLasting(error) || unconnected.test(reasonOf(error))
+  return isLasting(error) || unconnected.test(signOf(error))
 }

@@ -6,7 +6,8 @@
  * holds a password: the client is never asked for its configuration.
  */
 import type { ErrorCode } from '../std/error-table.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage, textFieldOf } from '../std/thrown.ts'
 
 /** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
 export type Doing = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
@@ -19,7 +20,6 @@ interface PostgresError extends Error {
   readonly position?: string
   readonly table?: string
   readonly constraint?: string
-  readonly errors?: readonly Error[]
 }
 
 const what: Readonly<Record<Doing, string>> = {
@@ -34,7 +34,7 @@ const what: Readonly<Record<Doing, string>> = {
 const statementCharactersMax = 200
 const messageCharactersMax = 300
 
-export const sqlState = (error: unknown): string => (error as PostgresError | null)?.code ?? ''
+export const sqlState = (error: unknown): string => textFieldOf(error, 'code')
 
 /** Whether the connection is gone, or about to be: what was under way may have happened or not. */
 export function connectionLost(error: unknown): boolean {
@@ -67,22 +67,22 @@ const typesLine = /\nwhere \(true or exists \(select from .*\n(and)?/
 /** A column has another type than the statement was made for, and that may be gone. */
 function isTypeChange(error: unknown, statement: string | undefined): boolean {
   if (statement?.includes(typesCheck) !== true) return false
-  const { code, message, position } = error as PostgresError
+  const { code, position } = error as PostgresError
   // With a position it is the statement that names what is missing, and not a trigger.
-  return code === '42883' ? message.includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
+  return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }
 
 /** An error of PostgreSQL `name` in the words of Headrace. Errors that are ours already pass through. */
 export function postgresError(name: string, error: unknown, doing: Doing, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
-  const { constraint } = error as PostgresError
+  const constraint = textFieldOf(error, 'constraint')
   const code = sqlState(error)
-  const said = messageOf(error as PostgresError)
+  const said = shortened(errorMessage(error).split('\n')[0] ?? '', messageCharactersMax)
   const shown = statement?.replace(typesLine, (_, and) => (and === undefined ? ' ' : ' where'))
   const at = shown === undefined ? '' : ` in ${JSON.stringify(shortened(shown, statementCharactersMax))}`
   const make = (entry: ErrorCode, message: string): HeadraceError =>
     new HeadraceError(entry, `PostgreSQL '${name}' ${message}`, {
-      details: { database: name, ...(code === '' ? {} : { sqlState: code }), ...(constraint === undefined ? {} : { constraint }) },
+      details: { database: name, ...(code === '' ? {} : { sqlState: code }), ...(constraint === '' ? {} : { constraint }) },
       cause: error,
     })
 
@@ -144,10 +144,10 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       if (ownTable(said)) return make('tables-outdated', `has tables of Headrace of another version: ${said}. Run headrace migrate.`)
       break
     case '23505':
-      if (/^headrace_(branch|decision)_/.test(constraint ?? ''))
+      if (/^headrace_(branch|decision)_/.test(constraint))
         return make(
           'gid-taken',
-          constraint?.startsWith('headrace_branch') === true
+          constraint.startsWith('headrace_branch')
             ? 'has a marker under this gid: the branch was refused for good, or the gid is not new.'
             : 'has a decision under this gid: somebody decided first.',
         )
@@ -178,12 +178,6 @@ function refusalBeforeServer(code: string, said: string): string | null {
 }
 
 const ownTable = (message: string): boolean => message.includes('headrace_')
-
-function messageOf(error: PostgresError): string {
-  // A name with several addresses fails with one error for each, and none of its own.
-  const message = error.message !== '' ? error.message : (error.errors?.[0]?.message ?? 'no connection')
-  return shortened(message.split('\n')[0] ?? '', messageCharactersMax)
-}
 
 function shortened(text: string, charactersMax: number): string {
   return text.length > charactersMax ? `${text.slice(0, charactersMax)}…` : text

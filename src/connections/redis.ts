@@ -17,8 +17,9 @@ import { inspect } from 'node:util'
 import { type Cluster, Redis, type RedisOptions } from 'ioredis'
 import { answerLimit } from '../std/answer-limit.ts'
 import { checkWhole } from '../std/bounds.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { backoffMs } from '../std/backoff.ts'
+import { errorMessage, fieldOf } from '../std/thrown.ts'
 
 export type RedisClient = Redis | Cluster
 
@@ -207,7 +208,7 @@ export class RedisConnection {
     if (/^(LOADING|BUSY|CLUSTERDOWN|MASTERDOWN|TRYAGAIN|NOREPLICAS|UNBLOCKED)/.test(message)) {
       return new HeadraceError('engine-unavailable', `${where} is not ready for ${what}: ${clean(message)}`)
     }
-    if (error instanceof Error && error.name === 'ReplyError')
+    if (fieldOf(error, 'name') === 'ReplyError')
       return new HeadraceError('engine-failed', `${where} answered ${what} with an error: ${clean(message)}`)
     if (message === 'Command timed out') return this.#timedOut(what)
     return new HeadraceError('engine-unavailable', `${where} cannot be reached for ${what}: ${this.#reason(message)}`)
@@ -239,14 +240,14 @@ export class RedisConnection {
   #timedOut(what: string): HeadraceError {
     return new HeadraceError(
       'engine-timeout',
-      `Redis at ${this.address} did not answer ${what} within ${this.timeoutMs} ms${this.#lastError === null ? '' : ` (last: ${clean(this.#lastError.message)})`}.`,
+      `Redis at ${this.address} did not answer ${what} within ${this.timeoutMs} ms${this.#lastError === null ? '' : ` (last: ${clean(errorMessage(this.#lastError))})`}.`,
     )
   }
 
   /** Flushed calls are told about the retry limit; what broke the connection says more. */
   #reason(message: string): string {
     return clean(
-      this.#lastError !== null && /max retries per request|Connection is closed/.test(message) ? this.#lastError.message : message,
+      this.#lastError !== null && /max retries per request|Connection is closed/.test(message) ? errorMessage(this.#lastError) : message,
     )
   }
 

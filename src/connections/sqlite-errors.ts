@@ -1,6 +1,7 @@
 /** SQLite's result codes, as errors of the table. https://www.sqlite.org/rescode.html */
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 
 interface SqliteError extends Error {
   readonly errcode?: number
@@ -46,7 +47,8 @@ function codeOf(primaryCode: number): ErrorCode {
 /** An error of SQLite about the file `name`, in the words of Headrace. Errors that are ours already pass through. */
 export function sqliteError(name: string, error: unknown, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
-  const { errcode, sqliteExtendedCode, message } = error as SqliteError
+  const { errcode, sqliteExtendedCode } = error as SqliteError
+  const message = errorMessage(error)
   const extended = sqliteExtendedCode ?? errcode ?? messages[message] ?? 0
   const code = codeOf(extended & 0xff)
   const what = statement === undefined ? '' : ` in ${JSON.stringify(statement.length > 200 ? `${statement.slice(0, 200)}…` : statement)}`

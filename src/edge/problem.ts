@@ -11,6 +11,7 @@ import { STATUS_CODES } from 'node:http'
 import type { FastifyBaseLogger, FastifyReply } from 'fastify'
 import { type ErrorCode, errorTable } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { logThrown, textFieldOf } from '../std/thrown.ts'
 
 /** So many commands in so many seconds; `policy` names the rate, such as `tenant` or `order.buy/key`. */
 interface RateLimit {
@@ -67,14 +68,10 @@ const fromFastify: Readonly<Record<string, ErrorCode>> = {
   FST_ERR_NOT_FOUND: 'route-unknown',
 }
 
-function codeOf(error: unknown): string {
-  return typeof error === 'object' && error !== null && 'code' in error ? String(error.code) : ''
-}
-
 /** An error of ours, or of Fastify in our words; undefined for errors of somebody else. */
 export function knownError(error: unknown): HeadraceError | undefined {
   if (HeadraceError.is(error)) return error
-  const code = fromFastify[codeOf(error)]
+  const code = fromFastify[textFieldOf(error, 'code')]
   return code === undefined ? undefined : new HeadraceError(code)
 }
 
@@ -142,6 +139,6 @@ export function sendProblem(reply: FastifyReply, problem: Problem, text: string 
 export function reported(error: HeadraceError, log: FastifyBaseLogger, message: string, fields: object = {}): Problem {
   if (error.status < 500 || speaksOfLimits.has(error.code) || error.code === 'storage-failed') return problemOf(error)
   const instance = `urn:uuid:${randomUUID()}`
-  log.error({ err: error, instance, ...fields }, message)
+  logThrown(error, (err) => log.error({ err, instance, ...fields }, message))
   return { ...problemOf(error), instance }
 }

@@ -5,6 +5,7 @@
 import type { Socket } from 'node:net'
 import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods, RouteHandlerMethod } from 'fastify'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage, fieldOf } from '../std/thrown.ts'
 import { jsonMediaType } from './answers.ts'
 import { LineBody, lineMediaType } from './bulk.ts'
 import { postCommand } from './commands.ts'
@@ -102,9 +103,9 @@ function answerKnownErrors(error: unknown, request: FastifyRequest, reply: Fasti
 
 /** The last word in a server of our own: whatever is not known is a defect, unless it carries a status for the caller. */
 export function answerAllErrors(error: unknown, request: FastifyRequest, reply: FastifyReply): void {
-  const { statusCode, message } = error as { statusCode?: unknown; message?: unknown }
+  const statusCode = fieldOf(error, 'statusCode')
   if (knownError(error) === undefined && typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) {
-    sendProblem(reply, foreignProblem({ statusCode, message: String(message) }))
+    sendProblem(reply, foreignProblem({ statusCode, message: errorMessage(error) }))
     return
   }
   answerKnownErrors(knownError(error) ?? new HeadraceError('internal', undefined, { cause: error }), request, reply)

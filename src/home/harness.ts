@@ -1,6 +1,7 @@
 /** What the suites of home work with: stores to open homes on, and commands, outcomes and records made by hand. */
 import type { Row } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 import type { BatchRecord, Committed, DeadLetter, Entry, Home, StoredOutcome } from './contract.ts'
 
 export interface OpenHomeOptions {
@@ -68,7 +69,7 @@ export async function codeOf(running: Promise<unknown>): Promise<string> {
     await running
     return 'nothing'
   } catch (error) {
-    return HeadraceError.is(error) ? error.code : `not of the table: ${String(error)}`
+    return HeadraceError.is(error) ? error.code : `not of the table: ${errorMessage(error)}`
   }
 }
 

@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict'
 import type { TestRunner } from '../lock/conformance.ts'
 import { createRandom, type Random } from '../std/random.ts'
+import { errorMessage } from '../std/thrown.ts'
 import type { Entry, Home, Redriven, StoredOutcome } from './contract.ts'
 import { allOf, commitOf, deadOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
 
@@ -197,7 +198,7 @@ export function homeModel({ describe }: Pick<TestRunner, 'describe'>, engine: st
         }
         await agree(home, model)
       } catch (error) {
-        throw new Error(`with HEADRACE_SEED=${seed}: ${String(error)}`, { cause: error })
+        throw new Error(`with HEADRACE_SEED=${seed}: ${errorMessage(error)}`, { cause: error })
       }
     })
   })

@@ -4,6 +4,7 @@
  */
 import { type ErrorCode, errorTable } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 
 /** Changes with every change of a message: an edge and an owner of different versions do not understand each other. */
 export const linkVersion = 5
@@ -52,7 +53,7 @@ export const answeredAsText: ReadonlySet<string> = new Set(['ask', 'metrics', 'o
 export const statuses = ['committed', 'rejected', 'failed'] as const
 
 export function errorText(error: unknown): string {
-  if (!HeadraceError.is(error)) return JSON.stringify({ code: 'internal', message: String(error) })
+  if (!HeadraceError.is(error)) return JSON.stringify({ code: 'internal', message: errorMessage(error) })
   const { code, message, details, retryAfterMs } = error
   return JSON.stringify({ code, message, details, retryAfterMs })
 }

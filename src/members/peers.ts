@@ -6,7 +6,8 @@ import type { Socket } from 'node:net'
 import { connect, createServer } from 'node:tls'
 import type { Link } from '../link/contract.ts'
 import { LinkServer, type LinkServerOptions } from '../link/server.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 
 /** Both ends have the key, and nobody has a certificate. */
 const ciphers = 'TLS_AES_128_GCM_SHA256:PSK'

@@ -14,7 +14,8 @@ import { abortable } from '../owner/abortable.ts'
 import { loaderIn } from '../owner/loader.ts'
 import { newLife } from '../members/life.ts'
 import { openApp, type RunningApp } from '../members/open.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { version } from './package.ts'
 
 interface Running {

@@ -4,7 +4,7 @@ import { Worker } from 'node:worker_threads'
 import { errorText } from '../link/protocol.ts'
 import { logEvents, type Logger } from '../observe/log.ts'
 import { tell as publish } from '../std/diagnostics.ts'
-import { errorMessage } from '../std/errors.ts'
+import { errorMessage, isError } from '../std/thrown.ts'
 import type { ToChild, ToParent } from './child.ts'
 import type { Places } from './places.ts'
 
@@ -85,7 +85,7 @@ function parentLog(tell: (message: ToParent) => void, wanted: string): Logger {
     (level: 'debug' | 'info' | 'warn' | 'error') =>
     (fields: object, message: string): void => {
       const plain = Object.fromEntries(
-        Object.entries(fields).map(([name, value]) => [name, value instanceof Error ? value.message : (value as unknown)]),
+        Object.entries(fields).map(([name, value]) => [name, isError(value) ? errorMessage(value) : (value as unknown)]),
       )
       tell({ kind: 'log', level, fields: plain, message })
     }

@@ -3,7 +3,8 @@ import { mkdirSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Definition } from '../app/definition.ts'
 import { flagName, type Limits } from '../app/options.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { loadApp } from './app-file.ts'
 
 export interface AppOrder {

@@ -5,6 +5,7 @@ import { LinkClient } from '../link/client.ts'
 import { answerLimit } from '../std/answer-limit.ts'
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 
 /** Queries of the owner that wait for the reader, and their characters. The owner bounds them before: `queriesMax`. */
 const waitingMax = 1_000_000
@@ -45,7 +46,7 @@ export class ReaderLink implements QueryLoader {
       return await this.#link().identify(headers, late.signal)
     } catch (error) {
       if (HeadraceError.is(error) && answers.has(error.code)) throw error
-      const why = late.signal.aborted ? `did not end within ${timeoutMs} ms` : `got no answer: ${(error as Error).message}`
+      const why = late.signal.aborted ? `did not end within ${timeoutMs} ms` : `got no answer: ${errorMessage(error)}`
       throw new HeadraceError('identify-failed', `The check of identify ${why}.`, { cause: error, retryAfterMs: 1_000 })
     } finally {
       endLimit()

@@ -8,6 +8,7 @@
  * or why it was refused. Others pay nothing for that.
  */
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
+import { logThrown } from '../std/thrown.ts'
 import type { AppEventName } from './app-events.ts'
 
 /** The part of a pino logger that is used. */
@@ -80,7 +81,7 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
       logger.error({ app, command, key, id, position, code, ...leftOut }, `Command '${command}' was dead-lettered: ${message}`),
     ),
     on('headrace:retry', ({ commands, way, error }, leftOut) =>
-      logger.warn({ app, commands, way, err: error, ...leftOut }, retryWords[way]),
+      logThrown(error, (err) => logger.warn({ app, commands, way, err, ...leftOut }, retryWords[way])),
     ),
     // Sagas belong to the process, not to an app.
     on('headrace:saga-parked', ({ kind, name, id, branch, operation, code, message }, leftOut) =>

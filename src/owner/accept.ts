@@ -8,9 +8,10 @@ import { keyOf } from '../app/key.ts'
 import type { Limits } from '../app/options.ts'
 import { validCaller, validInput } from '../app/validate.ts'
 import type { CommandAddress, CommandMessage } from '../link/contract.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { digestOfJson } from '../std/json-digest.ts'
 import { nearest } from '../std/nearest.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { scopedId } from './outcome.ts'
 
 const idPattern = /^[\x21-\x7e]{1,128}$/

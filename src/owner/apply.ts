@@ -23,6 +23,7 @@
 import type { Limits } from '../app/options.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isInstance } from '../std/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import { Culprits, type Failure, HandlerFailed } from './handlers.ts'
 import { hopelessSuspect, isFatal, isForOthers, isPassing, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
@@ -71,14 +72,14 @@ async function applyPart(
     try {
       result = await applyBatch(context, { ready, held, failed })
     } catch (error) {
-      if (error instanceof Culprits) {
+      if (isInstance(error, Culprits)) {
         context.retried(error.failures.length, 'alone', error.failures[0]?.error)
         rest = without(rest, error.failures)
         const verdicts = error.failures.map(({ command, error: why }) =>
           isForOthers(command, context.home) ? postponed(command, limits) : judge(command, why, limits),
         )
         failed = [...failed, ...verdicts]
-      } else if (error instanceof InDoubt) {
+      } else if (isInstance(error, InDoubt)) {
         context.retried(ready.length, 'whole', error.error)
       } else if (isPassing(error)) {
         attempt += 1
@@ -93,10 +94,10 @@ async function applyPart(
         failed = [...failed, postponed(first, limits)]
         rest = rest.filter((command) => command !== first)
       } else if (ready.length === 1) {
-        failed = [...failed, judge(ready[0] as Command, error instanceof HandlerFailed ? error.error : error, limits)]
+        failed = [...failed, judge(ready[0] as Command, isInstance(error, HandlerFailed) ? error.error : error, limits)]
         rest = held
       } else {
-        context.retried(ready.length, 'split', error instanceof HandlerFailed ? error.error : error)
+        context.retried(ready.length, 'split', isInstance(error, HandlerFailed) ? error.error : error)
         const half = Math.ceil(rest.length / 2)
         await applyPart(context, rest.slice(0, half), failed, mustWait, note)
         rest = rest.slice(half)

@@ -91,8 +91,8 @@ describe('a command that failed alone', () => {
       [undefined, 'handler-failed', /undefined/],
       [null, 'handler-failed', /null/],
       [Symbol('odd'), 'handler-failed', /odd/],
-      [Object.create(null), 'handler-failed', /null prototype/],
-      [ring, 'handler-failed', /Circular/],
+      [Object.create(null), 'handler-failed', /^\{\}$/],
+      [ring, 'handler-failed', /^\{ self \}$/],
       [odd, 'handler-failed', /./],
       [
         {

@@ -1,10 +1,10 @@
 /** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
-import { inspect } from 'node:util'
 import type { Limits } from '../app/options.ts'
 import type { DeadLetter, Entry, Home, StoredOutcome } from '../home/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { failedOutcome } from './outcome.ts'
 import type { Command } from './command.ts'
 
@@ -91,7 +91,7 @@ export function judge(command: Command, error: unknown, limits: Pick<Limits, 're
     return { command, entry, blocks: true, retryAt, outcome: null, letter: null }
   }
   const code: ErrorCode = HeadraceError.is(error) ? error.code : 'handler-failed'
-  const message = messageOf(error).slice(0, messageMax)
+  const message = errorMessage(error, messageMax)
   const blocks = definition?.options.onDeadLetter === 'block'
   const { suspect: _, ...kept } = entry
   const letter = { ...kept, code, message, diedAt: Date.now(), blocks }
@@ -126,14 +126,4 @@ export function hopelessSuspect({ entry, definition }: Command): HeadraceError |
     'handler-died',
     `The process of the owner ended ${attempts + kills} times while command '${entry.command}' ran alone: it hung, exited, or ran out of memory.`,
   )
-}
-
-/** Handlers throw what they like: also things without a message, or whose text cannot be made. */
-function messageOf(error: unknown): string {
-  try {
-    if (error instanceof Error && typeof error.message === 'string') return error.message
-    return typeof error === 'string' ? error : inspect(error, { depth: 1 })
-  } catch {
-    return 'An error that cannot be shown.'
-  }
 }

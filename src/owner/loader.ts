@@ -6,7 +6,8 @@ import { withinTime } from '../app/within-time.ts'
 import type { ReadDatabase } from '../databases/contract.ts'
 import type { Readers } from '../home/contract.ts'
 import type { QueryLoader } from '../link/contract.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 
 export function loaderIn({ queries }: Definition, readers: Readers): QueryLoader {
   return {

@@ -17,6 +17,7 @@ import { backoffMs, pause } from '../std/backoff.ts'
 import { tell } from '../std/diagnostics.ts'
 import { deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { type ApplyContext, applyCommands, waitForStorage } from './apply.ts'
 import { type BatchResult, decidedIn } from './batch.ts'
 import type { Answer } from './callers.ts'
@@ -98,7 +99,7 @@ export class Loop {
     } catch (error) {
       // What was not applied is left in its order, to the next owner and to those who send it again.
       if (this.#stopping.signal.aborted && (isPassing(error) || isClosed(error))) return
-      fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner ended: ${String(error)}`, { cause: error }))
+      fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner ended: ${errorMessage(error)}`, { cause: error }))
     } finally {
       clearInterval(living)
     }

@@ -2,7 +2,8 @@
 import type { Decision } from '../app/command.ts'
 import type { Entry, OutcomeStatus, StoredOutcome } from '../home/contract.ts'
 import { type ErrorCode, errorTable } from '../std/error-table.ts'
-import { errorMessage, HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 
 /** Unique in all of home: neither the name of a command nor a tenant can hold a slash. */
 export function scopedId(command: string, tenant: string, id: string): string {

@@ -28,7 +28,8 @@ import type {
   Taken,
 } from '../link/contract.ts'
 import { tell } from '../std/diagnostics.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { check, type Checked } from './accept.ts'
 import { Arrivals } from './arrivals.ts'
 import { isPassing } from './judgement.ts'
@@ -204,13 +205,13 @@ export class Owner implements Link {
     await this.#loop.stop(this.#parts.definition.options.stopTimeoutMs)
     clearInterval(this.#ticking)
     this.#close(stoppingError())
-    await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${String(error)}.`))
+    await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
     // A node that stands by from now on goes on answering queries.
     if (this.#state === 'stopping' && successor === undefined) await this.#parts.queries.close()
     // Every promise that was made is on disk already.
     await this.#home
       .close(successor)
-      .catch((error: unknown) => this.#warn(`Home did not close cleanly; the next start recovers: ${String(error)}`))
+      .catch((error: unknown) => this.#warn(`Home did not close cleanly; the next start recovers: ${errorMessage(error)}`))
     if (this.#state === 'stopping') this.#state = 'stopped'
   }
 
@@ -240,7 +241,7 @@ export class Owner implements Link {
         await new Promise(setImmediate)
       }
     } catch (error) {
-      if (!isPassing(error)) this.#fail(HeadraceError.is(error) ? error : new HeadraceError('internal', String(error), { cause: error }))
+      if (!isPassing(error)) this.#fail(headraceErrorOf(error, 'internal'))
     } finally {
       this.#ticks = false
     }

@@ -5,7 +5,7 @@
  *
  * States: running ⇄ paused → draining → ended.
  */
-import { HeadraceError } from '../std/errors.ts'
+import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { Dispatcher } from './dispatch.ts'
@@ -113,7 +113,7 @@ export class Consumption implements AsyncDisposable {
         await look()
         failures = 0
       } catch (error) {
-        const why = HeadraceError.is(error) ? error : new HeadraceError('internal', String(error), { cause: error })
+        const why = headraceErrorOf(error, 'internal')
         if (why.code === 'queue-closed') return
         onError(why)
         pauseMs = backoffMs(failures++, limits.retryBaseMs, limits.retryMaxMs, random)

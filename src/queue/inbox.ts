@@ -26,6 +26,7 @@
 import { checkNames, checkWhole } from '../std/bounds.ts'
 import type { Database, Row, SqlValue } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isInstance } from '../std/thrown.ts'
 import { FencedError } from '../lock/contract.ts'
 import { sharedPartition } from './contract.ts'
 import type { Delivery } from './message.ts'
@@ -123,7 +124,7 @@ class MessageInbox implements Inbox {
           return fresh.length > 0 ? handler(fresh, database) : undefined
         })
       // Once more: now it can see what the other consumer has done.
-      const result = await work().catch((error: unknown) => (error instanceof DoneMeanwhile ? work() : Promise.reject(error)))
+      const result = await work().catch((error: unknown) => (isInstance(error, DoneMeanwhile) ? work() : Promise.reject(error)))
       this.#sincePruned += deliveries.length
       // Nobody waits for it, and the next one makes good what this one leaves.
       if (this.#sincePruned >= pruneEvery) this.prune().catch(() => {})

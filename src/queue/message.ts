@@ -18,6 +18,7 @@ import {
   sharedPartitions,
 } from './contract.ts'
 import { isStorable } from '../std/text.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { placeOf, priorityHeader, trackHeader } from './partition.ts'
 
 export interface PublishOptions {
@@ -119,7 +120,7 @@ export function readMessage(message: QueueMessage): { readonly value: unknown } 
   try {
     return { value: JSON.parse(message.body) as unknown }
   } catch (error) {
-    return { malformed: `The body is not JSON: ${(error as Error).message}` }
+    return { malformed: `The body is not JSON: ${errorMessage(error)}` }
   }
 }
 
@@ -129,7 +130,7 @@ export function bodyOf(value: unknown, bytesMax: number, bound: string): string 
   try {
     body = JSON.stringify(value)
   } catch (error) {
-    throw invalid(`The message cannot be written as JSON: ${(error as Error).message}`)
+    throw invalid(`The message cannot be written as JSON: ${errorMessage(error)}`)
   }
   if (body === undefined) throw invalid(`The message cannot be written as JSON: it is ${typeof value}.`)
   const bytes = Buffer.byteLength(body)

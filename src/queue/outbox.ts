@@ -25,7 +25,7 @@
  */
 import { checkNames, checkWhole } from '../std/bounds.ts'
 import type { Database, Row, SqlValue } from '../databases/contract.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { isBlamed, type MessageHeaders, type NewMessage, type QueueEngine, type QueueTopic } from './contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { clientName } from '../std/client-name.ts'
@@ -198,7 +198,7 @@ export class OutboxRelay implements AsyncDisposable {
         if (publishing.length > 0) await within(Promise.all(publishing), patienceMs)
         if (rows.length === 0 || (passedMs > 0 && rows.length < this.#batch)) await this.#rest(passedMs)
       } catch (error) {
-        this.#tell(errorOf(error))
+        this.#tell(headraceErrorOf(error, 'engine-failed'))
         await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), this.#stop.signal)
       }
     }
@@ -261,7 +261,7 @@ export class OutboxRelay implements AsyncDisposable {
       if (kept.length > 0) this.#held.delete(name)
       if (kept.length < rows.length) this.#hold(name, 'queue-full')
     } catch (error) {
-      const why = errorOf(error)
+      const why = headraceErrorOf(error, 'engine-failed')
       if (!this.#refuse(rows, why)) this.#failed(name, why)
     }
   }
@@ -271,7 +271,7 @@ export class OutboxRelay implements AsyncDisposable {
     try {
       return await engine.open(name)
     } catch (error) {
-      if (engine.find === undefined || errorOf(error).code !== 'topic-unknown') throw error
+      if (engine.find === undefined || headraceErrorOf(error, 'engine-failed').code !== 'topic-unknown') throw error
       // Another process may have declared it.
       return await engine.find(name, [])
     }
@@ -346,6 +346,3 @@ function messageOf(row: OutboxRow, partitions: number): NewMessage {
     availableAt: null,
   }
 }
-
-const errorOf = (error: unknown): HeadraceError =>
-  HeadraceError.is(error) ? error : new HeadraceError('engine-failed', String(error), { cause: error })

@@ -23,8 +23,9 @@ import { HeadraceError } from '../std/errors.ts'
 import { isThenable } from '../std/thenable.ts'
 import { type DeathReason, type QueueLease, type QueueMessage, type QueueTopic, sharedPartition, type Tries } from './contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
+import { isInstance } from '../std/thrown.ts'
 import type { Dispatcher, Startable, Started } from './dispatch.ts'
-import { readable, reasonOf, Unprocessable } from './failure.ts'
+import { reasonOf, Unprocessable } from './failure.ts'
 import { Handed, HandlerCall } from './handler-call.ts'
 import { endsHandler, type KeptLease, keepLease } from './keep-lease.ts'
 import { type Item, itemOf, itemsOf, KeyLanes, type Taken } from './key-lanes.ts'
@@ -296,8 +297,7 @@ export class PartitionRun implements Startable {
     if (await this.#calls.insist(tell)) this.#finish(taken)
   }
 
-  async #failed(taken: readonly Taken[], items: readonly Item[], thrown: unknown): Promise<void> {
-    const error = readable(thrown)
+  async #failed(taken: readonly Taken[], items: readonly Item[], error: unknown): Promise<void> {
     const { limits, counts, random, lease } = this.#options
     if (this.isLost || endsHandler(error, lease.epoch, this.#stop.signal.aborted)) return this.#lose()
     const [first] = items as [Item]
@@ -310,7 +310,7 @@ export class PartitionRun implements Startable {
     }
     first.attempts += 1
     const [only] = taken as [Taken]
-    if (error instanceof Unprocessable || first.attempts > limits.retries) return this.#bury(taken, reasonOf(error, first.attempts))
+    if (isInstance(error, Unprocessable) || first.attempts > limits.retries) return this.#bury(taken, reasonOf(error, first.attempts))
     counts.retried += 1
     this.#tell('retried', 1, reasonOf(error, first.attempts).code)
     const pauseMs = backoffMs(first.attempts - 1, limits.retryBaseMs, limits.retryMaxMs, random)

@@ -13,7 +13,7 @@
  * A message: waiting (for room) → queued → sent → kept, or refused with a reason.
  */
 import { tell } from '../std/diagnostics.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { type Appended, fullRetryAfterMs, isBlamed, type NewMessage, type QueueTopic, topicFull } from './contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
@@ -274,7 +274,7 @@ class Lane {
         this.#settle(open, answers)
         return
       } catch (error) {
-        const why = HeadraceError.is(error) ? error : new HeadraceError('engine-failed', String(error), { cause: error })
+        const why = headraceErrorOf(error, 'engine-failed')
         const blamed = open.filter(({ message }) => isBlamed(message, why))
         if (blamed.length > 0) {
           for (const pending of blamed) pending.refuse(why)

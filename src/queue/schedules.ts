@@ -10,7 +10,8 @@
 import type { Cron } from 'croner'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { checkNames } from '../std/bounds.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { checkQueueName } from './contract.ts'
 import type { PublishOptions } from './message.ts'
 
@@ -84,7 +85,7 @@ export class Schedules {
       try {
         return await this.#options.append(name, at, schedule)
       } catch (error) {
-        const why = HeadraceError.is(error) ? error : new HeadraceError('internal', String(error), { cause: error })
+        const why = headraceErrorOf(error, 'internal')
         if (tries >= triesMax || (!why.retryable && triesMax < Number.POSITIVE_INFINITY)) throw why
         if (why.code === 'queue-closed') return this.#stop()
         this.#options.onError(why)
@@ -101,6 +102,6 @@ async function parsed(name: string, { cron, timezone = 'UTC' }: Schedule): Promi
     parsed.nextRun()
     return parsed
   } catch (error) {
-    throw new HeadraceError('option-invalid', `The schedule '${name}' is not valid: ${(error as Error).message}`)
+    throw new HeadraceError('option-invalid', `The schedule '${name}' is not valid: ${errorMessage(error)}`)
   }
 }

@@ -9,6 +9,7 @@
  */
 import { pause } from '../std/backoff.ts'
 import { checkNames, checkWhole } from '../std/bounds.ts'
+import { errorMessage } from '../std/thrown.ts'
 import type { DeathReason, QueueMessage, QueueTopic } from './contract.ts'
 import { bodyOf } from './message.ts'
 import { trackHeader } from './partition.ts'
@@ -120,7 +121,7 @@ export class Reporter {
     try {
       return this.#text({ state: 'done', progress: this.#progress, result: result ?? null })
     } catch (error) {
-      const reason = { code: 'result-invalid', message: (error as Error).message, attempts: 0 }
+      const reason = { code: 'result-invalid', message: errorMessage(error), attempts: 0 }
       return this.#reasoned({ state: 'done', reason })
     }
   }

@@ -1,5 +1,6 @@
 /** The error that leaves Headrace: its code is one of `error-table.ts`. */
 import { type ErrorCode, errorTable } from './error-table.ts'
+import { errorMessage, fieldOf, isInstance, textFieldOf } from './thrown.ts'
 
 export interface ErrorOptions {
   /** Facts for the reader and for programs, as plain data. Never secrets. */
@@ -34,11 +35,16 @@ export class HeadraceError extends Error {
 
   /** The same error by shape, so that two copies of the package in one process understand each other. */
   static is(error: unknown): error is HeadraceError {
-    return error instanceof Error && error.name === 'HeadraceError' && 'code' in error && String(error.code) in errorTable
+    return (
+      isInstance(error, Error) &&
+      fieldOf(error, 'name') === 'HeadraceError' &&
+      Object.hasOwn(errorTable, textFieldOf(error, 'code')) &&
+      typeof fieldOf(error, 'message') === 'string'
+    )
   }
 }
 
-/** What an error says; handlers and clients may throw anything. */
-export function errorMessage(error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
+/** An error of ours as it is; anything else under `code`, with its reason as the message. */
+export function headraceErrorOf(thrown: unknown, code: ErrorCode): HeadraceError {
+  return HeadraceError.is(thrown) ? thrown : new HeadraceError(code, errorMessage(thrown), { cause: thrown })
 }

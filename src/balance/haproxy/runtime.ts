@@ -4,6 +4,7 @@
  */
 import { connect } from 'node:net'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { lastPrefix } from './configuration.ts'
 
 /** Longest wait for an answer, in milliseconds. */
@@ -87,7 +88,7 @@ export class Runtime {
       socket.setEncoding('utf8').on('data', (text: string) => {
         answer += text
       })
-      socket.once('error', (error: NodeJS.ErrnoException) => fail(reasons[error.code ?? ''] ?? error.message))
+      socket.once('error', (error: NodeJS.ErrnoException) => fail(reasons[error.code ?? ''] ?? errorMessage(error)))
       socket.once('end', () => resolve(answer))
     })
   }

@@ -9,7 +9,8 @@
  *     the rest     the value, as the serializer wrote it
  */
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
-import { errorMessage, HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 
 const format = 1
 const nameAt = 11

@@ -1,7 +1,8 @@
 /** One store behind its timeout and its breaker: a call answers in time, or says that the store is out. Never rejects. */
 import type { CacheStore } from '../contract.ts'
 import { tell } from '../../std/diagnostics.ts'
-import { errorMessage, HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import type { Core } from '../core.ts'
 import type { Wait } from '../deadlines.ts'
 
@@ -60,7 +61,7 @@ export class SafeStore {
     if (HeadraceError.is(lastError) && lastError.code === 'engine-refused') return lastError
     return new HeadraceError(
       'cache-unavailable',
-      `The cache store ${this.driver.name} does not answer${lastError instanceof Error ? `: ${lastError.message}` : ''}.`,
+      `The cache store ${this.driver.name} does not answer${lastError === null ? '' : `: ${errorMessage(lastError)}`}.`,
       { cause: lastError },
     )
   }

@@ -11,7 +11,8 @@
 import { createHash } from 'node:crypto'
 import { MemcacheClient } from 'memcache-client'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { errorMessage, HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 
 export interface MemcachedOptions {
   /** Default: memcached://127.0.0.1:11211 */

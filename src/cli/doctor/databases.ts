@@ -1,8 +1,8 @@
 /** Checks of a data directory with data in it: does a node use it, are its databases whole. */
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { errorMessage } from '../../std/errors.ts'
 import { bytes, count, counted } from '../terminal.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { type Finding, finding } from './finding.ts'
 
 export interface Contents {

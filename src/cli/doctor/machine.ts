@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { availableParallelism, totalmem } from 'node:os'
 import { bytes, count } from '../terminal.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { type Finding, finding } from './finding.ts'
 
 const nodeMin = [20, 20, 0] as const
@@ -41,7 +42,7 @@ export async function checkSqlite(): Promise<Finding> {
     return finding(
       'sqlite',
       'error',
-      `the driver does not load: ${error instanceof Error ? error.message.split('\n')[0] : String(error)}`,
+      `the driver does not load: ${errorMessage(error).split('\n')[0]}`,
       `Install the packages again on this machine (npm ci); they hold a binary for ${process.platform} ${process.arch}.`,
     )
   }

@@ -1,6 +1,7 @@
 /** What a command was answered, as a client of the HTTP interface sees it. */
 import type { Reply } from '../../client/exchange.ts'
 import { documentOf } from '../../client/problem.ts'
+import { textFieldOf } from '../../std/thrown.ts'
 
 export type JobKind = 'command' | 'query'
 
@@ -73,10 +74,9 @@ export function answerOf(status: number, body: string): Answer {
 }
 
 export function transportAnswer(error: unknown): Answer {
-  const code = (error as { code?: unknown }).code
   return {
     kind: 'transport',
-    code: typeof code === 'string' ? code : error instanceof Error ? error.name : 'unknown',
+    code: textFieldOf(error, 'code') || textFieldOf(error, 'name') || 'unknown',
     status: 0,
     body: '',
     position: null,

@@ -4,6 +4,7 @@ import type { Readable } from 'node:stream'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Random } from '../../std/random.ts'
 import { isThenable } from '../../std/thenable.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { importFile } from '../../node/app-file.ts'
 import { CliError, exitCodes } from '../exit.ts'
 
@@ -44,7 +45,7 @@ function expressionInputs(text: string, random: Random): NextInput {
     throw new CliError(
       exitCodes.usage,
       'input-invalid',
-      `--input is no expression: ${(error as Error).message}.`,
+      `--input is no expression: ${errorMessage(error)}.`,
       'Such as { sku: "sku-" + random.zipf(100), quantity: 1 }',
     )
   }
@@ -64,7 +65,7 @@ function generated(what: string, generator: Generator, random: Random): NextInpu
       const value = generator(index, random)
       return isThenable(value) ? Promise.resolve(value).then(textOf) : textOf(value)
     } catch (error) {
-      throw new CliError(exitCodes.usage, 'input-invalid', `${what} failed for i = ${index}: ${(error as Error).message}.`)
+      throw new CliError(exitCodes.usage, 'input-invalid', `${what} failed for i = ${index}: ${errorMessage(error)}.`)
     }
   }
 }

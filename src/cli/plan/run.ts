@@ -5,6 +5,7 @@ import { predictLanes } from '../../models/batches.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { NodesFigures } from '../load/nodes.ts'
 import { count, counted, duration, percent, table, type Terminal } from '../terminal.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { nodeBusy, type Plan, planOf, type Rates } from './plan.ts'
 
 export interface PlanFlags {
@@ -54,7 +55,7 @@ async function documentIn(file: string): Promise<LoadDocument> {
   try {
     content = file === '-' ? await text(process.stdin) : readFileSync(file, 'utf8')
   } catch (error) {
-    throw refuse(`Cannot read ${file}: ${(error as NodeJS.ErrnoException).code ?? String(error)}.`)
+    throw refuse(`Cannot read ${file}: ${(error as NodeJS.ErrnoException).code ?? errorMessage(error)}.`)
   }
   const name = file === '-' ? 'Standard input' : file
   let document: unknown

@@ -4,6 +4,7 @@ import { newMessage } from '../../queue/message.ts'
 import { queueLimitTable } from '../../queue/options.ts'
 import { statusOf } from '../../queue/status.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { Terminal } from '../terminal.ts'
 import { openGroup, type QueueFlags, withQueues } from './engine.ts'
@@ -71,7 +72,7 @@ function parsed(body: string): unknown {
   try {
     return JSON.parse(body)
   } catch (error) {
-    throw new HeadraceError('message-invalid', `The message must be JSON: ${(error as Error).message}`)
+    throw new HeadraceError('message-invalid', `The message must be JSON: ${errorMessage(error)}`)
   }
 }
 

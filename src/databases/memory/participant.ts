@@ -11,7 +11,7 @@
  * does not, or it arrives when the client has long given up.
  */
 import type { ReadDatabase } from '../contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError, headraceErrorOf } from '../../std/errors.ts'
 import type {
   Branch,
   BranchEnd,
@@ -191,7 +191,7 @@ export class MemoryParticipant implements Participant {
         await this.#back('statement')
         return answer
       } catch (error) {
-        session.vote ??= HeadraceError.is(error) ? error : new HeadraceError('sql-failed', String(error), { cause: error })
+        session.vote ??= headraceErrorOf(error, 'sql-failed')
         throw error
       }
     }

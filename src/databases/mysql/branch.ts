@@ -22,7 +22,8 @@
  *   waits for those that nobody awaited, and is held to their failures.
  */
 import type { Database } from '../contract.ts'
-import { errorMessage, HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { databaseOf } from '../sql/calls.ts'
 import { lentClient, mysqlMethods } from '../../connections/lend.ts'

@@ -1,6 +1,7 @@
 /** The client library `mysql2`: an optional peer dependency, loaded when the first participant connects. */
 import type { Connection, ConnectionOptions, Pool, PoolOptions } from 'mysql2/promise'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 
 export interface MysqlDriver {
   createPool(options: PoolOptions): Pool
@@ -14,11 +15,11 @@ export async function loadDriver(load: () => Promise<unknown> = () => import('my
   try {
     loaded = await load()
   } catch (error) {
-    const { code, message } = error as NodeJS.ErrnoException
+    const { code } = error as NodeJS.ErrnoException
     if (code !== 'ERR_MODULE_NOT_FOUND' && code !== 'MODULE_NOT_FOUND') throw error
     throw new HeadraceError(
       'engine-refused',
-      `The driver library of MySQL and MariaDB is not installed: npm install mysql2 (${message.split('\n')[0] ?? ''})`,
+      `The driver library of MySQL and MariaDB is not installed: npm install mysql2 (${errorMessage(error).split('\n')[0] ?? ''})`,
     )
   }
   const { default: named, ...others } = loaded as { default?: MysqlDriver } & MysqlDriver

@@ -7,6 +7,7 @@
  */
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage, isError } from '../../std/thrown.ts'
 
 /** What the client throws. */
 export interface MysqlClientError extends Error {
@@ -70,7 +71,7 @@ const refusals: ReadonlyMap<number, string> = new Map([
 
 /** Whether the connection is gone, so that nothing is known of what was under way on it. */
 export function isLost(error: unknown): boolean {
-  if (!(error instanceof Error)) return false
+  if (!isError(error)) return false
   const { fatal, errno: number, code } = error as MysqlClientError
   if (number !== undefined && number > 0 && number < 2000 && number !== 1053 && number !== 1927 && number !== 1077) return false
   return fatal === true || passing.has(number ?? 0) || /^(PROTOCOL_|E[A-Z]+$)/.test(code ?? '')
@@ -93,7 +94,7 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
   const { name, address } = context
   const client = error as MysqlClientError
   const number = client.errno !== undefined && client.errno > 0 ? client.errno : 0
-  const said = firstLine(client.sqlMessage ?? client.message ?? String(error))
+  const said = firstLine(client.sqlMessage ?? errorMessage(error))
   const details = {
     database: name,
     ...(number === 0 ? {} : { errno: number }),

@@ -8,6 +8,7 @@ import { checkWhole } from '../../std/bounds.ts'
 import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Mutex } from '../../std/mutex.ts'
+import { fieldOf, isError } from '../../std/thrown.ts'
 import { openDatabase } from '../../connections/sqlite.ts'
 import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
@@ -72,4 +73,4 @@ export function sqliteTransactions({ file, schema, timeoutMs = 5_000 }: SqliteTr
   }
 }
 
-const isSqlite = (error: unknown): boolean => error instanceof Error && 'sqliteExtendedCode' in error
+const isSqlite = (error: unknown): boolean => isError(error) && fieldOf(error, 'sqliteExtendedCode') !== undefined

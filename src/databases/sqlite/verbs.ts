@@ -13,6 +13,7 @@ import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructur
 import type { InsertOptions, Row, SelectOptions, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { isStorable } from '../../std/text.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import type { SqlVerb, Verb as VerbOf } from '../sql/calls.ts'
 import { columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../sql/rules.ts'
@@ -299,7 +300,7 @@ function rowsOf(statement: StatementSyncInstance, parameters: readonly Bound[]):
     try {
       return rowSetOf(statement.all(...parameters) as Row[])
     } catch (error) {
-      if (!(error instanceof Error && error.message.includes('too large to be represented'))) throw error
+      if (!errorMessage(error).includes('too large to be represented')) throw error
     }
   }
   statement.setReadBigInts(true)

@@ -19,6 +19,7 @@ import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import type { HomeCounts } from '../contract.ts'
 import { examine, type FileOptions } from './examine.ts'
 import { lockHome } from './lock.ts'
@@ -100,8 +101,9 @@ export async function copyApp(home: string, folder: string): Promise<Copied> {
 
 /** What SQLite or the file system says of a copy, as an error of the table. */
 export function copyError(error: unknown): unknown {
-  const { syscall, code, message } = error as NodeJS.ErrnoException
-  if (syscall !== undefined) return new HeadraceError(code === 'ENOSPC' ? 'disk-full' : 'data-unreadable', message, { cause: error })
+  const { syscall, code } = error as NodeJS.ErrnoException
+  if (syscall !== undefined)
+    return new HeadraceError(code === 'ENOSPC' ? 'disk-full' : 'data-unreadable', errorMessage(error), { cause: error })
   return code === 'ERR_SQLITE_ERROR' ? sqliteError('of the app or its copy', error) : error
 }
 

@@ -13,6 +13,7 @@ import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../std/client-name.ts'
+import { errorMessage, textFieldOf } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import { Batch } from './batch.ts'
 import { type OpenSession, type PostgresClient, PostgresLockSession } from './session.ts'
@@ -325,8 +326,8 @@ function endOf(row: Record<string, unknown>): LockEnd {
 
 function explained(what: string, error: unknown): HeadraceError {
   if (error instanceof HeadraceError) return error
-  const { message, code = '' } = error as { message: string; code?: string }
-  const said = (message ?? '').split('\n')[0]?.slice(0, 200) ?? ''
+  const code = textFieldOf(error, 'code')
+  const said = errorMessage(error, 200).split('\n')[0] ?? ''
   if (code.startsWith('28'))
     return new HeadraceError('engine-refused', `PostgreSQL refused the user or password while ${what}. Correct them in its url.`)
   if (code === '3D000') return new HeadraceError('engine-refused', `PostgreSQL: ${said}. Correct the database in its url.`)

@@ -7,6 +7,7 @@
  */
 import { HeadraceError } from '../../std/errors.ts'
 import { isThenable } from '../../std/thenable.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { FencedError, type Fenceable } from '../contract.ts'
 
 /** The part of a synchronous SQLite client that is used here. */
@@ -45,7 +46,7 @@ export function sqliteFence(database: SqliteFenceDatabase, lease: Fenceable): vo
       throw new FencedError(key, token, seen?.token)
     }
   } catch (error) {
-    if (!/no such table: (main\.)?headrace_fence/.test((error as Error).message)) throw error
+    if (!/no such table: (main\.)?headrace_fence/.test(errorMessage(error))) throw error
     throw new HeadraceError('sql-failed', 'The table headrace_fence is missing: run sqliteFenceSql once.')
   }
 }

@@ -19,7 +19,7 @@ import { type Published, TopicProducer } from '../../queue/producer.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { tell } from '../../std/diagnostics.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError, headraceErrorOf } from '../../std/errors.ts'
 import { within } from '../../std/within.ts'
 import { type Accepted, type Checked, check } from '../accept.ts'
 import { retriesDefault } from '../judgement.ts'
@@ -301,7 +301,7 @@ export class CommandQueue {
    * others have sent becomes a dead letter of the queue.
    */
   async #refuse(message: QueueMessage, command: CommandMessage | null, error: unknown, delivery: Delivery): Promise<void> {
-    const known = HeadraceError.is(error) ? error : new HeadraceError('message-invalid', String(error), { cause: error })
+    const known = headraceErrorOf(error, 'message-invalid')
     if (command === null) return this.#bury(message, known, delivery)
     const definition = this.#definition.commands.get(command.command) ?? null
     if (!hopeless.includes(known.code)) {

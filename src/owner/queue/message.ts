@@ -26,6 +26,7 @@ import { digestOf } from '../../std/hash.ts'
 import { jsonDepth, jsonText } from '../../std/json.ts'
 import { traceparentIn } from '../../std/traceparent.ts'
 import { digestOfJson } from '../../std/json-digest.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import type { Accepted, Checked } from '../accept.ts'
 import { scopedId } from '../outcome.ts'
 
@@ -74,7 +75,7 @@ export function commandIn(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 
   try {
     value = JSON.parse(body)
   } catch (error) {
-    throw new HeadraceError('body-not-json', `The body is not JSON: ${(error as Error).message}`)
+    throw new HeadraceError('body-not-json', `The body is not JSON: ${errorMessage(error)}`)
   }
   if (jsonDepth(value, jsonDepthMax) > jsonDepthMax)
     throw new HeadraceError('body-too-deep', `The input is nested more than ${jsonDepthMax} levels deep.`)

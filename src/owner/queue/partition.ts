@@ -19,11 +19,12 @@
  */
 import { setMaxListeners } from 'node:events'
 import { tell } from '../../std/diagnostics.ts'
-import { errorMessage, type HeadraceError } from '../../std/errors.ts'
+import type { HeadraceError } from '../../std/errors.ts'
 import type { QueueLease, QueueMessage, QueueTopic } from '../../queue/contract.ts'
 import { endsLease, keepLease } from '../../queue/keep-lease.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { abortable } from '../abortable.ts'
 import { commandGroup } from './message.ts'
 import { HeldBack } from './held-back.ts'

@@ -4,6 +4,7 @@
  * packages is needed here.
  */
 import { HeadraceError } from '../../std/errors.ts'
+import { fieldOf } from '../../std/thrown.ts'
 import { postgresError, sqlState } from '../../connections/postgres-errors.ts'
 
 type Rows = readonly Readonly<Record<string, unknown>>[]
@@ -23,7 +24,7 @@ export async function callWithin(transaction: unknown, text: string, values: Val
     return (Array.isArray(answer) ? answer : (answer as { readonly rows: Rows }).rows) as Rows
   } catch (thrown) {
     // Drizzle wraps what its driver throws.
-    const error = (thrown as Error | null)?.cause ?? thrown
+    const error = fieldOf(thrown, 'cause') ?? thrown
     if (sqlState(error) === '42883' || sqlState(error) === '3F000')
       throw new HeadraceError(
         'tables-missing',

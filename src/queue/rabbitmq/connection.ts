@@ -18,7 +18,8 @@ import { tell } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
-import { connectError, messageOf, queueClosed } from './errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
+import { connectError, queueClosed } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 
 const reconnectBaseMs = 50
@@ -165,7 +166,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
       if (error !== undefined && !this.isClosed) {
         this.#lastError = connectError(this.#options.target, error)
         this.#notice(
-          `The ${this.#role} connection to RabbitMQ at ${this.#options.target.address} was lost: ${this.#options.target.clean(messageOf(error))}`,
+          `The ${this.#role} connection to RabbitMQ at ${this.#options.target.address} was lost: ${this.#options.target.clean(errorMessage(error))}`,
         )
       }
       this.#lose(model)

@@ -3,21 +3,20 @@
  * leaves this folder, not even as a cause; no message carries a password.
  */
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage, fieldOf } from '../../std/thrown.ts'
 import type { Target } from './options.ts'
 
 /** An error of the client may carry the reply code of the broker. */
 export function replyCode(error: unknown): number | null {
-  const code = typeof error === 'object' && error !== null && 'code' in error ? error.code : null
+  const code = fieldOf(error, 'code')
   return typeof code === 'number' ? code : null
 }
-
-export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
 
 /** Why a connection could not be opened. */
 export function connectError(target: Target, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
-  const said = messageOf(error)
+  const said = errorMessage(error)
   if (/ACCESS[_-]REFUSED|Login was refused/i.test(said))
     return new HeadraceError('engine-refused', `${where} refused the user '${target.username}' or its password. Correct them in its url.`)
   // The client tells only that the broker closed the connection instead of opening the virtual host.
@@ -39,7 +38,7 @@ export function connectError(target: Target, error: unknown): HeadraceError {
 export function channelError(target: Target, what: string, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
-  const said = target.clean(messageOf(error))
+  const said = target.clean(errorMessage(error))
   switch (replyCode(error)) {
     case 403:
       return new HeadraceError(

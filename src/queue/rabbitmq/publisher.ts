@@ -19,9 +19,10 @@ import { HeadraceError } from '../../std/errors.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { Deque } from '../../std/deque.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import type { RabbitConnection } from './connection.ts'
-import { channelError, messageOf, queueClosed, reasonIn, replyCode } from './errors.ts'
+import { channelError, queueClosed, reasonIn, replyCode } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 import { ConfirmWindow } from './window.ts'
 
@@ -305,7 +306,7 @@ export class Publisher {
   /** Ends the calls whose message made the broker close the channel. */
   #blame(why: unknown): void {
     const { target } = this.#options
-    const said = target.clean(messageOf(why))
+    const said = target.clean(errorMessage(why))
     const code = replyCode(why)
     const size = code === 406 ? /message size \d+ is larger than (?:configured )?max size (\d+)/.exec(said) : null
     if (size !== null) {

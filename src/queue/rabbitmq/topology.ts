@@ -22,10 +22,11 @@
  */
 import type { Channel } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { partitionName, partitionsDiffer, type TopicOptions } from '../contract.ts'
 import { allPartitions } from '../partition.ts'
 import { answered } from './calls.ts'
-import { messageOf, reasonIn, replyCode } from './errors.ts'
+import { reasonIn, replyCode } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 
 /**
@@ -136,7 +137,7 @@ async function declared(
   lengthDiffers?: (current: number) => HeadraceError,
 ): Promise<void> {
   const translated = work.catch((error: unknown) => {
-    const reason = reasonIn(messageOf(error))
+    const reason = reasonIn(errorMessage(error))
     if (replyCode(error) !== 406 || !/inequivalent|not equivalent/.test(reason)) throw error
     const length = /x-max-length.*current is '(\d+)'/.exec(reason)?.[1]
     if (length !== undefined && lengthDiffers !== undefined) throw lengthDiffers(Number(length))

@@ -22,6 +22,7 @@
  */
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { gidPattern } from '../../databases/participant-contract.ts'
 import { StepRefused } from '../orchestrator/records.ts'
 
@@ -253,7 +254,7 @@ export async function receiveCall({ headers, transaction, handlers }: ReceiveOpt
     const { answer } = await transaction((database) => barrier(database, call, () => handler(database, call)))
     return { status: 200, body: answer ?? null }
   } catch (error) {
-    if (StepRefused.is(error)) return { status: 409, body: { code: error.code, message: error.message } }
+    if (StepRefused.is(error)) return { status: 409, body: { code: error.code, message: errorMessage(error) } }
     if (HeadraceError.is(error)) return { status: error.status, body: { code: error.code, message: error.message } }
     return { status: 500, body: { code: 'service-failed', message: 'The service failed.' } }
   }

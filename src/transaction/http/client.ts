@@ -19,6 +19,7 @@ import { backoffMs, pause } from '../../std/backoff.ts'
 import { jsonDepth } from '../../std/json.ts'
 import { callHeaders } from './barrier.ts'
 import { checkNames } from '../../std/bounds.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { Permits } from '../permits.ts'
 
 export interface HttpClientOptions {
@@ -239,8 +240,8 @@ class UndiciClient implements HttpClient {
     } catch (error) {
       if (HeadraceError.is(error)) throw error
       if (call.signal?.aborted === true) throw aborted(call.signal)
-      const why = over.signal.aborted ? String((over.signal.reason as Error).message) : String((error as Error).message)
-      throw new HeadraceError('service-failed', `${url.origin} failed: ${why.slice(0, 200)}. It may have been done.`, { cause: error })
+      const why = errorMessage(over.signal.aborted ? over.signal.reason : error, 200)
+      throw new HeadraceError('service-failed', `${url.origin} failed: ${why}. It may have been done.`, { cause: error })
     } finally {
       endLimit?.()
       call.signal?.removeEventListener('abort', leave)

@@ -23,6 +23,7 @@ import { clientName } from '../../std/client-name.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { inTime, processClock, type TransactionClock } from '../clock.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
+import { isInstance } from '../../std/thrown.ts'
 import { Permits } from '../permits.ts'
 import { Census } from './census.ts'
 import type { RunDefinition } from './definition.ts'
@@ -359,12 +360,12 @@ class LogOrchestrator implements Orchestrator {
       await run.end(status, error)
       this.#ended(stored, status, error)
     } catch (error) {
-      if (error instanceof RunLeft) {
+      if (isInstance(error, RunLeft)) {
         // What is known already need not be done again by the next owner.
         if (error.why === 'closing' && !run.left.aborted) await run.flush()
         throw error
       }
-      const why = error instanceof ParkRun ? error.error : { ...runError(error), code: 'internal' }
+      const why = isInstance(error, ParkRun) ? error.error : { ...runError(error), code: 'internal' }
       await run.end('parked', why)
       this.#ended(stored, 'parked', why)
     }

@@ -6,7 +6,8 @@
  * calls were begun, which ended and how, and what was decided. Nothing else is
  * kept, so any process goes on from where the journal ends.
  */
-import { errorMessage, HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage, fieldOf, isInstance } from '../../std/thrown.ts'
 
 /** Why something failed, as it is kept. */
 export interface RunError {
@@ -129,9 +130,7 @@ export function parseRecord(text: string): RunRecord {
 
 /** Any error in the words of a record. */
 export function runError(error: unknown, branch = '', operation = ''): RunError {
-  const code = codeOf(error)
-  const message = errorMessage(error)
-  return { branch, operation, code, message: message.slice(0, messageLengthMax) }
+  return { branch, operation, code: codeOf(error), message: errorMessage(error, messageLengthMax) }
 }
 
 function codeOf(error: unknown): string {
@@ -163,7 +162,7 @@ export class StepRefused extends Error {
 
   /** By its shape, so that two copies of the package in one process understand each other. */
   static is(error: unknown): error is StepRefused {
-    return error instanceof Error && error.name === 'StepRefused' && 'code' in error && typeof error.code === 'string'
+    return isInstance(error, Error) && fieldOf(error, 'name') === 'StepRefused' && typeof fieldOf(error, 'code') === 'string'
   }
 }
 

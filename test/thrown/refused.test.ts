@@ -1,0 +1,70 @@
+/**
+ * Where `localhost` has two addresses and both refuse, Node.js throws an
+ * AggregateError without a message. Every engine must still say why.
+ */
+import dns from 'node:dns'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { createCache } from '../../src/cache/index.ts'
+import { memcachedCache } from '../../src/entries/memcached.ts'
+import { mysql } from '../../src/entries/mysql.ts'
+import { postgres, postgresLocks, postgresQueue } from '../../src/entries/postgres.ts'
+import { rabbitmqQueue } from '../../src/entries/rabbitmq.ts'
+import { redisLocks } from '../../src/entries/redis.ts'
+import { createLocks, type LockEngine } from '../../src/lock/index.ts'
+import type { QueueEngine } from '../../src/queue/contract.ts'
+import { createQueue } from '../../src/queue/index.ts'
+import { createHttpClient } from '../../src/transaction/index.ts'
+import { afterTest, errorOf } from '../support/apps.ts'
+import { nowhere } from '../support/nowhere.ts'
+
+const host = nowhere.replace('127.0.0.1', 'localhost')
+
+/** Not every machine gives `localhost` two addresses. Both of these lead to `nowhere`, and the sockets are real. */
+const addresses = [
+  { address: '::ffff:127.0.0.1', family: 6 },
+  { address: '127.0.0.1', family: 4 },
+]
+
+beforeAll(() => {
+  const { lookup } = dns
+  vi.spyOn(dns, 'lookup').mockImplementation(((name: string, options: dns.LookupAllOptions, done: (...answer: unknown[]) => void) =>
+    name === 'localhost' && options.all ? process.nextTick(done, null, addresses) : lookup(name, options, done)) as typeof lookup)
+})
+afterAll(() => void vi.restoreAllMocks())
+
+function closing<T extends { close(): unknown }>(thing: T): T {
+  afterTest(() => thing.close())
+  return thing
+}
+
+const declare = (engine: QueueEngine): Promise<unknown> => closing(createQueue({ engine, onError() {} })).declare('a')
+const acquire = (engine: LockEngine): Promise<unknown> => closing(createLocks(engine)).acquire('a', { waitMs: 0 })
+const read = async (handle: ReturnType<typeof mysql | typeof postgres>): Promise<unknown> => closing(await handle.connect()).migrate()
+
+it.each<[string, () => Promise<unknown>]>([
+  ['a queue on RabbitMQ', () => declare(rabbitmqQueue({ url: `amqp://${host}`, timeoutMs: 500 }))],
+  ['a queue on PostgreSQL', () => declare(postgresQueue({ url: `postgres://a@${host}/a` }))],
+  ['locks on Redis', () => acquire(redisLocks({ url: `redis://${host}` }))],
+  ['locks on PostgreSQL', () => acquire(postgresLocks({ url: `postgres://a@${host}/a` }))],
+  ['a database on PostgreSQL', () => read(postgres('a', { url: `postgres://a@${host}/a` }))],
+  ['a database on MySQL', () => read(mysql('a', { url: `mysql://a@${host}/a` }))],
+  [
+    'a cache on Memcached',
+    () => closing(createCache({ store: memcachedCache({ url: `memcached://${host}` }), l1TtlMsWithoutBus: 1 })).invalidate('a'),
+  ],
+  [
+    'a service over HTTP',
+    () =>
+      closing(createHttpClient({ allow: [`http://${host}`] })).call({
+        url: `http://${host}`,
+        gid: 'a:a',
+        branch: 'a',
+        operation: 'do',
+        attempt: 1,
+        idempotencyKey: 'a',
+        retriesMax: 0,
+      }),
+  ],
+])('%s says that the connection was refused', async (_name, call) => {
+  expect((await errorOf(call())).message).toContain('ECONNREFUSED')
+})

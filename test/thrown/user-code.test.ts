@@ -1,0 +1,171 @@
+/** Wherever code of the user runs, it may throw anything: the work fails as for any error, with a reason, and all else goes on. */
+import { join } from 'node:path'
+import { pino } from 'pino'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { createCache } from '../../src/cache/index.ts'
+import { ClientError, createClient } from '../../src/client/index.ts'
+import { createServer } from '../../src/edge/index.ts'
+import { sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
+import { accept, command, defineApp, query } from '../../src/index.ts'
+import { createLocks } from '../../src/lock/index.ts'
+import { logEvents } from '../../src/observe/log.ts'
+import { createQueue } from '../../src/queue/index.ts'
+import { createOrchestrator, defineSaga, defineTcc, defineThreePhase, receiveCall } from '../../src/transaction/index.ts'
+import { afterTest, errorOf, started, temporaryFolder } from '../support/apps.ts'
+import { nowhere } from '../support/nowhere.ts'
+import { oddThrows } from '../support/odd-throws.ts'
+
+const input = z.object({ at: z.number() })
+const reasons = oddThrows.map(({ reason }) => reason)
+const places = [...oddThrows.keys()]
+const file = (): string => join(temporaryFolder(), 'data.sqlite')
+const nothing = (): void => {}
+
+function fail({ at }: { readonly at: number }): never {
+  throw oddThrows[at]?.make()
+}
+
+function closing<T extends { close(): unknown }>(thing: T): T {
+  afterTest(() => thing.close())
+  return thing
+}
+
+function memoryPino() {
+  const lines: { readonly msg: string }[] = []
+  return { lines, logger: pino({ level: 'warn' }, { write: (line) => void lines.push(JSON.parse(line)) }) }
+}
+
+describe('an app', () => {
+  const common = { input, key: () => 'k', retries: 0 }
+
+  it('makes a dead letter of a command whose handler throws, and logs it', async () => {
+    const run = command('odd.run', { ...common, run: ({ input }) => fail(input) })
+    const decide = command('odd.decide', { ...common, load: nothing, decide: (_state, given) => fail(given), save: nothing })
+    const app = await started(defineApp({ name: 'odd', commands: [run, decide], dataDir: temporaryFolder() }))
+    const { lines, logger } = memoryPino()
+    afterTest(logEvents('odd', logger, { linesMax: 1_000 }))
+    for (const each of [run, decide])
+      for (const at of places) {
+        const { position } = await app.submit(each, { at })
+        expect(await app.deadLetters.get(position)).toMatchObject({ code: 'handler-failed', message: reasons[at] })
+      }
+    expect(lines.filter(({ msg }) => msg.startsWith('A command failed alone'))).toHaveLength(places.length)
+  })
+
+  it('refuses a call whose key function, schema or query throws', async () => {
+    const key = command('odd.key', { input, key: fail, run: () => accept() })
+    const schema = command('odd.schema', { ...common, input: input.refine(fail), run: () => accept() })
+    const get = query('odd.get', { input, load: fail })
+    const app = await started(defineApp({ name: 'odd', commands: [key, schema], queries: [get], dataDir: temporaryFolder() }))
+    for (const at of places) {
+      const errors = await Promise.all([app.submit(key, { at }), app.submit(schema, { at }), app.query(get, { at })].map(errorOf))
+      expect(errors.map(({ code }) => code)).toEqual(['handler-failed', 'handler-failed', 'query-failed'])
+      for (const { message } of errors) expect(message).toContain(`failed: ${reasons[at]}`)
+    }
+  })
+
+  it('answers with a problem, and logs it, when identify or a query throws behind HTTP', async () => {
+    const app = await started(
+      defineApp({
+        name: 'odd',
+        commands: [command('odd.run', { ...common, run: () => accept() })],
+        queries: [query('odd.get', { input: z.object({ at: z.coerce.number() }), load: fail })],
+        identify: {
+          headers: ['x-at'],
+          check: ({ headers }) => (headers['x-at'] === undefined ? { tenant: 't', caller: {} } : fail({ at: Number(headers['x-at']) })),
+        },
+        dataDir: temporaryFolder(),
+      }),
+    )
+    const { lines, logger } = memoryPino()
+    const server = closing(createServer(app, { logger }))
+    for (const at of places) {
+      const url = `/queries/odd.get?at=${at}`
+      expect((await server.inject({ url })).json()).toMatchObject({ code: 'query-failed' })
+      expect((await server.inject({ url, headers: { 'x-at': String(at) } })).json()).toMatchObject({ code: 'identify-failed' })
+    }
+    expect(lines).toHaveLength(2 * places.length)
+  })
+})
+
+it('a consumer makes a dead letter of a message whose handler throws, and goes on', async () => {
+  const queue = closing(createQueue({ engine: sqliteQueue({ file: file() }) }))
+  const topic = await queue.declare('odd', { partitions: 1 })
+  await queue.consumer.run<{ at: number }>('odd', async ({ value }) => fail(value), { retries: 1, retryBaseMs: 1 })
+  for (const at of places) await queue.producer.publish('odd', { at }, { key: 'k' })
+  await expect.poll(async () => (await topic.deadLetters()).length).toBe(places.length)
+  expect((await topic.deadLetters()).map(({ reason }) => reason.message)).toEqual(reasons)
+})
+
+describe('a run whose step throws is undone, not parked', () => {
+  const once = { retriesMax: 0 }
+  const step = ({ input }: { readonly input: { readonly at: number } }): never => fail(input)
+  const runs = {
+    saga: defineSaga('odd', { input, steps: (saga) => saga.step('a', { do: step, undo: nothing, ...once }) }),
+    TCC: defineTcc('odd', {
+      input,
+      participants: (tcc) => tcc.participant('a', { try: step, confirm: nothing, cancel: nothing, tryLimits: once }),
+    }),
+    'three-phase commit': defineThreePhase('odd', {
+      input,
+      participants: { a: { canCommit: step, preCommit: nothing, doCommit: nothing, abort: nothing, voteLimits: once } },
+    }),
+  }
+
+  it.each(Object.entries(runs))('%s', async (_kind, run) => {
+    const orchestrator = closing(createOrchestrator({ deployment: 'odd', log: sqliteSagaLog({ file: file() }), runs: [run] }))
+    const ends = await Promise.all(places.map(async (at) => (await orchestrator.start(run, `run-${at}`, { at })).wait()))
+    expect(ends).toMatchObject(reasons.map((message) => ({ status: 'undone', error: { message } })))
+  })
+})
+
+describe('the caller gets the very thing that was thrown', () => {
+  async function passesThrough(call: (run: () => never) => Promise<unknown>): Promise<void> {
+    // biome-ignore lint/suspicious/noThenProperty: a promise that is resolved with it never ends
+    for (const { name, make } of [...oddThrows, { name: 'a thenable', make: () => ({ then: nothing }) }]) {
+      const thrown = make()
+      const same = await call(() => {
+        throw thrown
+      }).catch((error: unknown) => error === thrown)
+      expect(same, name).toBe(true)
+    }
+  }
+
+  it('by the load of a cache', async () => {
+    const cache = closing(createCache({}))
+    let keys = 0
+    await passesThrough((run) => cache.get(`key-${keys++}`, run))
+  })
+
+  it('under a lock', async () => {
+    const locks = closing(createLocks(sqliteLocks({ file: file() })))
+    await passesThrough((run) => locks.using('key', run))
+  })
+
+  it('in a transaction of SQLite', async () => {
+    await passesThrough(closing(sqliteTransactions({ file: file() })).transact)
+  })
+})
+
+it('a service answers 500 when its transaction throws', async () => {
+  const headers = { 'headrace-gid': 'odd_1', 'headrace-branch': 'a', 'headrace-operation': 'do', 'headrace-attempt': '1' }
+  for (const at of places)
+    expect(await receiveCall({ headers, transaction: () => fail({ at }), handlers: { do: nothing } })).toMatchObject({ status: 500 })
+})
+
+it('a client fails with an error of its own when its fetch throws', async () => {
+  const app = defineApp({
+    name: 'odd',
+    commands: [command('odd.run', { input, key: () => 'k', run: () => accept() })],
+    queries: [query('odd.get', { input, load: fail })],
+  })
+  await Promise.all(
+    places.map(async (at) => {
+      const client = createClient<typeof app>({ urls: [`http://${nowhere}`], timeoutMs: 100, fetch: async () => fail({ at }) })
+      const error = await client.query.odd.get({ at }).catch((error: unknown) => error)
+      expect(error).toBeInstanceOf(ClientError)
+      expect(error).toMatchObject({ message: expect.stringMatching(/gave no answer: [^.]/) })
+    }),
+  )
+})
