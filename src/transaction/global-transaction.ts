@@ -151,15 +151,14 @@ export class OpenTransaction implements GlobalTransaction {
     await this.#branches.close()
     const plan = this.explain()
     const { vote } = this.#branches
-    if (vote !== null) throw await this.#undone(vote.error, plan, [{ participant: vote.participant, kind: 'statement' }])
-    if (plan.protocol === 'unavailable')
-      throw await this.#undone(new HeadraceError('protocol-unavailable', plan.reasons.join(' ')), plan, [])
+    if (vote !== null) return this.#fail(vote.error, plan, [{ participant: vote.participant, kind: 'statement' }])
+    if (plan.protocol === 'unavailable') return this.#fail(new HeadraceError('protocol-unavailable', plan.reasons.join(' ')), plan, [])
     const external = this.home !== null && this.#parts.deployment.isExternal(this.home)
     if (external !== (decide !== undefined)) {
       const message = external
         ? `${this.home} keeps the decision outside of the databases: give commit() a decide function.`
         : 'decide() needs a log outside of the databases as home: begin({ home }).'
-      throw await this.#undone(new HeadraceError('option-invalid', message), plan, [])
+      return this.#fail(new HeadraceError('option-invalid', message), plan, [])
     }
     await this.#prepare(plan)
     const decided = await this.#decide(plan, decide)
@@ -172,9 +171,7 @@ export class OpenTransaction implements GlobalTransaction {
       this.#state = 'committing'
       const plan = this.explain()
       const vote = this.#branches.vote
-      this.#ending = this.#undone(cause, plan, vote === null ? [] : [{ participant: vote.participant, kind: 'statement' }]).then(
-        () => undefined,
-      )
+      this.#ending = this.#undo(cause, plan, vote === null ? [] : [{ participant: vote.participant, kind: 'statement' }])
     }
     await this.#ending
   }
@@ -214,8 +211,8 @@ export class OpenTransaction implements GlobalTransaction {
       vote.status === 'rejected' ? [{ participant: plan.prepare[index] as string, kind: 'prepare' }] : [],
     )
     const no = votes.find((vote) => vote.status === 'rejected')
-    if (no !== undefined) throw await this.#undone(await this.#whyRefused(no.reason), plan, failures, true)
-    if (this.#start.cutoff.cut) throw await this.#undone(this.#start.cutoff.reason, plan, [], true)
+    if (no !== undefined) return this.#fail(await this.#whyRefused(no.reason), plan, failures, true)
+    if (this.#start.cutoff.cut) return this.#fail(this.#start.cutoff.reason, plan, [], true)
   }
 
   /** Returns only when 'commit' is durable. */
@@ -237,9 +234,9 @@ export class OpenTransaction implements GlobalTransaction {
       const culprit = plan.commit ?? plan.home
       const failures: Failure[] = culprit !== null && deployment.participants.has(culprit) ? [{ participant: culprit, kind: 'commit' }] : []
       const unknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
-      if (!unknown) throw await this.#undone(decide === undefined ? await this.#whyRefused(error) : error, plan, failures, true)
+      if (!unknown) return this.#fail(decide === undefined ? await this.#whyRefused(error) : error, plan, failures, true)
       // No branch is prepared, so home has no decision to ask for: only the caller can look at its own commit.
-      if (decide !== undefined && plan.prepare.length === 0) throw await this.#undone(error, plan, [])
+      if (decide !== undefined && plan.prepare.length === 0) return this.#fail(error, plan, [])
       await this.#settle(plan, error, failures)
     }
     crashPoint('transaction.after-decision')
@@ -314,8 +311,14 @@ export class OpenTransaction implements GlobalTransaction {
     return { finished, finishing }
   }
 
-  /** Undoes every branch, and returns the error to throw. `prepared`: branches of the plan may be prepared. */
-  async #undone(error: unknown, plan: Plan, failures: readonly Failure[], prepared = false): Promise<unknown> {
+  /** The error is thrown, never returned: a promise would look at its `then`, and code of the user may throw anything. */
+  async #fail(error: unknown, plan: Plan, failures: readonly Failure[], prepared = false): Promise<never> {
+    await this.#undo(error, plan, failures, prepared)
+    throw error
+  }
+
+  /** Undoes every branch. `prepared`: branches of the plan may be prepared. */
+  async #undo(error: unknown, plan: Plan, failures: readonly Failure[], prepared = false): Promise<void> {
     const { clock, phaseTwo, limits, live } = this.#parts
     this.#breaker.abort(error)
     await this.#branches.abort(this.#beyond)
@@ -327,7 +330,7 @@ export class OpenTransaction implements GlobalTransaction {
         : phaseTwo.finish({ gid: this.gid, verdict: 'abort', participants: names, home: plan.home, forgetHome: plan.home !== null })
     void ending.then(() => live.delete(this.gid))
     if (names.length > 0) await inTime(clock, ending, limits.phase2WaitMs, false)
-    return this.#told(error, plan, 'aborted', failures)
+    this.#told(error, plan, 'aborted', failures)
   }
 
   /** The engine reports only a conflict; when recovery of another process decided first, the error should say so. */

@@ -6,12 +6,12 @@ import { z } from 'zod'
 import { createCache } from '../../src/cache/index.ts'
 import { ClientError, createClient } from '../../src/client/index.ts'
 import { createServer } from '../../src/edge/index.ts'
-import { sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
+import { sqlite, sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
 import { accept, command, defineApp, query } from '../../src/index.ts'
 import { createLocks } from '../../src/lock/index.ts'
 import { logEvents } from '../../src/observe/log.ts'
 import { createQueue } from '../../src/queue/index.ts'
-import { createOrchestrator, defineSaga, defineTcc, defineThreePhase, receiveCall } from '../../src/transaction/index.ts'
+import { createCoordinator, createOrchestrator, defineSaga, defineTcc, defineThreePhase, receiveCall } from '../../src/transaction/index.ts'
 import { afterTest, errorOf, started, temporaryFolder } from '../support/apps.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { oddThrows } from '../support/odd-throws.ts'
@@ -145,6 +145,11 @@ describe('the caller gets the very thing that was thrown', () => {
 
   it('in a transaction of SQLite', async () => {
     await passesThrough(closing(sqliteTransactions({ file: file() })).transact)
+  })
+
+  it('in a transaction of a coordinator', async () => {
+    const coordinator = closing(await createCoordinator({ deployment: 'odd', databases: [sqlite('data', { file: file() })] }))
+    await passesThrough((run) => coordinator.transaction({ databases: ['data'] }, run))
   })
 })
 
