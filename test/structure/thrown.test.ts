@@ -1,0 +1,26 @@
+import { describe, expect, test } from 'vitest'
+import { sources } from './tree.ts'
+
+/** Each gives an empty reason for something that may be thrown, or throws itself. */
+const ownWays = [
+  /\bString\((?:error|cause|thrown)\)/,
+  /\$\{(?:error|cause|thrown)\}/,
+  /\bas (?:Error|NodeJS\.ErrnoException)\b[^()]*\)\??\.message\b/,
+  /\bmessage\b[^=]*\} = (?:error|cause|thrown) as\b/,
+  /\binstanceof Error\b.*\.message\b/,
+  /!\((?:error|cause|thrown) instanceof Error\)/,
+]
+
+/** Files that still have a way of their own. */
+const exempt: readonly string[] = ['src/cli/log.ts', 'src/edge/body.ts', 'src/node/app-file.ts']
+
+describe('what was thrown', () => {
+  test('becomes a reason by errorMessage of src/std/thrown.ts, and in no other way', () => {
+    const found = sources()
+      .filter(({ name }) => !name.endsWith('conformance.ts') && !exempt.includes(name))
+      .flatMap(({ name, text }) =>
+        text.split('\n').flatMap((line, at) => (ownWays.some((way) => way.test(line)) ? [`${name}:${at + 1}: ${line.trim()}`] : [])),
+      )
+    expect(found).toEqual([])
+  })
+})
