@@ -11,6 +11,7 @@
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
 import { HeadraceError } from '../std/errors.ts'
+import { singleValue } from '../std/repeated-field.ts'
 import type { CommandAddress, OutcomeState } from '../link/contract.ts'
 import { pendingDocument } from './answers.ts'
 import type { Edge } from './edge.ts'
@@ -23,7 +24,7 @@ export function wantsEvents(accept: string | undefined): boolean {
 }
 
 export function lastEventWasOutcome(header: string | readonly string[] | undefined): boolean {
-  return header === outcomeEventId
+  return header !== undefined && singleValue(header) === outcomeEventId
 }
 
 /** Starts an event stream. Throws 'streams-full' and 'stopping'. */

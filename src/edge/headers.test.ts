@@ -28,6 +28,26 @@ describe('the Idempotency-Key', () => {
     )
   })
 
+  test('names the same id when it is sent twice, and is refused beside another key', () => {
+    const key = fc.oneof(visible, fc.string({ unit: fc.constantFrom('a', ',', '"', '\\'), minLength: 1, maxLength: 4 }))
+    const written = (id: string, bare: boolean): string => (bare && !id.startsWith('"') ? id : JSON.stringify(id))
+    fc.assert(
+      fc.property(key, key, fc.boolean(), fc.boolean(), (id, other, bare, otherBare) => {
+        expect(readIdempotencyKey(written(id, bare))).toBe(id)
+        expect(readIdempotencyKey(`${written(id, bare)}, ${written(id, otherBare)}`)).toBe(id)
+        if (other !== id)
+          expect(() => readIdempotencyKey([written(id, bare), written(other, otherBare)])).toThrow('2 Idempotency-Key header fields')
+      }),
+      { numRuns: 500, examples: [['a","a', 'a', true, true]] },
+    )
+  })
+
+  test('with a comma is one key, unless quotes show two', () => {
+    expect(readIdempotencyKey('k1,k1')).toBe('k1,k1')
+    expect(readIdempotencyKey('"k1","k1"')).toBe('k1')
+    expect(() => readIdempotencyKey('"k1, k1"')).toThrow('a space at position 4')
+  })
+
   test.each([
     ['nothing', undefined, 'id-missing'],
     ['an empty value', '', 'id-invalid'],

@@ -2,7 +2,8 @@
  * The request headers that mean something to Headrace:
  *
  * - `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header): a structured
- *   string, `"k1"`, or the bare characters; both name the same id.
+ *   string, `"k1"`, or the bare characters; both name the same id. No id has a
+ *   space, so ", " can only be where Node.js has joined repeated fields.
  * - `Prefer` (RFC 7240): `wait=N` and `respond-async`.
  */
 import { HeadraceError } from '../std/errors.ts'
@@ -10,27 +11,57 @@ import { HeadraceError } from '../std/errors.ts'
 const visible = /^[\x21-\x7e]{1,128}$/
 const structured = /^"((?:[^"\\]|\\["\\])*)"$/
 
-/** Checks an id wherever it came from. A path cannot name '.' and '..', so they are no ids here. Throws 'id-invalid'. */
+/** A path cannot name '.' and '..', so they are no ids here. */
+const isId = (id: string): boolean => visible.test(id) && id !== '.' && id !== '..'
+
+/** Checks an id wherever it came from. Throws 'id-invalid'. */
 export function checkId(id: string): string {
-  if (!visible.test(id) || id === '.' || id === '..') {
-    throw new HeadraceError(
-      'id-invalid',
-      `The Idempotency-Key must be 1 to 128 visible ASCII characters, and not '.' or '..'; this one has ${id.length} characters.`,
-    )
+  if (!isId(id)) {
+    throw new HeadraceError('id-invalid', `The Idempotency-Key ${faultOf(id)}. Use 1 to 128 visible ASCII characters.`)
   }
   return id
 }
 
-/** Throws 'id-missing' and 'id-invalid'. */
+function faultOf(id: string): string {
+  if (id === '') return 'is empty'
+  if (id === '.' || id === '..') return `cannot be '${id}'`
+  const at = id.search(/[^\x21-\x7e]/)
+  if (at < 0) return `has ${id.length} characters`
+  return `has ${id[at] === ' ' ? 'a space' : 'a character that is not visible ASCII'} at position ${at + 1}`
+}
+
+/** Repeated fields that name one id count as one. Throws 'id-missing' and 'id-invalid'. */
 export function readIdempotencyKey(header: string | readonly string[] | undefined): string {
   if (header === undefined) throw new HeadraceError('id-missing')
-  if (typeof header !== 'string') throw new HeadraceError('id-invalid', 'Send one Idempotency-Key header, not several.')
-  if (!header.startsWith('"')) return checkId(header)
-  const match = structured.exec(header)
-  if (match === null)
+  const joined = typeof header === 'string' ? header : header.join(', ')
+  if (!joined.startsWith('"') && isId(joined)) return joined
+  const id = unquoted(joined)
+  if (id !== joined) return checkId(id)
+  // Some proxies join without the space, which only quoted keys can show.
+  const fields = joined.split(joined.includes(', ') || !joined.startsWith('"') ? ', ' : /(?<="),(?=")/)
+  const [first = ''] = fields
+  const other = fields.find((field) => unquoted(field) !== unquoted(first))
+  if (other === undefined) return idIn(first)
+  const [one, two] = [first, other].map((field) => JSON.stringify(unquoted(field).slice(0, 128)))
+  throw new HeadraceError(
+    'id-invalid',
+    `The request has ${fields.length} Idempotency-Key header fields with different keys: ${one} and ${two}. Send one key, and check whether a proxy adds its own.`,
+  )
+}
+
+function idIn(field: string): string {
+  const id = unquoted(field)
+  if (id === field && field.startsWith('"'))
     throw new HeadraceError('id-invalid', 'The Idempotency-Key opens with a quotation mark but is not a quoted string; send "key" or key.')
+  return checkId(id)
+}
+
+/** The field itself, unless it is a quoted string. */
+function unquoted(field: string): string {
+  const match = structured.exec(field)
+  if (match === null) return field
   const inner = match[1] as string
-  return checkId(inner.includes('\\') ? inner.replace(/\\(.)/g, '$1') : inner)
+  return inner.includes('\\') ? inner.replace(/\\(.)/g, '$1') : inner
 }
 
 export interface Preference {

@@ -90,7 +90,7 @@ function parseBodies(fastify: FastifyInstance, edge: Edge): void {
 
 function refuseEncoded({ headers }: FastifyRequest): void {
   const encoding = headers['content-encoding']
-  if (encoding !== undefined && encoding !== 'identity')
+  if (encoding?.split(',').some((coding) => !/^(?:identity)?$/i.test(coding.trim())) === true)
     throw new HeadraceError('media-type-unsupported', 'Send the body without Content-Encoding: compressed bodies are not read.')
 }
 

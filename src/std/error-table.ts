@@ -39,7 +39,7 @@ export const errorTable = Object.freeze({
   'parameter-invalid': entry(400, false, 'A parameter of the request is not valid', 'Correct the parameter that the message names.'),
   'key-invalid': entry(400, false, 'The key of the command is not valid', 'Let key() return a string of 1 to 512 bytes or a safe integer.'),
   'id-missing': entry(400, false, 'The Idempotency-Key is missing', 'Send an Idempotency-Key header that is new for each new command.'),
-  'id-invalid': entry(400, false, 'The Idempotency-Key is not valid', 'Use 1 to 128 visible ASCII characters.'),
+  'id-invalid': entry(400, false, 'The Idempotency-Key is not valid', 'Send one key of 1 to 128 visible ASCII characters.'),
   'id-reused': entry(
     422,
     false,

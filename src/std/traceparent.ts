@@ -1,7 +1,12 @@
-/** Version, trace, span and flags, as W3C Trace Context writes them. */
+/** The header of W3C Trace Context. */
+import { singleValue } from './repeated-field.ts'
+
+/** Version, trace, span and flags. */
 const form = /^(?!ff)[\da-f]{2}-(?!0{32})[\da-f]{32}-(?!0{16})[\da-f]{16}-[\da-f]{2}$/
 
 /** The header `traceparent`, which says what trace a request belongs to; undefined when there is none that can be read. */
 export function traceparentIn(header: unknown): string | undefined {
-  return typeof header === 'string' && form.test(header) ? header : undefined
+  if (typeof header !== 'string') return undefined
+  const value = singleValue(header)
+  return form.test(value) ? value : undefined
 }

@@ -349,6 +349,12 @@ describe('the headers of a call', () => {
     expect(branchCall(right)).toEqual({ gid: 'shop_1', branch: 'wallet', operation: 'try', attempt: 3 })
   })
 
+  it('may come twice with one value, and not with two', () => {
+    const twice = Object.fromEntries(Object.entries(right).map(([name, value]) => [name, `${value}, ${value}`]))
+    expect(branchCall(twice)).toEqual(branchCall(right))
+    expect(() => branchCall({ ...right, 'headrace-gid': 'a, b' })).toThrow('twice, with different values')
+  })
+
   it.each([
     ['no gid', { 'headrace-gid': undefined }],
     ['two gids', { 'headrace-gid': ['a', 'b'] }],

@@ -23,6 +23,7 @@
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
+import { singleValue } from '../../std/repeated-field.ts'
 import { gidPattern } from '../../databases/participant-contract.ts'
 import { StepRefused } from '../orchestrator/records.ts'
 
@@ -93,9 +94,11 @@ create index if not exists saga_barrier_at on saga_barrier (at);
 /** Reads the headers of a call. Throws 'call-invalid'. */
 export function branchCall(headers: Readonly<Record<string, string | readonly string[] | undefined>>): BranchCall {
   const one = (name: string): string => {
-    const value = headers[name]
-    if (typeof value === 'string') return value
-    throw new HeadraceError('call-invalid', `The header ${name} is missing, or is there twice.`)
+    const header = headers[name]
+    if (header === undefined) throw new HeadraceError('call-invalid', `The header ${name} is missing.`)
+    const value = singleValue(header)
+    if (value.includes(', ')) throw new HeadraceError('call-invalid', `The header ${name} is there twice, with different values.`)
+    return value
   }
   const gid = one(callHeaders.gid)
   const branch = one(callHeaders.branch)
