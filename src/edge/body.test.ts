@@ -77,7 +77,6 @@ test.each([
   ['{"a":1}x', 'something behind the value'],
   ["{'a':1}", 'the wrong quotes'],
   ['{"a":NaN}', 'a word that JSON does not have'],
-  ['\uFEFF{}', 'a byte order mark'],
 ])('%s is not JSON: %s', (text) => {
   expect(codeOf(text)).toBe('body-not-json')
 })

@@ -1,15 +1,17 @@
 /**
  * Reads a JSON text that a stranger wrote.
  *
- * - Bytes that are not UTF-8 are refused: to replace them would change the
- *   input, and with it the meaning of a retry.
+ * - A byte order mark is dropped, and UTF-16 that has one is read. Other bytes
+ *   that are not UTF-8 are refused: to replace them would change the input, and
+ *   with it the meaning of a retry.
  * - Nesting is counted on the bytes, before anything is built, so that no
  *   text can exhaust the stack of what looks at the value later.
  * - `__proto__` as a key, and `prototype` inside of `constructor`, are refused:
  *   they poison prototypes as soon as somebody copies the value key by key.
  */
-import { isUtf8 } from 'node:buffer'
+import { utf8Of } from '../std/encoding.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { checkUtf8, type JsonSource, parseJson } from '../std/json-input.ts'
 import { jsonText } from '../std/json.ts'
 
 const quote = 0x22
@@ -59,34 +61,23 @@ function hasForbiddenKey(value: unknown): boolean {
   return false
 }
 
-/** Parses a text whose depth was checked. Throws 'body-not-json' and 'body-forbidden-key'. */
-function parseText(text: string): unknown {
-  let value: unknown
-  try {
-    value = JSON.parse(text)
-  } catch (error) {
-    throw new HeadraceError('body-not-json', `This is not JSON: ${reason(error, text)}`)
-  }
-  if (suspicious(text) && hasForbiddenKey(value)) throw new HeadraceError('body-forbidden-key')
-  return value
-}
-
-/** What is wrong and where, without the text itself: it may be long, and it is not ours. */
-function reason(error: unknown, text: string): string {
-  const at = / at position (\d+)/.exec(error instanceof Error ? error.message : '')
-  if (at !== null) return `it breaks off at character ${at[1]}.`
-  return text.trim() === '' ? 'it is empty.' : 'it ends too early, or holds something that JSON has no word for.'
+const body: JsonSource = {
+  name: 'The body',
+  severalRemedy: 'Send one value, or send many commands as application/x-ndjson.',
 }
 
 /** The JSON text of a body, as `jsonText` writes it. Throws as `parseBody` does. */
 export function bodyText(bytes: Buffer, depthMax: number): string {
-  return jsonText(parseBody(bytes, depthMax))
+  return jsonText(parseBody(utf8Of(bytes), depthMax))
 }
 
-/** Parses the bytes of a body. Throws 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
-export function parseBody(bytes: Buffer, depthMax: number): unknown {
-  if (!isUtf8(bytes)) throw new HeadraceError('body-not-json', 'This is not JSON: it is not encoded as UTF-8.')
+/** Parses UTF-8: a body, or a line of one. Throws 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
+export function parseBody(bytes: Buffer, depthMax: number, source: JsonSource = body): unknown {
+  checkUtf8(bytes, source)
   if (tooDeep(bytes, 0, bytes.length, depthMax))
     throw new HeadraceError('body-too-deep', `This nests more than ${depthMax} levels deep. Flatten the document, or raise jsonDepthMax.`)
-  return parseText(bytes.toString('utf8'))
+  const text = bytes.toString('utf8')
+  const value = parseJson(text, source)
+  if (suspicious(text) && hasForbiddenKey(value)) throw new HeadraceError('body-forbidden-key')
+  return value
 }

@@ -19,7 +19,7 @@ const entry = (status: number, retryable: boolean, title: string, remedy: string
 
 export const errorTable = Object.freeze({
   // What a caller sent.
-  'body-not-json': entry(400, false, 'The body is not JSON', 'Send one JSON document, encoded as UTF-8.'),
+  'body-not-json': entry(400, false, 'The body is not JSON', 'Correct the place that the message names. Send JSON as UTF-8.'),
   'body-too-large': entry(413, false, 'The body is too large', 'Send a smaller body, or raise the limit of the server.'),
   'body-too-deep': entry(400, false, 'The body is nested too deeply', 'Flatten the document, or raise jsonDepthMax.'),
   'body-forbidden-key': entry(
