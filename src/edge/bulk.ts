@@ -6,7 +6,8 @@
  * stored outcome document, byte for byte; or `{"id","command","status":"pending"}`
  * when the wait is over and the command is durable; or a problem document with
  * the number of the line, which then failed alone. Blank lines are counted,
- * and get no answer.
+ * and get no answer. A body of another form (`line-form.ts`) is refused as a
+ * whole: with 400, or with a last problem if lines before it have failed.
  *
  * Lines are sent on in their order, and lines of one key keep it even when the
  * node is overloaded: they wait for room at the owner. Reading
@@ -21,15 +22,16 @@ import type { IncomingMessage } from 'node:http'
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
 import type { Caller, Sender, Settled, Taken } from '../link/contract.ts'
+import { deferred } from '../std/deferred.ts'
 import { Deque } from '../std/deque.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { jsonText } from '../std/json.ts'
 import { traceparentIn } from '../std/traceparent.ts'
 import { pendingDocument } from './answers.ts'
-import { parseBody } from './body.ts'
 import type { Edge } from './edge.ts'
-import { readLine, trim } from './bulk-line.ts'
+import { lineTooLong, readLine } from './bulk-line.ts'
 import type { Preference } from './headers.ts'
+import { LineForm } from './line-form.ts'
 import { LineSplitter } from './lines.ts'
 import { asHeadraceError, reported } from './problem.ts'
 
@@ -54,8 +56,8 @@ export interface BulkOrder {
 /** Answers that are ready go out together, in writes of about this size. */
 const writeBytes = 64 * 1024
 
-/** Starts a bulk answer. Throws 'streams-full' and 'body-too-large'. */
-export function answerBulk(edge: Edge, body: IncomingMessage, reply: FastifyReply, order: BulkOrder): Readable {
+/** Starts a bulk answer, and resolves at its first line. Rejects with 'streams-full', 'body-too-large' and 'body-not-json'. */
+export async function answerBulk(edge: Edge, body: IncomingMessage, reply: FastifyReply, order: BulkOrder): Promise<Readable> {
   if (edge.bulkRequests.size >= edge.limits.bulkRequestsMax) throw new HeadraceError('streams-full')
   if (Number(body.headers['content-length']) > edge.limits.bulkBytesMax) {
     reply.header('connection', 'close')
@@ -64,9 +66,10 @@ export function answerBulk(edge: Edge, body: IncomingMessage, reply: FastifyRepl
       `A bulk request may have ${edge.limits.bulkBytesMax} bytes. Send several, or raise bulkBytesMax.`,
     )
   }
+  const answer = new BulkAnswer(edge, body, order)
+  await answer.begun.promise
   reply.header('content-type', lineMediaType)
   if (order.preference.applied !== undefined) reply.header('preference-applied', order.preference.applied)
-  const answer = new BulkAnswer(edge, body, order)
   reply.raw.once('finish', () => {
     // The answer is complete and the request is not: nobody will read the rest of it.
     if (!body.complete) body.socket.destroySoon()
@@ -107,6 +110,7 @@ class Line implements Caller {
 }
 
 class BulkAnswer extends Readable {
+  readonly begun = deferred<void>()
   readonly #edge: Edge
   readonly #body: IncomingMessage
   readonly #order: BulkOrder
@@ -117,6 +121,9 @@ class BulkAnswer extends Readable {
   readonly #traceparent: string | undefined
   readonly #tickMs: number
   readonly #ticker: NodeJS.Timeout
+  /** Null once a line is accepted; 'refused' while the rest of a body of another form is read and dropped. */
+  #form: LineForm | 'refused' | null = new LineForm('The body')
+  #answered = false
   #tickedAt = performance.now()
   #bytes = 0
   #number = 0
@@ -130,6 +137,7 @@ class BulkAnswer extends Readable {
   #giveUp: HeadraceError | undefined
   /** Wakes the reading loop, which waits for bytes or for room. */
   #wake: (() => void) | undefined
+  readonly #heard = (): void => this.#wake?.()
 
   constructor(edge: Edge, body: IncomingMessage, order: BulkOrder) {
     super({ highWaterMark: writeBytes })
@@ -143,9 +151,7 @@ class BulkAnswer extends Readable {
     this.#ticker = setInterval(() => setImmediate(() => this.#tick()), this.#tickMs)
     edge.bulkRequests.add(this)
     edge.bulkSockets.add(body.socket)
-    const wake = (): void => this.#wake?.()
-    body.on('readable', wake).on('end', wake).on('close', wake)
-    body.on('error', wake)
+    for (const event of ['readable', 'end', 'close', 'error']) body.on(event, this.#heard)
     void this.#pump()
   }
 
@@ -166,6 +172,7 @@ class BulkAnswer extends Readable {
     if (this.#body.complete) this.#edge.bulkSockets.delete(this.#body.socket)
     this.#over.abort()
     this.#wake?.()
+    this.begun.resolve()
     callback(error)
   }
 
@@ -193,9 +200,10 @@ class BulkAnswer extends Readable {
           )
       }
       if (this.#giveUp === undefined && !this.#body.readableEnded) return void this.destroy()
-      if (!this.#over.signal.aborted && this.#splitter.finish() === 'line') this.#takeLine()
+      if (!this.#over.signal.aborted && this.#splitter.finish() === 'line') this.#takeLine(true)
       if (this.#giveUp !== undefined) this.#answer(this.#number + 1, undefined, this.#giveUp)
       this.#readAll = true
+      this.begun.resolve()
       this.#flush()
     } catch (error) {
       this.#edge.log.error({ err: error }, 'a bulk request broke off')
@@ -222,16 +230,7 @@ class BulkAnswer extends Readable {
     while (!this.#over.signal.aborted) {
       const found = this.#splitter.next()
       if (found === 'more') return
-      if (found === 'line') this.#takeLine()
-      else
-        this.#answer(
-          ++this.#number,
-          undefined,
-          new HeadraceError(
-            'line-too-long',
-            `A line may have ${this.#edge.limits.lineBytesMax} bytes. Send shorter lines, or raise lineBytesMax.`,
-          ),
-        )
+      this.#takeLine(found === 'line')
       while (this.#full() && !this.#over.signal.aborted) await this.#sleep()
     }
   }
@@ -249,14 +248,16 @@ class BulkAnswer extends Readable {
     })
   }
 
-  #takeLine(): void {
-    const { bytes, start, end } = this.#splitter
-    const text = trim(bytes, start, end)
+  #takeLine(whole: boolean): void {
+    const text = this.#splitter.text()
     this.#number += 1
-    if (text.length === 0) return
+    if ((whole && text.length === 0) || this.#form === 'refused') return
     let id: string | undefined
     try {
-      const read = readLine(parseBody(text, this.#edge.jsonDepthMax + 1))
+      if (!whole) throw lineTooLong(this.#edge.limits.lineBytesMax)
+      const read = readLine(text, this.#number, this.#edge.jsonDepthMax)
+      if (this.#form !== null) this.begun.resolve()
+      this.#form = null
       id = read.id
       const input = jsonText(read.input)
       const line = new Line(this, this.#number, id, text.length)
@@ -279,8 +280,20 @@ class BulkAnswer extends Readable {
       // The outcome is not asked for: what nobody waits for need not stay in memory.
       if (this.#order.preference.waitMs === 0) this.#expire(line)
     } catch (error) {
-      this.#answer(this.#number, id, asHeadraceError(error))
+      const refusal = this.#form?.refusal(text, this.#number, whole) ?? null
+      if (refusal === null) this.#answer(this.#number, id, asHeadraceError(error))
+      else this.#refuse(refusal)
     }
+  }
+
+  /** The rest of the body is read and dropped: a client that is cut off while it sends may never read the reason. */
+  #refuse(refusal: HeadraceError): void {
+    this.#form = 'refused'
+    if (this.#answered) return this.#answer(this.#number, undefined, refusal)
+    this.begun.reject(refusal)
+    this.destroy()
+    this.#edge.bulkSockets.delete(this.#body.socket)
+    this.#body.off('readable', this.#heard).resume()
   }
 
   #expire(line: Line): void {
@@ -293,6 +306,8 @@ class BulkAnswer extends Readable {
     const line = new Line(this, number, id, 0)
     this.#lines.push(line)
     line.refused(error)
+    this.#answered = true
+    this.begun.resolve()
   }
 
   get command(): string {
@@ -368,7 +383,7 @@ class BulkAnswer extends Readable {
     if (now - this.#startedAt > bulkMsMax)
       this.#stop(new HeadraceError('request-timeout', `A bulk request is read for ${bulkMsMax} ms at most. Send the rest in another one.`))
     if (now - this.#progressAt <= bulkIdleMs) return
-    if (!this.#wanted) this.destroy()
+    if (!this.#wanted && (this.#answered || this.#form === null)) this.destroy()
     else if (this.#starving && this.#lines.length === 0)
       this.#stop(new HeadraceError('request-timeout', `Nothing arrived for ${bulkIdleMs} ms. Send the rest in another bulk request.`))
   }

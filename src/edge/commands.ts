@@ -41,7 +41,8 @@ function send(edge: Edge, request: CommandRequest, reply: FastifyReply, sender: 
     // One answer is better than the same problem for every line.
     edge
       .checkCommand(command)
-      .then(() => reply.send(answerBulk(edge, stream, reply, { command, sender, preference })))
+      .then(() => answerBulk(edge, stream, reply, { command, sender, preference }))
+      .then((answer) => reply.send(answer))
       .catch((error: unknown) => reply.send(error))
     return
   }

@@ -1,0 +1,104 @@
+/** Bodies and bulk files as editors, shells and other programs save them: the result of the clean one, or the reason. */
+import { gzipSync } from 'node:zlib'
+import { describe, expect, test } from 'vitest'
+import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'
+import { call, post, startShop } from './fixture.ts'
+import { chunk, postHead, rawClient } from './raw.ts'
+
+const utf16 = (text: string): Buffer => Buffer.from(`\ufeff${text}`, 'utf16le')
+const send = (url: string, headers: Record<string, string>, body: string | Buffer) =>
+  call(`${url}/commands/echo.any`, { method: 'POST', headers, body })
+
+test('a body with a byte order mark is the same input as the clean one', async () => {
+  const { url } = await startShop()
+  const headers = { 'content-type': 'application/json', 'idempotency-key': 'k' }
+  const text = '{"name":"Zoë \ufeff😀"}'
+  const clean = await send(url, headers, text)
+  expect(clean.json['result']).toEqual(JSON.parse(text))
+  for (const body of [`\ufeff${text}\r\n`, utf16(text), utf16(text).swap16()])
+    expect((await send(url, headers, body)).text).toBe(clean.text)
+})
+
+test('a body with several values is told of bulk requests', async () => {
+  const { url } = await startShop()
+  const { status, json } = await post(`${url}/commands/echo.any`, '{}\n{}\n', { 'idempotency-key': 'k' })
+  expect([status, json['detail']]).toEqual([400, expect.stringMatching(/line 2, column 1: a second value.*application\/x-ndjson/)])
+})
+
+describe('a bulk file', () => {
+  const commands = ['a', 'b', 'c'].map((id) => ({ id, input: { name: `${id}ë😀` } }))
+  const lines = commands.map((command) => JSON.stringify(command))
+  const [first = '', second = ''] = lines
+
+  test('is answered as the clean one in each encoding, with each line end', async () => {
+    const { url } = await startShop()
+    const all = [...lines, '', '  {"id":"d","input":NaN}']
+    const clean = await bulk(url, 'echo.any', all)
+    expect(clean.lines).toMatchObject([
+      ...commands.map(({ input }) => ({ result: input })),
+      { line: 5, detail: expect.stringContaining('line 5, column 21: NaN') as string },
+    ])
+    for (const end of ['\n', '\r\n', '\r']) {
+      const text = all.join(end) + end
+      for (const body of [text, `\ufeff${text}`, `\ufeff${all.join(`${end}\ufeff`)}`, utf16(text), utf16(text).swap16()])
+        expect((await send(url, ndjson, body)).text).toBe(clean.text)
+    }
+  })
+
+  test('of another form is refused as a whole, and nothing is taken', async () => {
+    const { url, taken } = await countingShop({ server: { lineBytesMax: 1_000 } })
+    const pretty = commands.map((command) => JSON.stringify(command, null, 2)).join('\n')
+    const forms: readonly (readonly [string | Buffer, string])[] = [
+      [JSON.stringify(commands), 'JSON array'],
+      [JSON.stringify(commands, null, 2), 'JSON array'],
+      [`[\n${lines.join(',\n')}\n]\n`, 'JSON array'],
+      [`[${lines.join(',\r')}]`, 'JSON array'],
+      [utf16(`\r\n[\r\n${lines.join(',\r\n')}\r\n]`), 'JSON array'],
+      [`[${`${first},`.repeat(50_000)}${first}]`, 'JSON array'],
+      [lines.join(',\n'), 'Remove the commas'],
+      [`\`\`\`json\n${lines.join('\n')}\n\`\`\`\n`, 'Markdown fence'],
+      [pretty, 'pretty-printed'],
+      [pretty.replaceAll('\n', '\r'), 'pretty-printed'],
+      [`{"commands": [\n${first}\n]}`, 'pretty-printed'],
+      [gzipSync(`\n${lines.join('\n')}\n`, { level: 0 }), 'gzip'],
+      [Buffer.from(lines.join('\n'), 'utf16le'), 'UTF-16 without a byte order mark'],
+    ]
+    for (const [body, words] of forms) {
+      const { status, json, headers } = await send(url, ndjson, body)
+      expect([status, json['code'], json['detail']]).toEqual([400, 'body-not-json', expect.stringContaining(words)])
+      expect(headers.get('content-type')).toMatch(/^application\/problem\+json/)
+    }
+    expect(taken).toEqual([])
+    expect(await gaugeOf(url, 'headrace_http_bulk_requests')).toBe(0)
+  })
+
+  test('that shows its form after a wrong line ends there, and nothing is taken', async () => {
+    const { url, taken } = await countingShop()
+    for (const [text, words] of [
+      [`Here is the file:\n\`\`\`\n${lines.join('\n')}\n\`\`\``, 'Markdown fence'],
+      [`// orders\n[\n${lines.join(',\n')}\n]`, 'JSON array'],
+      [`{"id":"x",\n "input":1}\n${second}\n`, 'pretty-printed'],
+    ] as const) {
+      const answer = await bulk(url, 'echo.any', text)
+      expect(answer.lines).toMatchObject([{ line: 1 }, { line: 2, detail: expect.stringContaining(words) as string }])
+    }
+    expect(taken).toEqual([])
+  })
+
+  test('whose first line is wrong loses that line alone', async () => {
+    const { url } = await startShop()
+    for (const wrong of ['{"id":"x","input":', '{"id":"x",', '{"id":"x","input":"{', '{"id":"x","input":1,}', '# orders', '[1]']) {
+      const answer = await bulk(url, 'echo.any', [wrong, first, second])
+      expect(answer.lines).toMatchObject([{ line: 1 }, { status: 'committed' }, { status: 'committed' }])
+    }
+  })
+
+  test('is refused while it is still being sent, and its connection serves the next request', async () => {
+    const { url } = await startShop()
+    const client = await rawClient(url)
+    client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }) + chunk('[\n'))
+    await client.until(/^HTTP\/1\.1 400 .*JSON array/s)
+    client.send(`${chunk(`${first},\n`.repeat(20_000))}0\r\n\r\nGET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n`)
+    await client.until(/HTTP\/1\.1 200 /)
+  })
+})
