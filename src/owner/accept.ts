@@ -9,9 +9,9 @@ import type { Limits } from '../app/options.ts'
 import { validCaller, validInput } from '../app/validate.ts'
 import type { CommandAddress, CommandMessage } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { parseJson } from '../std/json-input.ts'
 import { digestOfJson } from '../std/json-digest.ts'
 import { nearest } from '../std/nearest.ts'
-import { errorMessage } from '../std/thrown.ts'
 import { scopedId } from './outcome.ts'
 
 const idPattern = /^[\x21-\x7e]{1,128}$/
@@ -59,7 +59,7 @@ export function check(
       'body-too-large',
       `The input of command '${command.name}' has more than ${limits.inputBytesMax} bytes as JSON (inputBytesMax).`,
     )
-  const sent = parsed(input)
+  const sent = parseJson(input, { name: 'The input' })
   // Before a schema sees it, and may change it.
   const digest = digestOfJson(sent)
   const checked = ({ value, caller }: Given): Checked => ({
@@ -103,12 +103,4 @@ export function knownCommand(commands: ReadonlyMap<string, AnyCommand>, name: st
     'command-unknown',
     `There is no command ${JSON.stringify(name.slice(0, 80))}${proposal === null ? '' : `; did you mean '${proposal}'?`}`,
   )
-}
-
-function parsed(input: string): unknown {
-  try {
-    return JSON.parse(input)
-  } catch (error) {
-    throw new HeadraceError('body-not-json', `The input is not JSON: ${errorMessage(error)}`)
-  }
 }

@@ -7,6 +7,7 @@
  */
 import { randomFillSync } from 'node:crypto'
 import { HeadraceError } from '../std/errors.ts'
+import { parseJson } from '../std/json-input.ts'
 import {
   headerBytesMax,
   type MessageHeaders,
@@ -118,9 +119,9 @@ export function newMessage(value: unknown, options: PublishOptions, partitions: 
 export function readMessage(message: QueueMessage): { readonly value: unknown } | { readonly malformed: string } {
   if (message.malformed !== null) return { malformed: message.malformed }
   try {
-    return { value: JSON.parse(message.body) as unknown }
+    return { value: parseJson(message.body, { name: 'The body' }) }
   } catch (error) {
-    return { malformed: `The body is not JSON: ${errorMessage(error)}` }
+    return { malformed: errorMessage(error) }
   }
 }
 

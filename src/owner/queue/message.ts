@@ -24,6 +24,7 @@ import { partitionOf } from '../../queue/partition.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { digestOf } from '../../std/hash.ts'
 import { jsonDepth, jsonText } from '../../std/json.ts'
+import { parseJson } from '../../std/json-input.ts'
 import { traceparentIn } from '../../std/traceparent.ts'
 import { digestOfJson } from '../../std/json-digest.ts'
 import { errorMessage } from '../../std/thrown.ts'
@@ -70,13 +71,8 @@ export function commandIn(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 
   if (malformed !== null) throw new HeadraceError('message-invalid', malformed)
   const { type, tenant = 'default', id = message.id, caller = '' } = headers
   if (type === undefined) throw new HeadraceError('message-invalid', "The header 'type' must be the name of a command.")
-  if (caller !== '' && !isJson(caller)) throw new HeadraceError('message-invalid', "The header 'caller' must be JSON.")
-  let value: unknown
-  try {
-    value = JSON.parse(body)
-  } catch (error) {
-    throw new HeadraceError('body-not-json', `The body is not JSON: ${errorMessage(error)}`)
-  }
+  if (caller !== '') checkCaller(caller)
+  const value = parseJson(body, { name: 'The body' })
   if (jsonDepth(value, jsonDepthMax) > jsonDepthMax)
     throw new HeadraceError('body-too-deep', `The input is nested more than ${jsonDepthMax} levels deep.`)
   const traceparent = traceparentIn(headers['traceparent'])
@@ -84,7 +80,7 @@ export function commandIn(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 
     command: type,
     tenant,
     id,
-    caller,
+    caller: caller.trim(),
     input: jsonText(value),
     traceparent,
     patient: false,
@@ -94,11 +90,10 @@ export function commandIn(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 
   }
 }
 
-function isJson(text: string): boolean {
+function checkCaller(text: string): void {
   try {
-    JSON.parse(text)
-    return true
-  } catch {
-    return false
+    parseJson(text, { name: "The header 'caller'" })
+  } catch (error) {
+    throw new HeadraceError('message-invalid', errorMessage(error))
   }
 }

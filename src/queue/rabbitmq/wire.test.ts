@@ -67,6 +67,17 @@ it('takes the time of publishing from the header of Headrace, else from the time
 it('refuses bodies that no database could keep, and says why', () => {
   expect(read({ contentEncoding: 'UTF-8' }).malformed).toBeNull()
   expect(read({ contentEncoding: 'gzip' }).malformed).toMatch(/^content_encoding must be utf-8 or nothing, not "gzip"/)
-  expect(read({}, Buffer.from([0xff]))).toMatchObject({ malformed: 'The body is not UTF-8.' })
-  expect(read({}, '"a\0"')).toMatchObject({ malformed: 'The body has a zero character.', body: '"a\ufffd"' })
+  expect(read({}, Buffer.from([0xff]))).toMatchObject({
+    malformed: expect.stringContaining('column 1: the byte 0xFF is not UTF-8') as string,
+  })
+  expect(read({}, '"a\0"')).toMatchObject({
+    malformed: expect.stringContaining('column 3: the control character U+0000') as string,
+    body: '"a\ufffd"',
+  })
+})
+
+it('reads a body with a byte order mark, and the id in it', () => {
+  const text = '\ufeff{"id":"o7"}'
+  for (const content of [text, Buffer.from(text, 'utf16le')])
+    expect(read({ messageId: undefined }, content)).toMatchObject({ id: 'o7', body: '{"id":"o7"}', malformed: null })
 })

@@ -17,9 +17,11 @@
  * any client: what cannot be a message gets a reason in `malformed`, never an
  * error.
  */
-import { isUtf8 } from 'node:buffer'
 import type { Message, Options } from 'amqplib'
 import { headerBytesMax, messageIdCharactersMax, messageKeyBytesMax, type NewMessage, type QueueMessage } from '../contract.ts'
+import { utf8Of } from '../../std/encoding.ts'
+import { errorMessage } from '../../std/thrown.ts'
+import { checkUtf8, parseJson } from '../../std/json-input.ts'
 import { isStorable } from '../../std/text.ts'
 import { partitionOf, placeOf, priorityHeader, trackHeader } from '../partition.ts'
 
@@ -166,7 +168,8 @@ export function messageFrom(raw: Message, partition: number, partitions: number,
 /** Tools on a command line set no message_id. */
 export function idOf(raw: Message, body?: string): string | null {
   const { messageId } = raw.properties as { readonly messageId?: unknown }
-  const id = typeof messageId === 'string' && messageId !== '' ? messageId : (headerText(raw, 'id') ?? idIn(body ?? raw.content.toString()))
+  const id =
+    typeof messageId === 'string' && messageId !== '' ? messageId : (headerText(raw, 'id') ?? idIn(body ?? utf8Of(raw.content).toString()))
   return id !== undefined && id.length <= messageIdCharactersMax && idPattern.test(id) ? id : null
 }
 
@@ -182,9 +185,15 @@ function idIn(body: string): string | undefined {
 function bodyFrom(content: Buffer, encoding: unknown): { readonly body: string; readonly trouble: string | null } {
   if (encoding !== undefined && encoding !== '' && !/^(utf-?8|identity)$/i.test(String(encoding)))
     return { body: '', trouble: `content_encoding must be utf-8 or nothing, not ${JSON.stringify(String(encoding).slice(0, 40))}.` }
-  const body = content.toString('utf8')
-  if (!isUtf8(content)) return { body: body.replaceAll('\0', '\ufffd'), trouble: 'The body is not UTF-8.' }
-  if (body.includes('\0')) return { body: body.replaceAll('\0', '\ufffd'), trouble: 'The body has a zero character.' }
+  const bytes = utf8Of(content)
+  const body = bytes.toString('utf8')
+  try {
+    checkUtf8(bytes, { name: 'The body' })
+    // No JSON has a zero character, so this throws, and says where it is.
+    if (body.includes('\0')) parseJson(body, { name: 'The body' })
+  } catch (error) {
+    return { body: body.replaceAll('\0', '\ufffd'), trouble: errorMessage(error) }
+  }
   return { body, trouble: null }
 }
 
