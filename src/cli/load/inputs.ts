@@ -1,7 +1,11 @@
 /** Where the inputs of a load run come from: an expression, a generator module, or lines of NDJSON. */
 import { createReadStream, existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
+import { LineForm } from '../../edge/line-form.ts'
+import { LineSplitter } from '../../edge/lines.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { jsonFault } from '../../std/json-fault.ts'
+import { decoded } from '../../std/json-input.ts'
 import type { Random } from '../../std/random.ts'
 import { isThenable } from '../../std/thenable.ts'
 import { errorMessage } from '../../std/thrown.ts'
@@ -70,47 +74,55 @@ function generated(what: string, generator: Generator, random: Random): NextInpu
   }
 }
 
-/** Longest line that is taken, in characters. */
-const lineLengthMax = 64 * 1024 ** 2
+/** Longest line that is taken. */
+const lineBytesMax = 64 * 1024 ** 2
 
-/** Lines of a file, or of standard input for '-'. Empty lines are passed over. Rejects with 'line-too-long' and the errors of the file. */
+/**
+ * Lines of a file, or of standard input for '-', cut as those of a bulk request. Empty lines are passed over.
+ * Rejects with 'line-too-long', 'body-not-json' for another form or encoding, and the errors of the file.
+ */
 function lineInputs(file: string): NextInput {
+  const name = file === '-' ? 'Standard input' : file
   const stream: Readable = file === '-' ? process.stdin : createReadStream(file)
-  stream.setEncoding('utf8')
-  const chunks = stream[Symbol.asyncIterator]() as AsyncIterator<string>
-  let ready: string[] = []
-  let at = 0
-  let rest = ''
+  const chunks = stream[Symbol.asyncIterator]() as AsyncIterator<Buffer>
+  const splitter = new LineSplitter(lineBytesMax)
+  /** Null once a line is JSON. */
+  let form: LineForm | null = new LineForm(name)
+  let line = 0
   let ended = false
 
+  const current = (): string => {
+    const bytes = splitter.text()
+    line += 1
+    if (form !== null && bytes.length > 0) {
+      if (jsonFault(bytes.toString()) === null) form = null
+      const refusal = form?.refusal(bytes, line) ?? null
+      if (refusal !== null) throw refusal
+    }
+    return decoded(bytes, { name, line }).trim()
+  }
+
   const buffered = (): string | null => {
-    while (at < ready.length) {
-      const line = (ready[at++] as string).trim()
-      if (line !== '') return line
+    for (let found = splitter.next(); found !== 'more'; found = splitter.next()) {
+      if (found === 'too-long') throw new HeadraceError('line-too-long', `${name} has more than ${lineBytesMax} bytes in line ${line + 1}.`)
+      const text = current()
+      if (text !== '') return text
     }
     return null
   }
 
   const read = async (): Promise<string | null> => {
     for (;;) {
-      const line = buffered()
-      if (line !== null || ended) return line
-      const { value, done } = await chunks.next()
-      if (done === true) {
+      const chunk = await chunks.next()
+      if (chunk.done === true) {
         ended = true
-        ready = [rest]
-      } else {
-        const parts = (rest + value).split('\n')
-        rest = parts.pop() ?? ''
-        if (rest.length > lineLengthMax)
-          throw new HeadraceError(
-            'line-too-long',
-            `A line of ${file === '-' ? 'standard input' : file} is longer than ${lineLengthMax} characters.`,
-          )
-        ready = parts
+        const last = splitter.finish() === 'line' ? current() : ''
+        return last === '' ? null : last
       }
-      at = 0
+      splitter.feed(chunk.value)
+      const text = buffered()
+      if (text !== null) return text
     }
   }
-  return () => buffered() ?? (ended ? null : read())
+  return () => (ended ? null : (buffered() ?? read()))
 }

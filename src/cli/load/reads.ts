@@ -2,6 +2,7 @@
  * The queries of a load run: their parameters, drawn like the inputs of the
  * commands, and how often each was drawn.
  */
+import { parseJson } from '../../std/json-input.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { DrawnCounts } from './cache-figures.ts'
 import type { DescribedQuery } from './probe.ts'
@@ -63,7 +64,7 @@ export class Reads {
   /** Null when a parameter that the query needs is missing. */
   #searchOf(input: string): string | null {
     const { parameters, required } = this.#query
-    const document: unknown = JSON.parse(input)
+    const document = parseJson(input, { name: 'An input' })
     if (typeof document !== 'object' || document === null || Array.isArray(document))
       throw new CliError(exitCodes.usage, 'query-parameters', 'The input of a query must be an object, such as {"sku":"a"}.')
     const given = document as Readonly<Record<string, unknown>>

@@ -1,7 +1,9 @@
 /** Reads what was measured, and says what follows from it: what `headrace plan` does. */
 import { readFileSync } from 'node:fs'
-import { text } from 'node:stream/consumers'
+import { buffer } from 'node:stream/consumers'
 import { predictLanes } from '../../models/batches.ts'
+import { utf8Of } from '../../std/encoding.ts'
+import { decoded, parseJson } from '../../std/json-input.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { NodesFigures } from '../load/nodes.ts'
 import { count, counted, duration, percent, table, type Terminal } from '../terminal.ts'
@@ -51,18 +53,18 @@ interface LoadDocument {
 async function documentIn(file: string): Promise<LoadDocument> {
   const refuse = (message: string): CliError =>
     new CliError(exitCodes.usage, 'run-unreadable', message, 'It must be what headrace load … --json writes.')
-  let content: string
+  let content: Buffer
   try {
-    content = file === '-' ? await text(process.stdin) : readFileSync(file, 'utf8')
+    content = file === '-' ? await buffer(process.stdin) : readFileSync(file)
   } catch (error) {
     throw refuse(`Cannot read ${file}: ${(error as NodeJS.ErrnoException).code ?? errorMessage(error)}.`)
   }
   const name = file === '-' ? 'Standard input' : file
   let document: unknown
   try {
-    document = JSON.parse(content)
-  } catch {
-    throw refuse(`${name} is not one JSON document.`)
+    document = parseJson(decoded(utf8Of(content), { name }), { name })
+  } catch (error) {
+    throw refuse(errorMessage(error))
   }
   if (typeof document !== 'object' || document === null || !('nodes' in document) || !('commands' in document))
     throw refuse(`${name} is not the document of a load run.`)

@@ -5,6 +5,7 @@ import { queueLimitTable } from '../../queue/options.ts'
 import { statusOf } from '../../queue/status.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
+import { parseJson } from '../../std/json-input.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { Terminal } from '../terminal.ts'
 import { openGroup, type QueueFlags, withQueues } from './engine.ts'
@@ -70,9 +71,9 @@ async function follow(terminal: Terminal, topic: QueueTopic, group: string, id: 
 
 function parsed(body: string): unknown {
   try {
-    return JSON.parse(body)
+    return parseJson(body, { name: 'The message' })
   } catch (error) {
-    throw new HeadraceError('message-invalid', `The message must be JSON: ${errorMessage(error)}`)
+    throw new HeadraceError('message-invalid', errorMessage(error))
   }
 }
 

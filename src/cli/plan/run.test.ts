@@ -1,0 +1,22 @@
+/** The file of `headrace plan`. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { temporaryFolder } from '../../../test/support/apps.ts'
+import { createTerminal } from '../terminal.ts'
+import { plan } from './run.ts'
+
+function planFrom(content: string | Buffer): Promise<number> {
+  const file = join(temporaryFolder(), 'run.json')
+  writeFileSync(file, content)
+  return plan(createTerminal(false), { available: 0.999 }, file)
+}
+
+test('is read as PowerShell writes it', async () => {
+  const text = '\ufeff{"commands":1,"nodes":null}\r\n'
+  for (const content of [text, Buffer.from(text, 'utf16le')]) await expect(planFrom(content)).rejects.toThrow('a node told nothing')
+})
+
+test('is refused with the place where it is not JSON', async () => {
+  await expect(planFrom('{\n"nodes":null,\n}')).rejects.toThrow('run.json is not JSON at line 2, column 13: a trailing comma')
+})
