@@ -26,6 +26,7 @@ import { deferred } from '../std/deferred.ts'
 import { Deque } from '../std/deque.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { jsonText } from '../std/json.ts'
+import { logThrown } from '../std/thrown.ts'
 import { traceparentIn } from '../std/traceparent.ts'
 import { pendingDocument } from './answers.ts'
 import type { Edge } from './edge.ts'
@@ -206,7 +207,7 @@ class BulkAnswer extends Readable {
       this.begun.resolve()
       this.#flush()
     } catch (error) {
-      this.#edge.log.error({ err: error }, 'a bulk request broke off')
+      logThrown(error, (err) => this.#edge.log.error({ err }, 'a bulk request broke off'))
       this.destroy()
     }
   }

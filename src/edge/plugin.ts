@@ -23,6 +23,7 @@
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import fastifyPlugin from 'fastify-plugin'
 import type { App } from '../app/contract.ts'
+import { logThrown } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { onListening } from './address.ts'
 import type { Served } from './contract.ts'
@@ -53,7 +54,7 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
       () => {
         edge.started = true
       },
-      (error: unknown) => fastify.log.error({ err: error }, 'the app cannot start'),
+      (error: unknown) => logThrown(error, (err) => fastify.log.error({ err }, 'the app cannot start')),
     )
   }
   const port = operations === undefined ? null : await openOperations(edge, fastify.log, operations)

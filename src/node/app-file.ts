@@ -4,6 +4,7 @@ import { resolve } from 'node:path'
 import type { App } from '../app/contract.ts'
 import { entryFiles } from './package.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { errorMessage, isError, textFieldOf } from '../std/thrown.ts'
 
 /** The whole path of a file. Throws 'file-missing'. */
 export function existing(file: string): string {
@@ -57,9 +58,12 @@ function isApp(value: unknown): value is App {
 
 /** The message and the place: the first lines of the stack that are the user's. For a package that is missing, how to get it. */
 function describe(error: unknown): string {
-  if (!(error instanceof Error)) return String(error)
-  const [, missing] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)/.exec(error.message) ?? []
+  const message = errorMessage(error)
+  if (!isError(error)) return message
+  const [, missing] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)/.exec(message) ?? []
   if (missing !== undefined) return `the package ${missing} is missing: npm install ${missing}`
-  const places = (error.stack ?? '').split('\n').filter((line) => /^\s+at /.test(line) && !/node:|node_modules/.test(line))
-  return [`${error.name}: ${error.message}`, ...places.slice(0, 5)].join('\n')
+  const places = textFieldOf(error, 'stack')
+    .split('\n')
+    .filter((line) => /^\s+at /.test(line) && !/node:|node_modules/.test(line))
+  return [`${textFieldOf(error, 'name')}: ${message}`, ...places.slice(0, 5)].join('\n')
 }

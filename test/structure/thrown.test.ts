@@ -11,13 +11,10 @@ const ownWays = [
   /!\((?:error|cause|thrown) instanceof Error\)/,
 ]
 
-/** Files that still have a way of their own. */
-const exempt: readonly string[] = ['src/cli/log.ts', 'src/edge/body.ts', 'src/node/app-file.ts']
-
 describe('what was thrown', () => {
   test('becomes a reason by errorMessage of src/std/thrown.ts, and in no other way', () => {
     const found = sources()
-      .filter(({ name }) => !name.endsWith('conformance.ts') && !exempt.includes(name))
+      .filter(({ name }) => !name.endsWith('conformance.ts'))
       .flatMap(({ name, text }) =>
         text.split('\n').flatMap((line, at) => (ownWays.some((way) => way.test(line)) ? [`${name}:${at + 1}: ${line.trim()}`] : [])),
       )
