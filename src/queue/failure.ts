@@ -18,10 +18,12 @@ export function reasonOf(error: unknown, attempts: number): DeathReason {
 
 /** Tells `onError` of the user, or else by a process warning. It may throw: no message waits for a log. */
 export function tellError(onError: ((error: HeadraceError) => void) | undefined, error: HeadraceError): void {
+  const warn = (thrown: unknown): void => process.emitWarning(`onError of a queue failed: ${errorMessage(thrown)}`)
   try {
     if (onError === undefined) process.emitWarning(error.message, { code: error.code })
-    else onError(error)
+    // It may be an async function.
+    else Promise.resolve(onError(error)).catch(warn)
   } catch (thrown) {
-    process.emitWarning(`onError of a queue failed: ${errorMessage(thrown)}`)
+    warn(thrown)
   }
 }

@@ -337,7 +337,15 @@ describe('failures', () => {
     expect(await orders.deadLetters()).toEqual([])
   })
 
-  it('goes on when the engine fails, and so does the log of its user', async () => {
+  it.each([
+    [
+      'throws',
+      (): unknown => {
+        throw new Error('the disk is full')
+      },
+    ],
+    ['rejects', (): unknown => Promise.reject(new Error('the disk is full'))],
+  ])('goes on when the engine fails, and the log of its user %s', async (_, fail) => {
     const engine = sqliteQueue({ file })
     const { declare } = engine
     let isAway = true
@@ -356,7 +364,7 @@ describe('failures', () => {
       onError: () => {
         isAway = false
         told.resolve()
-        throw new Error('the disk is full')
+        return fail()
       },
     })
     const topic = topicName()
