@@ -3,7 +3,8 @@
 FROM node:22-slim
 ENV NODE_ENV=production
 WORKDIR /app
-COPY package.json package-lock.json ./
+# With the packed file of Headrace, where the app depends on one.
+COPY package.json package-lock.json *.tgz ./
 RUN npm ci
 COPY . .
 # Where SQLite databases live. With PostgreSQL as home nothing is kept here.

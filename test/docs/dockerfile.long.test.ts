@@ -29,9 +29,9 @@ test(
     const run = (command: string, cwd: string): Promise<unknown> =>
       promisify(execFile)('sh', ['-ec', command], { cwd, env: { ...process.env, ...environment } })
     // What the author of the app has beside the Dockerfile.
-    await run(`npm pack --ignore-scripts --pack-destination ${folder.path}`, root)
+    await run(`npm pack --ignore-scripts --pack-destination ${author}`, root)
     writeFileSync(path.join(author, 'package.json'), '{ "type": "module" }')
-    await run('npm install --package-lock-only --no-audit --no-fund ../headrace-*.tgz zod', author)
+    await run('npm install --package-lock-only --no-audit --no-fund ./headrace-*.tgz zod', author)
     copyFileSync(path.join(root, 'examples/social/app.ts'), path.join(author, 'app.ts'))
 
     for (const { instruction, text } of lines) {
@@ -39,7 +39,7 @@ test(
       if (instruction === 'RUN') await run(text.replace('chown node', `chown ${process.getuid?.()}`), image)
       if (instruction !== 'COPY') continue
       const files = text === '. .' ? ['app.ts'] : text.split(' ').slice(0, -1)
-      for (const file of files) copyFileSync(path.join(author, file), path.join(image, file))
+      await run(`cp ${files.join(' ')} ${image}`, author)
     }
     const [program = '', ...args] = JSON.parse(lines.find(({ instruction }) => instruction === 'CMD')?.text ?? '') as string[]
     const node = spawnHeadrace([...args, '--port', '0', '--drain-delay-ms', '0'], {

@@ -1,5 +1,5 @@
 /**
- * A stranger's first minutes: installs the package as it would be published, and does what the README says, word by word.
+ * A stranger's first minutes: packs and installs the package, and does what the README says, word by word.
  * Then the same in JavaScript, on PostgreSQL, and beside an old Fastify.
  */
 import { readFileSync, symlinkSync } from 'node:fs'
@@ -9,15 +9,15 @@ import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase } from '../support/shared-servers.ts'
-import { app, InstalledApp, readme } from './installed-app.ts'
+import { app, checkTypes, fromPack, InstalledApp, installMsMax, readme } from './installed-app.ts'
 import { programsOf } from './page.ts'
 
 const missing = serverMissing('postgres')
 
 let installed: InstalledApp
 beforeAll(async () => {
-  installed = await InstalledApp.open()
-})
+  installed = await InstalledApp.open(fromPack)
+}, installMsMax)
 afterAll(() => installed.drop())
 
 describe('the first app of the README', () => {
@@ -26,11 +26,10 @@ describe('the first app of the README', () => {
     expect(installed.said).not.toContain('EBADENGINE')
   })
 
-  test('answers as printed, as app.ts', () => installed.expectAnswers('app.ts'))
+  test('answers as printed, in TypeScript and JavaScript; the demo and each part run beside it', () => installed.expectAllToRun())
 
   test('has no fault for the compiler: nodenext, bundler, and CommonJS with node16', async () => {
-    expect(await installed.tsc('--init')).toContain('tsconfig.json')
-    expect(await installed.tsc('--noEmit')).toBe('')
+    expect(await installed.shell(checkTypes)).toContain('tsconfig.json')
     expect(await installed.tsc('--noEmit', '--module', 'esnext', '--moduleResolution', 'bundler')).toBe('')
     installed.write('app.cts', app)
     expect(await installed.tsc('--ignoreConfig', '--noEmit', '--strict', '--skipLibCheck', '--module', 'node16', 'app.cts')).toBe('')
@@ -59,27 +58,22 @@ describe('the first app of the README', () => {
     for (const link of links) expect(() => readFileSync(link)).not.toThrow()
   })
 
-  test('answers as printed, as app.js', async () => {
-    installed.write('app.js', app)
-    await installed.expectAnswers('app.js')
-  })
-
   test.skipIf(missing !== null)(`answers the same on PostgreSQL, with its commands as they are${because(missing)}`, async () => {
     const url = await newDatabase('postgres')
     const moved = app.replace(/import \{ sqlite \}.*/, "import { postgres } from 'headrace/postgres'")
     installed.write('moved.ts', moved.replace("sqlite('posts', {", `postgres('posts', { url: '${url}',`))
     symlinkSync(path.join(root, 'node_modules/pg'), path.join(installed.folder, 'node_modules/pg'))
-    expect(await installed.run('npx', ['headrace', 'migrate', 'moved.ts'])).toContain('All well.')
+    expect(await installed.shell('npx headrace migrate moved.ts')).toContain('All well.')
     await installed.expectAnswers('moved.ts')
   })
 
   test('has a place in a server that is as old as Fastify 5', async () => {
-    await installed.run('npm', ['install', 'fastify@5.0.0'])
+    await installed.shell('npm install fastify@5.0.0')
     symlinkSync(path.join(root, 'node_modules/@types'), path.join(installed.folder, 'node_modules/@types'))
     const page = programsOf(readFileSync(path.join(root, 'docs/fastify.md'), 'utf8'))
     for (const { file, text } of page) installed.write(file, text)
     const options = ['--ignoreConfig', '--strict', '--skipLibCheck', '--module', 'nodenext', '--types', 'node']
     expect(await installed.tsc(...options, ...page.map(({ file }) => file))).toBe('')
-    expect(await installed.run('env', ['PORT=0', process.execPath, 'own-process.js'])).toBe("{ author: 'ann' }\n401\n")
+    expect(await installed.shell('PORT=0 node own-process.js')).toBe("{ author: 'ann' }\n401\n")
   })
 })

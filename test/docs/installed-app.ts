@@ -1,6 +1,6 @@
-/** The first app of the README, in a folder where the package is installed as it would be published. */
+/** A project in which the commands of the README have run, as they are printed, beside a clone of the working tree. */
 import { execFile } from 'node:child_process'
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { promisify } from 'node:util'
 import { expect } from 'vitest'
@@ -9,42 +9,65 @@ import { root } from '../structure/tree.ts'
 import { programsOf } from './page.ts'
 
 export const readme = readFileSync(path.join(root, 'README.md'), 'utf8')
-const section = readme.split(/^## /m).find((text) => text.startsWith('Your first app')) ?? ''
-const [install = '', start = '', requests = ''] = [...section.matchAll(/^```sh\n(.*?)^```/gms)].map((match) => match[1])
+const sectionOf = (heading: string): string => readme.split(/^## /m).find((text) => text.startsWith(heading)) ?? ''
+const commandsOf = (heading: string): string[] => [...sectionOf(heading).matchAll(/^```sh\n(.*?)^```/gms)].map(([, text = '']) => text)
+
+export const [fromGit = ''] = commandsOf('Install')
+export const [fromPack = '', start = '', requests = '', checkTypes = ''] = commandsOf('Your first app')
 const printed = requests.split('\n').flatMap((line) => (line.startsWith('# ') ? [line.slice(2)] : []))
 
-export const app = programsOf(section).find(({ file }) => file === 'app.ts')?.text ?? ''
+export const app = programsOf(sectionOf('Your first app')).find(({ file }) => file === 'app.ts')?.text ?? ''
 
-async function run(command: string, args: readonly string[], cwd: string): Promise<string> {
-  const { stdout, stderr } = await promisify(execFile)(command, args, { cwd }).catch((error: { stdout: string; stderr: string }) => error)
-  return stdout + stderr
-}
+/** Longest time for a test that installs packages, in milliseconds. */
+export const installMsMax = 900_000
 
 export class InstalledApp {
   readonly #temporary = temporaryFolder()
+  readonly clone = path.join(this.#temporary.path, 'headrace')
   readonly folder = path.join(this.#temporary.path, 'app')
   /** What npm said. */
   said = ''
 
-  static async open(): Promise<InstalledApp> {
+  static async open(install: string): Promise<InstalledApp> {
     const installed = new InstalledApp()
-    await run('npm', ['pack', '--ignore-scripts', '--pack-destination', installed.#temporary.path], root)
+    await installed.#makeClone()
     mkdirSync(installed.folder)
-    installed.said = await installed.run('sh', ['-ec', install.replace(' headrace ', ' ../headrace-*.tgz ')])
+    installed.said = await installed.shell(install)
     installed.write('app.ts', app)
     return installed
+  }
+
+  /** It has no build. It borrows our packages, which git does not see. */
+  async #makeClone(): Promise<void> {
+    const listed = await this.shell('git ls-files -z --cached --others --exclude-standard', root)
+    for (const file of listed.split('\0').filter((each) => each !== '' && existsSync(path.join(root, each))))
+      cpSync(path.join(root, file), path.join(this.clone, file))
+    const settings = '-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false'
+    await this.shell(`git init -q && git add -A && git ${settings} commit -qm clone`, this.clone)
+    symlinkSync(path.join(root, 'node_modules'), path.join(this.clone, 'node_modules'))
+    utimesSync(path.join(this.clone, 'package-lock.json'), 0, 0)
   }
 
   write(file: string, text: string): void {
     writeFileSync(path.join(this.folder, file), text)
   }
 
-  run(command: string, args: readonly string[]): Promise<string> {
-    return run(command, args, this.folder)
+  /** All that the commands have printed. Rejects with it when one fails. */
+  async shell(commands: string, cwd = this.folder): Promise<string> {
+    // Without what `npm test` tells its scripts of this repository.
+    const own = Object.keys(process.env).filter((name) => /^npm_(?:package|lifecycle|command|config_local_prefix)/.test(name))
+    const env = { ...process.env, ...Object.fromEntries(own.map((name) => [name, undefined])), PWD: cwd }
+    const { stdout } = await promisify(execFile)('sh', ['-ec', `exec 2>&1\n${commands}`], { cwd, env }).catch(
+      (error: { stdout: string }) => {
+        throw new Error(`${commands} has failed:\n${error.stdout}`)
+      },
+    )
+    return stdout
   }
 
+  /** What our compiler says, faults too. */
   tsc(...args: readonly string[]): Promise<string> {
-    return this.run(path.join(root, 'node_modules/typescript-7/bin/tsc'), args)
+    return this.shell(`'${path.join(root, 'node_modules/typescript-7/bin/tsc')}' ${args.join(' ')} || true`)
   }
 
   /** The requests of the README get from the app in a file what is printed there. */
@@ -58,12 +81,22 @@ export class InstalledApp {
     })
     try {
       const { url } = JSON.parse(await server.line(/^\{"event":"ready"/)) as { url: string }
-      const said = await this.run('sh', ['-ec', requests.replaceAll('localhost:8080', url).replaceAll('curl ', 'curl -sS -w "\\n" ')])
+      const said = await this.shell(requests.replaceAll('localhost:8080', url).replaceAll('curl ', 'curl -sS -w "\\n" '))
       expect(said.trimEnd().split('\n')).toEqual(printed)
     } finally {
       server.child.kill()
       await server.ended
     }
+  }
+
+  /** The first app in both languages, the demo, and each part alone. */
+  async expectAllToRun(): Promise<void> {
+    await this.expectAnswers('app.ts')
+    this.write('app.js', app)
+    await this.expectAnswers('app.js')
+    expect(await this.shell('npx headrace demo flash-sale --once --orders 500 --kill 1')).toContain('it all adds up')
+    cpSync(path.join(root, 'test/package/parts.mjs'), path.join(this.folder, 'parts.mjs'))
+    expect(await this.shell('node parts.mjs')).toBe('lock held\ncache first\nqueue hello\ntransaction 1\nsaga completed\nclient function\n')
   }
 
   drop(): void {

@@ -8,7 +8,8 @@ import { type CompiledPage, compile, run } from './run.ts'
 
 /** Each page, with the environment variables in which its programs look for servers; 'app' is the app.ts of the page. */
 const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'app'>>>> = {
-  'README.md': { POSTS_URL: 'postgres' },
+  'README.md': {},
+  'docs/project.md': { POSTS_URL: 'postgres' },
   'docs/lock.md': { DATABASE_URL: 'postgres', REDIS_URL: 'redis' },
   'docs/cache.md': { REDIS_URL: 'redis', MEMCACHED_URL: 'memcached' },
   'docs/commands.md': {},

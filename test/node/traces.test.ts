@@ -4,7 +4,6 @@ import path from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { expect, test } from 'vitest'
 import { post, startNode } from '../cli/headrace.ts'
-import { programsOf } from '../docs/page.ts'
 import { root } from '../structure/tree.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -15,9 +14,9 @@ test('one trace goes from the edge to the commit in the owner', async ({ onTestF
   rmSync(folder, { recursive: true, force: true })
   mkdirSync(folder, { recursive: true })
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
-  const program = programsOf(readFileSync(path.join(root, 'docs/production.md'), 'utf8')).find(({ file }) => file === 'tracing.ts')
+  const [program = ''] = /^\/\/ tracing\.mjs\n[^`]+/m.exec(readFileSync(path.join(root, 'docs/production.md'), 'utf8')) ?? []
   const tracing = path.join(folder, 'tracing.mjs')
-  writeFileSync(tracing, program?.text ?? '')
+  writeFileSync(tracing, program)
   const environment = { NODE_OPTIONS: `--import ${pathToFileURL(tracing).href}`, OTEL_BSP_SCHEDULE_DELAY: '10' }
   const node = await startNode(app, path.join(folder, 'data'), [], { environment })
   const traceId = '0af7651916cd43dd8448eb211c80319c'

@@ -77,8 +77,32 @@ describe('the links of the documents', () => {
   })
 })
 
+describe('the commands of the manual', () => {
+  const manual = [...documents, ...filesOf('examples').flatMap(({ name }) => (name.endsWith('.md') ? [name] : []))]
+
+  // Nobody has headrace on the PATH, and npx takes what is not installed from whoever has that name in the registry.
+  test.each(manual)('of %s need nothing that the page has not installed', (document) => {
+    const text = read(document)
+    const blocks = [...text.matchAll(/^```\w*\n(.*?)^```/gms)].map(([, block]) => block).join('')
+    expect(blocks.match(/^headrace .*|npm (?:install|i) headrace\b.*/gm)).toBe(null)
+    const packageOf: Readonly<Record<string, string>> = { tsc: 'typescript' }
+    const strangers = [...text.matchAll(/\bnpx (?:-\S+ )*([^\s`]+)/g)].filter(
+      ({ 1: name = '', index }) =>
+        name !== 'headrace' &&
+        !/.@\d/.test(name) &&
+        !new RegExp(`npm install .*\\b${packageOf[name] ?? name}\\b`).test(text.slice(0, index)),
+    )
+    expect(strangers.map(([command]) => command)).toEqual([])
+  })
+
+  test('give the Fastify plugin a file that its page has', () => {
+    const page = read('docs/fastify.md')
+    expect([...page.matchAll(/app: '\.\/(.+?)'/g)].filter(([, file]) => !page.includes(`\n// ${file}\n`))).toEqual([])
+  })
+})
+
 /** Files that a document tells its reader to make. */
-const userFiles = new Set(['app.ts', 'bench/NAME.bench.ts'])
+const userFiles = new Set(['app.ts', 'app.test.ts', 'bench/NAME.bench.ts'])
 
 describe('the limits', () => {
   test('have bounds around their default', () => {

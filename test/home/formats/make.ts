@@ -1,7 +1,7 @@
 /**
  * Makes the files of a home in the format of today, as a killed node leaves them:
  *
- *   npx jiti test/home/formats/make.ts
+ *   npx headrace run test/home/formats/make.ts
  *
  * They stand in the folder with the number of the format, and every later version
  * must start on them (formats.test.ts). Once a version with the format is released,

@@ -1,0 +1,27 @@
+/** The package as it comes from a git URL: npm has to build it. */
+import { expect, test } from 'vitest'
+import { fromGit, InstalledApp, installMsMax } from './installed-app.ts'
+
+test(
+  'installed from git as the README says, it runs the first app, the demo and each part',
+  async ({ onTestFinished }) => {
+    const installed = await InstalledApp.open(`npm init -y\nnpm pkg set type=module\nexport npm_config_allow_git=root\n${fromGit}`)
+    onTestFinished(() => installed.drop())
+    await installed.expectAllToRun()
+
+    // The clone itself was never built, as a copy is whose package manager has skipped the script.
+    await expect(installed.shell('node bin/headrace.js --version', installed.clone)).rejects.toThrow('Headrace is not built')
+
+    // Bun runs the script where the package is installed.
+    await installed.shell(
+      'mkdir -p ../bun/node_modules/headrace && git archive HEAD | tar -x -C ../bun/node_modules/headrace',
+      installed.clone,
+    )
+    const prepared = await installed.shell(
+      'cd ../bun/node_modules/headrace && node scripts/setup.mjs && node bin/headrace.js --version && ls',
+    )
+    expect(prepared).toMatch(/^\d+\.\d+\.\d+$/m)
+    expect(prepared).not.toMatch(/^node_modules$/m)
+  },
+  installMsMax,
+)

@@ -1,0 +1,89 @@
+/** `headrace new`: the project runs as its README says. */
+import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import path from 'node:path'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { freePort, serverMissing } from '../../src/testing/servers/index.ts'
+import { get, headrace, onlyDocument, post, spawnHeadrace } from '../cli/headrace.ts'
+import { because } from '../crash/disk.ts'
+import { packageJson, root } from '../structure/tree.ts'
+import { temporaryFolder } from '../support/apps.ts'
+import { newDatabase } from '../support/shared-servers.ts'
+import { InstalledApp, installMsMax } from './installed-app.ts'
+
+const missing = serverMissing('postgres')
+
+let place: InstalledApp
+beforeAll(async () => {
+  place = await InstalledApp.open('cd ../headrace && node scripts/setup.mjs && npx headrace new ../shop')
+}, installMsMax)
+afterAll(() => place.drop())
+
+const beside = (name: string): string => path.join(place.folder, '..', name)
+
+async function expectToRun(folder: string, environment: Readonly<Record<string, string>> = {}): Promise<void> {
+  expect(await place.shell('npm run check && npm test', folder)).toMatch(/pass 2/)
+  const url = `http://127.0.0.1:${await freePort()}`
+  const dev = spawnHeadrace(['run', 'dev'], {
+    cwd: folder,
+    main: (await place.shell('command -v npm')).trim(),
+    environment: { ...environment, HEADRACE_PORT: new URL(url).port },
+  })
+  try {
+    await dev.line(/Ctrl-C stops it/)
+    await post(url, 'stock.add', '1', { sku: 'pen', units: 3 })
+    expect((await post(url, 'order.buy', '1', { sku: 'pen', buyer: 'ann', units: 2 })).body).toMatchObject({ status: 'committed' })
+    expect((await post(url, 'order.buy', '2', { sku: 'pen', buyer: 'bob', units: 2 })).body).toMatchObject({ code: 'sold-out' })
+    expect((await get(`${url}/queries/stock.left?sku=pen`)).body).toEqual({ sku: 'pen', units: 1 })
+  } finally {
+    dev.child.kill()
+  }
+  expect((await dev.ended).stderr).toContain('committed  command=order.buy id=1 key=pen')
+}
+
+test('a project on SQLite passes its checks and serves, and its test can fail', async () => {
+  const folder = beside('shop')
+  await expectToRun(folder)
+  expect(readFileSync(path.join(folder, 'README.md'), 'utf8').trimEnd().split('\n').length).toBeLessThanOrEqual(10)
+  expect(readFileSync(path.join(folder, '.gitignore'), 'utf8')).toContain('data')
+  const app = path.join(folder, 'app.ts')
+  writeFileSync(app, readFileSync(app, 'utf8').replace('stock.units < input.units', 'false'))
+  await expect(place.shell('npm test', folder)).rejects.toThrow('fail 1')
+})
+
+test.skipIf(missing !== null)(
+  `so does one on PostgreSQL, made by a Headrace that is installed${because(missing)}`,
+  async () => {
+    await place.shell('npx headrace new "../Shop № 2" --database postgres', beside('shop'))
+    await expectToRun(beside('Shop № 2'), { DATABASE_URL: await newDatabase('postgres') })
+  },
+  installMsMax,
+)
+
+test('a published Headrace makes a project that depends on its version', async () => {
+  expect(readFileSync(path.join(root, '.github/workflows/publish.yml'), 'utf8')).toContain('npm pkg set --json published=true')
+  const copy = beside('published')
+  await place.shell(
+    `mkdir ${copy} && cp -R bin dist templates package.json ${copy} && cd ${copy} && npm pkg set --json published=true`,
+    place.clone,
+  )
+  symlinkSync(path.join(root, 'node_modules'), path.join(copy, 'node_modules'))
+  const cwd = temporaryFolder()
+  const made = await headrace(['new', '2026 Café', '--no-install', '--json'], { cwd, main: path.join(copy, 'bin/headrace.js') })
+  expect(onlyDocument(made)).toMatchObject({ name: 'cafe', installed: false })
+  expect(readdirSync(path.join(cwd, '2026 Café')).filter((file) => /tgz|node_modules/.test(file))).toEqual([])
+  expect(JSON.parse(readFileSync(path.join(cwd, '2026 Café/package.json'), 'utf8'))).toMatchObject({
+    dependencies: { headrace: `^${packageJson.version}` },
+  })
+})
+
+test.each([
+  ['shop', 'is not empty: it has app.ts'],
+  ['shop/app.ts', 'is a file'],
+])('nothing is written over in %s', async (given, why) => {
+  const cwd = temporaryFolder()
+  mkdirSync(path.join(cwd, 'shop'))
+  writeFileSync(path.join(cwd, 'shop/app.ts'), 'mine')
+  const { code, stderr } = await headrace(['new', given], { cwd })
+  expect([code, readdirSync(path.join(cwd, 'shop')), readFileSync(path.join(cwd, 'shop/app.ts'), 'utf8')]).toEqual([2, ['app.ts'], 'mine'])
+  expect(stderr).toContain(why)
+})
