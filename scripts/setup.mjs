@@ -39,6 +39,8 @@ function build() {
   if (process.argv.includes('--anew')) fs.rmSync('dist', { recursive: true, force: true })
   if (!fs.existsSync('dist')) console.error('Building …')
   run(process.execPath, compiler, '-p', 'tsconfig.build.json')
+  // The compiler leaves JavaScript where it is.
+  if (changedAt('src/node/here.cjs') > changedAt('dist/node/here.cjs')) fs.copyFileSync('src/node/here.cjs', 'dist/node/here.cjs')
   if (changedAt('dist/.tsbuildinfo') > changedAt('dist/commonjs/package.json')) copyTypesForCommonJs()
 }
 
