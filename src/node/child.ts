@@ -11,12 +11,12 @@
  */
 import type { ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { errorOf } from '../link/protocol.ts'
 import type { Logger } from '../observe/log.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { packageRoot } from './package.ts'
 import { type Sign, SignReader } from './signs.ts'
 
 /** How often signs are looked at, in milliseconds. */
@@ -210,6 +210,5 @@ export class Child<Order> {
 
 /** The file of a main module in the folder of this file. It runs as it was built, also when this file runs as source. */
 export function mainModule(name: string): string {
-  const here = fileURLToPath(new URL('.', import.meta.url))
-  return join(import.meta.url.endsWith('.ts') ? join(here, '../../dist/node') : here, `${name}.js`)
+  return join(packageRoot, 'dist/node', `${name}.js`)
 }

@@ -1,15 +1,13 @@
 /** The package that this command line belongs to: its root, its version, its entry points. */
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { here } from './here.cjs'
 
 interface PackageDocument {
   readonly name: string
   readonly version: string
   readonly exports: Readonly<Record<string, string | { readonly default: string }>>
 }
-
-const here = dirname(fileURLToPath(import.meta.url))
 
 export const packageRoot = findRoot(here)
 const packageDocument = JSON.parse(readFileSync(join(packageRoot, 'package.json'), 'utf8')) as PackageDocument

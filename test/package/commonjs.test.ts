@@ -1,0 +1,18 @@
+/** Jest turns the files that an entry loads into CommonJS, where `import.meta` is a syntax error. `src/node/here.cjs` stands in for it. */
+import { readFileSync } from 'node:fs'
+import path from 'node:path'
+import { expect, test } from 'vitest'
+import { packageJson, root } from '../structure/tree.ts'
+
+const relativeImport = /\b(?:from |import\(?\s*)['"](\.[^'"]+)['"]/g
+
+test('no file that an entry loads, at once or later, uses import.meta', () => {
+  const read = (file: string): string => readFileSync(path.join(root, file), 'utf8')
+  const loaded = new Set(
+    Object.values(packageJson.exports).flatMap((target) => (typeof target === 'string' ? [] : [path.posix.normalize(target.default)])),
+  )
+  for (const file of loaded)
+    for (const [, imported = ''] of read(file).matchAll(relativeImport)) loaded.add(path.posix.join(path.posix.dirname(file), imported))
+  expect([...loaded]).toEqual(expect.arrayContaining(['dist/node/package.js', 'dist/home/postgres/start.js']))
+  expect([...loaded].filter((file) => /(?<!`)\bimport\.meta\b/.test(read(file)))).toEqual([])
+})
