@@ -1,4 +1,5 @@
 /** The input of a query as the parameters of its address, where everything is text. */
+import { isDate } from '../std/date.ts'
 import { ClientError } from './error.ts'
 
 /** A list becomes a parameter for each member; what is undefined or null is left out. Throws 'parameter-invalid'. */
@@ -8,7 +9,7 @@ export function parametersOf(input: unknown): string {
   const parameters = new URLSearchParams()
   for (const [name, value] of Object.entries(input)) {
     for (const each of Array.isArray(value) ? (value as unknown[]) : [value]) {
-      const text = each instanceof Date ? each.toJSON() : each
+      const text = isDate(each) ? each.toJSON() : each
       if (text === undefined || text === null) continue
       if (typeof text === 'object')
         throw new ClientError(

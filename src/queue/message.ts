@@ -6,6 +6,7 @@
  * and the user's own. https://github.com/cloudevents/spec
  */
 import { randomFillSync } from 'node:crypto'
+import { isDate } from '../std/date.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { parseJson } from '../std/json-input.ts'
 import {
@@ -171,7 +172,7 @@ function dueAt({ delay, at }: PublishOptions, now: number): number | null {
 
 /** The moment that a user gives, in milliseconds since 1970. Throws 'message-invalid'. */
 export function timeOf(at: unknown): number {
-  const time = at instanceof Date ? at.getTime() : Number.NaN
+  const time = isDate(at) ? at.getTime() : Number.NaN
   if (Number.isNaN(time)) throw invalid('The moment at which a message is due must be a valid Date.')
   return time
 }

@@ -73,5 +73,6 @@ function ownBytes(object: object): number {
 function isPlain(object: object): boolean {
   if (Array.isArray(object)) return true
   const prototype: unknown = Object.getPrototypeOf(object)
-  return prototype === Object.prototype || prototype === null
+  // Every realm has an `Object.prototype` of its own, and nothing stands above it.
+  return prototype === null || Object.getPrototypeOf(prototype) === null
 }

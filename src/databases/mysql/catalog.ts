@@ -14,6 +14,7 @@
  * definition is kept, too, and compared in each transaction (`checked-tables.ts`).
  */
 import type { Row, SqlValue } from '../contract.ts'
+import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { checkText, dateText, literal, type Quote, rowsOf } from './values.ts'
 import type { RunOptions, Connection } from './connection.ts'
@@ -129,7 +130,7 @@ export class Catalog {
       case 'text':
         if (typeof value === 'number' || typeof value === 'bigint' || typeof value === 'boolean')
           return `'${literal(value, where, this.#quote)}'`
-        if (value instanceof Date) {
+        if (isDate(value)) {
           dateText(value, where)
           return this.#quote(value.toISOString())
         }
@@ -140,10 +141,10 @@ export class Catalog {
           if (/^-?\d+(\.\d+)?$/.test(text)) return text
           throw new HeadraceError('sql-failed', `The text for '${where}' is no number, and its column takes numbers.`)
         }
-        if (value instanceof Date || value instanceof Uint8Array)
+        if (isDate(value) || value instanceof Uint8Array)
           throw new HeadraceError(
             'sql-failed',
-            `The value for '${where}' is ${value instanceof Date ? 'a date' : 'bytes'}, and its column takes numbers.`,
+            `The value for '${where}' is ${isDate(value) ? 'a date' : 'bytes'}, and its column takes numbers.`,
           )
         break
       case 'bytes':

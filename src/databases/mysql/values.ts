@@ -12,6 +12,7 @@
  */
 import type { FieldPacket, QueryOptions, ResultSetHeader } from 'mysql2/promise'
 import type { Row, SqlValue } from '../contract.ts'
+import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { valueRefused } from '../sql/rules.ts'
 
@@ -32,7 +33,7 @@ export function literal(value: SqlValue | undefined, where: string, quote: Quote
     default:
       if (value === null) return 'null'
       if (value instanceof Uint8Array) return `x'${Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('hex')}'`
-      if (value instanceof Date) return quote(dateText(value, where))
+      if (isDate(value)) return quote(dateText(value, where))
       throw valueRefused(value, where)
   }
 }

@@ -7,6 +7,7 @@
  * text that PostgreSQL prints: nothing is lost on the way.
  */
 import type { SqlValue } from '../contract.ts'
+import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { valueRefused } from '../sql/rules.ts'
 import { isStorable } from '../../std/text.ts'
@@ -69,7 +70,7 @@ export function asText(value: SqlValue | undefined, column: string): string | nu
       return String(value)
     default:
       if (value === null) return null
-      if (value instanceof Date && !Number.isNaN(value.getTime())) return value.toISOString()
+      if (isDate(value) && !Number.isNaN(value.getTime())) return value.toISOString()
       if (value instanceof Uint8Array) return `\\x${Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('hex')}`
       throw valueRefused(value, column)
   }

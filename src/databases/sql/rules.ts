@@ -3,6 +3,7 @@
  * never input of a user: they are quoted, and refused when they are not plain.
  */
 import type { Row } from '../contract.ts'
+import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 
 /** In what engines differ. */
@@ -83,7 +84,7 @@ export function valueRefused(value: unknown, where: string): HeadraceError {
   const [what, remedy] =
     value === undefined || typeof value === 'number'
       ? [String(value), 'use null for no value']
-      : value instanceof Date
+      : isDate(value)
         ? ['a date that is none', 'use null for no value']
         : [
             Array.isArray(value) ? 'a list' : `of type ${typeof value}`,

@@ -11,6 +11,7 @@
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import type { InsertOptions, Row, SelectOptions, SqlValue } from '../contract.ts'
+import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { isStorable } from '../../std/text.ts'
 import { errorMessage } from '../../std/thrown.ts'
@@ -262,7 +263,7 @@ function bound(value: SqlValue | undefined, column: string): Bound {
       return value ? 1 : 0
     default:
       if (value === null || value instanceof Uint8Array) return value
-      if (value instanceof Date && !Number.isNaN(value.getTime())) return value.toISOString()
+      if (isDate(value) && !Number.isNaN(value.getTime())) return value.toISOString()
       throw valueRefused(value, column)
   }
 }
