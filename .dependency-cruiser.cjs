@@ -108,9 +108,9 @@ module.exports = {
     {
       name: 'dist-is-not-source',
       comment:
-        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so is the simulation.',
+        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation and what Jest runs.',
       severity: 'error',
-      from: { path: '^(?:src|test)/', pathNot: '^(?:test|src/.*/processes)/.*[.]mjs$|^test/simulation/' },
+      from: { path: '^(?:src|test)/', pathNot: '^(?:test|src/.*/processes)/.*[.]mjs$|^test/simulation/|^test/docs/under-jest[.]ts$' },
       to: { path: '^dist/' },
     },
     {
