@@ -91,7 +91,10 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
       ),
     ),
     on('headrace:recovery', ({ queued, redone, ms }, leftOut) =>
-      logger.info({ app, queued, redone, ms, ...leftOut }, `Recovered: ${queued} commands wait, ${redone} batches were finished.`),
+      logger.info(
+        { app, queued, redone, ms: tenths(ms), ...leftOut },
+        `Recovered: ${queued} commands wait, ${redone} batches were finished.`,
+      ),
     ),
     ...(wantsCommands(logger) ? logCommands(app, logger, budget(commandLinesMax)) : []),
   ]
@@ -113,7 +116,7 @@ function logCommands(app: string, logger: Logger, take: () => LeftOut | null): (
         const { command, tenant, key } = applied.entry
         write(batch.repeated.has(applied) ? 'repeated' : status, command, tenant, () => {
           const { id, code } = JSON.parse(body) as { id: string; code?: string }
-          return { id, key, ...(code === undefined ? {} : { code }), ms: Math.round((performance.now() - applied.takenAt) * 10) / 10 }
+          return { id, key, ...(code === undefined ? {} : { code }), ms: tenths(performance.now() - applied.takenAt) }
         })
       }
     }),
@@ -123,6 +126,8 @@ function logCommands(app: string, logger: Logger, take: () => LeftOut | null): (
     }),
   ]
 }
+
+const tenths = (ms: number): number => Math.round(ms * 10) / 10
 
 const retryWords: Readonly<Record<DiagnosticEvents['headrace:retry']['way'], string>> = {
   whole: 'A batch failed and is tried again whole.',

@@ -3,7 +3,6 @@ import type { Command } from 'commander'
 import { existing, importProgram } from '../../node/app-file.ts'
 import { act, leave, report } from '../action.ts'
 import { whenOrphaned } from '../end-of-life.ts'
-import { exitCodesHelp } from '../exit.ts'
 import { createTerminal } from '../terminal.ts'
 import { watched } from '../watch/watched.ts'
 
@@ -17,8 +16,9 @@ Examples:
   headrace run --watch worker.ts
   headrace run import.ts orders.csv --dry-run
 
-When the program is not run:
-${exitCodesHelp}`
+Exit codes: that of the program; 2 when there is no such file; 0 when a signal
+ends --watch.
+`
 
 interface Flags {
   readonly watch?: boolean
