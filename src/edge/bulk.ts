@@ -67,14 +67,14 @@ export async function answerBulk(edge: Edge, body: IncomingMessage, reply: Fasti
       `A bulk request may have ${edge.limits.bulkBytesMax} bytes. Send several, or raise bulkBytesMax.`,
     )
   }
-  const answer = new BulkAnswer(edge, body, order)
-  await answer.begun.promise
-  reply.header('content-type', lineMediaType)
-  if (order.preference.applied !== undefined) reply.header('preference-applied', order.preference.applied)
   reply.raw.once('finish', () => {
     // The answer is complete and the request is not: nobody will read the rest of it.
     if (!body.complete) body.socket.destroySoon()
   })
+  const answer = new BulkAnswer(edge, body, order)
+  await answer.begun.promise
+  reply.header('content-type', lineMediaType)
+  if (order.preference.applied !== undefined) reply.header('preference-applied', order.preference.applied)
   return answer
 }
 
@@ -122,8 +122,8 @@ class BulkAnswer extends Readable {
   readonly #traceparent: string | undefined
   readonly #tickMs: number
   readonly #ticker: NodeJS.Timeout
-  /** Null once a line is accepted; 'refused' while the rest of a body of another form is read and dropped. */
-  #form: LineForm | 'refused' | null = new LineForm('The body')
+  /** Null once a line is accepted; the refusal while the rest of a body of another form is read and dropped. */
+  #form: LineForm | HeadraceError | null = new LineForm('The body')
   #answered = false
   #tickedAt = performance.now()
   #bytes = 0
@@ -138,7 +138,6 @@ class BulkAnswer extends Readable {
   #giveUp: HeadraceError | undefined
   /** Wakes the reading loop, which waits for bytes or for room. */
   #wake: (() => void) | undefined
-  readonly #heard = (): void => this.#wake?.()
 
   constructor(edge: Edge, body: IncomingMessage, order: BulkOrder) {
     super({ highWaterMark: writeBytes })
@@ -152,7 +151,7 @@ class BulkAnswer extends Readable {
     this.#ticker = setInterval(() => setImmediate(() => this.#tick()), this.#tickMs)
     edge.bulkRequests.add(this)
     edge.bulkSockets.add(body.socket)
-    for (const event of ['readable', 'end', 'close', 'error']) body.on(event, this.#heard)
+    for (const event of ['readable', 'end', 'close', 'error']) body.on(event, () => this.#wake?.())
     void this.#pump()
   }
 
@@ -202,6 +201,10 @@ class BulkAnswer extends Readable {
       }
       if (this.#giveUp === undefined && !this.#body.readableEnded) return void this.destroy()
       if (!this.#over.signal.aborted && this.#splitter.finish() === 'line') this.#takeLine(true)
+      if (this.#form instanceof HeadraceError && !this.#answered) {
+        this.begun.reject(this.#form)
+        return void this.destroy()
+      }
       if (this.#giveUp !== undefined) this.#answer(this.#number + 1, undefined, this.#giveUp)
       this.#readAll = true
       this.begun.resolve()
@@ -252,7 +255,7 @@ class BulkAnswer extends Readable {
   #takeLine(whole: boolean): void {
     const text = this.#splitter.text()
     this.#number += 1
-    if ((whole && text.length === 0) || this.#form === 'refused') return
+    if ((whole && text.length === 0) || this.#form instanceof HeadraceError) return
     let id: string | undefined
     try {
       if (!whole) throw lineTooLong(this.#edge.limits.lineBytesMax)
@@ -281,20 +284,16 @@ class BulkAnswer extends Readable {
       // The outcome is not asked for: what nobody waits for need not stay in memory.
       if (this.#order.preference.waitMs === 0) this.#expire(line)
     } catch (error) {
-      const refusal = this.#form?.refusal(text, this.#number, whole) ?? null
+      const refusal = this.#form instanceof LineForm ? this.#form.refusal(text, this.#number, whole) : null
       if (refusal === null) this.#answer(this.#number, id, asHeadraceError(error))
       else this.#refuse(refusal)
     }
   }
 
-  /** The rest of the body is read and dropped: a client that is cut off while it sends may never read the reason. */
+  /** The rest of the body is read and dropped, within its limits: a client that is cut off while it sends may never read the reason. */
   #refuse(refusal: HeadraceError): void {
-    this.#form = 'refused'
-    if (this.#answered) return this.#answer(this.#number, undefined, refusal)
-    this.begun.reject(refusal)
-    this.destroy()
-    this.#edge.bulkSockets.delete(this.#body.socket)
-    this.#body.off('readable', this.#heard).resume()
+    this.#form = refusal
+    if (this.#answered) this.#answer(this.#number, undefined, refusal)
   }
 
   #expire(line: Line): void {

@@ -4,7 +4,7 @@
  * JSON allows a carriage return as white space inside a line, so not every one
  * ends a line. The first line with text decides:
  *
- *   undecided  -- a line feed, also after a carriage return -->  lf
+ *   undecided  -- a line feed, also after one or two of them ->  lf
  *   undecided  -- a carriage return inside brackets ---------->  lf
  *   undecided  -- any other carriage return ------------------>  cr
  *
@@ -16,6 +16,8 @@ const carriageReturn = 0x0d
 export class LineEnds {
   #ends: 'undecided' | 'lf' | 'cr' = 'undecided'
   #afterReturn = false
+  /** A second carriage return waits for the next byte: a text mode writes CRLF as CR CR LF. */
+  #held = false
   #hasText = false
   #depth = 0
   #inString = false
@@ -27,11 +29,16 @@ export class LineEnds {
       this.#ends = 'lf'
       return chunk
     }
-    const out = Buffer.allocUnsafe(chunk.length)
+    const out = Buffer.allocUnsafe(chunk.length + 1)
     let length = 0
     for (let at = 0; at < chunk.length; at++) {
       const byte = chunk[at] as number
       const endsPair = this.#afterReturn && byte === lineFeed
+      if (this.#ends === 'undecided' && this.#afterReturn && this.#hasText) {
+        if (this.#held && !endsPair) out[length++] = lineFeed
+        this.#held = !this.#held && byte === carriageReturn
+        if (this.#held) continue
+      }
       if (this.#ends === 'undecided' && this.#decide(byte) === 'lf') {
         length += chunk.copy(out, length, endsPair ? at + 1 : at)
         break

@@ -39,18 +39,19 @@ export class LineForm {
     const signature = signatureFault(line)
     if (signature !== null) return signature
     const text = line.toString('utf8').trim()
-    if (/^(?:```|~~~)/.test(text)) return { what: 'a Markdown fence surrounds the lines', remedy: 'Remove the lines of the fence.' }
-    if (/^\[\s*(?:[{\]]|\/[/*]|$)/.test(text))
+    if (/^(?:```|~~~)|```\w*$/.test(text)) return { what: 'a Markdown fence surrounds the lines', remedy: 'Remove the lines of the fence.' }
+    if (/^\[\s*(?:[{\]#]|\/[/*]|$)/.test(text) || /^\{\s*"[^"]*"\s*:\s*\[\s*\{.*\},$/.test(text))
       return { what: 'a JSON array begins', remedy: "Write each element on one line, for example with: jq -c '.[]'" }
     // Carriage returns inside brackets end no line, so such a file comes as one line.
     if (text.startsWith('{\r')) return spread
     if (!whole) return null
     if (before !== null && (jsonFault(`${before}\n${text}`)?.kind ?? 'unfinished') === 'unfinished') return spread
-    if (text.endsWith('},') && jsonFault(text.slice(0, -1)) === null)
+    const [, object] = /^(.*\}) {0,80},(?: {0,80}(?:\/\/|#).{0,200})?$/.exec(text) ?? []
+    if (object !== undefined && jsonFault(object) === null)
       return { what: 'a comma follows the object, as in a JSON array', remedy: 'Remove the commas between the lines.' }
     // With the line feed, a line that ends inside a string or a word is wrong, not unfinished.
     if (jsonFault(`${text}\n`)?.kind !== 'unfinished') return null
-    if (text.endsWith('{') || text.endsWith('[')) return spread
+    if (text === '{' || text.endsWith('[')) return spread
     // Cut off, or continued: the next line tells.
     this.#unfinished = text
     return null

@@ -44,7 +44,7 @@ test('a file has the lines of the clean one in each encoding and with each line 
   const line = fc.constantFrom('', '{"a":"😀\u0a0d"}', '{"b":"\\"{"}', ' [1]', 'text')
   fc.assert(
     fc.property(
-      fc.array(line, { maxLength: 6 }),
+      fc.array(line, { maxLength: 6 }).map((lines) => [...lines, '{}']),
       fc.constantFrom('\n', '\r\n', '\r'),
       fc.constantFrom('plain', 'marked', 'utf-16le', 'utf-16be'),
       fc.integer({ min: 1, max: 40 }),

@@ -1,9 +1,10 @@
 /** Bodies and bulk files as editors, shells and other programs save them: the result of the clean one, or the reason. */
 import { gzipSync } from 'node:zlib'
+import { once } from 'node:events'
 import { describe, expect, test } from 'vitest'
 import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'
 import { call, post, startShop } from './fixture.ts'
-import { chunk, postHead, rawClient } from './raw.ts'
+import { chunk, postHead, type RawClient, rawClient } from './raw.ts'
 
 const utf16 = (text: string): Buffer => Buffer.from(`\ufeff${text}`, 'utf16le')
 const send = (url: string, headers: Record<string, string>, body: string | Buffer) =>
@@ -53,6 +54,11 @@ describe('a bulk file', () => {
       [JSON.stringify(commands, null, 2), 'JSON array'],
       [`[\n${lines.join(',\n')}\n]\n`, 'JSON array'],
       [`[${lines.join(',\r')}]`, 'JSON array'],
+      [`${first} ,\n${first}`, 'a comma follows'],
+      [`${first}, // note\n${first}`, 'a comma follows'],
+      [`[ # orders\n${first}\n]`, 'JSON array'],
+      [`{"commands":[${first},\n${first}\n]}`, 'JSON array'],
+      [`Here it is: \`\`\`json\n${first}\n\`\`\``, 'Markdown fence'],
       [utf16(`\r\n[\r\n${lines.join(',\r\n')}\r\n]`), 'JSON array'],
       [`[${`${first},`.repeat(50_000)}${first}]`, 'JSON array'],
       [lines.join(',\n'), 'Remove the commas'],
@@ -93,12 +99,50 @@ describe('a bulk file', () => {
     }
   })
 
-  test('is refused while it is still being sent, and its connection serves the next request', async () => {
-    const { url } = await startShop()
+  const begun = async (url: string, headers: Readonly<Record<string, string>> = {}): Promise<RawClient> => {
     const client = await rawClient(url)
-    client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }) + chunk('[\n'))
-    await client.until(/^HTTP\/1\.1 400 .*JSON array/s)
-    client.send(`${chunk(`${first},\n`.repeat(20_000))}0\r\n\r\nGET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n`)
-    await client.until(/HTTP\/1\.1 200 /)
+    client.send(postHead('/commands/echo.any', { ...ndjson, ...headers, 'transfer-encoding': 'chunked' }) + chunk('[\n'))
+    return client
+  }
+  const refusal = /^HTTP\/1\.1 400 .*JSON array/s
+
+  test('is refused when it has been sent whole, also to a client that closes, and its connection serves the next request', async () => {
+    const { url } = await startShop()
+    const [closing, keeping] = [await begun(url, { connection: 'close' }), await begun(url)]
+    await expect.poll(() => gaugeOf(url, 'headrace_http_bulk_requests')).toBe(2)
+    const rest = `${chunk(`${first},\n`.repeat(20_000))}0\r\n\r\n`
+    closing.send(rest)
+    keeping.send(`${rest}GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n`)
+    await closing.until(refusal)
+    expect(await keeping.until(/HTTP\/1\.1 200 /)).toMatch(refusal)
+  })
+
+  test.each([
+    ['too much', { bulkBytesMax: 65_536, lineBytesMax: 4_096 }, 'x'.repeat(65_535)],
+    ['nothing more', { bulkIdleMs: 100 }, ''],
+  ])('is refused and cut off when its client sends %s', async (_, limits, more) => {
+    const client = await begun((await startShop({ server: limits })).url)
+    const ended = once(client.socket, 'end')
+    if (more !== '') client.send(chunk(more))
+    await client.until(refusal)
+    await ended
+  })
+
+  test('holds up no server that closes', async () => {
+    const { url, server } = await startShop({ app: { stopTimeoutMs: 600_000 } })
+    const client = await begun(url)
+    await expect.poll(() => gaugeOf(url, 'headrace_http_bulk_requests')).toBe(1)
+    await server.close()
+    await client.until(refusal)
+  })
+
+  test('a first line that is cut off fails alone', async () => {
+    const { lines: answers } = await bulk((await startShop()).url, 'echo.any', ['{"id":"cut","input":{', first])
+    expect(answers).toMatchObject([{ code: 'body-not-json', line: 1 }, { status: 'committed' }])
+  })
+
+  test('lines that end in CR CR LF, as a text mode writes CRLF, keep their numbers', async () => {
+    const { lines: answers } = await bulk((await startShop()).url, 'echo.any', `${first}\r\r\n${first}\r\r\nwrong\r\r\n`)
+    expect(answers.at(-1)).toMatchObject({ code: 'body-not-json', line: 3 })
   })
 })
