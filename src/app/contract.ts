@@ -80,8 +80,8 @@ export interface App<
   readonly deadLetters: DeadLetterBox
   /** What the routes of a server speak to. It answers 'app-not-started' until the app is started. */
   readonly link: Link
-  /** How a server tells where it listens for this app, before or after the start. */
-  listens?(address: NodeAddress): void
+  /** How a server tells where it listens for this app, before or after the start. Returns the way to take it back. */
+  listens?(address: NodeAddress): () => void
   /** Opens the databases, recovers, and takes commands. Once. */
   start(options?: StartOptions): Promise<void>
   /** Stops taking, finishes what is in flight, and closes; within stopTimeoutMs. What is safe on disk goes on at the next start. */

@@ -5,8 +5,8 @@ export interface Target {
   /** An IP address. */
   readonly host: string
   readonly port: number
-  /** Where it answers GET /readyz: its own port, or inside the server of a user that for operators. */
-  readonly check: Place
+  /** Where it answers GET /readyz, when that is another port: inside the server of a user. */
+  readonly check?: Place | undefined
   /** False when it answers what it has, and gets nothing new: it leaves, or gives no sign of life. */
   readonly open: boolean
   /** Its share of the requests, beside the other nodes. */

@@ -2,6 +2,9 @@
  * The nodes of an app, as they tell themselves: any node has the list of all.
  * One is asked as long as it answers; then whichever of those that are known
  * answers first, so the ones that were given may be gone later.
+ *
+ * Only nodes that serve the same routes share a balancer: either servers of our
+ * own, or servers of a user that have the plugin under one prefix.
  */
 import { lookup } from 'node:dns/promises'
 import { networkInterfaces } from 'node:os'
@@ -18,8 +21,8 @@ const answerTimeoutMs = 1_000
 export interface ListedNode extends Place {
   readonly name: string
   readonly url: string
-  /** Where it answers /readyz. */
-  readonly check: Place
+  /** Inside the server of a user: where it answers /readyz. */
+  readonly check?: Place
   readonly state: NodeStatus['state']
 }
 
@@ -35,6 +38,8 @@ type Urls = Pick<NodeStatus, 'operationsUrl'> & { readonly url: string }
 /** What `GET /admin/nodes` answers, as far as it is read here. */
 interface NodesDocument {
   readonly nodes: readonly Pick<NodeStatus, 'name' | 'url' | 'operationsUrl' | 'state'>[]
+  /** Told by a node inside the server of a user. */
+  readonly pluginPrefix?: string
 }
 
 export class Nodes {
@@ -44,6 +49,8 @@ export class Nodes {
   #learned: ReadonlyMap<string, Urls> = new Map()
   /** Where the nodes of the last list tell the others. */
   #tellers: readonly string[] = []
+  /** That of the first node that answered; null for a server of our own. */
+  #pluginPrefix: string | null | undefined
   /** Who answered last. */
   #source: string | null = null
   /** Addresses by name, for when a name server is away. */
@@ -56,41 +63,40 @@ export class Nodes {
 
   /** The nodes at this moment. Throws 'nodes-unreachable' when none answers, and 'admin-refused' when none may tell. */
   async list(): Promise<Listing> {
-    const { nodes: all } = await this.#ask()
+    const { nodes: all, pluginPrefix = null } = await this.#ask()
+    if (this.#pluginPrefix === undefined) this.#pluginPrefix = pluginPrefix
     const told = all.flatMap(({ url, ...node }) => {
       const urls = url === null ? this.#learned.get(node.name) : { url }
       return urls === undefined ? [] : [{ ...node, ...urls }]
     })
     this.#learned = new Map(told.map(({ name, state: _, ...urls }) => [name, urls]))
-    const troubles: string[] = []
-    const found = await Promise.all(told.map((node) => this.#locate(node, (why) => node.state !== 'gone' && troubles.push(why))))
-    const nodes = found.flatMap((node) => node ?? [])
-    this.#tellers = nodes.map(({ check }) => `http://${addressOf(check)}`)
+    const found = await Promise.all(told.map(async (node) => ({ node, located: await this.#locate(node) })))
+    const nodes = found.flatMap(({ located }) => (typeof located === 'string' ? [] : [located]))
+    const troubles = found.flatMap(({ node: { name, url, state }, located }) =>
+      typeof located === 'string' && state !== 'gone' ? [`${name} at ${url} is left out: ${located}.`] : [],
+    )
+    this.#tellers = nodes.map((node) => (node.check === undefined ? node.url : `http://${addressOf(node.check)}`))
     // Programs without HTTP are nodes too, and beside others no trouble.
     if (told.length === 0)
       troubles.push('No node tells where it listens, so every request gets 503. Inside Fastify, the server must listen on a TCP port.')
     return { nodes, trouble: troubles.length === 0 ? null : new HeadraceError('nodes-unusable', troubles.sort().join(' ')) }
   }
 
-  /** Null for a node that no balancer can use. */
-  async #locate(
-    { name, state, url, operationsUrl }: NodesDocument['nodes'][number] & Urls,
-    trouble: (why: string) => void,
-  ): Promise<ListedNode | null> {
+  /** The node, or why a balancer cannot use it. */
+  async #locate({ name, state, url, operationsUrl }: NodesDocument['nodes'][number] & Urls): Promise<ListedNode | string> {
     const { protocol, pathname } = new URL(url)
+    const prefix = operationsUrl === undefined ? null : pathname.replace(/\/$/, '')
+    if (prefix !== this.#pluginPrefix) return 'its server has other routes than the one that --node names'
+    if (protocol !== 'http:') return 'the balancer speaks HTTP without TLS to nodes'
     const place = await this.#placeOf(url)
-    if (place === null || protocol !== 'http:') {
-      trouble(
-        `${name} at ${url} is left out: ${place === null ? 'its host is not known' : 'the balancer speaks HTTP without TLS to nodes'}.`,
-      )
-      return null
-    }
-    const operations = operationsUrl === undefined ? null : await this.#placeOf(operationsUrl)
+    if (place === null) return 'its host is not known'
+    if (operationsUrl === undefined) return { name, url, state, ...place }
+    const check = operationsUrl === null ? null : await this.#placeOf(operationsUrl)
     // The loopback address of another machine would lead to this one.
-    const check = operations !== null && (!isLoopback(operations.host) || isOwn(place.host)) ? operations : null
-    if (check === null && pathname !== '/')
-      trouble(`${name} at ${url} cannot be checked. Give its plugin a port that this machine reaches: operations: { port, host, token }.`)
-    return { name, url, state, ...place, check: check ?? place }
+    if (check === null || (isLoopback(check.host) && !isOwn(place.host)))
+      return 'it cannot be checked from here. Give its plugin operations: { port, host, token }'
+    if (isLoopback(place.host) && !isOwn(check.host)) return "only its own machine reaches it. Let its server listen with host: '0.0.0.0'"
+    return { name, url, state, ...place, check }
   }
 
   /** Balancers get addresses: they would look a name up once, and refuse an unknown one. */
@@ -164,7 +170,7 @@ function isList(document: unknown): document is NodesDocument {
         typeof name === 'string' &&
         typeof state === 'string' &&
         (url === null || isUrl(url)) &&
-        (operationsUrl === undefined || isUrl(operationsUrl)),
+        ((operationsUrl ?? null) === null || isUrl(operationsUrl)),
     )
   )
 }

@@ -30,6 +30,8 @@ export interface AdminOptions {
   readonly link: Link
   /** What callers must send as a bearer token. Default: none, and only this machine is let in. */
   readonly token?: string
+  /** Inside the server of a user: the prefix of the app's routes there. By it a balancer knows which nodes serve the same. */
+  readonly pluginPrefix?: string
 }
 
 /** Dead letters in one answer. */
@@ -38,7 +40,7 @@ const listMax = 1_000
 const tokenLengthMin = 16
 
 /** Throws 'option-invalid' for a token that is too short. */
-export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, token }) => {
+export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, token, pluginPrefix }) => {
   if (token !== undefined && token.length < tokenLengthMin)
     throw new HeadraceError('option-invalid', `The admin token must have at least ${tokenLengthMin} characters.`)
   const expected = token === undefined ? null : digest(`Bearer ${token}`)
@@ -75,7 +77,7 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     return { position, done: 'drop' }
   })
   fastify.get('/blocked-keys', async () => ({ blockedKeys: await link.operations.blockedKeys() }))
-  fastify.get('/nodes', async () => ({ nodes: await link.operations.nodes() }))
+  fastify.get('/nodes', async () => ({ nodes: await link.operations.nodes(), pluginPrefix }))
   for (const done of ['drain', 'resume'] as const) {
     fastify.post<{ Params: { name: string } }>(`/nodes/:name/${done}`, async ({ params: { name } }) => {
       await link.operations.drain(name, done === 'drain')

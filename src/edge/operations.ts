@@ -48,7 +48,7 @@ export async function openOperations(edge: Edge, log: FastifyBaseLogger, given: 
   server.get('/livez', getLivez())
   server.get('/readyz', getReadyz(edge))
   server.get('/metrics', getMetrics(edge))
-  server.register(adminRoutes, { link: edge.link, prefix: '/admin', ...(token === undefined ? {} : { token }) })
+  server.register(adminRoutes, { link: edge.link, pluginPrefix: edge.prefix, prefix: '/admin', ...(token === undefined ? {} : { token }) })
   try {
     await server.ready()
     await listen(server, { host, port, text: 'Operators are answered at' })

@@ -23,6 +23,7 @@
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import fastifyPlugin from 'fastify-plugin'
 import type { App } from '../app/contract.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { logThrown } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { onListening } from './address.ts'
@@ -59,7 +60,7 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
   }
   const port = operations === undefined ? null : await openOperations(edge, fastify.log, operations)
   if (port !== null) fastify.addHook('onClose', () => port.close())
-  onListening(fastify.server, (url) => served.listens(port === null ? [url + edge.prefix] : [url + edge.prefix, port.url]))
+  onListening(fastify.server, (url) => served.listens([url + edge.prefix, port?.url ?? null]))
 }
 
 /**
@@ -75,7 +76,12 @@ async function loadedInTime(served: Served, fastify: FastifyInstance): Promise<v
   if ((await within(loaded, pluginTimeout / 3)) !== late) return
   // Other plugins may take their time, too: the start is still refused when the file has failed by then.
   fastify.addHook('onReady', async () => void (await Promise.race([loaded, Promise.resolve()])))
-  fastify.addHook('onListen', async () => void loaded.catch(() => fastify.close()).catch(() => {}))
+  const close = (error: unknown): Promise<void> => {
+    // The server may have no logger, and its process would end without a word.
+    if (HeadraceError.is(error)) process.emitWarning(`The server closes: ${error.message}`, { code: error.code })
+    return fastify.close()
+  }
+  fastify.addHook('onListen', async () => void loaded.catch(close).catch(() => {}))
 }
 
 /**

@@ -24,6 +24,7 @@ function servedApp(app: App, log: Logger): Served {
   const { definition, link } = app
   const metrics = createMetrics(definition)
   const stopLogging = logEvents(app.name, log)
+  let unlisten: (() => void) | undefined
   const withServices: Link = {
     describe: () => link.describe(),
     identity: link.identity,
@@ -56,10 +57,14 @@ function servedApp(app: App, log: Logger): Served {
     },
     stop: () => app.stop(),
     release: async () => {
+      unlisten?.()
       stopLogging()
       metrics.close()
     },
-    listens: (address) => app.listens?.(address),
+    listens: (address) => {
+      unlisten?.()
+      unlisten = app.listens?.(address)
+    },
     counts: () => {},
   }
 }

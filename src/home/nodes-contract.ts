@@ -23,8 +23,8 @@ export interface NodeAbout {
   readonly port: number
   /** Where clients reach it; null while it does not listen for any. */
   readonly url: string | null
-  /** Where operators reach it, when that is another port. */
-  readonly operationsUrl?: string
+  /** Only of a node inside the server of a user: its port for operators, or null when it has none. */
+  readonly operationsUrl?: string | null
   /** Of Headrace. */
   readonly version: string
   /** The commands of its app. */

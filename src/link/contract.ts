@@ -124,15 +124,15 @@ export interface OwnerStatus {
 }
 
 /** The urls of a node, as in its status. The host 0.0.0.0 stands for every address of its machine. */
-export type NodeAddress = readonly [url: string, operationsUrl?: string]
+export type NodeAddress = readonly [url: string, operationsUrl?: string | null]
 
 /** A node, as operators and balancers are told of it. */
 export interface NodeStatus {
   readonly name: string
   /** Where clients reach it, with the prefix of its routes; null while it listens for none. */
   readonly url: string | null
-  /** Where it answers /readyz and /admin, when that is another port: inside the server of a user. */
-  readonly operationsUrl?: string
+  /** Only of a node inside the server of a user: its port for /readyz and /admin, or null when it has none. */
+  readonly operationsUrl?: string | null
   /** 'draining': it wants no new requests, and answers those that come. 'gone': it gives no sign of life. */
   readonly state: 'ready' | 'draining' | 'gone'
   /** Whether it applies the commands. */

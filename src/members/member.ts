@@ -304,7 +304,10 @@ export class Member implements Link, Holder {
       reached: async (url, operationsUrl) => {
         // A server that listens everywhere is reached where other nodes reach this one.
         const here = (given: string): string => given.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
-        this.#tenure.urls = { url: here(url), ...(operationsUrl === undefined ? {} : { operationsUrl: here(operationsUrl) }) }
+        this.#tenure.urls = {
+          url: here(url),
+          ...(operationsUrl === undefined ? {} : { operationsUrl: operationsUrl && here(operationsUrl) }),
+        }
         this.#tenure.beats.look()
       },
     }

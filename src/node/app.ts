@@ -40,7 +40,7 @@ export class HeadraceApp implements App {
   #stopping: Promise<void> | null = null
   readonly #stops = new AbortController()
   #failure: unknown = null
-  #address: NodeAddress | null = null
+  readonly #addresses = new Set<NodeAddress>()
   readonly #parts: AppParts
 
   constructor(definition: Definition, parts: AppParts = {}) {
@@ -86,12 +86,20 @@ export class HeadraceApp implements App {
       this.#failure = error
       throw error
     }
-    if (this.#address !== null) this.listens(this.#address)
+    this.#tellAddress()
   }
 
-  listens(address: NodeAddress): void {
-    this.#address = address
-    void this.#running?.owner.operations.reached(...address).catch(() => undefined)
+  listens(address: NodeAddress): () => void {
+    this.#addresses.add(address)
+    this.#tellAddress()
+    return () => void (this.#addresses.delete(address) && this.#tellAddress())
+  }
+
+  /** Of several servers, one of our own comes before a plugin, and else the first. */
+  #tellAddress(): void {
+    const all = [...this.#addresses]
+    const address = all.find(([, operationsUrl]) => operationsUrl === undefined) ?? all[0]
+    if (address !== undefined) void this.#running?.owner.operations.reached(...address).catch(() => undefined)
   }
 
   async #start({ dataDir = this.definition.options.dataDir, queue }: StartOptions): Promise<Running> {

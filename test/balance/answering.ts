@@ -23,6 +23,8 @@ export interface Answering {
 export class Answerers {
   readonly all: Answering[] = []
   readonly states = new Map<Answering, State>()
+  /** As nodes inside Fastify tell it. */
+  pluginPrefix: string | undefined
   /** Does not tell its address, as a node whose process was just started anew. */
   unnamed: Answering | null = null
 
@@ -70,6 +72,7 @@ export class Answerers {
   /** As nodes answer it. */
   document(): object {
     return {
+      pluginPrefix: this.pluginPrefix,
       nodes: [...this.states].map(([node, state]) => ({
         name: node.address,
         url: node === this.unnamed ? null : node.url,

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { Nodes } from '../../src/balance/nodes.ts'
 import { configurationOf } from '../../src/balance/start.ts'
-import { createServer, headrace } from '../../src/edge/index.ts'
+import { createServer, headrace, serve } from '../../src/edge/index.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { type App, accept, command, defineApp } from '../../src/index.ts'
 import { migrated } from '../../src/members/nodes-harness.ts'
@@ -25,12 +25,16 @@ interface Inside {
 }
 
 /** A server that answers `/` with its url, and nothing at all without a session. */
-async function inside(app: App | string, listen: { path: string } | { host: string } = { host: '127.0.0.1' }): Promise<Inside> {
+async function inside(
+  app: App | string,
+  listen: { path: string } | { host: string } = { host: '127.0.0.1' },
+  prefix = '/notes',
+): Promise<Inside> {
   const server = createFastify()
   afterTest(() => server.close())
   server.addHook('onRequest', async ({ headers }, reply) => (headers.cookie === undefined ? reply.code(401).send() : undefined))
   const port = await freePort()
-  await server.register(headrace, { app, prefix: '/notes', operations: { port } })
+  await server.register(headrace, { app, prefix, operations: { port } })
   server.get('/', async () => JSON.stringify(url))
   const url: string = await server.listen('path' in listen ? listen : { ...listen, port: 0 })
   return { url, operations: `http://127.0.0.1:${port}`, close: () => server.close() }
@@ -44,6 +48,7 @@ function newApp(database?: string): App {
   return app
 }
 
+const notes = join(import.meta.dirname, '../node/postgres-app.mjs')
 const session = { cookie: 'session=1' }
 const answering = async (url: string): Promise<string[]> => [...(await answersOf(url, 20, session)).keys()].sort()
 const listed = async ({ operations }: Pick<Inside, 'operations'>): Promise<unknown> =>
@@ -82,6 +87,7 @@ describe.each(['haproxy', 'nginx'] as const)('%s', (program) => {
 
   it.skipIf(missing !== null)(`leaves a node out whose port for operators says that it is not ready${because(missing)}`, async () => {
     const [nodes, ports] = [await Answerers.start(2), await Answerers.start(2)]
+    nodes.pluginPrefix = ''
     for (const [index, node] of nodes.all.entries()) {
       node.operationsUrl = ports.all[index]?.url
       // As a server that wants a session.
@@ -92,11 +98,27 @@ describe.each(['haproxy', 'nginx'] as const)('%s', (program) => {
     Object.assign(ports.all[0] ?? {}, { ready: false })
     await expect.poll(() => answering(url)).toEqual([second])
 
-    // The same address, now a node of headrace start.
-    Object.assign(nodes.all[0] ?? {}, { ready: true, operationsUrl: undefined })
+    // It was started anew, with another port for operators.
+    Object.assign(nodes.all[0] ?? {}, { operationsUrl: (await ports.add()).url })
     await expect.poll(() => answering(url)).toEqual([first, second].sort())
   })
 })
+
+it.skipIf(serverMissing('postgres') !== null)(
+  `nodes of our own and nodes inside Fastify on one home get no requests of each other${because(serverMissing('postgres'))}`,
+  async () => {
+    const database = await migrated(await newDatabase('postgres'))
+    const own = await startNode(notes, temporaryFolder(), [], { environment: { NOTES_URL: database } })
+    afterTest(() => own.stop())
+    const app = newApp(database)
+    await app.start()
+    const other = await inside(app, undefined, '')
+    await expect.poll(() => listed(other)).toMatchObject([{ url: own.url }, { url: other.url }])
+    await expect.poll(() => listed({ operations: own.url })).toMatchObject([{ url: own.url }, { url: other.url }])
+    expect((await new Nodes([own.url], undefined).list()).nodes).toMatchObject([{ url: own.url }])
+    expect((await new Nodes([other.operations], undefined).list()).nodes).toMatchObject([{ url: other.url }])
+  },
+)
 
 describe('a node tells where it listens', () => {
   it('when the plugin has the file of the app', async () => {
@@ -116,6 +138,19 @@ describe('a node tells where it listens', () => {
     await app.start()
     const url = await server.listen({ host: '127.0.0.1', port: 0 })
     expect(await app.link.operations.nodes()).toMatchObject([{ url }])
+  })
+
+  it('by its own server, or else by the first that is still open', async () => {
+    const app = newApp()
+    await app.start()
+    const [first, second] = [await inside(app), await inside(app)]
+    expect(await listed(second)).toMatchObject([{ url: `${first.url}/notes` }])
+    await first.close()
+    expect(await listed(second)).toMatchObject([{ url: `${second.url}/notes` }])
+    const own = await serve(app, { port: 0, logLevel: 'silent' })
+    afterTest(() => own.close())
+    await inside(app)
+    expect(await listed(second)).toMatchObject([{ url: own.url }])
   })
 
   it('when several edges listen on every address', async () => {
@@ -146,12 +181,16 @@ describe('headrace balance says why', () => {
   it.each([
     // An address that is kept for documents. It is only listed: no balancer is started.
     [{ url: 'http://192.0.2.1:3000/notes', operationsUrl: 'http://127.0.0.1:9090' }, 'cannot be checked'],
-    [{ url: 'http://127.0.0.1:3000/notes' }, 'operations: { port, host, token }'],
-    [{ url: 'https://127.0.0.1:3000' }, 'without TLS'],
+    [{ url: 'http://127.0.0.1:3000/notes', operationsUrl: 'http://192.0.2.1:9090' }, 'only its own machine'],
+    [{ url: 'http://127.0.0.1:3000/notes', operationsUrl: null }, 'operations: { port, host, token }'],
+    [{ url: 'https://127.0.0.1:3000/notes', operationsUrl: null }, 'without TLS'],
+    [{ url: 'http://127.0.0.1:3000/other', operationsUrl: 'http://127.0.0.1:9090' }, 'other routes'],
+    [{ url: 'http://127.0.0.1:3000' }, 'other routes'],
   ])('it cannot use %j', async (urls, why) => {
     const nodes = await Answerers.start(1)
-    nodes.document = () => ({ nodes: [{ name: 'web-1', state: 'ready', ...urls }] })
-    const { trouble } = await new Nodes([nodes.all[0]?.url ?? ''], undefined).list()
+    nodes.document = () => ({ pluginPrefix: '/notes', nodes: [{ name: 'web-1', state: 'ready', ...urls }] })
+    const { nodes: usable, trouble } = await new Nodes([nodes.all[0]?.url ?? ''], undefined).list()
+    expect(usable).toEqual([])
     expect(trouble?.message).toMatch(/^web-1 at http/)
     expect(trouble?.message).toContain(why)
   })

@@ -2,7 +2,7 @@
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fastify as createFastify, type FastifyInstance } from 'fastify'
-import { describe, expect, onTestFinished, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'
 import { deferred } from '../../src/std/deferred.ts'
 import { get, post, temporaryFolder } from '../cli/headrace.ts'
@@ -101,8 +101,11 @@ describe('a file that cannot be loaded, and says so late,', () => {
     const closed = new Promise<void>((resolve) => server.addHook('onClose', async () => resolve()))
     const { fail } = await registered(server)
     await server.listen({ host: '127.0.0.1', port: 0 })
+    const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    onTestFinished(() => warned.mockRestore())
     fail()
     await closed
+    expect(warned).toHaveBeenCalledWith(expect.stringContaining('no settings'), { code: 'file-failed' })
     await expect.poll(() => server.server.listening).toBe(false)
   })
 

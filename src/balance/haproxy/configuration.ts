@@ -26,7 +26,7 @@ export function configuration({ name, algorithm }: Shape, place: Place, socket: 
   const taken = targets.slice(0, slotsMax)
   const free = taken.length + 1
   const line = ({ check, weight, ...node }: Target): string =>
-    `${addressOf(node)} weight ${weight}${addressOf(check) === addressOf(node) ? '' : ` addr ${check.host} port ${check.port}`}`
+    `${addressOf(node)} weight ${weight}${check === undefined ? '' : ` addr ${check.host} port ${check.port}`}`
   const slots = (prefix: string, more: string): string =>
     taken.map((target, index) => `  server ${prefix}${index + 1} ${line(target)}${more}\n`).join('') +
     (free > slotsMax ? '' : `  server-template ${prefix} ${free}-${slotsMax} ${nowhere} disabled${more}\n`)

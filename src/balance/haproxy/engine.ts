@@ -94,8 +94,9 @@ function changesOf(slots: readonly Slot[], targets: readonly Target[]): string[]
 function settings({ name, state, weight, check }: Slot, target: Target): string[] {
   const wanted = target.open ? 'ready' : 'drain'
   return [
-    ...((check.host ?? target.host) === target.check.host ? [] : [`${name} check-addr ${target.check.host}`]),
-    ...((check.port ?? target.port) === target.check.port ? [] : [`${name} check-port ${target.check.port}`]),
+    // Checks of other nodes go where the configuration sends them.
+    ...(target.check === undefined || (check.host ?? target.host) === target.check.host ? [] : [`${name} check-addr ${target.check.host}`]),
+    ...(target.check === undefined || check.port === target.check.port ? [] : [`${name} check-port ${target.check.port}`]),
     ...(weight === target.weight ? [] : [`${name} weight ${target.weight}`]),
     // A node that leaves, and never had requests, gets none.
     ...(state === wanted || (state === 'maint' && !target.open) ? [] : [`${name} state ${wanted}`]),

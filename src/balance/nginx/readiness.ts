@@ -12,7 +12,7 @@ export class Readiness {
 
   /** Those that take requests. When none seems to, all of them: a request may then find one that does. */
   async among(targets: readonly Target[]): Promise<readonly Target[]> {
-    const answers = await Promise.all(targets.map((target) => isReady(addressOf(target.check))))
+    const answers = await Promise.all(targets.map((target) => isReady(addressOf(target.check ?? target))))
     this.#failures = new Map(
       targets.map((target, index) => {
         const address = addressOf(target)
