@@ -9,6 +9,7 @@
  */
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import { logThrown } from '../std/thrown.ts'
+import { errorTable } from '../std/error-table.ts'
 import type { AppEventName } from './app-events.ts'
 
 /** The part of a pino logger that is used. */
@@ -112,10 +113,12 @@ function logCommands(app: string, logger: Logger, take: () => LeftOut | null): (
   return [
     listen('headrace:batch', (batch) => {
       if (batch.app !== app) return
-      for (const [applied, { status, body }] of batch.outcomes) {
+      for (const [applied, { status, body, digest }] of batch.outcomes) {
         const { command, tenant, key } = applied.entry
-        write(batch.repeated.has(applied) ? 'repeated' : status, command, tenant, () => {
+        const isReused = digest !== applied.entry.digest
+        write(isReused ? 'refused' : batch.repeated.has(applied) ? 'repeated' : status, command, tenant, () => {
           const { id, code } = JSON.parse(body) as { id: string; code?: string }
+          if (isReused) return { id, code: 'id-reused', reason: errorTable['id-reused'].title }
           return { id, key, ...(code === undefined ? {} : { code }), ms: tenths(performance.now() - applied.takenAt) }
         })
       }

@@ -22,11 +22,13 @@ test('says what became of each command', async () => {
   const { app, run, lines } = await logged('debug')
   await app.submit(run, { key: 'a', value: 1 }, { id: 'one' })
   await app.submit(run, { key: 'a', value: 1 }, { id: 'one' })
+  await expect(app.submit(run, { key: 'a', value: 2 }, { id: 'one' })).rejects.toThrow()
   await app.submit(run, { key: 'b', value: 2 }, { id: 'two', tenant: 'ann' })
   await expect(app.submit(run, { key: 'a' } as never, { id: 'three' })).rejects.toThrow()
   expect(lines).toMatchObject([
     { level: 20, msg: 'committed', command: 'note.run', id: 'one', key: 'a', ms: expect.any(Number) as number },
     { msg: 'repeated', id: 'one' },
+    { msg: 'refused', id: 'one', code: 'id-reused' },
     { msg: 'rejected', id: 'two', tenant: 'ann', code: expect.any(String) as string },
     { msg: 'refused', id: 'three', code: 'input-invalid', reason: expect.stringContaining('value') as string },
   ])
