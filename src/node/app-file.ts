@@ -1,6 +1,7 @@
 /** Loads the file of an app, TypeScript or JavaScript, and finds the app in it. */
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
+import type { JitiOptions } from 'jiti'
 import type { App } from '../app/contract.ts'
 import { entryFiles } from './package.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -13,22 +14,27 @@ export function existing(file: string): string {
   return path
 }
 
-/**
- * Imports a module of the user, and throws what that throws. `headrace` and its subpaths
- * are those of the running code, whatever is installed beside the file: one copy in the process.
- */
-export async function importProgram(file: string): Promise<Readonly<Record<string, unknown>>> {
+/** `headrace` and its subpaths are those of the running code, whatever is installed beside the file: one copy in the process. */
+async function imported(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
   // A third of the time of a command that loads no file, if it were imported above.
   const { createJiti } = await import('jiti')
-  const jiti = createJiti(import.meta.url, { alias: entryFiles(), interopDefault: false })
-  return jiti.import<Record<string, unknown>>(resolve(file))
+  const jiti = createJiti(import.meta.url, { alias: entryFiles(), interopDefault: false, ...options })
+  return jiti.import<Record<string, unknown>>(path)
 }
 
-/** The same for a file that only defines things. Throws 'file-missing', 'file-failed', and what a definition in the file throws. */
+/**
+ * Runs a program of the user, and throws what that throws. JavaScript is left to Node:
+ * when such a file throws, jiti would run it a second time in its own way.
+ */
+export async function runProgram(path: string): Promise<void> {
+  await imported(path, { extensions: ['.ts', '.tsx', '.mts', '.cts'] })
+}
+
+/** Imports a file that only defines things. Throws 'file-missing', 'file-failed', and what a definition in the file throws. */
 export async function importFile(file: string): Promise<Readonly<Record<string, unknown>>> {
   const path = existing(file)
   try {
-    return await importProgram(path)
+    return await imported(path)
   } catch (error) {
     if (HeadraceError.is(error)) throw new HeadraceError(error.code, `${file}: ${error.message}`)
     throw new HeadraceError('file-failed', `${file} cannot be loaded: ${describe(error)}`)
@@ -61,6 +67,9 @@ function describe(error: unknown): string {
   const message = errorMessage(error)
   if (!isError(error)) return message
   const [, missing] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)/.exec(message) ?? []
+  // '@/db' and 'src/db' are no packages, and whoever installs them gets a stranger's.
+  if (missing !== undefined && (/^[@~#]$/.test(missing) || existsSync(missing)))
+    return `${message.split('\n')[0]}. The paths and baseUrl of tsconfig.json are not read: import it by a relative path.`
   if (missing !== undefined) return `the package ${missing} is missing: npm install ${missing}`
   const places = textFieldOf(error, 'stack')
     .split('\n')

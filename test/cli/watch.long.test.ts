@@ -1,11 +1,13 @@
 /** `headrace run`, and `--watch` for programs and apps. */
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { freePort } from '../../src/testing/servers/index.ts'
 import { root } from '../structure/tree.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { get, headrace, post, type Running, spawnHeadrace } from './headrace.ts'
+import { get, headrace, main, post, type Running, spawnHeadrace } from './headrace.ts'
 
 function project(files: Readonly<Record<string, string>> = {}) {
   const cwd = temporaryFolder()
@@ -45,6 +47,42 @@ describe('headrace run', () => {
     expect(stderr).toMatch(/Error: no settings\n.*job\.ts:3:/)
   })
 
+  test.each(['job.mjs', 'job.cjs', 'main.ts'])('runs JavaScript once though it throws: %s', async (file) => {
+    const job = "console.log('paid')\nthrow new Error('half way')"
+    const { cwd } = project({ 'job.mjs': job, 'job.cjs': job, 'job.js': job, 'main.ts': "import './job'" })
+    expect(await headrace(['run', file], { cwd })).toMatchObject({
+      code: 1,
+      stdout: 'paid\n',
+      stderr: expect.stringContaining('half way') as string,
+    })
+  })
+
+  test('makes up no second signal when one has ended npm, too', async () => {
+    const { cwd } = project({
+      'worker.ts': `
+        const busy = setInterval(() => {}, 1000)
+        process.once('SIGTERM', () => setTimeout(() => { console.log('it ends'); clearInterval(busy) }, 1_500))
+        console.log('it runs')`,
+    })
+    const env = { ...process.env, npm_lifecycle_event: 'start' }
+    const shell = spawn('sh', ['-c', `"${process.execPath}" "${main}" run worker.ts; true`], { cwd, env, detached: true })
+    let said = ''
+    shell.stdout.on('data', (text) => {
+      said += String(text)
+    })
+    await once(shell.stdout, 'data')
+    process.kill(-(shell.pid as number), 'SIGTERM')
+    await once(shell.stdout, 'close')
+    expect(said).toBe('it runs\nit ends\n')
+  })
+
+  test('does not end with 0 when the reader of its output has gone', async () => {
+    const running = project({ 'rows.ts': "setInterval(() => process.stdout.write('row\\n'), 10)" }).start('run', 'rows.ts')
+    await running.line(/row/)
+    running.child.stdout?.destroy()
+    expect((await running.ended).code).toBe(1)
+  })
+
   test('leaves signals to the program', async () => {
     const running = project({ 'worker.ts': worker('it') }).start('run', 'worker.ts')
     await running.line(/runs/)
@@ -62,6 +100,13 @@ describe('--watch', () => {
     await running.line(/new runs/)
     running.child.kill()
     expect(await running.ended).toMatchObject({ code: 0, stdout: 'old runs\nold ends\nnew runs\nnew ends\n' })
+  })
+
+  test('hands SIGINT on, once', async () => {
+    const running = project({ 'worker.ts': worker('it').replace('SIGTERM', 'SIGINT') }).start('run', '--watch', 'worker.ts')
+    await running.line(/runs/)
+    running.child.kill('SIGINT')
+    expect(await running.ended).toMatchObject({ code: 0, stdout: 'it runs\nit ends\n' })
   })
 
   test('kills a program that does not stop', async () => {
@@ -109,6 +154,27 @@ describe('--watch', () => {
     expect(stdout.match(/"event":"changed"/g)).toHaveLength(3)
     expect(stdout.trimEnd().split('\n').at(-1)).toBe('{"event":"stopped","graceful":true}')
   })
+})
+
+test.each(['@/db', 'src/db'])('nobody is told to install %s', async (name) => {
+  const { cwd } = project({ 'app.ts': `import '${name}'` })
+  mkdirSync(join(cwd, 'src'))
+  const { stderr } = await headrace(['start', 'app.ts', '--port', '0'], { cwd })
+  expect(stderr).toContain('relative path')
+  expect(stderr).not.toContain('npm install')
+})
+
+test('Ctrl-C that npm hands on, too, is no second signal', async () => {
+  const { cwd } = project({
+    'probe.ts': `
+      import { endOfLife } from '${join(root, 'src/cli/end-of-life.ts')}'
+      performance.now = () => 0
+      const { first, second } = endOfLife()
+      process.emit('SIGINT')
+      process.emit('SIGINT')
+      console.log(await Promise.race([second, first]))`,
+  })
+  expect((await headrace(['run', 'probe.ts'], { cwd, environment: { npm_lifecycle_event: 'dev' } })).stdout).toBe('SIGINT\n')
 })
 
 test('a signal ends a start that waits for the file of its app', async () => {

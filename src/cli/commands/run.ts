@@ -1,15 +1,18 @@
 /** `headrace run worker.ts`: runs a program in TypeScript, as an app is run: without a build, on every Node. */
 import type { Command } from 'commander'
-import { existing, importProgram } from '../../node/app-file.ts'
+import { existing, runProgram } from '../../node/app-file.ts'
 import { act, leave, report } from '../action.ts'
-import { whenOrphaned } from '../end-of-life.ts'
+import { signalWhenOrphaned } from '../end-of-life.ts'
 import { createTerminal } from '../terminal.ts'
 import { watched } from '../watch/watched.ts'
 
 const help = `
-The program is what it would be under node: the words after its file are its
-arguments, it ends when it has nothing left to do, it handles signals itself,
-and its exit code is that of this command. Types are not checked.
+The words after the file are the arguments of the program. It ends when it has
+nothing left to do, and handles signals itself. Types are not checked.
+
+It is not the main module of Node: require.main is not the program, and
+cluster.fork() cannot start it. JavaScript files cannot import TypeScript
+unless Node itself can.
 
 Examples:
   headrace run worker.ts
@@ -43,9 +46,11 @@ export function addRun(program: Command): void {
       } catch (error) {
         await leave(report(createTerminal(json === true), error))
       }
-      whenOrphaned(() => process.kill(process.pid, 'SIGTERM'))
+      // To a program, a reader that goes away is an error: ours would end it with 0.
+      process.stdout.removeAllListeners('error')
+      signalWhenOrphaned()
       // What it throws is left to Node, which shows it with its stack.
-      await importProgram(file)
+      await runProgram(process.argv[1] as string)
     })
 }
 

@@ -59,13 +59,14 @@ test('sees a file that is made after its import, removed, replaced, or given ano
 
 test('leaves alone what the program writes and what is installed, but not a package of the same workspace', () => {
   const { at, write, changed } = project({
-    'app.ts': "import 'pg'\nimport 'node:fs'\nwriteFileSync('./state.json', '')",
+    'app.ts': "import 'pg'\nimport 'node:fs'\nwriteFileSync('./state.json', '')\nwriteFileSync('./dump.sql', '')",
     'state.json': '',
     'node_modules/pg/index.js': '',
     'packages/rules/index.js': '',
   })
   symlinkSync(at('packages/rules'), at('node_modules/rules'))
   write('state.json', '{}')
+  write('dump.sql', '')
   write('node_modules/pg/index.js', '1')
   expect(changed()).toEqual([])
   write('app.ts', "import 'rules'")

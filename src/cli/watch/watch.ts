@@ -9,7 +9,6 @@
  */
 import { spawn } from 'node:child_process'
 import { relative } from 'node:path'
-import { isatty } from 'node:tty'
 import { existing } from '../../node/app-file.ts'
 import { mainFile } from '../../node/package.ts'
 import { pause } from '../../std/backoff.ts'
@@ -27,6 +26,7 @@ const lookMs = 150
 const restlessLooksMax = 20
 /** How long the program may take to stop before it is killed, in milliseconds. An app loses nothing by that. */
 const stopMsMax = 5_000
+const hasGroups = process.platform !== 'win32'
 
 /** Resolves with the exit code, when a signal has ended the watching. Throws 'file-missing'. */
 export async function watch(terminal: Terminal, file: string): Promise<number> {
@@ -42,16 +42,12 @@ export async function watch(terminal: Terminal, file: string): Promise<number> {
       terminal.document({ event: 'changed', file: changed })
       terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: starting again`))
     }
-    // Ctrl-C has reached the program too, and it would take one more signal for a second one.
-    await program.stop(over.signal.reason === 'SIGINT' && atTerminal() ? null : 'SIGTERM', end.second)
+    await program.stop(over.signal.reason === 'SIGINT' ? 'SIGINT' : 'SIGTERM', end.second)
     // The next one loads what was written meanwhile.
     sources.look()
   }
   return exitCodes.ok
 }
-
-/** Whether a SIGINT may have come from the keyboard. */
-const atTerminal = (): boolean => [0, 1, 2].some(isatty)
 
 /** The first file that has changed, once the files are at rest; null when the watching is over. */
 async function nextChange(sources: Sources, over: AbortSignal): Promise<string | null> {
@@ -78,6 +74,8 @@ class Program {
     this.#terminal = terminal
     this.#process = spawn(process.execPath, [...process.execArgv, mainFile, ...process.argv.slice(2)], {
       stdio: 'inherit',
+      // In a group of its own it hears Ctrl-C once, from here.
+      detached: hasGroups,
       env: { ...process.env, [watchedVariable]: JSON.stringify({ watcher: process.pid, again } satisfies Watched) },
     })
     this.#ended = new Promise<string>((resolve) => {
@@ -92,12 +90,23 @@ class Program {
   }
 
   /** Resolves when it has ended. */
-  async stop(signal: NodeJS.Signals | null, atOnce: Promise<void>): Promise<void> {
+  async stop(signal: NodeJS.Signals, atOnce: Promise<void>): Promise<void> {
     this.#stopping = true
-    if (signal !== null) this.#process.kill(signal)
+    this.#signal(signal)
     if ((await within(Promise.race([this.#ended, atOnce]), stopMsMax)) === late)
       this.#terminal.note(this.#terminal.style('dim', `It has not stopped within ${stopMsMax / 1000} s, and is killed.`))
-    this.#process.kill('SIGKILL')
+    this.#signal('SIGKILL')
     await this.#ended
+  }
+
+  /** With the processes that it has started, as Ctrl-C does. */
+  #signal(signal: NodeJS.Signals): void {
+    const { pid } = this.#process
+    if (!this.runs || pid === undefined) return
+    try {
+      process.kill(hasGroups ? -pid : pid, signal)
+    } catch {
+      // It has ended this moment.
+    }
   }
 }
