@@ -14,7 +14,9 @@ const missing = serverMissing('postgres')
 
 let place: InstalledApp
 beforeAll(async () => {
-  place = await InstalledApp.open('cd ../headrace && node scripts/setup.mjs && npx headrace new ../shop')
+  place = await InstalledApp.open(`cd ../headrace
+    mkdir examples/wallet/data && touch examples/wallet/data/wallet.sqlite examples/deploy/.env
+    node scripts/setup.mjs && npx headrace new ../shop`)
 }, installMsMax)
 afterAll(() => place.drop())
 
@@ -58,6 +60,12 @@ test.skipIf(missing !== null)(
   },
   installMsMax,
 )
+
+test('the packed copy has nothing that was left in the folders of the examples', async () => {
+  const files = await place.shell('tar -tf headrace-*.tgz', beside('shop'))
+  expect(files).toContain('examples/wallet/app.ts')
+  expect(files).not.toMatch(/wallet\.sqlite|\.env/)
+})
 
 test('a published Headrace makes a project that depends on its version', async () => {
   expect(readFileSync(path.join(root, '.github/workflows/publish.yml'), 'utf8')).toContain('npm pkg set --json published=true')
