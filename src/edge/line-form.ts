@@ -15,6 +15,9 @@ const spread = {
   remedy: 'Write each object on one line, for example with: jq -c .',
 }
 
+/** The end of a line in which a comma and a comment behind its object are looked for. */
+const endCharactersMax = 200
+
 export class LineForm {
   readonly #name: string
   /** The last line, when it was JSON that had not ended. */
@@ -39,15 +42,17 @@ export class LineForm {
     const signature = signatureFault(line)
     if (signature !== null) return signature
     const text = line.toString('utf8').trim()
-    if (/^(?:```|~~~)|```\w*$/.test(text)) return { what: 'a Markdown fence surrounds the lines', remedy: 'Remove the lines of the fence.' }
-    if (/^\[\s*(?:[{\]#]|\/[/*]|$)/.test(text) || /^\{\s*"[^"]*"\s*:\s*\[\s*\{.*\},$/.test(text))
+    if (/^(?:```|~~~)|^[^{].*```\w*$/.test(text))
+      return { what: 'a Markdown fence surrounds the lines', remedy: 'Remove the lines of the fence.' }
+    if (/^\[\s*(?:[{\]#]|\/[/*]|$)/.test(text) || /^\{\s*"(?!input")[^"]*"\s*:\s*\[\s*\{.*\},$/.test(text))
       return { what: 'a JSON array begins', remedy: "Write each element on one line, for example with: jq -c '.[]'" }
     // Carriage returns inside brackets end no line, so such a file comes as one line.
     if (text.startsWith('{\r')) return spread
     if (!whole) return null
     if (before !== null && (jsonFault(`${before}\n${text}`)?.kind ?? 'unfinished') === 'unfinished') return spread
-    const [, object] = /^(.*\}) {0,80},(?: {0,80}(?:\/\/|#).{0,200})?$/.exec(text) ?? []
-    if (object !== undefined && jsonFault(object) === null)
+    const end = text.slice(-endCharactersMax)
+    const comma = end.search(/(?<=\}) *, *(?:(?:\/\/|#).*)?$/)
+    if (comma >= 0 && jsonFault(text.slice(0, comma - end.length)) === null)
       return { what: 'a comma follows the object, as in a JSON array', remedy: 'Remove the commas between the lines.' }
     // With the line feed, a line that ends inside a string or a word is wrong, not unfinished.
     if (jsonFault(`${text}\n`)?.kind !== 'unfinished') return null

@@ -136,10 +136,13 @@ describe('a bulk file', () => {
     await client.until(refusal)
   })
 
-  test('a first line that is cut off fails alone', async () => {
-    const { lines: answers } = await bulk((await startShop()).url, 'echo.any', ['{"id":"cut","input":{', first])
-    expect(answers).toMatchObject([{ code: 'body-not-json', line: 1 }, { status: 'committed' }])
-  })
+  test.each(['{"id":"cut","input":{', '{"input":[{"a":1},', '{"id":"cut","input":"```js'])(
+    'a first line that is cut off fails alone: %s',
+    async (cut) => {
+      const { lines: answers } = await bulk((await startShop()).url, 'echo.any', [cut, first])
+      expect(answers).toMatchObject([{ code: 'body-not-json', line: 1 }, { status: 'committed' }])
+    },
+  )
 
   test('lines that end in CR CR LF, as a text mode writes CRLF, keep their numbers', async () => {
     const { lines: answers } = await bulk((await startShop()).url, 'echo.any', `${first}\r\r\n${first}\r\r\nwrong\r\r\n`)
