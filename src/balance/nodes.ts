@@ -49,8 +49,6 @@ export class Nodes {
   #learned: ReadonlyMap<string, Urls> = new Map()
   /** Where the nodes of the last list tell the others. */
   #tellers: readonly string[] = []
-  /** That of the first node that answered; null for a server of our own. */
-  #pluginPrefix: string | null | undefined
   /** Who answered last. */
   #source: string | null = null
   /** Addresses by name, for when a name server is away. */
@@ -63,30 +61,32 @@ export class Nodes {
 
   /** The nodes at this moment. Throws 'nodes-unreachable' when none answers, and 'admin-refused' when none may tell. */
   async list(): Promise<Listing> {
-    const { nodes: all, pluginPrefix = null } = await this.#ask()
-    if (this.#pluginPrefix === undefined) this.#pluginPrefix = pluginPrefix
+    const { nodes: all, pluginPrefix } = await this.#ask()
+    const routes = pluginPrefix === undefined ? null : new URL(`http://host${pluginPrefix}`).pathname
     const told = all.flatMap(({ url, ...node }) => {
       const urls = url === null ? this.#learned.get(node.name) : { url }
       return urls === undefined ? [] : [{ ...node, ...urls }]
     })
     this.#learned = new Map(told.map(({ name, state: _, ...urls }) => [name, urls]))
-    const found = await Promise.all(told.map(async (node) => ({ node, located: await this.#locate(node) })))
+    const found = await Promise.all(told.map(async (node) => ({ node, located: await this.#locate(node, routes) })))
     const nodes = found.flatMap(({ located }) => (typeof located === 'string' ? [] : [located]))
     const troubles = found.flatMap(({ node: { name, url, state }, located }) =>
       typeof located === 'string' && state !== 'gone' ? [`${name} at ${url} is left out: ${located}.`] : [],
     )
-    this.#tellers = nodes.map((node) => (node.check === undefined ? node.url : `http://${addressOf(node.check)}`))
+    this.#tellers = nodes.map((node) => `http://${addressOf(node.check ?? node)}`)
     // Programs without HTTP are nodes too, and beside others no trouble.
     if (told.length === 0)
       troubles.push('No node tells where it listens, so every request gets 503. Inside Fastify, the server must listen on a TCP port.')
     return { nodes, trouble: troubles.length === 0 ? null : new HeadraceError('nodes-unusable', troubles.sort().join(' ')) }
   }
 
-  /** The node, or why a balancer cannot use it. */
-  async #locate({ name, state, url, operationsUrl }: NodesDocument['nodes'][number] & Urls): Promise<ListedNode | string> {
+  /** The node, or why a balancer cannot use it. `routes` is the path of the plugin in the node that was asked; null for a server of our own. */
+  async #locate(
+    { name, state, url, operationsUrl }: NodesDocument['nodes'][number] & Urls,
+    routes: string | null,
+  ): Promise<ListedNode | string> {
     const { protocol, pathname } = new URL(url)
-    const prefix = operationsUrl === undefined ? null : pathname.replace(/\/$/, '')
-    if (prefix !== this.#pluginPrefix) return 'its server has other routes than the one that --node names'
+    if ((operationsUrl === undefined ? null : pathname) !== routes) return `its server has other routes than ${this.#source}`
     if (protocol !== 'http:') return 'the balancer speaks HTTP without TLS to nodes'
     const place = await this.#placeOf(url)
     if (place === null) return 'its host is not known'

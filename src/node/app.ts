@@ -95,10 +95,11 @@ export class HeadraceApp implements App {
     return () => void (this.#addresses.delete(address) && this.#tellAddress())
   }
 
-  /** Of several servers, one of our own comes before a plugin, and else the first. */
+  /** Of several servers, one of our own comes first, then a plugin with a port for operators. */
   #tellAddress(): void {
     const all = [...this.#addresses]
-    const address = all.find(([, operationsUrl]) => operationsUrl === undefined) ?? all[0]
+    const address =
+      all.find(([, operationsUrl]) => operationsUrl === undefined) ?? all.find(([, operationsUrl]) => operationsUrl !== null) ?? all[0]
     if (address !== undefined) void this.#running?.owner.operations.reached(...address).catch(() => undefined)
   }
 

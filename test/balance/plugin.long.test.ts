@@ -120,6 +120,21 @@ it.skipIf(serverMissing('postgres') !== null)(
   },
 )
 
+it('a node that comes back under another prefix is followed, also beside a plugin without a port for operators', async () => {
+  const [app, port] = [newApp(), await freePort()]
+  await app.start()
+  const nodes = new Nodes([`http://127.0.0.1:${port}`], undefined)
+  for (const prefix of ['/v1', '/bücher']) {
+    const server = createFastify()
+    afterTest(() => server.close())
+    await server.register(headrace, { app, prefix: '/old' })
+    await server.register(headrace, { app, prefix, operations: { port } })
+    const url = await server.listen({ host: '127.0.0.1', port: 0 })
+    expect(await nodes.list()).toMatchObject({ nodes: [{ url: url + prefix }], trouble: null })
+    await server.close()
+  }
+})
+
 describe('a node tells where it listens', () => {
   it('when the plugin has the file of the app', async () => {
     const file = join(temporaryFolder(), 'app.ts')
