@@ -1,45 +1,54 @@
-/** What asks a command that goes on to end. */
-import { watched } from './watch/watched.ts'
+/**
+ * What asks a command that goes on to end: a signal, or its parent.
+ *
+ * One signal to a process group, as Ctrl-C is, reaches the parent too, which hands
+ * it on or ends by it. Neither counts as a second signal.
+ */
+import { Socket } from 'node:net'
+import { deferred } from '../std/deferred.ts'
+import { watched, watcherFd } from './watch/watched.ts'
 
 /** How often the process is looked for that started this one. */
 const parentEveryMs = 250
-/** Under npm, one Ctrl-C may come twice: from the terminal, and from npm. Within so many milliseconds it counts once. */
-const echoMs = process.env['npm_lifecycle_event'] === undefined ? 0 : 200
+const underNpm = Boolean(process.env['npm_lifecycle_event'])
+/** A signal that comes again within so many milliseconds was handed on by npm. */
+const echoMs = underNpm ? 200 : 0
+/** A parent that goes within so many milliseconds after a signal has had that signal, too. */
+const sameCauseMs = 2_000
 
 /** Signals, and the end of the process that started this one and was to stop it. */
 export function endOfLife(): { readonly first: Promise<string>; readonly second: Promise<void> } {
+  const [first, second] = [deferred<string>(), deferred<void>()]
   let firstAt: number | null = null
-  let onFirst: (reason: string) => void = () => {}
-  let onSecond: () => void = () => {}
-  const first = new Promise<string>((resolve) => {
-    onFirst = resolve
-  })
-  const second = new Promise<void>((resolve) => {
-    onSecond = resolve
-  })
   const heard = (signal: string): void => {
-    if (firstAt !== null && (signal !== 'SIGINT' || performance.now() - firstAt >= echoMs)) onSecond()
+    if (firstAt !== null && performance.now() - firstAt >= echoMs) second.resolve()
     firstAt ??= performance.now()
-    onFirst(signal)
+    first.resolve(signal)
   }
   process.on('SIGINT', () => heard('SIGINT'))
   process.on('SIGTERM', () => heard('SIGTERM'))
-  // That is no second signal: one signal to the whole group ends the parent, too.
-  if (process.connected) process.once('disconnect', () => onFirst('parent gone'))
-  whenOrphaned(() => onFirst('parent gone'))
-  return { first, second }
+  if (process.connected) process.once('disconnect', () => first.resolve('parent gone'))
+  whenOrphaned(() => first.resolve('parent gone'))
+  return { first: first.promise, second: second.promise }
 }
 
-/** For a program of the user: it gets SIGTERM when its parent has gone, unless a signal has told it to stop already. */
+/** For a program of the user: it gets SIGTERM when its parent has gone, unless it has just had a signal. */
 export function signalWhenOrphaned(): void {
-  let told = false
+  let heardAt = Number.NEGATIVE_INFINITY
   // A listener of ours would keep a signal from ending a program that has none.
   const emit = process.emit.bind(process) as (...event: unknown[]) => boolean
   process.emit = ((...event: unknown[]) => {
-    told ||= event[0] === 'SIGINT' || event[0] === 'SIGTERM'
-    return emit(...event)
+    if (event[0] !== 'SIGINT' && event[0] !== 'SIGTERM') return emit(...event)
+    try {
+      return emit(...event)
+    } finally {
+      // After its listeners, which may take long.
+      heardAt = performance.now()
+    }
   }) as typeof process.emit
-  whenOrphaned(() => told || process.kill(process.pid, 'SIGTERM'))
+  const signal = (): unknown => performance.now() - heardAt < sameCauseMs || process.kill(process.pid, 'SIGTERM')
+  // A signal that came in the same moment is heard first.
+  whenOrphaned(() => setTimeout(() => setImmediate(signal), 50).unref())
 }
 
 /**
@@ -47,11 +56,16 @@ export function signalWhenOrphaned(): void {
  * end by a signal and hand it to nobody but their shell: a node would go on, with its port and its files.
  */
 function whenOrphaned(tell: () => void): void {
-  if (watched === null && process.env['npm_lifecycle_event'] === undefined) return
-  const parent = watched?.watcher ?? process.ppid
-  const look = setInterval(() => {
-    if (process.ppid === parent) return
-    clearInterval(look)
-    tell()
-  }, parentEveryMs).unref()
+  if (watched !== null) {
+    const watcher = new Socket({ fd: watcherFd, writable: false })
+    watcher.on('error', () => {}).once('close', tell)
+    watcher.resume().unref()
+  } else if (underNpm) {
+    const { ppid } = process
+    const look = setInterval(() => {
+      if (process.ppid === ppid) return
+      clearInterval(look)
+      tell()
+    }, parentEveryMs).unref()
+  }
 }

@@ -23,11 +23,11 @@ async function imported(path: string, options: JitiOptions = {}): Promise<Readon
 }
 
 /**
- * Runs a program of the user, and throws what that throws. JavaScript is left to Node:
+ * Runs a program of the user, and throws what that throws. JavaScript and its imports are left to Node:
  * when such a file throws, jiti would run it a second time in its own way.
  */
 export async function runProgram(path: string): Promise<void> {
-  await imported(path, { extensions: ['.ts', '.tsx', '.mts', '.cts'] })
+  await imported(path, { extensions: ['.ts', '.tsx', '.mts', '.cts'], interopDefault: true })
 }
 
 /** Imports a file that only defines things. Throws 'file-missing', 'file-failed', and what a definition in the file throws. */
@@ -66,9 +66,9 @@ function isApp(value: unknown): value is App {
 function describe(error: unknown): string {
   const message = errorMessage(error)
   if (!isError(error)) return message
-  const [, missing] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)/.exec(message) ?? []
+  const [, missing, below] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)(\/)?/.exec(message) ?? []
   // '@/db' and 'src/db' are no packages, and whoever installs them gets a stranger's.
-  if (missing !== undefined && (/^[@~#]$/.test(missing) || existsSync(missing)))
+  if (missing !== undefined && (/^(?:@$|[~#])/.test(missing) || (below !== undefined && existsSync(missing))))
     return `${message.split('\n')[0]}. The paths and baseUrl of tsconfig.json are not read: import it by a relative path.`
   if (missing !== undefined) return `the package ${missing} is missing: npm install ${missing}`
   const places = textFieldOf(error, 'stack')

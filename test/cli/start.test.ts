@@ -135,7 +135,9 @@ describe('headrace start', () => {
   })
 
   it('ends at once on a second signal', async () => {
-    const node = await startNode(app(slowApp(60_000, 'handlerTimeoutMs: 90_000, stopTimeoutMs: 90_000')), data())
+    const node = await startNode(app(slowApp(60_000, 'handlerTimeoutMs: 90_000, stopTimeoutMs: 90_000')), data(), [], {
+      environment: { npm_lifecycle_event: '' },
+    })
     const handling = stderrLine(node.child, 'handling a')
     post(node.url, 'note.add', 'a', {}).catch(() => {})
     await handling

@@ -27,6 +27,24 @@ const worker = (name: string): string => `
   process.on('SIGTERM', () => setTimeout(() => { console.log('${name} ends'); clearInterval(busy) }, 300))
   console.log('${name} runs')`
 
+/** What a worker says that a second signal would end, when it runs in a shell of npm and their group gets a signal. */
+async function afterGroupSignal(flags: string, signal: NodeJS.Signals): Promise<string> {
+  const { cwd } = project({
+    'worker.ts': `
+      const busy = setInterval(() => {}, 1000)
+      process.once('${signal}', () => setTimeout(() => { console.log('it ends'); clearInterval(busy) }, 1_000))
+      console.log('it runs')`,
+  })
+  const env = { ...process.env, npm_lifecycle_event: 'start' }
+  const shell = spawn('sh', ['-c', `"${process.execPath}" "${main}" run ${flags} worker.ts; true`], { cwd, env, detached: true })
+  const said: unknown[] = []
+  shell.stdout.on('data', (text) => said.push(text))
+  await once(shell.stdout, 'data')
+  process.kill(-(shell.pid as number), signal)
+  await once(shell.stdout, 'close')
+  return said.join('')
+}
+
 describe('headrace run', () => {
   test('gives a program its arguments, lets it go on, and ends with its code', async () => {
     const { cwd } = project({
@@ -38,6 +56,14 @@ describe('headrace run', () => {
     })
     const ended = await headrace(['run', 'job.ts', '--json', '--version', '--watch', '--', '-h'], { cwd })
     expect(ended).toMatchObject({ code: 7, stderr: '', stdout: `function ${join(cwd, 'job.ts')} --json --version --watch -- -h\n` })
+  })
+
+  test('finds what a CommonJS file exports', async () => {
+    const { cwd } = project({
+      'job.ts': "import { port } from './config.cjs'\nconsole.log(port)",
+      'config.cjs': 'module.exports = { port: 80 }',
+    })
+    expect((await headrace(['run', 'job.ts'], { cwd })).stdout).toBe('80\n')
   })
 
   test('shows what a program throws, with its line', async () => {
@@ -58,22 +84,7 @@ describe('headrace run', () => {
   })
 
   test('makes up no second signal when one has ended npm, too', async () => {
-    const { cwd } = project({
-      'worker.ts': `
-        const busy = setInterval(() => {}, 1000)
-        process.once('SIGTERM', () => setTimeout(() => { console.log('it ends'); clearInterval(busy) }, 1_500))
-        console.log('it runs')`,
-    })
-    const env = { ...process.env, npm_lifecycle_event: 'start' }
-    const shell = spawn('sh', ['-c', `"${process.execPath}" "${main}" run worker.ts; true`], { cwd, env, detached: true })
-    let said = ''
-    shell.stdout.on('data', (text) => {
-      said += String(text)
-    })
-    await once(shell.stdout, 'data')
-    process.kill(-(shell.pid as number), 'SIGTERM')
-    await once(shell.stdout, 'close')
-    expect(said).toBe('it runs\nit ends\n')
+    expect(await afterGroupSignal('', 'SIGTERM')).toBe('it runs\nit ends\n')
   })
 
   test('does not end with 0 when the reader of its output has gone', async () => {
@@ -102,11 +113,28 @@ describe('--watch', () => {
     expect(await running.ended).toMatchObject({ code: 0, stdout: 'old runs\nold ends\nnew runs\nnew ends\n' })
   })
 
-  test('hands SIGINT on, once', async () => {
-    const running = project({ 'worker.ts': worker('it').replace('SIGTERM', 'SIGINT') }).start('run', '--watch', 'worker.ts')
+  test('stops the program when only the watcher has had a signal', async () => {
+    const running = project({ 'worker.ts': worker('it') }).start('run', '--watch', 'worker.ts')
     await running.line(/runs/)
     running.child.kill('SIGINT')
     expect(await running.ended).toMatchObject({ code: 0, stdout: 'it runs\nit ends\n' })
+  })
+
+  test.each(['SIGINT', 'SIGTERM'] as const)('adds no signal to a %s for the whole group', async (signal) => {
+    expect(await afterGroupSignal('--watch', signal)).toBe('it runs\nit ends\n')
+  })
+
+  test('lets a program finish what its own processes do', async () => {
+    const { write, start } = project({
+      'worker.ts': `
+        import { spawn } from 'node:child_process'
+        const job = spawn('cat').on('spawn', () => console.log('it runs')).on('exit', (code) => console.log('job ends with', code))
+        process.once('SIGTERM', () => setTimeout(() => job.stdin.end(), 100))`,
+    })
+    const running = start('run', '--watch', 'worker.ts')
+    await running.line(/runs/)
+    write('worker.ts', '')
+    expect(await running.line(/job ends/)).toBe('job ends with 0')
   })
 
   test('kills a program that does not stop', async () => {
@@ -156,7 +184,7 @@ describe('--watch', () => {
   })
 })
 
-test.each(['@/db', 'src/db'])('nobody is told to install %s', async (name) => {
+test.each(['@/db', 'src/db', '#db'])('nobody is told to install %s', async (name) => {
   const { cwd } = project({ 'app.ts': `import '${name}'` })
   mkdirSync(join(cwd, 'src'))
   const { stderr } = await headrace(['start', 'app.ts', '--port', '0'], { cwd })
@@ -164,17 +192,17 @@ test.each(['@/db', 'src/db'])('nobody is told to install %s', async (name) => {
   expect(stderr).not.toContain('npm install')
 })
 
-test('Ctrl-C that npm hands on, too, is no second signal', async () => {
+test.each(['SIGINT', 'SIGTERM'])('a %s that npm hands on, too, is no second signal', async (signal) => {
   const { cwd } = project({
     'probe.ts': `
       import { endOfLife } from '${join(root, 'src/cli/end-of-life.ts')}'
       performance.now = () => 0
       const { first, second } = endOfLife()
-      process.emit('SIGINT')
-      process.emit('SIGINT')
+      process.emit('${signal}')
+      process.emit('${signal}')
       console.log(await Promise.race([second, first]))`,
   })
-  expect((await headrace(['run', 'probe.ts'], { cwd, environment: { npm_lifecycle_event: 'dev' } })).stdout).toBe('SIGINT\n')
+  expect((await headrace(['run', 'probe.ts'], { cwd, environment: { npm_lifecycle_event: 'dev' } })).stdout).toBe(`${signal}\n`)
 })
 
 test('a signal ends a start that waits for the file of its app', async () => {

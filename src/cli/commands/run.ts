@@ -11,8 +11,8 @@ The words after the file are the arguments of the program. It ends when it has
 nothing left to do, and handles signals itself. Types are not checked.
 
 It is not the main module of Node: require.main is not the program, and
-cluster.fork() cannot start it. JavaScript files cannot import TypeScript
-unless Node itself can.
+cluster.fork() cannot start it. JavaScript files are loaded by Node itself, by
+its rules.
 
 Examples:
   headrace run worker.ts

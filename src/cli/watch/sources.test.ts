@@ -25,6 +25,7 @@ test.each([
   ['await import(\n  `./a.ts`\n)', 'a.ts'],
   ["const a = require('./a.json')", 'a.json'],
   ["readFileSync(new URL('./sql/shop.sql', import.meta.url))", 'sql/shop.sql'],
+  ["const file = join(import.meta.dirname, 'shop.sql')\nload(file)", 'shop.sql'],
   ["import { a } from './a.ts'\nthis is { no TypeScript", 'a.ts'],
 ])('a program that says %j is made of %s, too', (text, file) => {
   const { write, changed } = project({ 'app.ts': text, [file]: '1' })

@@ -1,6 +1,6 @@
 /**
  * The files that a program is made of: its own, what that imports outside of
- * node_modules, the .sql files that they read, and package.json, which an
+ * node_modules, the .sql files that they name, and package.json, which an
  * installation changes. What the program writes is not among them, so it never
  * restarts itself.
  *
@@ -21,12 +21,13 @@ const filesMax = 5_000
 const searchedBytesMax = 2 * 1024 ** 2
 
 const imported = /\b(?:from|import|require)\s{0,80}(?:\(\s{0,80})?["'`]([^"'`\n\0]{1,500})["'`]/g
-const sqlFile = /\breadFile(?:Sync)?\([^"'`;]{0,200}["'`]([^"'`\n\0]{1,500}\.sql)["'`]/g
+const sqlFile = /["'`]([^"'`\n\0]{1,500}\.sql)["'`]/g
+const writesFiles = /\b(?:writeFile|appendFile|createWriteStream)/
 
-/** What a text imports, and the .sql files that it reads. */
+/** What a text imports, and the .sql files that it names, unless it may write them. */
 export function namesIn(text: string): { readonly imports: string[]; readonly sql: string[] } {
   const all = (pattern: RegExp): string[] => [...new Set(Array.from(text.matchAll(pattern), ([, name = '']) => name))]
-  return { imports: all(imported), sql: all(sqlFile) }
+  return { imports: all(imported), sql: writesFiles.test(text) ? [] : all(sqlFile) }
 }
 
 interface Source {

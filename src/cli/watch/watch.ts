@@ -18,7 +18,7 @@ import { endOfLife } from '../end-of-life.ts'
 import { exitCodes } from '../exit.ts'
 import type { Terminal } from '../terminal.ts'
 import { Sources } from './sources.ts'
-import { type Watched, watchedVariable } from './watched.ts'
+import { type Watched, watchedVariable, watcherFd } from './watched.ts'
 
 /** Between two looks at the files, in milliseconds. */
 const lookMs = 150
@@ -26,14 +26,13 @@ const lookMs = 150
 const restlessLooksMax = 20
 /** How long the program may take to stop before it is killed, in milliseconds. An app loses nothing by that. */
 const stopMsMax = 5_000
-const hasGroups = process.platform !== 'win32'
 
 /** Resolves with the exit code, when a signal has ended the watching. Throws 'file-missing'. */
 export async function watch(terminal: Terminal, file: string): Promise<number> {
   const sources = new Sources(existing(file))
   const end = endOfLife()
   const over = new AbortController()
-  void end.first.then((reason) => over.abort(reason))
+  void end.first.then(() => over.abort())
   for (let again = false; !over.signal.aborted; ) {
     const program = new Program(terminal, again)
     const changed = await nextChange(sources, over.signal)
@@ -42,7 +41,7 @@ export async function watch(terminal: Terminal, file: string): Promise<number> {
       terminal.document({ event: 'changed', file: changed })
       terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: starting again`))
     }
-    await program.stop(over.signal.reason === 'SIGINT' ? 'SIGINT' : 'SIGTERM', end.second)
+    await program.stop(changed === null ? 'watcher ends' : 'restart', end.second)
     // The next one loads what was written meanwhile.
     sources.look()
   }
@@ -73,10 +72,8 @@ class Program {
   constructor(terminal: Terminal, again: boolean) {
     this.#terminal = terminal
     this.#process = spawn(process.execPath, [...process.execArgv, mainFile, ...process.argv.slice(2)], {
-      stdio: 'inherit',
-      // In a group of its own it hears Ctrl-C once, from here.
-      detached: hasGroups,
-      env: { ...process.env, [watchedVariable]: JSON.stringify({ watcher: process.pid, again } satisfies Watched) },
+      stdio: ['inherit', 'inherit', 'inherit', 'pipe'],
+      env: { ...process.env, [watchedVariable]: JSON.stringify({ again } satisfies Watched) },
     })
     this.#ended = new Promise<string>((resolve) => {
       this.#process.on('exit', (code, signal) => resolve(signal === null ? `with code ${code}` : `by ${signal}`))
@@ -90,23 +87,19 @@ class Program {
   }
 
   /** Resolves when it has ended. */
-  async stop(signal: NodeJS.Signals, atOnce: Promise<void>): Promise<void> {
+  async stop(why: 'restart' | 'watcher ends', atOnce: Promise<void>): Promise<void> {
     this.#stopping = true
-    this.#signal(signal)
+    // The signal that ends the watcher may have reached the program, too: only the program can know.
+    if (why === 'restart') this.#process.kill('SIGTERM')
+    else this.#pipe()?.destroy()
     if ((await within(Promise.race([this.#ended, atOnce]), stopMsMax)) === late)
       this.#terminal.note(this.#terminal.style('dim', `It has not stopped within ${stopMsMax / 1000} s, and is killed.`))
-    this.#signal('SIGKILL')
+    this.#process.kill('SIGKILL')
     await this.#ended
+    this.#pipe()?.destroy()
   }
 
-  /** With the processes that it has started, as Ctrl-C does. */
-  #signal(signal: NodeJS.Signals): void {
-    const { pid } = this.#process
-    if (!this.runs || pid === undefined) return
-    try {
-      process.kill(hasGroups ? -pid : pid, signal)
-    } catch {
-      // It has ended this moment.
-    }
+  #pipe(): { destroy(): void } | null | undefined {
+    return this.#process.stdio?.[watcherFd]
   }
 }

@@ -1,10 +1,11 @@
 /** What a process is told that `--watch` has started. */
 
-/** The environment variable that tells it: the pid of the watcher, and whether the program ran until the change. */
 export const watchedVariable = 'HEADRACE_WATCHED'
+/** A pipe that closes when the watcher ends, however it does. */
+export const watcherFd = 3
 
 export interface Watched {
-  readonly watcher: number
+  /** Whether the program ran until the change. */
   readonly again: boolean
 }
 
