@@ -62,22 +62,22 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
       it('leads the same value of a header to the same node, and those without it to all', async () => {
         const nodes = await Answerers.start(3)
         const { url } = await balanced({ program, nodes: urls(nodes), algorithm: 'hash:X-Tenant' })
-        const found = new Map<string, string>()
-        for (let tenant = 0; tenant < 30; tenant++) {
-          const answers = await answersOf(url, 4, { 'x-tenant': `t${tenant}` })
-          expect(answers.size).toBe(1)
-          found.set(`t${tenant}`, [...answers.keys()][0] as string)
+        // HAProxy passes a request on when its node seems to have more than its share, as when the last one is still being closed.
+        const nodeOf = async (tenant: string): Promise<string> => {
+          const answers = await answersOf(url, 6, { 'x-tenant': tenant })
+          const usual = [...answers].filter(([, count]) => count > 3).map(([address]) => address)
+          expect(usual).toHaveLength(1)
+          return usual[0] as string
         }
+        const found = new Map<string, string>()
+        for (let tenant = 0; tenant < 30; tenant++) found.set(`t${tenant}`, await nodeOf(`t${tenant}`))
         expect(new Set(found.values()).size).toBe(3)
         expect((await answersOf(url, 60)).size).toBe(3)
 
         // A node more takes keys from the others, and moves none between them.
         const fourth = await nodes.add()
         await expect.poll(async () => (await answersOf(url, 60)).has(fourth.address)).toBe(true)
-        for (const [tenant, before] of found) {
-          const [now] = (await answersOf(url, 1, { 'x-tenant': tenant })).keys()
-          expect([before, fourth.address]).toContain(now)
-        }
+        for (const [tenant, before] of found) expect([before, fourth.address]).toContain(await nodeOf(tenant))
       })
 
       it('tells nodes who is calling, so that /admin stays closed to strangers', async () => {
