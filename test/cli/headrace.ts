@@ -30,6 +30,9 @@ interface RunOptions {
   readonly timeoutMs?: number
 }
 
+/** For two signals in a row: under npm, which runs the tests, they count as one. */
+export const outsideNpm: RunOptions = { environment: { npm_lifecycle_event: '' } }
+
 export interface Running {
   readonly child: ChildProcess
   readonly ended: Promise<Ended>

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, describe, expect, it } from 'vitest'
-import { flashSale, get, headrace, onlyDocument, post, spawnHeadrace, startNode, temporaryFolder } from './headrace.ts'
+import { flashSale, get, headrace, onlyDocument, outsideNpm, post, spawnHeadrace, startNode, temporaryFolder } from './headrace.ts'
 
 const folder = temporaryFolder()
 afterAll(() => folder.drop())
@@ -135,9 +135,7 @@ describe('headrace start', () => {
   })
 
   it('ends at once on a second signal', async () => {
-    const node = await startNode(app(slowApp(60_000, 'handlerTimeoutMs: 90_000, stopTimeoutMs: 90_000')), data(), [], {
-      environment: { npm_lifecycle_event: '' },
-    })
+    const node = await startNode(app(slowApp(60_000, 'handlerTimeoutMs: 90_000, stopTimeoutMs: 90_000')), data(), [], outsideNpm)
     const handling = stderrLine(node.child, 'handling a')
     post(node.url, 'note.add', 'a', {}).catch(() => {})
     await handling

@@ -14,12 +14,10 @@ test(
 
     // Bun runs the script where the package is installed.
     await installed.shell(
-      'mkdir -p ../bun/node_modules/headrace && git archive HEAD | tar -x -C ../bun/node_modules/headrace',
+      'rm -r ../app/node_modules/headrace/* && git archive HEAD | tar -x -C ../app/node_modules/headrace',
       installed.clone,
     )
-    const prepared = await installed.shell(
-      'cd ../bun/node_modules/headrace && node scripts/setup.mjs && node bin/headrace.js --version && ls',
-    )
+    const prepared = await installed.shell('cd node_modules/headrace && node scripts/setup.mjs && node bin/headrace.js --version && ls')
     expect(prepared).toMatch(/^\d+\.\d+\.\d+$/m)
     expect(prepared).not.toMatch(/^node_modules$/m)
   },

@@ -1,7 +1,7 @@
 /** A node whose owner or reader is killed, hangs or runs out of memory: callers wait a little longer, and get their answers. */
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
-import { get, type Node, post, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { get, outsideNpm, type Node, post, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { nextPart, partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -134,7 +134,7 @@ describe('a query that holds the reader', () => {
 })
 
 test('a second SIGTERM under load ends a node at once, and cleanly', async () => {
-  const node = await startNode(app, `${folder.path}/second`)
+  const node = await startNode(app, `${folder.path}/second`, [], outsideNpm)
   const callers = Array.from({ length: 32 }, async (_, caller) => {
     for (let n = 0; ; n++) await post(node.url, 'note.add', `${caller}-${n}`, {})
   })
