@@ -29,7 +29,7 @@ export interface ListedNode extends Place {
 export interface Listing {
   /** Each host is an IP address. */
   readonly nodes: readonly ListedNode[]
-  /** Why nodes are left out or cannot be checked, where their operator can mend it. */
+  /** Why nodes are left out, or why there is none. */
   readonly trouble: HeadraceError | null
 }
 

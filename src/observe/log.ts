@@ -34,7 +34,7 @@ export interface LogOptions {
   readonly now?: () => number
 }
 
-/** Lines about single commands, of each kind per window. More would hold up the commands, and nobody reads them. */
+/** Lines about single commands per window, outcomes and refusals together. More would hold up the commands, and nobody reads them. */
 const commandLinesMax = 1_000
 
 /** Whether a logger wants a line for each command. */
