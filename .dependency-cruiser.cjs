@@ -108,9 +108,12 @@ module.exports = {
     {
       name: 'dist-is-not-source',
       comment:
-        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation and what Jest runs.',
+        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation, what Jest runs, and the programs of releases.',
       severity: 'error',
-      from: { path: '^(?:src|test)/', pathNot: '^(?:test|src/.*/processes)/.*[.]mjs$|^test/simulation/|^test/docs/under-jest[.]ts$' },
+      from: {
+        path: '^(?:src|test)/',
+        pathNot: '^(?:test|src/.*/processes)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/docs/under-jest[.]ts$',
+      },
       to: { path: '^dist/' },
     },
     {
