@@ -28,6 +28,7 @@ import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { databaseOf } from '../sql/calls.ts'
 import { lentClient, mysqlMethods } from '../../connections/lend.ts'
 import { errno } from './errors.ts'
+import type { Layout } from './layout.ts'
 import { decisionInsert, markerInsert, xidOf } from './own-tables.ts'
 import type { Quote, Result } from './values.ts'
 import type { Connection, RunOptions } from './connection.ts'
@@ -59,6 +60,7 @@ const certain = new Set<number>([
 
 export interface BranchHost extends Omit<VerbsOptions, 'onWrite'> {
   readonly quote: Quote
+  readonly layout: Layout
   /** Keeps the connection of a prepared branch. */
   attach(gid: string, connection: Connection): void
   /** The branch may have been prepared, or not: undoes it. Never throws. */
@@ -162,11 +164,11 @@ export class MysqlBranch implements Branch {
   async prepare(): Promise<void> {
     await this.#end()
     const xid = xidOf(this.gid, this.participant)
-    const { name, several } = this.#host
+    const { name, several, layout } = this.#host
     try {
       await runAll(
         this.#connection,
-        [markerInsert(this.gid, name, 'committed'), `xa end ${xid}`, `xa prepare ${xid}`],
+        [markerInsert(layout, this.gid, name, 'committed'), `xa end ${xid}`, `xa prepare ${xid}`],
         several,
         this.#finalOptions(),
       )
@@ -187,12 +189,12 @@ export class MysqlBranch implements Branch {
   async commit(decision?: Decision): Promise<void> {
     await this.#end()
     const xid = xidOf(this.gid, this.participant)
-    const { name, several, quote } = this.#host
+    const { name, several, quote, layout } = this.#host
     const decided = decision === undefined ? [] : [decisionInsert(decision, quote)]
     try {
       await runAll(
         this.#connection,
-        [...decided, markerInsert(this.gid, name, 'committed'), `xa end ${xid}`, `xa commit ${xid} one phase`],
+        [...decided, markerInsert(layout, this.gid, name, 'committed'), `xa end ${xid}`, `xa commit ${xid} one phase`],
         several,
         this.#finalOptions(),
       )

@@ -4,7 +4,8 @@ import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { preparedOn } from './prepared-branches.ts'
 import { xidOf } from './own-tables.ts'
 import { rowsOf } from './values.ts'
-import { ownTables, tableRights, tablesVersion, versionProblem } from '../sql/own-tables.ts'
+import { type Layout, layoutColumn, layoutOf } from './layout.ts'
+import { type OwnTable, ownTables, tableRights, tablesVersion, versionProblem } from '../sql/own-tables.ts'
 import type { Connection } from './connection.ts'
 
 const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']
@@ -24,8 +25,9 @@ export async function checkDatabase(
     await aside(async (connection) => {
       const ask: Ask = async (text) => rowsOf((await connection.run(text, { timeoutMs, own: true, shape: text }))[0])
       findings.push({ name: 'reachable', level: 'ok', message: `MySQL '${name}' answers at ${address}.` })
+      const layout = layoutOf((await ask(`select ${layoutColumn}`))[0])
       for (const look of [version, branches, tables, rights, xaRights, readOnly, durability, binlog, engines])
-        findings.push(...(await look(ask, name)))
+        findings.push(...(await look(ask, name, layout)))
     })
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
@@ -76,12 +78,15 @@ async function branches(ask: Ask, name: string): Promise<Finding[]> {
   return [{ name: 'branches', level: 'ok', message: `MySQL '${name}' takes XA transactions.` }]
 }
 
-async function tables(ask: Ask, name: string): Promise<Finding[]> {
-  const list = ownTables.map((table) => `'${table}'`).join(', ')
+const tableIn = (layout: Layout, table: OwnTable): string => (table === 'headrace_epoch' ? layout.epochs : table)
+
+async function tables(ask: Ask, name: string, layout: Layout): Promise<Finding[]> {
+  const wanted = ownTables.map((table) => tableIn(layout, table))
+  const list = wanted.map((table) => `'${table}'`).join(', ')
   const rows = await ask(
     `select table_name as name, engine as engine from information_schema.tables where table_schema = database() and table_name in (${list})`,
   )
-  const missing = ownTables.filter((table) => !rows.some((row) => row['name'] === table))
+  const missing = wanted.filter((table) => !rows.some((row) => row['name'] === table))
   if (missing.length > 0)
     return [
       {
@@ -103,7 +108,7 @@ async function tables(ask: Ask, name: string): Promise<Finding[]> {
         remedy: 'alter table … engine=InnoDB.',
       },
     ]
-  const [row] = await ask("select value from headrace_meta where name = 'tables'")
+  const [row] = await ask(`select value from headrace_meta where name = '${layout.version}'`)
   const found = Number(row?.['value'] ?? 0)
   if (found === tablesVersion) return [{ name: 'tables', level: 'ok', message: `The tables of Headrace have version ${found}.` }]
   return [
@@ -116,10 +121,11 @@ async function tables(ask: Ask, name: string): Promise<Finding[]> {
 }
 
 /** Statements that change nothing, and need the rights all the same. */
-async function rights(ask: Ask, name: string): Promise<Finding[]> {
+async function rights(ask: Ask, name: string, layout: Layout): Promise<Finding[]> {
   const refused: string[] = []
-  for (const table of ownTables) {
-    const column = { headrace_meta: 'name', headrace_epoch: 'epoch', headrace_branch: 'gid', headrace_decision: 'gid' }[table]
+  for (const own of ownTables) {
+    const table = tableIn(layout, own)
+    const column = { headrace_meta: 'name', headrace_epoch: 'epoch', headrace_branch: 'gid', headrace_decision: 'gid' }[own]
     const harmless = {
       select: `select ${column} from ${table} where false`,
       insert: `insert into ${table} select * from ${table} where false`,
@@ -127,7 +133,7 @@ async function rights(ask: Ask, name: string): Promise<Finding[]> {
       delete: `delete from ${table} where false`,
     }
     // Where a row is there already, it is left as it is by ON DUPLICATE KEY UPDATE.
-    const rights = new Set<keyof typeof harmless>([...tableRights[table], ...(table === 'headrace_meta' ? [] : (['update'] as const))])
+    const rights = new Set<keyof typeof harmless>([...tableRights[own], ...(table === 'headrace_meta' ? [] : (['update'] as const))])
     const statements = [...rights].map((right) => harmless[right])
     for (const text of statements) {
       try {

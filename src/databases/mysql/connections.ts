@@ -10,6 +10,7 @@
 import type { Pool, PoolConnection } from 'mysql2/promise'
 import { HeadraceError } from '../../std/errors.ts'
 import { type ErrorContext, mysqlError } from './errors.ts'
+import { type Layout, layoutColumn, layoutOf } from './layout.ts'
 import { rowsOf } from './values.ts'
 import { type ConnectionState, Connection, type ConnectionHost } from './connection.ts'
 
@@ -31,6 +32,8 @@ export interface Server {
   readonly mariadb: boolean
   /** Bytes of the longest statement. */
   readonly packetBytesMax: number
+  /** Of Headrace's tables in the database. */
+  readonly layout: Layout
 }
 
 export interface ConnectionsOptions {
@@ -186,8 +189,11 @@ export class Connections implements ConnectionHost {
 }
 
 async function serverOf(connection: Connection, timeoutMs: number): Promise<Server> {
-  const [result] = await connection.run('select version() as version, @@max_allowed_packet as packet', { timeoutMs, interruptible: false })
+  const [result] = await connection.run(`select version() as version, @@max_allowed_packet as packet, ${layoutColumn}`, {
+    timeoutMs,
+    interruptible: false,
+  })
   const [row] = rowsOf(result)
   const version = String(row?.['version'] ?? '')
-  return { version, mariadb: /mariadb/i.test(version), packetBytesMax: Number(row?.['packet'] ?? 1024 ** 2) }
+  return { version, mariadb: /mariadb/i.test(version), packetBytesMax: Number(row?.['packet'] ?? 1024 ** 2), layout: layoutOf(row) }
 }

@@ -8,6 +8,7 @@ import { codeOf } from '../../home/harness.ts'
 import { freePort, type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { loadDriver } from './driver.ts'
 import { type MysqlOptions, mysql } from './database.ts'
+import { currentLayout } from './layout.ts'
 import { epochStatements } from './own-tables.ts'
 
 const missing = serverMissing('mariadb')
@@ -96,7 +97,7 @@ describe('epochs', () => {
   it('are raised in one order, however they are given: two branches that have them do not wait for each other', () => {
     const given = ['b', 'a'].flatMap((deployment) => [2, 1].map((partition) => ({ deployment, partition, epoch: 1 })))
     const quote = (text: string): string => `'${text}'`
-    const [raise] = epochStatements(given, 'wallet', quote)
+    const [raise] = epochStatements(currentLayout, given, 'wallet', quote)
     expect(raise).toMatch(/'a\/wallet', 1, .*'a\/wallet', 2, .*'b\/wallet', 1, .*'b\/wallet', 2, /)
   })
 })

@@ -14,6 +14,7 @@
  */
 import { errnoOf } from './branch.ts'
 import { errno } from './errors.ts'
+import type { Layout } from './layout.ts'
 import { markerInsert, markerRead, xidOf } from './own-tables.ts'
 import type { Connection } from './connection.ts'
 
@@ -29,18 +30,19 @@ const pausedS = 2
  */
 export async function recallForgotten(
   connection: Connection,
+  layout: Layout,
   gid: string,
   participant: string,
   run: (text: string) => Promise<readonly unknown[]>,
 ): Promise<boolean> {
-  const ignored = markerInsert(known, participant, 'aborted').replace('insert', 'insert ignore')
+  const ignored = markerInsert(layout, known, participant, 'aborted').replace('insert', 'insert ignore')
   const xid = xidOf(gid, participant)
   try {
     await run(ignored)
     await run(`set session wait_timeout = ${pausedS}`)
     await run(`xa start ${xid}`)
     // It may have ended before the name was ours.
-    if ((await run(markerRead(gid, participant))).length === 0)
+    if ((await run(markerRead(layout, gid, participant))).length === 0)
       for (const text of [ignored, `xa end ${xid}`, `xa prepare ${xid}`]) await run(text)
     return true
   } catch (error) {

@@ -3,6 +3,7 @@ import type { Connection, ConnectionOptions, Pool } from 'mysql2/promise'
 import type { MysqlDriver } from './driver.ts'
 import { type ErrorContext, errno, type MysqlClientError, mysqlError } from './errors.ts'
 import { tablesOutdated, tablesVersion, withSchema } from '../sql/own-tables.ts'
+import { currentLayout, type Layout, layoutColumn, layoutOf } from './layout.ts'
 import { tablesSql } from './own-tables.ts'
 
 /** How long a change of the schema waits for branches that use the table, in seconds. */
@@ -31,9 +32,12 @@ export async function migrateDatabase(
     opened.on('error', () => undefined)
     timer = setTimeout(() => opened.destroy(), migrationMs)
     await opened.query(`set session lock_wait_timeout = ${schemaWaitS}`)
-    const version = await versionOf(opened)
+    const [rows] = await opened.query(`select ${layoutColumn}`)
+    const layout = layoutOf((rows as Record<string, unknown>[])[0])
+    const version = await versionOf(opened, layout)
     if (version !== null && version > tablesVersion) throw tablesOutdated(`MySQL '${context.name}'`, version)
-    await opened.query(migrationText(options.schema))
+    if (layout === currentLayout) await opened.query(migrationText(options.schema))
+    else if (options.schema !== null) await opened.query(withSchema('', options.schema))
   } catch (error) {
     throw mysqlError(error, context)
   } finally {
@@ -42,9 +46,9 @@ export async function migrateDatabase(
   }
 }
 
-async function versionOf(connection: Connection): Promise<number | null> {
+async function versionOf(connection: Connection, layout: Layout): Promise<number | null> {
   try {
-    const [rows] = await connection.query("select value from headrace_meta where name = 'tables'")
+    const [rows] = await connection.query(`select value from headrace_meta where name = '${layout.version}'`)
     const [row] = rows as { value: number }[]
     return row === undefined ? null : Number(row.value)
   } catch (error) {

@@ -4,6 +4,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
 import type { Row } from '../contract.ts'
 import { checkGid, decisionColumns, epochOutdated, ownTablesSql } from '../sql/own-tables.ts'
+import type { Layout } from './layout.ts'
 import type { Quote } from './values.ts'
 
 export const tablesSql = ownTablesSql({
@@ -28,15 +29,15 @@ const deploymentLengthMax = 160
 /** The name of a branch on the server: its gid, and the participant, since two of them may be one server. */
 export const xidOf = (gid: string, participant: string): string => `'${gid}','${participant}'`
 
-export const markerInsert = (gid: string, participant: string, end: BranchEnd): string =>
-  `insert into headrace_branch (gid, participant, committed, session) values (${xidOf(gid, participant)}, ${end === 'committed'}, connection_id())`
+export const markerInsert = (layout: Layout, gid: string, participant: string, end: BranchEnd): string =>
+  `insert into headrace_branch (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends[end]}, connection_id())`
 
 /** Takes the marker as aborted unless there is one; waits for a branch that has written it and not ended. */
-export const markerSettle = (gid: string, participant: string): string =>
-  `insert into headrace_branch (gid, participant, committed, session) values (${xidOf(gid, participant)}, false, 0) on duplicate key update gid = gid`
+export const markerSettle = (layout: Layout, gid: string, participant: string): string =>
+  `insert into headrace_branch (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends.aborted}, 0) on duplicate key update gid = gid`
 
-export const markerRead = (gid: string, participant: string): string =>
-  `select committed, session from headrace_branch where gid = '${gid}' and participant = '${participant}'`
+export const markerRead = (layout: Layout, gid: string, participant: string): string =>
+  `select ${layout.end} = ${layout.ends.committed} as committed, session from headrace_branch where gid = '${gid}' and participant = '${participant}'`
 
 /** The marker, and whether the session that wrote it is there, for a look at what is not committed. */
 export const markerLook = (gid: string, participant: string): string =>
@@ -60,17 +61,22 @@ export function decisionInsert({ gid, verdict, participants, decidedAt }: Decisi
  *   two first writers would block each other.
  * - In order of key, so that two branches do not wait for each other.
  */
-export function epochStatements(epochs: readonly PartitionEpoch[], name: string, quote: Quote): [raise: string, read: string] {
+export function epochStatements(
+  { epochs: table, part }: Layout,
+  epochs: readonly PartitionEpoch[],
+  name: string,
+  quote: Quote,
+): [raise: string, read: string] {
   checkEpochNumbers(epochs)
   const rows = epochs
     .map(({ partition, epoch, ...asked }) => ({ deployment: storedDeployment(asked, name), partition, epoch }))
     .sort((a, b) => (a.deployment === b.deployment ? a.partition - b.partition : a.deployment < b.deployment ? -1 : 1))
   const keys = rows.map(({ deployment, partition }) => `${quote(deployment)}, ${partition}`)
   return [
-    `insert into headrace_epoch (deployment, part, epoch) values ${rows
+    `insert into ${table} (deployment, ${part}, epoch) values ${rows
       .map(({ epoch }, index) => `(${keys[index]}, ${epoch})`)
       .join(', ')} on duplicate key update epoch = greatest(epoch, values(epoch))`,
-    `select deployment, part, epoch from headrace_epoch where (deployment, part) in (${keys.map((key) => `(${key})`).join(', ')})`,
+    `select cast(deployment as char) as deployment, ${part} as part, epoch from ${table} where (deployment, ${part}) in (${keys.map((key) => `(${key})`).join(', ')})`,
   ]
 }
 

@@ -24,6 +24,7 @@ import { errnoOf, type BranchHost, MysqlBranch, runAll } from './branch.ts'
 import { checkDatabase } from './check.ts'
 import type { MysqlDriver } from './driver.ts'
 import type { ErrorContext } from './errors.ts'
+import { currentLayout } from './layout.ts'
 import { migrateDatabase, migrationText } from './migrate.ts'
 import { readerOf } from '../sql/calls.ts'
 import { checkGid, decisionColumns, decisionOf } from '../sql/own-tables.ts'
@@ -97,6 +98,7 @@ export class MysqlParticipant implements Participant {
       timeoutMs: this.#lockingTimeoutMs,
       several: options.several,
       isMariadb: () => this.#server.mariadb,
+      layout: () => this.#server.layout,
       aside: (run) => this.#asideOf(run),
       detach: (gid) => this.#detach(gid),
     })
@@ -135,7 +137,7 @@ export class MysqlParticipant implements Participant {
       connection.ahead = `xa start ${xidOf(gid, this.name)}`
       if (!this.#several) await connection.run('', options)
       if (epochs.length > 0) {
-        const results = await runAll(connection, epochStatements(epochs, this.name, this.#quote), this.#several, options)
+        const results = await runAll(connection, this.#epochStatements(epochs), this.#several, options)
         checkEpochs(epochs, rowsOf(results.at(-1)), this.name)
       }
       this.#openOrThrow()
@@ -216,7 +218,7 @@ export class MysqlParticipant implements Participant {
     } catch (error) {
       if (!olderAreDead || !HeadraceError.is(error) || error.code !== 'sql-busy') throw error
       // A newer owner lives, and its sessions have the same marks.
-      refuseOutdated(epochs, await this.#rows(epochStatements(epochs, this.name, this.#quote)[1]), this.name)
+      refuseOutdated(epochs, await this.#rows(this.#epochStatements(epochs)[1]), this.name)
       const options = { timeoutMs: this.#options.statementTimeoutMs }
       if (!(await this.#asideOf((connection) => endSessions(connection, first.deployment, options)))) throw error
       await this.#raise(epochs)
@@ -224,8 +226,8 @@ export class MysqlParticipant implements Participant {
   }
 
   async #raise(epochs: readonly PartitionEpoch[]): Promise<void> {
-    const [raise, read] = epochStatements(epochs, this.name, this.#quote)
     await this.#asideOf(async (connection) => {
+      const [raise, read] = this.#epochStatements(epochs)
       const options = { timeoutMs: this.#lockingTimeoutMs, own: true, shape: 'raising epochs' }
       try {
         // One alone commits by itself, so that a power cut leaves no transaction behind.
@@ -241,6 +243,11 @@ export class MysqlParticipant implements Participant {
         throw error
       }
     })
+  }
+
+  /** The layout is known with the first connection. */
+  #epochStatements(epochs: readonly PartitionEpoch[]): [raise: string, read: string] {
+    return epochStatements(this.#server.layout, epochs, this.name, this.#quote)
   }
 
   migration(): string {
@@ -281,8 +288,9 @@ export class MysqlParticipant implements Participant {
   }
 
   #host(): BranchHost {
-    const { mariadb, packetBytesMax } = this.#server
+    const { mariadb, packetBytesMax, layout } = this.#server
     return {
+      layout,
       name: this.name,
       names: this.#names,
       quote: this.#quote,
@@ -314,7 +322,7 @@ export class MysqlParticipant implements Participant {
   }
 
   get #server(): Server {
-    return this.#branches.server ?? this.#aside.server ?? { version: '', mariadb: false, packetBytesMax: 1024 ** 2 }
+    return this.#branches.server ?? this.#aside.server ?? { version: '', mariadb: false, packetBytesMax: 1024 ** 2, layout: currentLayout }
   }
 
   async #rows(text: string) {

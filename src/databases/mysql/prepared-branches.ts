@@ -22,6 +22,7 @@ import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-
 import { errnoOf, runAll } from './branch.ts'
 import { errno } from './errors.ts'
 import { checkGid, endOf } from '../sql/own-tables.ts'
+import type { Layout } from './layout.ts'
 import { markerLook, markerRead, markerSettle, xidOf } from './own-tables.ts'
 import { rowsOf } from './values.ts'
 import { recallForgotten } from './forgotten-branch.ts'
@@ -41,6 +42,7 @@ export interface PreparedHost {
   readonly several: boolean
   /** MySQL lets a session go once it has prepared a branch, and anybody end it. */
   isMariadb(): boolean
+  layout(): Layout
   /** Runs on a connection outside of any transaction. */
   aside<T>(run: (connection: Connection) => Promise<T>): Promise<T>
   /** The connection of our own that prepared it, if it is still there; it is the caller's from now on. */
@@ -150,7 +152,7 @@ export class PreparedBranches {
 
   async #settle(connection: Connection, gid: string): Promise<BranchEnd> {
     try {
-      await this.#run(connection, markerSettle(gid, this.#host.name))
+      await this.#run(connection, markerSettle(this.#host.layout(), gid, this.#host.name))
     } catch (error) {
       if (errnoOf(error) === errno.lockWaitTimeout) await this.#disconnectKeeper(connection, gid)
       throw error
@@ -174,7 +176,8 @@ export class PreparedBranches {
   /** Throws 'sql-busy' when the branch has not ended: a forgotten one is on the server's list then. */
   async #recall(connection: Connection, gid: string): Promise<void> {
     if (!this.#host.isMariadb() || !(await this.#isOpen(connection, gid))) return
-    if (await recallForgotten(connection, gid, this.#host.name, (text) => this.#run(connection, text))) this.#sinceOf(this.#recalled, gid)
+    if (await recallForgotten(connection, this.#host.layout(), gid, this.#host.name, (text) => this.#run(connection, text)))
+      this.#sinceOf(this.#recalled, gid)
     throw this.#busy(gid, 'it is on its way, or the server had lost it from its list')
   }
 
@@ -230,7 +233,7 @@ export class PreparedBranches {
   }
 
   async #marker(connection: Connection, gid: string, lock = ''): Promise<BranchEnd | null> {
-    const [row] = await this.#run(connection, markerRead(gid, this.#host.name) + lock)
+    const [row] = await this.#run(connection, markerRead(this.#host.layout(), gid, this.#host.name) + lock)
     return endOf(row)
   }
 

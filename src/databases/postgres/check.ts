@@ -3,6 +3,7 @@ import type { Finding } from '../participant-contract.ts'
 import type { Connection } from './connection.ts'
 import { tableRights, tablesVersion, versionProblem } from '../sql/own-tables.ts'
 import { homeTableRights } from './home-tables.ts'
+import { isFirstLayout, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 
 /** The oldest server that the statements here are written for. */
 const versionMin = 120_000
@@ -14,7 +15,8 @@ const orphanMinutes = 5
 const settingsQuery = `select current_setting('server_version') as version, current_setting('server_version_num')::int as version_num,
   current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
   current_setting('default_transaction_read_only') = 'on' as read_only, current_setting('fsync') = 'off' as no_fsync,
-  current_database() as database, current_user as account`
+  current_database() as database, current_user as account,
+  ${isFirstLayout} as is_first, has_schema_privilege(current_schema(), 'create') as may_create`
 
 const tablesQuery = `select wanted.name, to_regclass(wanted.name) is not null as present,
   coalesce(has_table_privilege(to_regclass(wanted.name), wanted.rights), true) as allowed
@@ -32,7 +34,7 @@ export async function checkPostgres(name: string, connection: Connection, deadli
     (await connection.query(text, values, 'call', deadlineMs)).rows as Record<string, string | number | boolean | null>[]
 
   const [server] = await query(settingsQuery)
-  const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account } = server ?? {}
+  const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account, is_first, may_create } = server ?? {}
   if (Number(version_num) < versionMin) say('version', 'error', `is of version ${version}.`, 'Use PostgreSQL 12 or newer.')
   else say('version', 'ok', `answers: version ${version}, database ${database}, user ${account}.`)
 
@@ -61,7 +63,13 @@ export async function checkPostgres(name: string, connection: Connection, deadli
 
   if (no_fsync === true) say('durability', 'warning', 'has fsync = off: a power cut loses or damages data.', 'Set fsync = on.')
 
-  await checkTables(query, say, asHome ? { ...tableRights, ...homeTableRights } : tableRights, String(account))
+  if (is_first !== true) await checkTables(query, say, asHome ? { ...tableRights, ...homeTableRights } : tableRights, String(account))
+  else if (may_create !== true) say('tables', 'error', upgradeProblem, upgradeRemedy)
+  else {
+    say('upgrade', 'ok', 'has the tables of an earlier Headrace. They are upgraded when they are used, or by headrace migrate.')
+    const { headrace_epoch: headrace_partition, ...others } = tableRights
+    await checkTables(query, say, { ...others, headrace_partition }, String(account))
+  }
 
   const [orphans] = await query(checkOrphans, [orphanMinutes])
   if (Number(orphans?.['number'] ?? 0) > 0)

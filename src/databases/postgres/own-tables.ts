@@ -4,6 +4,7 @@ import type { Decision, PartitionEpoch } from '../participant-contract.ts'
 import { lockOf, lockValues } from './epoch-locks.ts'
 import type { Part } from './flight.ts'
 import { homeTablesSql } from './home-tables.ts'
+import { upgradeSql } from './upgrade.ts'
 import { arrayOf, literal } from './values.ts'
 
 const tables = ownTablesSql({
@@ -22,8 +23,11 @@ const migrationLock = '4712061871090716'
 
 /** One transaction: all of it, or nothing. */
 export function migrationSql(schema: string | undefined): string {
-  return `begin;\nselect pg_advisory_xact_lock(${migrationLock});\n${withSchema(tables + homeTablesSql, schema)}commit;\n`
+  return `begin;\nselect pg_advisory_xact_lock(${migrationLock});\n${withSchema(homeTablesSql + upgradeSql() + tables, schema)}commit;\n`
 }
+
+/** What a migration adds to the first layout. It needs no more than the right to create tables. */
+export const upgradeScript = `set transaction isolation level read committed; select pg_advisory_xact_lock(${migrationLock}); ${upgradeSql(homeTablesSql)}`
 
 /** A statement without values, whose text comes again. */
 export const plain = (text: string): Part => ({ text, values: [], keep: true, rows: false })

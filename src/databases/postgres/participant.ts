@@ -21,8 +21,9 @@ import { endOlder, lockOf } from './epoch-locks.ts'
 import { sqlState } from '../../connections/postgres-errors.ts'
 import type { Part, Result } from './flight.ts'
 import type { KnownOptions } from './options.ts'
-import { decideFirst, migrationSql, once, plain, raisedEpochs } from './own-tables.ts'
+import { decideFirst, migrationSql, once, plain, raisedEpochs, upgradeScript } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
+import { isFirstLayout, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 import { Verbs } from './verbs.ts'
 
 const timeoutMsMax = 3_600_000
@@ -47,6 +48,7 @@ export class PostgresParticipant implements Participant {
   readonly #callDeadlineMs: number
   #preparedMax: number | null = null
   #verified: Promise<void> | null = null
+  #isFirstLayout = false
 
   /** `readers`: connections that only read; null when the pool is the user's own. */
   constructor(name: string, options: KnownOptions, branches: Connections, readers: Connections | null) {
@@ -91,6 +93,7 @@ export class PostgresParticipant implements Participant {
     this.#preparedMax = connection.greeting.preparedMax
     try {
       await this.#verify(connection)
+      if (this.#isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
       // The signal may have been given while the connection was waited for.
       refuseAborted(this.name, start.signal)
     } catch (error) {
@@ -278,9 +281,10 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   #verify(connection: Connection): Promise<void> {
     if (this.#verified === null) {
       const verified = (async (): Promise<void> => {
-        const { rows } = await connection.query(`select value from headrace_meta where name = 'tables'`, [], 'call', this.#callDeadlineMs)
+        const { rows } = await connection.query(selectVersion, [], 'call', this.#callDeadlineMs)
         const version = Number(rows[0]?.['value'] ?? 0)
         if (version !== tablesVersion) throw tablesOutdated(`PostgreSQL '${this.name}'`, version)
+        this.#isFirstLayout = rows[0]?.['is_first'] === true
       })()
       this.#verified = verified
       verified.catch(() => {
@@ -290,10 +294,26 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
     return this.#verified
   }
 
+  /** Changes nothing unless the tables have the first layout. */
+  async #upgrade(connection: Connection): Promise<void> {
+    try {
+      await connection.script(upgradeScript, 'call', this.#callDeadlineMs)
+      this.#isFirstLayout = false
+    } catch (error) {
+      if (!HeadraceError.is(error) || error.details?.['sqlState'] !== '42501') throw error
+      throw new HeadraceError('tables-outdated', `PostgreSQL '${this.name}' ${upgradeProblem} ${upgradeRemedy}`, { cause: error })
+    }
+  }
+
   async #with<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
     const connection = await this.#branches.take()
     this.#preparedMax = connection.greeting.preparedMax
     try {
+      return await use(connection)
+    } catch (error) {
+      if (!HeadraceError.is(error) || error.code !== 'tables-missing') throw error
+      // Perhaps one that the upgrade adds, or that another process has added since.
+      await this.#upgrade(connection)
       return await use(connection)
     } finally {
       connection.release()
@@ -340,6 +360,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 }
 
+const selectVersion = `select value, ${isFirstLayout} as is_first from headrace_meta where name = 'tables'`
 const selectDecision = `select ${decisionColumns} from headrace_decision`
 
 function refuseAborted(name: string, signal: AbortSignal | undefined): void {

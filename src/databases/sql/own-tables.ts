@@ -107,10 +107,12 @@ export function endOf(row: Row | undefined): BranchEnd | null {
 export const decisionColumns = 'gid, verdict, participants, decided_at'
 
 export function decisionOf(row: Row): Decision {
+  const names = String(row['participants'])
   return {
     gid: String(row['gid']),
     verdict: row['verdict'] === 'commit' ? 'commit' : 'abort',
-    participants: JSON.parse(String(row['participants'])) as string[],
+    // The first layout in PostgreSQL has commas between the names, and nothing around them.
+    participants: names.startsWith('[') ? (JSON.parse(names) as string[]) : names.split(',').filter((name) => name !== ''),
     decidedAt: Number(row['decided_at']),
   }
 }

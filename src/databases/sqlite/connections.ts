@@ -23,7 +23,7 @@ import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { givenUp, takeTurn, type TurnOptions } from './file-turn.ts'
 import { openDatabase } from '../../connections/sqlite.ts'
-import { OwnTables, refuseApps, tablesSql, versionOf } from './own-tables.ts'
+import { isFirstLayout, OwnTables, refuseApps, tablesSql, upgradeSql, versionOf } from './own-tables.ts'
 import { tablesOutdated, tablesVersion } from '../sql/own-tables.ts'
 import { makeTables, type Schema } from './schema.ts'
 import { Verbs } from './verbs.ts'
@@ -212,14 +212,15 @@ export class Connections {
     const deadline = performance.now() + openWaitMs
     const end = await takeTurn(path, { name, gid: null, waitMs: openWaitMs })
     try {
-      const known = await this.#poll(() => {
+      const isBehind = await this.#poll(() => {
         refuseApps(name, path, writer)
-        return versionOf(writer)
+        return versionOf(writer) < tablesVersion || isFirstLayout(writer)
       }, deadline)
-      if (known < tablesVersion) {
+      if (isBehind) {
         await this.#poll(() => writer.exec('begin immediate'), deadline)
         // Looked at again under the lock: an app may have come meanwhile.
         refuseApps(name, path, writer)
+        if (isFirstLayout(writer)) writer.exec(upgradeSql)
         writer.exec(tablesSql)
         writer.exec('commit')
       }

@@ -60,7 +60,7 @@ export class OwnTables {
   /** Takes the marker; throws 'gid-taken' when it is there. */
   mark(gid: string, end: BranchEnd): void {
     const { changes } = this.#statements
-      .run('insert into headrace_branch (gid, participant, committed) values (?, ?, ?) on conflict do nothing')
+      .run('insert into headrace_branch (gid, participant, committed, at) values (?, ?, ?, unixepoch()) on conflict do nothing')
       .run(gid, this.#name, end === 'committed' ? 1 : 0)
     if (Number(changes) !== 1) throw this.#taken(gid, 'marker')
   }
@@ -116,9 +116,17 @@ export function versionOf(database: DatabaseSyncInstance): number {
   return row?.value ?? 0
 }
 
+/** The first layout has version 1, too, and another name for one column. */
+export const isFirstLayout = (database: DatabaseSyncInstance): boolean =>
+  database.prepare("select 1 from pragma_table_info('headrace_epoch') where name = 'partition'").get() !== undefined
+
+export const upgradeSql = 'alter table headrace_epoch rename column partition to part'
+
 /** Throws 'database-claimed' when the file belongs to an app. */
 export function refuseApps(name: string, path: string, database: DatabaseSyncInstance): void {
-  if (!has(database, 'headrace_home')) return
+  // An app with a journal marks its files by rows of headrace_partition.
+  const hasJournal = has(database, 'headrace_partition') && database.prepare('select 1 from headrace_partition').get() !== undefined
+  if (!hasJournal && !has(database, 'headrace_home')) return
   throw new HeadraceError(
     'database-claimed',
     `SQLite '${name}' (${path}) belongs to an app, whose home decides in it and redoes its batches after a crash. Give the coordinator a file of its own; if the app is gone for good, drop the tables headrace_… of the file.`,

@@ -27,7 +27,7 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
       ),
   ],
   [/^select count\(\*\)::int as number, min\(gid\)/, () => rowsOf('number:int gid:text owner:text', [{ number: 0 }])],
-  [/^select value from headrace_meta/, () => rowsOf('value:int', [{ value: 1 }])],
+  [/^select value.* from headrace_meta/, () => rowsOf('value:int', [{ value: 1 }])],
   [/^select 1$/, () => rowsOf('?column?:int', [{ '?column?': 1 }])],
   [
     /^\nselect a.attname as name/,

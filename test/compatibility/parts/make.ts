@@ -1,0 +1,40 @@
+/**
+ * Makes `<release>/parts`: runs the programs of `store/` against the build of a release, and keeps what they stored.
+ *
+ *   npx headrace run test/compatibility/parts/make.ts <release> [program …]
+ *
+ * It is run once for a release. The files of a release are never made anew.
+ */
+import { cpSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { type Server, startMariadb, startMemcached, startPostgres, startRabbitmq, startRedis } from '../../../src/testing/servers/index.ts'
+import { dumpOf, runSql } from '../dumps.ts'
+import { checkoutOf, releases } from '../releases.ts'
+
+const starts = { postgres: startPostgres, mariadb: startMariadb, redis: startRedis, memcached: startMemcached, rabbitmq: startRabbitmq }
+
+const [name, ...chosen] = process.argv.slice(2)
+const release = releases.find((each) => each === name)
+if (release === undefined) throw new Error(`Name a release: ${releases.join(', ')}.`)
+const programs = join(checkoutOf(release), 'store-parts')
+cpSync(join(import.meta.dirname, 'store'), programs, { recursive: true })
+
+for (const program of chosen.length > 0
+  ? chosen
+  : readdirSync(join(import.meta.dirname, 'store')).map((file) => file.replace('.mjs', ''))) {
+  const folder = join(import.meta.dirname, '..', release, 'parts', program)
+  rmSync(folder, { recursive: true, force: true })
+  mkdirSync(folder, { recursive: true })
+  const servers: Server[] = []
+  const start = async (kind: keyof typeof starts): Promise<string> => {
+    const server = await starts[kind]()
+    servers.push(server)
+    return server.url
+  }
+  try {
+    const { store } = await import(join(programs, `${program}.mjs`))
+    await store({ release, folder, start, dumpOf, runSql })
+  } finally {
+    await Promise.all(servers.map((server) => server.stop()))
+  }
+}
