@@ -34,7 +34,10 @@ export interface AppDefinition<
   readonly identify?: IdentifyOptions
   /** How often commands may come, for each tenant and for each key, all commands of the app together. */
   readonly rates?: Rates
-  /** The database that remembers ids, outcomes and waiting commands. An app with several SQLite files names it; others need not. */
+  /**
+   * The database that remembers ids, outcomes and waiting commands. Default: the one that the data of the app has;
+   * for a new app its only SQLite file or its only PostgreSQL database, or else `home.sqlite` in the data directory.
+   */
   readonly home?: DatabaseHandle | undefined
   /** The queue that commands go through, such as `rabbitmqQueue({ url })`; without it they wait in home. The app closes it. */
   readonly queue?: QueueEngine
@@ -50,8 +53,10 @@ export interface Definition {
   readonly identify: IdentifyOptions | null
   readonly rates: Rates | null
   readonly databases: readonly DatabaseHandle[]
-  /** The name of the database that is home; null when the databases are several, all on servers: then home is a file of its own. */
+  /** The name of the database that is home; null when none is: then home is a file of its own. */
   readonly home: string | null
+  /** False when the app leaves the choice: then `home` is that of a new app, and data that has another one keeps it. */
+  readonly namesHome?: boolean
   readonly queue: QueueEngine | null
   readonly events: EventOptions | null
 }
@@ -77,6 +82,7 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
     rates: rates ?? null,
     databases,
     home: homeOf(databases, home),
+    namesHome: home !== undefined,
     queue: queue === undefined ? null : checkedQueue(queue),
     events: events === undefined ? null : checkedEvents(events),
   })
@@ -84,13 +90,7 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
 
 function homeOf(databases: readonly DatabaseHandle[], given: DatabaseHandle | undefined): string | null {
   const possible = (isOnePostgres(databases) ? databases : databases.filter(({ engine }) => engine === 'sqlite')).map(({ name }) => name)
-  if (given === undefined) {
-    if (possible.length <= 1 || isOnePostgres(databases)) return possible[0] ?? null
-    throw new HeadraceError(
-      'app-invalid',
-      `The app has ${possible.length} SQLite databases (${possible.join(', ')}): name the one that keeps ids, outcomes and waiting commands, such as home: ${possible[0]}. It stays the home of the others.`,
-    )
-  }
+  if (given === undefined) return possible.length === 1 || isOnePostgres(databases) ? (possible[0] ?? null) : null
   if (possible.includes(given.name)) return given.name
   throw new HeadraceError(
     'app-invalid',

@@ -1,25 +1,35 @@
 /** Reads dead letters and outcomes straight from home in a data directory, read-only, for when no node runs. */
+import { statSync } from 'node:fs'
 import { type LetterDocument, letterDocument } from '../edge/admin.ts'
+import type { DeadLetter, StoredOutcome } from '../home/contract.ts'
 import type { SeenHome } from '../home/sqlite/look.ts'
 import { scopedId } from '../owner/outcome.ts'
 import { CliError, exitCodes } from './exit.ts'
+
+interface Kept {
+  deadLetters(after: number, limit: number): DeadLetter[]
+  outcome(id: string): StoredOutcome | null
+  /** The position of the command that waits under an id. */
+  waiting(id: string): number | null
+  close(): void
+}
 
 export async function localDeadLetters(
   dataDir: string,
   { after, limit }: { readonly after: number; readonly limit: number },
 ): Promise<{ deadLetters: LetterDocument[]; more: boolean }> {
-  const letters = await read(dataDir, ({ records }) => records.dead.list(after, limit))
+  const letters = await read(dataDir, (kept) => kept.deadLetters(after, limit))
   return { deadLetters: letters.map(letterDocument), more: letters.length === limit }
 }
 
 /** The stored outcome document, or that the command waits; null when neither is known. */
 export async function localOutcome(dataDir: string, command: string, tenant: string, id: string): Promise<unknown> {
   const scoped = scopedId(command, tenant, id)
-  return read(dataDir, ({ records }) => {
-    const outcome = records.outcomes.find([scoped]).get(scoped)
-    if (outcome !== undefined) return JSON.parse(outcome.body)
-    const waiting = records.commands.find(scoped)
-    return waiting === null ? null : { id, command, status: 'pending', position: waiting.position }
+  return read(dataDir, (kept) => {
+    const outcome = kept.outcome(scoped)
+    if (outcome !== null) return JSON.parse(outcome.body)
+    const position = kept.waiting(scoped)
+    return position === null ? null : { id, command, status: 'pending', position }
   })
 }
 
@@ -35,6 +45,15 @@ export async function homeFile(data: string): Promise<string> {
       `${data} has the data of several apps: ${[home, ...others].join(', ')}.`,
       'Name the file of one of them instead of the folder.',
     )
+  const journal = await journalAlone(data)
+  journal?.close()
+  if (journal !== null)
+    throw new CliError(
+      exitCodes.usage,
+      'data-missing',
+      `${data} has the journal of an earlier version, and no home yet.`,
+      'Start the app once: that takes the journal over. To keep the data as it is now, copy the directory while no node runs.',
+    )
   throw new CliError(
     exitCodes.usage,
     'data-missing',
@@ -43,13 +62,36 @@ export async function homeFile(data: string): Promise<string> {
   )
 }
 
-async function read<Result>(dataDir: string, look: (home: SeenHome) => Result): Promise<Result> {
-  const path = await homeFile(dataDir)
-  const { lookAtHome } = await import('../home/sqlite/look.ts')
-  const home = lookAtHome(path) as SeenHome
+async function read<Result>(data: string, look: (kept: Kept) => Result): Promise<Result> {
+  const kept = (await journalAlone(data)) ?? (await homeIn(data))
   try {
-    return look(home)
+    return look(kept)
   } finally {
-    home.close()
+    kept.close()
+  }
+}
+
+async function homeIn(data: string): Promise<Kept> {
+  const path = await homeFile(data)
+  const { lookAtHome } = await import('../home/sqlite/look.ts')
+  const { records, close } = lookAtHome(path) as SeenHome
+  return {
+    deadLetters: (after, limit) => records.dead.list(after, limit),
+    outcome: (id) => records.outcomes.find([id]).get(id) ?? null,
+    waiting: (id) => records.commands.find(id)?.position ?? null,
+    close,
+  }
+}
+
+/** The journal of the first release, in a directory that has no home yet. */
+async function journalAlone(data: string): Promise<Kept | null> {
+  const [{ homesIn }, { untaken }] = await Promise.all([import('../home/sqlite/look.ts'), import('../home/journal/open.ts')])
+  const journal = statSync(data, { throwIfNoEntry: false })?.isDirectory() === true && homesIn(data).length === 0 ? untaken(data) : null
+  if (journal === null) return null
+  return {
+    deadLetters: (after, limit) => [...journal.deadLetters(after, limit)].flat(),
+    outcome: (id) => journal.outcome(id),
+    waiting: (id) => journal.waiting(id),
+    close: () => journal.close(),
   }
 }

@@ -291,7 +291,7 @@ export interface HomeOptions {
   readonly app: string
   readonly dataDir: string
   readonly databases: readonly DatabaseHandle[]
-  /** The name of the database that is home; null for an app whose databases are all on servers: then home is a file in the data directory. */
+  /** The name of the database that is home; null when none is: then home is a file of its own in the data directory. */
   readonly home: string | null
   /** For databases on servers: the longest wait for them at the start. */
   readonly databaseWaitMs: number
@@ -319,3 +319,6 @@ export interface Readers {
 }
 
 export type OpenReaders = (options: Pick<HomeOptions, 'dataDir' | 'databases' | 'statementTimeoutMs'>) => Promise<Readers>
+
+/** What home is called beside these databases: 'home', unless one of them has that name. No database has a dot in its name. */
+export const freeName = (databases: readonly string[]): string => (databases.includes('home') ? 'home.file' : 'home')

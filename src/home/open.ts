@@ -1,24 +1,34 @@
 /** Opens home, wherever the app has it, and the readers of its databases. */
+import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
-import type { SqliteOptions } from '../databases/sqlite/database.ts'
-import type { ParticipantHandle } from '../databases/participant-contract.ts'
+import type { ReadDatabase } from '../databases/contract.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { homeOfData } from './choice.ts'
 import type { DecidingHome, Home, HomeOptions, OpenHome, OpenReaders } from './contract.ts'
+import { appFilesOf, fileOf, filesOf, homeServerOf, isOnServer } from './files.ts'
 import type { Life, SharedHome } from './nodes-contract.ts'
-import type { FileOptions } from './sqlite/examine.ts'
 import { openFileReader } from './sqlite/reader.ts'
 import { openSqliteHome } from './sqlite/start.ts'
 import { withServers } from './with-servers.ts'
 
-/** Home of an app that has databases on servers alone. */
-const ownFile = 'home.sqlite'
+/**
+ * Before a start: finds the home of an app, unless it is `named`, and gives it what
+ * the first release has left in the data directory. Answers as `HomeOptions.home`.
+ */
+export async function findHome(options: HomeOptions, named: boolean, commands: readonly string[]): Promise<string | null> {
+  const home = named ? options.home : await homeOfData(options)
+  const journal = join(options.dataDir, 'journal.sqlite')
+  const isDatabase = filesOf(options).some(({ path }) => path === resolve(journal))
+  if (!isDatabase && (existsSync(journal) || existsSync(`${journal}-wal`)))
+    await (await import('./journal/take-over.ts')).takeOverJournal({ ...options, home }, commands)
+  return home
+}
 
 export const openHome: OpenHome = async (options) => {
   const startedAt = performance.now()
-  const handle = options.databases.find(({ name }) => name === options.home)
-  if (handle !== undefined && isOnServer(handle)) {
+  const handle = homeServerOf(options)
+  if (handle !== undefined) {
     // Who has no PostgreSQL does not load this.
     const { openPostgresHome } = await import('./postgres/start.ts')
     return reported(await openPostgresHome(options, handle), options.app, startedAt)
@@ -31,8 +41,8 @@ export const openHome: OpenHome = async (options) => {
 
 /** The nodes of a home that several can share; null for a home in files, which has one. */
 export async function shareHome(options: HomeOptions, life: Life): Promise<SharedHome | null> {
-  const handle = options.databases.find(({ name }) => name === options.home)
-  if (handle === undefined || !isOnServer(handle)) return null
+  const handle = homeServerOf(options)
+  if (handle === undefined) return null
   const { sharePostgresHome } = await import('./postgres/nodes.ts')
   return sharePostgresHome(options, handle, life)
 }
@@ -45,23 +55,7 @@ async function reported<T extends Home>(home: T, app: string, startedAt: number)
 
 /** Home and the SQLite files of an app, without its databases on servers. */
 export function openHomeAlone(options: Omit<HomeOptions, 'databaseWaitMs' | 'statementTimeoutMs'>): Promise<DecidingHome> {
-  const home = homeFileOf(options)
-  const files = options.databases.filter((handle) => !isOnServer(handle)).map((handle) => fileOf(handle, options.dataDir))
-  refuseSharedFiles([home, ...files.filter(({ name }) => name !== options.home)])
-  return openSqliteHome({
-    ...options,
-    home,
-    others: files.filter(({ name }) => name !== options.home),
-    servers: options.databases.filter(isOnServer).map(({ name }) => name),
-  })
-}
-
-/** The file that is home of an app. */
-export function homeFileOf({ home: name, databases, dataDir }: Pick<HomeOptions, 'home' | 'databases' | 'dataDir'>): FileOptions {
-  if (name === null) return { name: 'home', path: resolve(dataDir, ownFile), schema: null }
-  const handle = databases.find((each) => each.name === name)
-  if (handle !== undefined && !isOnServer(handle)) return fileOf(handle, dataDir)
-  throw new HeadraceError('app-invalid', `The home of the app must be one of its SQLite databases, and '${name}' is none.`)
+  return openSqliteHome({ ...options, ...appFilesOf(options), servers: options.databases.filter(isOnServer).map(({ name }) => name) })
 }
 
 export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
@@ -89,28 +83,5 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
       return reader.database
     },
     close: closeAll,
-  }
-}
-
-export function isOnServer(handle: DatabaseHandle): handle is ParticipantHandle {
-  return 'connect' in handle && (handle as ParticipantHandle).embedded !== true
-}
-
-function fileOf(handle: DatabaseHandle, dataDir: string): FileOptions {
-  const { file, schema } = handle.options as SqliteOptions
-  return {
-    name: handle.name,
-    path: file === undefined ? join(resolve(dataDir), `${handle.name}.sqlite`) : resolve(file),
-    schema: schema ?? null,
-  }
-}
-
-function refuseSharedFiles(files: readonly FileOptions[]): void {
-  const names = new Map<string, string>()
-  for (const { name, path } of files) {
-    const other = names.get(path)
-    if (other !== undefined)
-      throw new HeadraceError('app-invalid', `SQLite '${name}' and '${other}' are one file: ${path}. Give each a file of its own.`)
-    names.set(path, name)
   }
 }

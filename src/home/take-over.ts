@@ -28,7 +28,7 @@ export function claimOf(app: string): string {
 }
 
 /** Makes the databases ours, ends what earlier starts left in doubt, and shuts their last statements out. */
-export async function takeOver(coordinator: Coordinator, home: DecidingHome, options: HomeOptions): Promise<PartitionEpoch> {
+export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome, 'epoch'>, options: HomeOptions): Promise<PartitionEpoch> {
   const startedAt = performance.now()
   const { name: deployment, participants } = coordinator.deployment
   const epoch: PartitionEpoch = { deployment, partition: 0, epoch: home.epoch }
@@ -61,7 +61,7 @@ async function claim(participant: Participant, options: HomeOptions, deployment:
   if (owner !== deployment) {
     throw new HeadraceError(
       'database-claimed',
-      `Database '${name}' belongs to another home of the app '${options.app}' (${owner}); the home of ${options.dataDir} is ${deployment}. Start on the files of the other home, or, if these are gone for good, release the database with headrace migrate --release.`,
+      `Database '${name}' belongs to another home of the app '${options.app}' (${owner}); the home of ${options.dataDir} is ${deployment}. Start on the files of the other home. When the app had this database alone, its home is in there, and it can have no other one. If that home is gone for good, release the database with headrace migrate --release.`,
       { details: { database: name, owner, home: deployment } },
     )
   }

@@ -38,6 +38,21 @@ const closeMsMax = { failed: 500, worked: 5_000 }
 
 /** Connects to the databases and takes them over. The home that is returned is the one given, and closes all. */
 export async function withServers(home: DecidingHome, servers: readonly ParticipantHandle[], options: HomeOptions): Promise<Home> {
+  try {
+    const { coordinator, epoch } = await takeServers(home, servers, options)
+    return joined(home, coordinator, epoch)
+  } catch (error) {
+    await home.close()
+    throw error
+  }
+}
+
+/** Connects to the databases and takes them over, for whoever keeps their decisions. The caller closes the coordinator. */
+export async function takeServers(
+  home: Pick<DecidingHome, 'identity' | 'epoch' | 'decisions'>,
+  servers: readonly ParticipantHandle[],
+  options: HomeOptions,
+): Promise<{ readonly coordinator: Coordinator; readonly epoch: PartitionEpoch }> {
   let coordinator: Coordinator | null = null
   try {
     coordinator = await createCoordinator({
@@ -53,11 +68,10 @@ export async function withServers(home: DecidingHome, servers: readonly Particip
       statementTimeoutMs: options.statementTimeoutMs,
       phase2WaitMs,
     })
-    return joined(home, coordinator, await takeOver(coordinator, home, options))
+    return { coordinator, epoch: await takeOver(coordinator, home, options) }
   } catch (error) {
     // A database that is silent is not waited for.
     if (coordinator !== null) await within(coordinator.close(), closeMsMax.failed)
-    await home.close()
     throw error
   }
 }

@@ -4,7 +4,7 @@
  */
 import type { OpenHome } from '../home/contract.ts'
 import type { Life } from '../home/nodes-contract.ts'
-import { openHome, shareHome } from '../home/open.ts'
+import { findHome, openHome, shareHome } from '../home/open.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
 import { Identifier } from '../owner/identifier.ts'
@@ -38,6 +38,12 @@ export interface RunningApp extends Link {
 
 /** Throws what home refuses with. */
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
+  const { definition } = options
+  const home = await findHome(homeOptions(options), definition.namesHome ?? true, [...definition.commands.keys()])
+  return openOnHome({ ...options, definition: { ...definition, home } })
+}
+
+async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
   const { definition, identify, openLoader, seen, life, version, links = {}, services, ...parts } = options
   const identifier = new Identifier(identify, definition.options.queriesMax)
   const { nodeName = life.name, linkHost, linkPort } = definition.options

@@ -7,11 +7,11 @@
  * and until every database shows the batch. Whoever finds it there meanwhile
  * leaves it to the batch, which tells all who wait for the id.
  */
-import type { StoredOutcome } from '../home/contract.ts'
+import type { Entry, StoredOutcome } from '../home/contract.ts'
 import type { Caller } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Load } from './admission.ts'
-import { idReused } from './outcome.ts'
+import { idReused, isSameInput } from './outcome.ts'
 import { type Told, Waiter } from './waiter.ts'
 
 /** What a caller is told, when `tell` is called. */
@@ -22,13 +22,13 @@ export interface Answer {
 
 /** A caller, and the command that it waits for. */
 export abstract class Awaiting extends Waiter {
-  /** `digest`: of the input that the caller sent; null when it gave only the id. */
-  abstract readonly entry: { readonly id: string; readonly digest: string | null }
+  /** What the caller sent; `digest` is null when it gave only the id. */
+  abstract readonly entry: Pick<Entry, 'id' | 'digest' | 'input'> | { readonly id: string; readonly digest: null }
 
   /** What the caller is to hear of an outcome under its id. */
   answer(outcome: StoredOutcome): Answer {
-    const { digest } = this.entry
-    return { to: this, told: digest === null || digest === outcome.digest ? outcome : idReused(outcome) }
+    const { entry } = this
+    return { to: this, told: entry.digest === null || isSameInput(outcome, entry) ? outcome : idReused(outcome) }
   }
 }
 
@@ -82,10 +82,10 @@ export class Callers {
     return this.#awaiting(id).some(({ entry }) => entry.digest !== null)
   }
 
-  /** Lets a caller wait for the outcome of a command by its id, and by the digest of its input where that is known. */
-  await(id: string, digest: string | null, caller: Caller): void {
+  /** Lets a caller wait for the outcome of a command by its id, and by its input where that is known. */
+  await(entry: Awaiting['entry'], caller: Caller): void {
     this.#load.callers += 1
-    this.follow(new AwaitingId({ id, digest }, caller))
+    this.follow(new AwaitingId(entry, caller))
   }
 
   /** The same for a caller who is counted already. */

@@ -147,7 +147,7 @@ export class KnownIds {
       // The command was: another one may wait under its id.
       refused: (error) => (callers.closed === null ? resolve(null) : reject(error)),
     }
-    callers.await(id, null, caller)
+    callers.await({ id, digest: null }, caller)
     const over = new AbortController()
     try {
       const mayCome = this.#mayCome(id)

@@ -79,7 +79,10 @@ describe('a caller hears once', () => {
     const { waiting, heard, add } = waitingRoom()
     waiting.close(lost)
     expect(() => add('a')).toThrow(lost)
-    waiting.callers.await('thing.do/default/a', null, { settled: () => {}, kept: () => {}, refused: ({ code }) => heard.push(code) })
+    waiting.callers.await(
+      { id: 'thing.do/default/a', digest: null },
+      { settled: () => {}, kept: () => {}, refused: ({ code }) => heard.push(code) },
+    )
     expect(heard).toEqual(['storage-failed'])
   })
 })

@@ -62,6 +62,17 @@ export const copyCrashPointNames = [
 
 export type CopyCrashPointName = (typeof copyCrashPointNames)[number]
 
+/** Places where home takes over the journal of the first release. */
+export const journalCrashPointNames = [
+  'journal.after-redo',
+  'journal.between-pages',
+  'journal.before-close',
+  'journal.before-decision',
+  'journal.after-decision',
+] as const
+
+export type JournalCrashPointName = (typeof journalCrashPointNames)[number]
+
 /** Places in sagas, TCC and three-phase commit. */
 export const sagaCrashPointNames = [
   'saga.before-start',
@@ -83,6 +94,7 @@ type AnyCrashPointName =
   | QueueCrashPointName
   | OwnerCrashPointName
   | CopyCrashPointName
+  | JournalCrashPointName
 
 export function crashPoint(name: AnyCrashPointName): void {
   if (name !== wantedName) return

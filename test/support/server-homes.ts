@@ -15,7 +15,7 @@ import type { Decision, Participant } from '../../src/databases/participant-cont
 import { type MemoryCall, type MemoryFault, type MemoryHandle, memory } from '../../src/entries/memory.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { entryOf, outcomeOf, recordOf } from '../../src/home/harness.ts'
-import { isOnServer } from '../../src/home/open.ts'
+import { isOnServer } from '../../src/home/files.ts'
 import { openSqliteHome } from '../../src/home/sqlite/start.ts'
 import { withServers } from '../../src/home/with-servers.ts'
 

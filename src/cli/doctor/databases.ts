@@ -21,7 +21,7 @@ export function contentsOf(dataDir: string): Contents {
 
 /** Whether a node uses the directory: it holds a lock on a file beside home, which the kernel drops with the process. */
 export async function checkOwner(dataDir: string): Promise<Finding> {
-  const locks = existsSync(dataDir) ? readdirSync(dataDir).filter((name) => name.endsWith('.sqlite.lock')) : []
+  const locks = existsSync(dataDir) ? readdirSync(dataDir).filter((name) => /(?:\.sqlite|^owner)\.lock$/.test(name)) : []
   const { DatabaseSync } = await import('@photostructure/sqlite')
   for (const lock of locks) {
     const database = new DatabaseSync(join(dataDir, lock), { readOnly: true })

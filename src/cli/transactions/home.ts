@@ -6,7 +6,11 @@
  * home is taken over as by a start of the node, so that no two ever write to it.
  */
 import type { App } from '../../app/contract.ts'
+import type { Definition } from '../../app/definition.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
+import { freeName, type HomeOptions } from '../../home/contract.ts'
+import { homeFileOf, homeServerOf, isOnServer } from '../../home/files.ts'
+import type { Journal } from '../../home/journal/journal.ts'
 import { deploymentOf } from '../../home/take-over.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { CliError, exitCodes } from '../exit.ts'
@@ -20,31 +24,49 @@ export interface AppHome {
 
 /** Null when the app has no home yet, or one that decides for no other database. */
 export async function readHome({ definition }: App, dataDir: string): Promise<AppHome | null> {
-  const { homeFileOf, isOnServer } = await import('../../home/open.ts')
-  if (definition.databases.some((handle) => handle.name === definition.home && isOnServer(handle))) return null
+  const journal = await journalOf(definition, dataDir)
+  if (journal !== null) return toRead(journal.identity, journal.decisions, () => journal.close())
+  const options = await whereHomeIs(definition, dataDir)
+  if (homeServerOf(options) !== undefined) return null
   const { lookAtHome } = await import('../../home/sqlite/look.ts')
-  const home = lookAtHome(homeFileOf({ ...definition, dataDir }).path)
+  const home = lookAtHome(homeFileOf(options).path)
   if (home === null) return null
   const { decisions } = home.records
-  return {
-    deployment: deploymentOf(home.identity),
-    log: {
-      name: 'home',
-      decision: async (gid) => decisions.find(gid),
-      decisions: async (prefix, limit) => decisions.list(prefix, limit),
-      decideAbort: readOnly,
-      forget: readOnly,
-    },
-    close: async () => home.close(),
-  }
+  const name = freeName(options.databases.filter(isOnServer).map((each) => each.name))
+  return toRead(
+    home.identity,
+    { name, decision: async (gid) => decisions.find(gid), decisions: async (prefix, limit) => decisions.list(prefix, limit) },
+    () => home.close(),
+  )
+}
+
+function toRead(identity: string, log: Omit<DecisionLog, 'decideAbort' | 'forget'>, close: () => void): AppHome {
+  return { deployment: deploymentOf(identity), log: { ...log, decideAbort: readOnly, forget: readOnly }, close: async () => close() }
+}
+
+/** Until the first start of this version, the journal of the first release keeps the decisions. */
+async function journalOf({ databases, commands }: Definition, dataDir: string): Promise<Journal | null> {
+  const journal = (await import('../../home/journal/open.ts')).untaken(dataDir)
+  if (journal?.isOf(databases, [...commands.keys()]) === true) return journal
+  journal?.close()
+  return null
+}
+
+async function whereHomeIs({ name: app, databases, home, namesHome, options }: Definition, dataDir: string): Promise<HomeOptions> {
+  const given = { ...options, app, dataDir, databases, home, queue: null }
+  return namesHome === true ? given : { ...given, home: await (await import('../../home/choice.ts')).homeOfData(given) }
 }
 
 /** Owns home until it is closed. Throws 'node-runs' while a node does. */
 export async function ownHome({ definition }: App, dataDir: string): Promise<AppHome> {
-  const { openHomeAlone } = await import('../../home/open.ts')
-  const { name: app, databases, home: homeName, options } = definition
+  const { name: app } = definition
   try {
-    const home = await openHomeAlone({ ...options, app, dataDir, databases, home: homeName, queue: null })
+    const seen = await journalOf(definition, dataDir)
+    seen?.close()
+    const owned = seen === null ? null : await (await import('../../home/journal/open.ts')).ownJournal(dataDir)
+    if (owned !== null)
+      return { deployment: deploymentOf(owned.journal.identity), log: owned.journal.decisions, close: async () => owned.close() }
+    const home = await (await import('../../home/open.ts')).openHomeAlone(await whereHomeIs(definition, dataDir))
     return { deployment: deploymentOf(home.identity), log: home.decisions, close: () => home.close() }
   } catch (error) {
     if (!HeadraceError.is(error) || error.code !== 'data-in-use') throw error

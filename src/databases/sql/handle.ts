@@ -11,10 +11,10 @@ interface HandleOptions {
 
 /** `engine`: as messages call it; `steps`: the schema may be a list. Throws 'option-invalid' and 'option-unknown'. */
 export function checkHandle(engine: string, name: string, options: HandleOptions, known: readonly string[], steps = false): void {
-  if (typeof name !== 'string' || !namePattern.test(name) || name === 'home')
+  if (typeof name !== 'string' || !namePattern.test(name))
     throw new HeadraceError(
       'option-invalid',
-      `The database name ${JSON.stringify(name)} is not valid: use 1 to 32 lower-case letters, digits, dashes or underscores, and not 'home'.`,
+      `The database name ${JSON.stringify(name)} is not valid: use 1 to 32 lower-case letters, digits, dashes or underscores.`,
     )
   if (typeof options !== 'object' || options === null)
     throw new HeadraceError('option-invalid', `The options of ${engine} '${name}' must be an object.`)

@@ -11,20 +11,22 @@ export interface Statements {
 
 export class DecisionTable {
   readonly #store: Statements
+  readonly #table: string
 
-  constructor(store: Statements) {
+  constructor(store: Statements, table = 'headrace_decision') {
     this.#store = store
+    this.#table = table
   }
 
   /** The caller has looked that there is none, in the same transaction. */
   insert({ gid, verdict, participants, decidedAt }: Decision): void {
     this.#store
-      .run('insert into headrace_decision (gid, verdict, participants, decided_at) values (?, ?, ?, ?)')
+      .run(`insert into ${this.#table} (gid, verdict, participants, decided_at) values (?, ?, ?, ?)`)
       .run(gid, verdict, JSON.stringify(participants), decidedAt)
   }
 
   find(gid: string): Decision | null {
-    const row = this.#store.run('select * from headrace_decision where gid = ?').get(gid) as Row | undefined
+    const row = this.#store.run(`select * from ${this.#table} where gid = ?`).get(gid) as Row | undefined
     return row === undefined ? null : decisionOf(row)
   }
 
@@ -32,12 +34,12 @@ export class DecisionTable {
   list(prefix: string, limit: number): Decision[] {
     // The range is read from the primary key; '~' comes after all that a gid is made of.
     const rows = this.#store
-      .run(`select * from headrace_decision where gid >= ? and gid < ? || '~' order by decided_at, gid limit ?`)
+      .run(`select * from ${this.#table} where gid >= ? and gid < ? || '~' order by decided_at, gid limit ?`)
       .all(prefix, prefix, limit) as Row[]
     return rows.map(decisionOf)
   }
 
   forget(gids: readonly string[]): void {
-    this.#store.run('delete from headrace_decision where gid in (select value from json_each(?))').run(JSON.stringify(gids))
+    this.#store.run(`delete from ${this.#table} where gid in (select value from json_each(?))`).run(JSON.stringify(gids))
   }
 }

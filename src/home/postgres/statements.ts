@@ -68,12 +68,12 @@ export const insertHome = (
   identity: string,
   secret: string,
   node: string,
-  { owner, turns }: Held,
+  { owner, position, turns, closed }: Held,
   queue: string | null,
 ): Part =>
   write(
     `insert into headrace_home (app, identity, secret, node, owner, epoch, batch, position, open_ms, turns, closed, queue)
-values ($1, $2, $3, $4, $5, 1, 0, 0, 0, $6, false, $7)`,
+values ($1, $2, $3, $4, $5, 1, 0, $8, 0, $6, $9, $7)`,
     app,
     identity,
     secret,
@@ -81,6 +81,8 @@ values ($1, $2, $3, $4, $5, 1, 0, 0, 0, $6, false, $7)`,
     owner,
     JSON.stringify(turns),
     queue,
+    position,
+    closed,
   )
 
 export const takeHome = (node: string, { owner, epoch }: Held, queue: string | null): Part =>

@@ -63,7 +63,7 @@ export function examine({ name, path, schema }: FileOptions, isHome: boolean): E
       refuse(
         'data-diverged',
         isHome
-          ? `is not home: another file of the app is (home ${mark.home}). Name that one as home.`
+          ? `is not home: another file of the app is (home ${mark.home}). Name that one as home, or none.`
           : `is a home itself (${mark.home}), and cannot be a file beside another home.`,
       )
     if (Array.isArray(schema)) checkSteps(name, reader, schema)

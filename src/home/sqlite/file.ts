@@ -73,6 +73,11 @@ export class AppFile {
     this.database.exec('pragma synchronous = normal')
   }
 
+  /** False for a file that was not there, until it is opened to write. */
+  get exists(): boolean {
+    return this.#database !== null
+  }
+
   get database(): DatabaseSyncInstance {
     if (this.#database === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open.`)
     return this.#database
@@ -133,6 +138,11 @@ export class AppFile {
 
   commit(): void {
     this.run('commit').run()
+    this.anticipateCommit()
+  }
+
+  /** Changes memory as the commit would. Before the commit, only for who drops that memory when the transaction fails. */
+  anticipateCommit(): void {
     const after = this.#after
     this.#after = []
     for (const action of after) action()

@@ -29,7 +29,6 @@ import type {
   DecidingHome,
   Entry,
   HomeCounts,
-  HomeOptions,
   KnownId,
   QueuedEvent,
   Redriven,
@@ -79,7 +78,7 @@ export class SqliteHome implements DecidingHome {
   #failure: HeadraceError | null = null
   #closed: Promise<void> | null = null
 
-  constructor({ file, members, records, redone, interrupted, tried, release }: Found, options: Pick<HomeOptions, 'outcomeRetentionMs'>) {
+  constructor({ file, members, records, redone, interrupted, tried, release }: Found, outcomeRetentionMs: number, logName: string) {
     const { position, home, epoch, openMs } = file.mark as Mark
     this.firstPosition = (position ?? 0) + 1
     this.redone = redone
@@ -87,11 +86,11 @@ export class SqliteHome implements DecidingHome {
     this.tried = tried
     this.identity = home
     this.epoch = epoch
-    this.decisions = this.#decisionLog(records)
+    this.decisions = this.#decisionLog(records, logName)
     this.#file = file
     this.#members = new Members(members, records.redo)
     this.#records = records
-    this.#retentionMs = options.outcomeRetentionMs
+    this.#retentionMs = outcomeRetentionMs
     this.#release = release
     this.#openMsBefore = openMs ?? 0
   }
@@ -387,9 +386,9 @@ export class SqliteHome implements DecidingHome {
     return error
   }
 
-  #decisionLog({ decisions }: Records): DecisionLog {
+  #decisionLog({ decisions }: Records, name: string): DecisionLog {
     return {
-      name: 'home',
+      name,
       decision: async (gid) => this.#read(() => decisions.find(gid)),
       decideAbort: (gid, participants) =>
         this.#write(() => decisions.find(gid) ?? this.#records.decide({ gid, verdict: 'abort', participants, decidedAt: Date.now() })),

@@ -1,11 +1,15 @@
-/** Home as it is on disk, for the command line: only read, beside a node or without one. */
+/** Home as it is on disk, for the command line and the choice of home: only read, beside a node or without one. */
 import { readdirSync, statSync } from 'node:fs'
-import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { basename, join } from 'node:path'
+import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { examine } from './examine.ts'
 import { AppFile } from './file.ts'
 import { readMark } from './mark.ts'
+import { readPlaces } from './places.ts'
 import { Records } from './records.ts'
+
+/** How long a program that holds a whole file is waited for, in milliseconds. */
+const busyMs = 250
 
 export interface SeenHome {
   readonly identity: string
@@ -28,16 +32,33 @@ export function homesIn(data: string): string[] {
   const found = statSync(data, { throwIfNoEntry: false })
   if (found === undefined) return []
   const files = found.isFile() ? [data] : readdirSync(data).flatMap((name) => (name.endsWith('.sqlite') ? [join(data, name)] : []))
-  return files.filter(isHome)
+  return files.filter((path) => glanceAt(path)?.isHome)
 }
 
-function isHome(path: string): boolean {
-  const database = new DatabaseSync(path, { readOnly: true })
+export interface Glance {
+  /** Of the home that the file belongs to. */
+  readonly identity: string
+  readonly isHome: boolean
+  /** The other databases that the last start of a home had. */
+  readonly databases: readonly string[]
+}
+
+/** What a file says of itself; null when it has no mark that can be read. Whoever opens it is told what is wrong with it. */
+export function glanceAt(path: string): Glance | null {
+  let database: DatabaseSyncInstance | null = null
   try {
-    return readMark(database, path)?.position != null
+    // SQLite would delete the log beside an empty file.
+    if (statSync(path).size === 0) return null
+    database = new DatabaseSync(path, { readOnly: true })
+    database.exec(`pragma busy_timeout = ${busyMs}`)
+    const mark = readMark(database, path)
+    if (mark === null) return null
+    const isHome = mark.position !== null
+    const others = isHome ? readPlaces(database).filter(({ file }) => file !== basename(path)) : []
+    return { identity: mark.home, isHome, databases: others.map(({ name }) => name) }
   } catch {
-    return false
+    return null
   } finally {
-    database.close()
+    database?.close()
   }
 }

@@ -15,8 +15,8 @@ import { HeadraceError } from '../../std/errors.ts'
 
 /** Stands in the page of the mark, so that a commit of Headrace can be told in a log (wal.ts). The format of all that home keeps follows it. */
 export const markSign = 'headrace-mark-'
-/** Changes with every change of what home keeps. A start upgrades an older format: each has its files in test/home/formats. */
-export const formatVersion = 1
+/** Changes with every change of what home keeps. A start upgrades an older format: test/compatibility has the files of each release. */
+const formatVersion = 1
 
 /** What the mark needs of the file that it stands in. */
 interface MarkedFile {
@@ -90,6 +90,16 @@ export function readMark(database: DatabaseSyncInstance, path: string): Mark | n
       `The table headrace_home of ${path} is damaged: its checksum is wrong. Restore the file from a backup; nothing was changed.`,
     )
   return mark
+}
+
+/** What the first release had for a mark: a row for each journal that has written the file. */
+export const journalTable = 'headrace_partition'
+
+/** The batch that the file has of each, by the identity of the journal and the name of the database. */
+export function journalMarks(database: DatabaseSyncInstance): Map<string, number> {
+  if (database.prepare("select 1 from pragma_table_info(?) where name = 'scope'").get(journalTable) === undefined) return new Map()
+  const rows = database.prepare(`select scope, batch from ${journalTable}`).all() as { scope: string; batch: number }[]
+  return new Map(rows.map(({ scope, batch }) => [scope, batch]))
 }
 
 /**

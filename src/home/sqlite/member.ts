@@ -23,6 +23,12 @@ interface Defined {
   readonly sql: string
 }
 
+/** Where a file that has no mark of home says how far it is. What the changes have of that table is left out. */
+interface OtherMark {
+  readonly table: string
+  move(): unknown
+}
+
 export class Member {
   readonly file: AppFile
   readonly #keyless: KeylessRows
@@ -69,7 +75,7 @@ export class Member {
    * were made, and may be in conflict on the way. SQLite sorts that out, but not
    * where the table has it undo the transaction, or leave a row out.
    */
-  async redo(changes: Uint8Array, batch: number): Promise<void> {
+  async redo(changes: Uint8Array, batch: number, mark?: OtherMark): Promise<void> {
     const { database, name, path } = this.file
     database.exec('pragma foreign_keys = off')
     database.enableDefensive(false)
@@ -83,14 +89,16 @@ export class Member {
         database,
         tables.map((table) => ({ ...table, sql: table.sql.replace(conflictClause, 'conflict abort') })),
       )
-      const apply = (): boolean => database.applyChangeset(changes, { onConflict: () => constants.SQLITE_CHANGESET_ABORT })
+      const filter = (table: string): boolean => table !== mark?.table
+      const apply = (): boolean => database.applyChangeset(changes, { filter, onConflict: () => constants.SQLITE_CHANGESET_ABORT })
       if (!apply() && !this.#keyless.giveWay(apply))
         throw new HeadraceError(
           'data-diverged',
           `Batch ${batch} does not fit the rows of SQLite '${name}' (${path}): somebody else changed the file after a crash. Restore all files of the app from one backup; nothing was changed.`,
           { details: { database: name, batch } },
         )
-      moveMark(this.file, { batch })
+      if (mark === undefined) moveMark(this.file, { batch })
+      else mark.move()
       rewrite(database, tables)
       for (const { sql } of triggers) database.exec(sql)
       this.file.commit()

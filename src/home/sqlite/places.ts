@@ -17,7 +17,7 @@ export interface Place {
 }
 
 /** In the transaction of a start. */
-export function writePlaces(home: AppFile, others: readonly FileOptions[], servers: readonly string[]): void {
+export function writePlaces(home: AppFile, others: readonly Pick<FileOptions, 'name' | 'path'>[], servers: readonly string[]): void {
   home.run('delete from headrace_place').run()
   const insert = home.run('insert into headrace_place values (?, ?)')
   insert.run(home.name, basename(home.path))

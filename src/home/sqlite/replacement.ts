@@ -20,6 +20,9 @@ export interface Replacement {
 
 const listOf = (home: string): string => `${home}.restore`
 
+/** Whether a restore with this file as home was decided, and is not finished. */
+export const isBeingReplaced = (home: string): boolean => existsSync(listOf(home))
+
 /** The caller has home's lock, and the new files are on disk. */
 export function replaceFiles(home: string, replacements: readonly Replacement[]): void {
   const list = listOf(home)

@@ -12,8 +12,8 @@
  */
 import { randomInt, randomUUID } from 'node:crypto'
 import { mkdirSync, statfsSync } from 'node:fs'
-import { dirname } from 'node:path'
-import type { HomeOptions } from '../contract.ts'
+import { dirname, resolve } from 'node:path'
+import { freeName, type HomeOptions } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { errorMessage } from '../../std/thrown.ts'
@@ -22,7 +22,7 @@ import { examine, type FileOptions } from './examine.ts'
 import { AppFile, ownError } from './file.ts'
 import { type Found, SqliteHome } from './home.ts'
 import { lockHome } from './lock.ts'
-import { insertMark, type Mark, markSchema, moveMark } from './mark.ts'
+import { insertMark, journalMarks, journalTable, type Mark, markSchema, moveMark } from './mark.ts'
 import { Member } from './member.ts'
 import { writePlaces } from './places.ts'
 import { Records, recordSchema } from './records.ts'
@@ -34,6 +34,7 @@ const roomBytesMin = 256 * 1024
 const epochStep = 2 ** 16
 
 export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs' | 'queue'> {
+  readonly dataDir?: string
   readonly home: FileOptions
   /** The other SQLite files of the app. */
   readonly others: readonly FileOptions[]
@@ -59,7 +60,7 @@ export async function openSqliteHome(options: SqliteHomeOptions): Promise<Sqlite
     finishReplacement(options.home.path)
     const home = open(options.home)
     const others = options.others.map((file) => ({ file: open(file), schema: file.schema }))
-    return new SqliteHome({ ...(await start(options, home, others)), release }, options)
+    return new SqliteHome({ ...(await start(options, home, others)), release }, options.outcomeRetentionMs, freeName(options.servers ?? []))
   } catch (error) {
     for (const file of opened) file.close()
     release()
@@ -95,6 +96,7 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
   refuseOtherQueue(options.home.path, before?.queue ?? null, options.queue)
   const kept = before === null ? null : keptIn(home, before)
   for (const { file } of others) refuseStranger(file, before, kept)
+  if (before === null) for (const file of [home, ...others.map((other) => other.file)]) refuseWithoutJournal(file, options.dataDir)
 
   const records = await take(home, options, kept)
   if (options.home.schema !== null) await home.define(options.home.schema)
@@ -234,6 +236,17 @@ function refuseStranger({ name, path, mark }: AppFile, home: Mark | null, record
     )
   else if (has !== null && mark.batch < has)
     refuse(`is older than home: it has batch ${mark.batch}, and home relies on batch ${has}. Restore all files of the app from one backup.`)
+}
+
+/** A file of the first release needs the journal that lay beside it: a new home would know none of its ids. */
+function refuseWithoutJournal(file: AppFile, dataDir: string | undefined): void {
+  const { name, path } = file
+  if (dataDir === undefined || dirname(path) !== resolve(dataDir) || !file.exists || journalMarks(file.database).size === 0) return
+  throw new HeadraceError(
+    'data-diverged',
+    `SQLite '${name}' (${path}) was written under a journal.sqlite that is not here, or that another home has taken over. Restore the whole data directory from one backup; nothing was changed. To start anew with this file, drop its table ${journalTable}.`,
+    { details: { database: name, path } },
+  )
 }
 
 function makeFolder(folder: string): void {

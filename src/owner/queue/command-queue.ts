@@ -154,7 +154,7 @@ export class CommandQueue {
       if (state.kept && state.keepAsked && this.#waiting.callers.unawait(id, caller)) caller.kept()
     }
     const isNew = this.#underWay.begin(id)
-    this.#waiting.callers.await(id, digest, caller)
+    this.#waiting.callers.await({ id, digest, input: message.input }, caller)
     const published = messageOf(checked, message, this.#topic.partitions)
     const publish = (): Promise<Published> => this.#producer.publish(published)
     const sent = caller.isNode === true && this.#still !== null ? this.#still.confirmed().then(publish) : publish()

@@ -61,11 +61,23 @@ function isAsked(asked: string, row: Row, given: Record<'owner' | 'epoch' | 'bat
   return true
 }
 
-know(home.insertHome('', '', '', '', held, null), function* (session, [app, identity, secret, node, owner, turns, queue]) {
-  const texts = { app, identity, secret, node, owner, turns, queue } as Row
-  const row: Row = { ...texts, epoch: 1, batch: 0, position: 0, open_ms: 0, tried: null, closed: false, successor: null }
-  return done('INSERT 0', Number(yield* session.insert('headrace_home', homeKey, row, 'headrace_home_pkey')))
-})
+know(
+  home.insertHome('', '', '', '', held, null),
+  function* (session, [app, identity, secret, node, owner, turns, queue, position, closed]) {
+    const texts = { app, identity, secret, node, owner, turns, queue } as Row
+    const row: Row = {
+      ...texts,
+      epoch: 1,
+      batch: 0,
+      position: whole(position),
+      open_ms: 0,
+      tried: null,
+      closed: closed === 'true',
+      successor: null,
+    }
+    return done('INSERT 0', Number(yield* session.insert('headrace_home', homeKey, row, 'headrace_home_pkey')))
+  },
+)
 know(home.takeHome('', held, null), function* (session, [node, owner, epoch, queue]) {
   yield* session.change('headrace_home', homeKey, (row) => ({
     ...row,

@@ -1,0 +1,86 @@
+/**
+ * Writes a journal into a new home in PostgreSQL, which goes on where the journal
+ * ends, under its identity. The claim of the database is that of the journal, so no
+ * other node makes a home there meanwhile.
+ */
+import { randomBytes } from 'node:crypto'
+import type { Decision, ParticipantHandle } from '../../databases/participant-contract.ts'
+import type { Part } from '../../databases/postgres/flight.ts'
+import { decisionPart } from '../../databases/postgres/own-tables.ts'
+import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
+import { homeServerOf } from '../files.ts'
+import { closeSoon, mustBeHome, refuseOtherHome } from '../postgres/start.ts'
+import * as sql from '../postgres/statements.ts'
+import { firstTurns, withMore } from '../postgres/turns.ts'
+import { refuseOtherQueue } from '../queue-kept.ts'
+import { untilItAnswers } from '../take-over.ts'
+import type { Handover, Into } from './handover-contract.ts'
+
+/** Longest time for the statement of one page, in milliseconds. */
+const pageMsMax = 60_000
+
+export const intoPostgres: Into = async (handover) => {
+  const { journal, options } = handover
+  const participant = (await (homeServerOf(options) as ParticipantHandle).connect({ branchesMax: 1 })) as PostgresParticipant
+  const name = `PostgreSQL '${participant.name}'`
+  const patient = <T>(call: () => Promise<T>): Promise<T> =>
+    untilItAnswers(call, performance.now() + options.databaseWaitMs, options.stopping)
+  /** The identity of the home that is there. */
+  const found = async (): Promise<unknown> => {
+    const row = (await participant.ask([sql.seeHome()]))[0]?.rows[0]
+    refuseOtherHome(participant.name, row, { app: options.app, queue: null })
+    return row?.['identity']
+  }
+  try {
+    const identity = await patient(() => mustBeHome(participant, options).then(found))
+    if (identity === journal.identity) return name
+    if (identity !== undefined) {
+      handover.notice(
+        'warn',
+        `${journal.file.path} is left alone (${journal.contents}): ${name} was released from it, and has a home of its own by now. Move the file away to end this warning.`,
+      )
+      return null
+    }
+    refuseOtherQueue(journal.file.path, journal.queue, options.queue)
+    const decisions = await handover.finishServers()
+    // A commit whose answer was lost may have come through, also that of a start that was killed.
+    await write(handover, participant, decisions).catch(async (error: unknown) => {
+      if (options.stopping?.aborted === true || (await patient(found)) !== journal.identity) throw error
+    })
+    return name
+  } finally {
+    await closeSoon(participant)
+  }
+}
+
+async function write(handover: Handover, participant: PostgresParticipant, decisions: readonly Decision[]): Promise<void> {
+  const { journal, options } = handover
+  const { identity, position, queue } = journal
+  const turns = withMore(firstTurns, journal.counts.outcomes, 0)
+  const held = { owner: identity, epoch: 1, batch: 0, position, openMs: 0, turns, tried: null, closed: true }
+  const branch = await participant.begin({ gid: 'home', statementTimeoutMs: pageMsMax })
+  const each = async <T>(pages: Iterable<T[]>, partOf: (page: T[]) => Part): Promise<void> => {
+    for (const page of pages) {
+      await branch.ask([partOf(page)])
+      await handover.between()
+    }
+  }
+  try {
+    // First: it waits for another transaction that does the same.
+    await branch.ask([sql.insertHome(options.app, identity, randomBytes(32).toString('base64url'), '', held, queue)])
+    await each(journal.outcomes(), (page) => sql.insertOutcomes(turns.current, page))
+    for (const parked of [false, true]) await each(journal.commands(parked), (page) => sql.insertCommands(page, parked))
+    await each(journal.deadLetters(), sql.insertLetters)
+    let events = 0
+    await each(journal.events(), (page) => {
+      events += page.length
+      return sql.insertEvents(events - page.length + 1, page)
+    })
+    await branch.ask([sql.block(journal.blockedKeys()), ...decisions.map(decisionPart)])
+    await handover.close()
+    await branch.commitWith([])
+  } catch (error) {
+    await branch.abort()
+    throw error
+  }
+}

@@ -1,0 +1,150 @@
+/**
+ * Writes a journal into a home in a file. A new home goes on where the journal
+ * ends, under its identity.
+ *
+ * A home that has applied commands beside the journal, under a version that did
+ * not know of it, gets the ids that it lacks. What waited in the journal becomes
+ * dead letters there: it is out of its order by now, and may have been sent again.
+ */
+import { mkdirSync } from 'node:fs'
+import { dirname } from 'node:path'
+import type { DeadLetter, Entry } from '../contract.ts'
+import { appFilesOf, isOnServer } from '../files.ts'
+import { refuseOtherQueue } from '../queue-kept.ts'
+import { examine } from '../sqlite/examine.ts'
+import { AppFile, ownError } from '../sqlite/file.ts'
+import { lockHome } from '../sqlite/lock.ts'
+import { insertMark, type Mark, markSchema, moveMark } from '../sqlite/mark.ts'
+import { writePlaces } from '../sqlite/places.ts'
+import { Records, recordSchema } from '../sqlite/records.ts'
+import { finishReplacement } from '../sqlite/replacement.ts'
+import { deploymentOf } from '../take-over.ts'
+import type { Handover, Into } from './handover-contract.ts'
+import { filesBehind, redoFiles } from './redo.ts'
+
+export const intoSqlite: Into = async (handover) => {
+  const { home, others } = appFilesOf(handover.options)
+  for (const { path } of [home, ...others]) mkdirSync(dirname(path), { recursive: true })
+  const release = lockHome(home.path)
+  const opened: AppFile[] = []
+  try {
+    finishReplacement(home.path)
+    for (const file of [home, ...others]) opened.push(new AppFile(file, examine(file, file === home)))
+    return (await into(handover, opened[0] as AppFile, opened.slice(1))) ? home.path : null
+  } finally {
+    for (const file of opened) file.close()
+    release()
+  }
+}
+
+async function into(handover: Handover, home: AppFile, others: readonly AppFile[]): Promise<boolean> {
+  const { mark } = home
+  // The start refuses these files, and says why.
+  if (others.some((file) => file.mark !== null && file.mark.home !== mark?.home)) return false
+  if (mark?.home === handover.journal.identity) return true
+  if (mark === null || mark.position === 0) await begin(handover, home, others)
+  else await merge(handover, home, others)
+  return true
+}
+
+async function begin(handover: Handover, home: AppFile, others: readonly AppFile[]): Promise<void> {
+  const { journal, options } = handover
+  const { identity, epoch, position, queue } = journal
+  refuseOtherQueue(journal.file.path, queue, options.queue)
+  await redoFiles(journal, [home, ...others])
+  const decisions = await handover.finishServers()
+  // A home that never took a command gives way: a start that was tried has left it.
+  for (const { database } of others) database.exec('drop table if exists headrace_home')
+  await inTransaction(handover, home, async () => {
+    const schema = markSchema + recordSchema
+    for (const [, table] of home.mark === null ? [] : schema.matchAll(/create table (\w+)/g)) home.database.exec(`drop table ${table}`)
+    home.database.exec(schema)
+    const mark = { home: identity, name: home.name, epoch: epoch + 1, batch: 1, moved: 0, position, openMs: 0, open: 0, tried: null, queue }
+    insertMark(home, mark)
+    writePlaces(
+      home,
+      others,
+      options.databases.filter(isOnServer).map(({ name }) => name),
+    )
+    const records = new Records(home, mark)
+    const each = pagesIn(handover, home)
+    await each(journal.outcomes(), (page) => records.outcomes.insert(page, 0))
+    await each(journal.commands(false), (page) => records.commands.insert(page, 0))
+    await each(journal.commands(true), (page) => records.commands.insert(page, 1))
+    await each(journal.deadLetters(), (page) => records.dead.insert(page))
+    await each(journal.events(), (page) => records.events.insert(page))
+    for (const { key, retryAt } of journal.blockedKeys()) records.commands.block(key, retryAt)
+    for (const decision of decisions) records.decisions.insert(decision)
+  })
+}
+
+async function merge(handover: Handover, home: AppFile, others: readonly AppFile[]): Promise<void> {
+  const { journal } = handover
+  const mark = home.mark as Mark
+  const [before, openMs] = [mark.position ?? 0, mark.openMs ?? 0]
+  const behind = filesBehind(journal, [home, ...others])
+  await home.open()
+  const records = new Records(home, mark)
+  // As a claim does, a decision under a name that no transaction has says that it was done.
+  const gid = `journal_${deploymentOf(journal.identity)}`
+  if (records.decisions.find(gid) !== null) return
+  /** Those whose id is new to home, under positions that are new, too. */
+  const unknown = <T extends Pick<Entry, 'id' | 'position'>>(page: readonly T[]): T[] => {
+    const decided = records.outcomes.find(page.map(({ id }) => id))
+    return page
+      .filter(({ id }) => !decided.has(id) && records.commands.find(id) === null)
+      .map((item) => ({ ...item, position: before + item.position }))
+  }
+  const message = `It waited in ${journal.file.path} while the app ran without that file. Redrive it if it is still wanted.`
+  const letterOf = ({ suspect: _, ...entry }: Entry): DeadLetter => ({
+    ...entry,
+    code: 'data-diverged',
+    message,
+    diedAt: Date.now(),
+    blocks: false,
+  })
+  let letters = 0
+  const bury = (page: readonly DeadLetter[]): void => {
+    records.dead.insert(page)
+    letters += page.length
+  }
+  await inTransaction(handover, home, async () => {
+    const each = pagesIn(handover, home)
+    // Before the outcomes, among which a dead letter has its own.
+    await each(journal.deadLetters(), (page) => bury(unknown(page).map((letter) => ({ ...letter, blocks: false }))))
+    await each(journal.outcomes(), (page) => records.outcomes.insert(unknown(page), openMs))
+    for (const parked of [false, true]) await each(journal.commands(parked), (page) => bury(unknown(page).map(letterOf)))
+    await each(journal.events(), (page) => records.events.insert(page))
+    records.decide({ gid, verdict: 'abort', participants: [], decidedAt: Date.now() })
+    moveMark(home, { batch: mark.batch + 1, position: before + journal.position })
+  })
+  const lacks =
+    behind.length === 0 ? '' : ` These files lack the last batches before a crash, which only the journal has: ${behind.join(', ')}.`
+  handover.notice(
+    'warn',
+    `The app has run without ${journal.file.path}: a command that was sent again meanwhile may have been applied twice. New dead letters, with those commands that still waited: ${letters}.${lacks}`,
+  )
+}
+
+async function inTransaction(handover: Handover, home: AppFile, write: () => Promise<void>): Promise<void> {
+  await home.begin()
+  try {
+    await write()
+    await handover.close()
+    home.commit()
+  } catch (error) {
+    home.rollback()
+    throw ownError(home.name, error)
+  }
+  home.empty()
+}
+
+function pagesIn(handover: Handover, home: AppFile): <T>(pages: Iterable<T[]>, write: (page: T[]) => void) => Promise<void> {
+  return async (pages, write) => {
+    for (const page of pages) {
+      write(page)
+      home.anticipateCommit()
+      await handover.between()
+    }
+  }
+}

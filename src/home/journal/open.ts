@@ -1,0 +1,54 @@
+/** Opens a journal that no home has taken over: to read beside anybody, or to write, under the lock that nodes of the first release take. */
+import { join } from 'node:path'
+import { lockFile } from '../../connections/sqlite-lock.ts'
+import { pause } from '../../std/backoff.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { Journal } from './journal.ts'
+
+/** A node that was killed needs a moment to be gone: longest wait for its lock, and the pause between tries, in milliseconds. */
+const lockWaitMsMax = 1_000
+const lockPauseMs = 50
+
+/** The journal of a data directory, to read, unless home has it. */
+export function untaken(dataDir: string): Journal | null {
+  const journal = Journal.at(dataDir)
+  if (journal?.state !== 'taken') return journal
+  journal.close()
+  return null
+}
+
+/** The same, open to write and locked until it is closed. Throws 'data-in-use'. */
+export async function ownJournal(dataDir: string): Promise<{ readonly journal: Journal; close(): void } | null> {
+  const release = await lock(dataDir)
+  let journal: Journal | null = null
+  const close = (): void => {
+    journal?.close()
+    release()
+  }
+  try {
+    journal = untaken(dataDir)
+    await journal?.file.open()
+  } catch (error) {
+    close()
+    throw error
+  }
+  if (journal !== null) return { journal, close }
+  close()
+  return null
+}
+
+async function lock(dataDir: string): Promise<() => void> {
+  for (const deadline = performance.now() + lockWaitMsMax; ; await pause(lockPauseMs)) {
+    try {
+      return lockFile(join(dataDir, 'owner.lock'))
+    } catch (error) {
+      if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
+      if (performance.now() < deadline) continue
+      throw new HeadraceError(
+        'data-in-use',
+        `The journal in ${dataDir} is in use, by a node of an earlier version or by a start that takes it over. Stop that process first.`,
+        { details: { dataDir } },
+      )
+    }
+  }
+}

@@ -1,0 +1,80 @@
+/**
+ * Brings the SQLite files of an app to where its journal is. Each has a row in
+ * `headrace_partition` with the last batch that it has; the journal has the redo
+ * of those after it. Every step leaves the files as the release would find them fit.
+ */
+import { existsSync } from 'node:fs'
+import { crc32 } from 'node:zlib'
+import { crashPoint } from '../../std/crash-point.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { damaged } from '../sqlite/checked.ts'
+import type { AppFile } from '../sqlite/file.ts'
+import { journalMarks, journalTable } from '../sqlite/mark.ts'
+import { Member } from '../sqlite/member.ts'
+import type { Redo } from '../sqlite/redo.ts'
+import { sync } from '../sqlite/replacement.ts'
+import type { Journal } from './journal.ts'
+
+/** Nothing is written unless all files fit. Afterwards they have everything on disk, and are open to write. Throws 'data-diverged' and 'data-corrupt'. */
+export async function redoFiles(journal: Journal, files: readonly AppFile[]): Promise<void> {
+  refuseLeftOut(journal, files)
+  const lacking = files.map((file) => ({ file, redo: lackedBy(journal, file) }))
+  // A killed node leaves commits that only the memory of the machine has.
+  syncLog(journal.file)
+  for (const { file, redo } of lacking) {
+    await file.open()
+    const member = new Member(file)
+    for (const { changes, batch } of redo) {
+      const move = (): unknown => file.run(`update ${journalTable} set batch = ? where scope = ?`).run(batch, scopeOf(journal, file))
+      await member.redo(changes, batch, { table: journalTable, move })
+      crashPoint('journal.after-redo')
+    }
+    syncLog(file)
+  }
+}
+
+/** The names of the files that lack batches of the journal. */
+export function filesBehind(journal: Journal, files: readonly AppFile[]): string[] {
+  const later = journal.file.run('select 1 from redo where file = ? and batch > ?')
+  return files.filter((file) => later.get(file.name, batchOf(journal, file) ?? 0) !== undefined).map(({ name }) => name)
+}
+
+const scopeOf = ({ identity }: Journal, { name }: AppFile): string => `${identity}/${name}`
+
+function batchOf(journal: Journal, file: AppFile): number | null {
+  return file.exists ? (journalMarks(file.database).get(scopeOf(journal, file)) ?? null) : null
+}
+
+function lackedBy(journal: Journal, file: AppFile): Redo[] {
+  const { name, path } = file
+  const refuse = (why: string): never => {
+    const remedy = 'Restore all files of the app from one backup; nothing was changed.'
+    throw new HeadraceError('data-diverged', `SQLite '${name}' (${path}) ${why}. ${remedy}`, { details: { database: name, path } })
+  }
+  const known = journal.file.run('select dropped from file where name = ?').get(name) as { dropped: number } | undefined
+  if (known === undefined) return []
+  const has = batchOf(journal, file) ?? refuse(`was never written under ${journal.file.path}, which knows it: it was replaced or deleted`)
+  if (has > journal.lastBatch) refuse(`has batch ${has}, but ${journal.file.path} ends at batch ${journal.lastBatch}: it has lost commits`)
+  if (has < known.dropped) refuse(`is an old copy: it has batch ${has}, and ${journal.file.path} relies on batch ${known.dropped}`)
+  const rows = journal.file
+    .run('select batch, file as name, changes, crc from redo where file = ? and batch > ? order by batch')
+    .all(name, has) as (Redo & { crc: number })[]
+  for (const { batch, changes, crc } of rows)
+    if (crc32(changes) !== crc) throw damaged(journal.file, `the redo of batch ${batch} for '${name}' has a wrong checksum`)
+  return rows
+}
+
+function refuseLeftOut(journal: Journal, files: readonly AppFile[]): void {
+  const names = journal.file.run('select distinct file as name from redo').all() as { name: string }[]
+  const left = names.find(({ name }) => !files.some((file) => file.name === name))
+  if (left === undefined) return
+  throw new HeadraceError(
+    'data-diverged',
+    `${journal.file.path} has changes that SQLite '${left.name}' may lack, and the app has no such file any more. Start it once with that database; nothing was changed.`,
+    { details: { database: left.name } },
+  )
+}
+
+function syncLog({ path }: AppFile): void {
+  if (existsSync(`${path}-wal`)) sync(`${path}-wal`)
+}

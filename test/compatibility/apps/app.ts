@@ -1,0 +1,4 @@
+/** The shop, for `headrace start`. */
+import { shop } from './shop.ts'
+
+export default shop(process.env).app

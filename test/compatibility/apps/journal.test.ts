@@ -1,0 +1,189 @@
+/** What the takeover of a journal refuses, and what it does with data that has a history. */
+import { copyFileSync, cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { accept, command, defineApp } from 'headrace'
+import { sqlite, sqliteQueue } from 'headrace/sqlite'
+import { describe, expect, onTestFinished, test } from 'vitest'
+import { z } from 'zod'
+import { homeFile, localDeadLetters, localOutcome } from '../../../src/cli/home-reader.ts'
+import { lockFile } from '../../../src/connections/sqlite-lock.ts'
+import { Journal } from '../../../src/home/journal/journal.ts'
+import { newFolder, rowsIn, tamper } from '../../../src/home/sqlite/files-harness.ts'
+import { homesIn } from '../../../src/home/sqlite/look.ts'
+import { listen } from '../../../src/std/diagnostics.ts'
+import { inputs } from './orders.ts'
+import { shop } from './shop.ts'
+import { mustBeWhole, type Stored, started, stored } from './stored.ts'
+
+const files = (): Promise<Stored> => stored('81a1c7f', 'files')
+/** The release opens format 2 alone. */
+const formatOf = ({ dataDir }: Stored): unknown => rowsIn(dataDir, 'journal', "select value from meta where name = 'format'")[0]
+
+function notices(): string[] {
+  const heard: string[] = []
+  onTestFinished(listen('headrace:notice', ({ message }) => void heard.push(message)))
+  return heard
+}
+
+test.for([
+  ['file', {}, 'shop.sqlite'],
+  ['files', {}, 'home.sqlite'],
+  ['files', { HOME_DATABASE: 'orders' }, 'orders.sqlite'],
+] as const)('a journal beside %s, with %o, goes into %s, and is closed to the release', async ([layout, named, home]) => {
+  const data = await stored('81a1c7f', layout)
+  await mustBeWhole(data, named)
+  expect(homesIn(data.dataDir)).toEqual([join(data.dataDir, home)])
+  expect(formatOf(data)).not.toBe(2)
+})
+
+test('an order that comes again through a queue is answered from its outcome', async () => {
+  const data = await files()
+  const { app, buy } = await started(data, {}, { queue: sqliteQueue({ file: join(data.dataDir, 'commands.queue') }) })
+  expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
+  await expect(app.submit(buy, inputs.refused, { id: 'sold' })).rejects.toMatchObject({ code: 'id-reused' })
+})
+
+test('many pages of outcomes are all there, also after the next start', async () => {
+  const data = await files()
+  const columns = 'status, digest, body, position, partition, at, crc'
+  tamper(
+    data.dataDir,
+    'journal',
+    `with recursive more (i) as (select 1 union all select i + 1 from more where i < 9000)
+     insert into outcome (hash, id, ${columns}) select 0, id || i, ${columns} from more, outcome where n = 1`,
+  )
+  await (await started(data)).app.stop()
+  const { app, buy } = await started(data)
+  const answers = await Promise.all(Array.from({ length: 9_000 }, (_, at) => app.submit(buy, inputs.sold, { id: `sold${at + 1}` })))
+  expect(new Set(answers.map(({ position }) => position))).toEqual(new Set([1]))
+})
+
+test('a key that was going on keeps its order', async () => {
+  const data = await files()
+  tamper(data.dataDir, 'journal', "update entry set parked = 0 where position = 8; delete from blocked where key = 'd'")
+  const journal = Journal.at(data.dataDir) as Journal
+  expect([...journal.commands(true)].flat().map(({ position }) => position)).toEqual([6, 7, 8, 9])
+  journal.close()
+  await mustBeWhole(data)
+})
+
+test('a stop in the middle leaves the journal to the release', async () => {
+  const data = await files()
+  const { app } = shop(data.environment)
+  const refused = expect(app.start()).rejects.toMatchObject({ code: 'stopping' })
+  await app.stop()
+  await refused
+  expect([formatOf(data), homesIn(data.dataDir)]).toEqual([2, []])
+  await mustBeWhole(data)
+})
+
+test('the command line reads a journal before the first start', async () => {
+  const { dataDir, answers } = await files()
+  expect((await localDeadLetters(dataDir, { after: 4, limit: 9 })).deadLetters).toMatchObject([{ position: 5, id: 'skipped' }])
+  expect(await localOutcome(dataDir, 'order.buy', 'acme', 'acme')).toEqual(answers.acme)
+  expect(await localOutcome(dataDir, 'order.buy', 'default', 'waiting-1')).toMatchObject({ status: 'pending', position: 12 })
+  expect(await localOutcome(dataDir, 'order.buy', 'default', 'acme')).toBeNull()
+  await expect(homeFile(dataDir)).rejects.toThrow('has the journal of an earlier version')
+})
+
+describe('a start is refused, and makes no home, when', () => {
+  const inJournal = (sql: string) => (dataDir: string) => tamper(dataDir, 'journal', sql)
+  const remove = (name: string) => (dataDir: string) => ['', '-wal'].map((end) => rmSync(join(dataDir, `${name}.sqlite${end}`)))
+  const cases: Record<string, [change: (dataDir: string) => unknown, code: string, message: string]> = {
+    'a node of the release runs': [(dataDir) => onTestFinished(lockFile(join(dataDir, 'owner.lock'))), 'data-in-use', 'earlier version'],
+    'the journal is gone': [remove('journal'), 'data-diverged', 'under a journal.sqlite that is not here'],
+    'only its log is left': [(dataDir) => rmSync(join(dataDir, 'journal.sqlite')), 'data-corrupt', 'its log'],
+    'its log is damaged': [
+      (dataDir) => {
+        const log = join(dataDir, 'journal.sqlite-wal')
+        writeFileSync(log, readFileSync(log).fill(7, 60, 70))
+      },
+      'data-corrupt',
+      'commits behind the damage',
+    ],
+    'it has another format': [inJournal("update meta set value = 9 where name = 'format'"), 'data-version', 'format 9'],
+    'an outcome is damaged': [inJournal("update outcome set body = '{}' where n = 2"), 'data-corrupt', 'outcome of order.buy'],
+    'a command is damaged': [inJournal("update entry set input = '{}' where position = 13"), 'data-corrupt', 'position 13'],
+    'redo is damaged': [inJournal('update redo set crc = 1'), 'data-corrupt', 'redo of batch 3'],
+    'it has redo of a file that the app lacks': [inJournal("update redo set file = 'gone'"), 'data-diverged', "SQLite 'gone'"],
+    'commands may wait in another queue': [inJournal("replace into meta values ('queue', 'rabbitmq')"), 'queue-differs', 'rabbitmq'],
+    'a file is gone': [remove('orders'), 'data-diverged', 'replaced or deleted'],
+    'a file is an old copy': [
+      (dataDir) => tamper(dataDir, 'orders', 'update headrace_partition set batch = 1'),
+      'data-diverged',
+      'old copy',
+    ],
+    'a file is ahead': [(dataDir) => tamper(dataDir, 'orders', 'update headrace_partition set batch = 9'), 'data-diverged', 'lost commits'],
+  }
+  test.for(Object.entries(cases))('%s', async ([, [change, code, message]]) => {
+    const data = await files()
+    change(data.dataDir)
+    await expect(started(data)).rejects.toMatchObject({ code, message: expect.stringContaining(message) })
+    expect(homesIn(data.dataDir)).toEqual([])
+  })
+})
+
+test('a journal is taken once: a file from before is refused', async () => {
+  const data = await stored('81a1c7f', 'file')
+  const before = newFolder()
+  cpSync(data.dataDir, before, { recursive: true })
+  await (await started(data)).app.stop()
+  for (const end of ['', '-wal']) copyFileSync(join(before, `shop.sqlite${end}`), join(data.dataDir, `shop.sqlite${end}`))
+  await expect(started(data)).rejects.toMatchObject({ code: 'data-diverged' })
+})
+
+test('another app in the same directory leaves the journal alone', async () => {
+  const data = await files()
+  const heard = notices()
+  const like = command('post.like', { input: z.object({}), key: () => 'k', databases: { posts: sqlite('posts') }, run: () => accept() })
+  const other = defineApp({ name: 'social', commands: [like], dataDir: data.dataDir })
+  await other.start()
+  await other.stop()
+  expect(heard).toEqual([expect.stringContaining('is left alone')])
+  await mustBeWhole(data)
+})
+
+describe('where a version has run that ignored the journal', () => {
+  /** That version left the tables of the release in the files. */
+  async function ignoring(data: Stored, use: (opened: Awaited<ReturnType<typeof started>>) => Promise<unknown>): Promise<void> {
+    const each = (sql: string): void => ['stock', 'orders'].forEach((name) => void tamper(data.dataDir, name, sql))
+    each('alter table headrace_partition rename to hidden')
+    tamper(data.dataDir, 'journal', 'alter table meta rename to hidden')
+    const opened = await started(data, { HOME_DATABASE: 'stock' })
+    await use(opened)
+    await opened.app.stop()
+    each('alter table hidden rename to headrace_partition')
+    tamper(data.dataDir, 'journal', 'alter table hidden rename to meta')
+  }
+
+  test('a home that took no command gives way', async () => {
+    const data = await files()
+    await ignoring(data, async () => null)
+    await mustBeWhole(data)
+  })
+
+  test('a home that took commands gets the ids that it lacks, once, and what waited as dead letters', async () => {
+    const data = await files()
+    for (const [name, table] of Object.entries({ stock: 'moves', orders: 'orders' }))
+      tamper(data.dataDir, name, `update ${table} set position = position + 100`)
+    await ignoring(data, async ({ app, buy }) => {
+      await app.submit(buy, inputs['waiting-1'], { id: 'waiting-1' })
+      await app.submit(buy, { sku: 'a', units: 1 }, { id: 'refused' })
+    })
+    const heard = notices()
+    await (await started(data)).app.stop()
+    expect(heard[0]).toMatch(/applied twice.*waited: 8\. These files lack .*: stock, orders\./)
+    // As after a kill before it was marked as taken.
+    tamper(data.dataDir, 'journal', "update meta set value = 3 where name = 'format'")
+    const { app, buy, all } = await started(data)
+    expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
+    expect(await app.submit(buy, { sku: 'a', units: 1 }, { id: 'refused' })).toMatchObject({ status: 'committed', position: 2 })
+    const letters = new Map((await app.deadLetters.list()).map(({ id, position }) => [id.split('/')[2], position]))
+    expect([...letters.keys()]).toEqual(['dead', 'skipped', 'behind-1', 'behind-2', 'retried', 'after-retry', 'waiting-2', 'waiting-3'])
+    for (const id of ['dead', 'waiting-2'] as const) {
+      await app.deadLetters.redrive(letters.get(id) as number)
+      expect(await app.submit(buy, inputs[id], { id })).toMatchObject({ status: 'committed' })
+    }
+    expect((await app.query(all, {})).orders).toEqual(['waiting-1', 'refused', 'dead', 'waiting-2', 'sold', 'acme'])
+  })
+})

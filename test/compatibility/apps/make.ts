@@ -1,0 +1,96 @@
+/**
+ * Makes `<release>/apps`: the data of the shop in each layout, as a killed node of that release leaves it.
+ *
+ *   npx headrace run test/compatibility/apps/make.ts <release>
+ *
+ * It is run once for a release. The files of a release are never made anew.
+ */
+import { spawnSync } from 'node:child_process'
+import { copyFileSync, cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { type Server, startMariadb, startPostgres } from '../../../src/testing/servers/index.ts'
+import { dumpOf, runSql } from '../dumps.ts'
+import { checkoutOf, type Release, releases } from '../releases.ts'
+import { environmentOf, type Layout, layouts, type ServerPlace } from './layouts.ts'
+import { waiting } from './orders.ts'
+
+const release = releases.find((each) => each === process.argv[2]) as Release
+if (release === undefined) throw new Error(`Name a release: ${releases.join(', ')}.`)
+const isFirst = release === releases[0]
+const checkout = checkoutOf(release)
+const programs = join(checkout, 'store-apps')
+cpSync(import.meta.dirname, programs, { recursive: true })
+
+function run(args: readonly string[], environment: object, ends: 'killed' | 'well'): void {
+  const { status, signal } = spawnSync(process.execPath, args, { cwd: checkout, env: { ...process.env, ...environment }, stdio: 'inherit' })
+  if (ends === 'killed' ? signal !== 'SIGKILL' : status !== 0) throw new Error(`${args.join(' ')} ended with ${signal ?? status}.`)
+}
+
+/** Small pages and short logs make small files. */
+function shrink(dataDir: string, name: string, sql: string): void {
+  const file = new DatabaseSync(join(dataDir, name))
+  file.exec(sql)
+  file.close()
+}
+
+/** No dump has what is prepared. So it is committed, and written as the statements that prepare the new rows again. */
+async function preparedIn(place: ServerPlace, url: string, before: string): Promise<string> {
+  const isPostgres = place === 'postgres'
+  const [row] = await runSql(url, isPostgres ? 'select quote_literal(gid) as data from pg_prepared_xacts' : "xa recover format='SQL'")
+  if (row === undefined) return ''
+  const name = String(row['data'])
+  await runSql(url, `${isPostgres ? 'commit prepared' : 'xa commit'} ${name}`)
+  const rows = dumpOf(url)
+    .match(/^INSERT [^;]*;$/gm)
+    ?.filter((insert) => !before.includes(insert))
+    .join('\n')
+  const epochs = isFirst ? 'headrace_partition' : 'headrace_epoch'
+  return isPostgres
+    ? `begin;\nselect from public.${epochs} for share;\n${rows}\nprepare transaction ${name};\n`
+    : `xa start ${name};\n${rows}\nxa end ${name};\nxa prepare ${name};\n`
+}
+
+async function make(layout: Layout, dataDir: string, servers: Map<ServerPlace, Server>): Promise<void> {
+  const folder = join(import.meta.dirname, '..', release, 'apps', layout)
+  rmSync(folder, { recursive: true, force: true })
+  mkdirSync(folder, { recursive: true })
+  const environment = await environmentOf(layout, dataDir, async (place) => {
+    servers.set(place, await (place === 'postgres' ? startPostgres() : startMariadb()))
+    return (servers.get(place) as Server).url
+  })
+  if (!isFirst && layout === 'files') environment['HOME_DATABASE'] = 'orders'
+  const own = isFirst ? ['journal'] : layout === 'servers' ? ['home'] : []
+  const files = [...Object.values(layouts[layout]).filter((place) => !servers.has(place as ServerPlace)), ...own].map(
+    (name) => `${name}.sqlite`,
+  )
+  for (const name of files) shrink(dataDir, name, 'pragma page_size = 512; create table small (one integer); drop table small')
+  if (servers.size > 0) run(['dist/cli/main.js', 'migrate', join(programs, 'app.ts')], environment, 'well')
+  const story = ['--import', 'jiti/register', join(programs, 'story.ts')]
+  run([...story, 'first', join(folder, 'answers.json')], environment, 'killed')
+  for (const name of files) shrink(dataDir, name, 'pragma wal_checkpoint(truncate)')
+  // Later releases run the first command alone after a kill, and park those behind it before.
+  const decided = isFirst
+    ? 'commit.after-journal'
+    : `${layout === 'postgres' ? 'acknowledge.before' : 'commit.after-decision'}:${waiting.length + 1}`
+  run([...story, 'second'], { ...environment, HEADRACE_CRASH_POINT: decided }, 'killed')
+  for (const name of readdirSync(dataDir)) if (/\.sqlite(-wal)?$/.test(name)) copyFileSync(join(dataDir, name), join(folder, name))
+  for (const [place, { url }] of servers) {
+    const dump = dumpOf(url)
+    writeFileSync(join(folder, `${place}.sql`), dump)
+    const prepared = await preparedIn(place, url, dump)
+    if (prepared !== '') writeFileSync(join(folder, `${place}.prepared.sql`), prepared)
+  }
+}
+
+for (const layout of Object.keys(layouts) as Layout[]) {
+  const dataDir = mkdtempSync(join(tmpdir(), 'headrace-stored-'))
+  const servers = new Map<ServerPlace, Server>()
+  try {
+    await make(layout, dataDir, servers)
+  } finally {
+    for (const server of servers.values()) await server.stop()
+    rmSync(dataDir, { recursive: true })
+  }
+}

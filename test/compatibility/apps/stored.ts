@@ -1,0 +1,78 @@
+/** The data of the shop as a release has stored it, in places of a test's own, and the verdict on it. */
+import { cpSync, existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Outcome } from 'headrace'
+import { createQueue } from 'headrace/queue'
+import { sqliteQueue } from 'headrace/sqlite'
+import { expect, onTestFinished } from 'vitest'
+import { newFolder } from '../../../src/home/sqlite/files-harness.ts'
+import { newDatabase } from '../../support/shared-servers.ts'
+import { runSql } from '../dumps.ts'
+import type { Release } from '../releases.ts'
+import { environmentOf, type Layout } from './layouts.ts'
+import { inputs, waiting } from './orders.ts'
+import { shop } from './shop.ts'
+
+export interface Stored {
+  readonly dataDir: string
+  readonly environment: Record<string, string>
+  /** What the release has answered. */
+  readonly answers: Record<'sold' | 'refused' | 'acme' | 'dead' | 'skipped', Outcome>
+}
+
+/** Names of prepared transactions are those of a whole server: tests that take one layout with servers cannot run side by side. */
+export async function stored(release: Release, layout: Layout): Promise<Stored> {
+  const folder = join(import.meta.dirname, '..', release, 'apps', layout)
+  const dataDir = newFolder()
+  cpSync(folder, dataDir, { recursive: true, filter: (path) => !/\.(?:sql|json)$/.test(path) })
+  const environment = await environmentOf(layout, dataDir, async (server) => {
+    const url = await newDatabase(server)
+    for (const path of [`${server}.sql`, `${server}.prepared.sql`].map((name) => join(folder, name)))
+      if (existsSync(path)) await runSql(url, readFileSync(path, 'utf8'))
+    return url
+  })
+  return { dataDir, environment, answers: JSON.parse(readFileSync(join(folder, 'answers.json'), 'utf8')) }
+}
+
+/** It is stopped when the test has ended. */
+export async function started({ environment }: Pick<Stored, 'environment'>, more: Record<string, string> = {}, options: object = {}) {
+  const opened = shop({ ...environment, ...more }, options)
+  onTestFinished(() => opened.app.stop())
+  await opened.app.start()
+  return opened
+}
+
+/** Every id, outcome, waiting command, dead letter and event is there once, and the app goes on. `since`: orders that were placed after it was stored. */
+export async function mustBeWhole(data: Stored, more: Record<string, string> = {}, since: readonly string[] = []): Promise<void> {
+  const { answers, dataDir } = data
+  const { app, buy, gift, book, all } = await started(data, more)
+  const counts = async () => (await app.status()).counts
+  await expect.poll(counts).toMatchObject({ waiting: 2, parked: 2, dead: 2, blockedKeys: 1, events: 0, outcomes: 11 + since.length })
+  for (const [id, answer] of Object.entries(answers) as [keyof typeof answers, Outcome][]) {
+    const [command, how] = [id === 'skipped' ? gift : buy, { id, tenant: id === 'acme' ? id : 'default' }]
+    expect(JSON.stringify(await app.submit(command, inputs[id], how))).toBe(JSON.stringify(answer))
+    await expect(app.submit(command, { sku: 'other', units: 1 }, how)).rejects.toMatchObject({ code: 'id-reused' })
+  }
+  expect(await app.submit(book, inputs.retried, { id: 'retried' })).toMatchObject({ position: 8, result: { left: 9 } })
+  expect(await app.submit(buy, inputs.decided, { id: 'decided' })).toMatchObject({ position: 11, result: { left: 9 } })
+  expect(await app.submit(buy, inputs['waiting-3'], { id: 'waiting-3' })).toMatchObject({ position: 14, result: { left: 0 } })
+  await expect(app.enqueue(buy, inputs.sold, { id: 'behind-1' })).rejects.toMatchObject({ code: 'id-reused' })
+  const behind = app.submit(buy, inputs['behind-2'], { id: 'behind-2' })
+  expect(await app.deadLetters.list()).toMatchObject([
+    { position: 4, id: 'order.buy/default/dead', input: JSON.stringify(inputs.dead), code: 'handler-failed', attempts: 1, blocks: true },
+    { position: 5, id: 'order.gift/default/skipped', message: expect.stringContaining('skipped fails'), blocks: false },
+  ])
+  await app.deadLetters.redrive(4)
+  expect(await behind).toMatchObject({ position: 7, result: { left: 4 } })
+  expect((await app.submit(buy, { sku: 'new', units: 1 }, { id: 'new' })).position).toBeGreaterThan(14)
+  const later = ['dead', 'behind-1', 'behind-2', 'retried', 'after-retry', 'decided', ...waiting, ...since, 'new']
+  expect(await app.query(all, {})).toEqual({ orders: ['sold', 'acme', ...later], moves: later.length + 2 })
+  await expect.poll(counts).toMatchObject({ waiting: 0, dead: 1, blockedKeys: 0, events: 0 })
+  await app.stop()
+
+  const queue = createQueue({ engine: sqliteQueue({ file: join(dataDir, 'events.queue') }) })
+  onTestFinished(() => queue.close())
+  const heard: string[] = []
+  await queue.consumer.run<{ id: string }>('placed', ({ value }) => void heard.push(value.id))
+  await expect.poll(() => heard.toSorted()).toEqual(later.toSorted())
+}
