@@ -9,7 +9,7 @@ import { root } from '../structure/tree.ts'
 import { type Program, programsOf } from './page.ts'
 
 /** What `tsc --init` writes, with the types of Node as it advises. */
-const options: ts.CompilerOptions = {
+export const newProjectOptions: ts.CompilerOptions = {
   module: ts.ModuleKind.NodeNext,
   target: ts.ScriptTarget.ES2023,
   lib: ['lib.es2023.d.ts', 'lib.esnext.disposable.d.ts'],
@@ -35,7 +35,7 @@ export interface CompiledPage {
 export function compile(pages: readonly string[]): Map<string, CompiledPage> {
   const compiled = new Map(pages.map((page) => [page, write(page)] as const))
   const files = [...compiled.values()].flatMap(({ folder, programs }) => programs.map(({ file }) => path.join(folder, file)))
-  const compiler = ts.createProgram(files, options)
+  const compiler = ts.createProgram(files, newProjectOptions)
   const { diagnostics } = compiler.emit()
   const errors = [...ts.getPreEmitDiagnostics(compiler), ...diagnostics]
   return new Map(

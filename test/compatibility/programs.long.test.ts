@@ -1,0 +1,60 @@
+/**
+ * Programs that were written against a release compile against this build, and run on it.
+ *
+ * A program is one file in `<release>/programs`. It imports only `headrace…`, packages and `node:…`, checks its own
+ * results with `node:assert`, and ends by itself. It is run by `headrace run` in an empty folder. A first line such as
+ * `// needs: postgres, redis` gives it POSTGRES_URL and REDIS_URL. When a program fails, mend the package, never the program.
+ */
+import { execFile } from 'node:child_process'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import { promisify } from 'node:util'
+import ts from 'typescript'
+import { expect, onTestFinished, test } from 'vitest'
+import { type ServerKind, serverMissing, startMemcached, startRedis } from '../../src/testing/servers/index.ts'
+import { newProjectOptions } from '../docs/run.ts'
+import { root } from '../structure/tree.ts'
+import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
+import { releases } from './releases.ts'
+
+const runMsMax = 120_000
+
+const programs = releases.flatMap((release) => {
+  const folder = path.join(import.meta.dirname, release, 'programs')
+  return (existsSync(folder) ? readdirSync(folder) : []).map((name) => {
+    const file = path.join(folder, name)
+    const needs = /^\/\/ needs: (.+)/.exec(readFileSync(file, 'utf8'))?.[1]?.split(/, */) ?? []
+    return { release, name, file, needs: needs as ServerKind[] }
+  })
+})
+
+/** The address of a server, or of a place on a shared one, that nobody else uses. */
+async function addressOf(kind: ServerKind): Promise<string> {
+  if (kind === 'rabbitmq') return newVirtualHost()
+  if (kind !== 'redis' && kind !== 'memcached') return newDatabase(kind)
+  const server = await (kind === 'redis' ? startRedis() : startMemcached())
+  onTestFinished(() => server.stop())
+  return server.url
+}
+
+test('the programs of all releases compile', () => {
+  const files = programs.map(({ file }) => file)
+  const errors = ts.getPreEmitDiagnostics(ts.createProgram(files, { ...newProjectOptions, noEmit: true }))
+  expect(ts.formatDiagnostics(errors, ts.createCompilerHost({}))).toBe('')
+})
+
+for (const { release, name, file, needs } of programs) {
+  const missing = needs.flatMap((kind) => serverMissing(kind) ?? [])
+
+  test.skipIf(missing.length > 0)([`${name} of ${release} runs`, ...missing].join('; '), async () => {
+    const cwd = mkdtempSync(path.join(tmpdir(), 'headrace-program-'))
+    onTestFinished(() => rmSync(cwd, { recursive: true, force: true }))
+    const env = { ...process.env }
+    for (const kind of needs) env[`${kind.toUpperCase()}_URL`] = await addressOf(kind)
+    const words = [path.join(root, 'bin/headrace.js'), 'run', file]
+    await expect(
+      promisify(execFile)(process.execPath, words, { cwd, env, timeout: runMsMax, killSignal: 'SIGKILL' }),
+    ).resolves.toBeDefined()
+  })
+}
