@@ -75,7 +75,10 @@ function plantsOf(pattern, plant) {
 
 /** One violation a rule: the file that must be refused, and what it imports. */
 const plants = {
-  ...plantsOf(/(.+)-imports-what-it-may$/, ([, folder]) => [`src/${folder}/planted.ts`, "import type { Target } from '../cli/target.ts'"]),
+  ...plantsOf(/(.+)-imports-what-it-may$/, ([, folder]) => [
+    `src/${folder}/planted.ts`,
+    `import type { Target } from '${path.posix.relative(folder, 'cli')}/target.ts'`,
+  ]),
   ...plantsOf(/(.+)-has-its-client$/, ([, engine], { to }) => [
     `src/queue/no${engine}.ts`,
     `import '${to.path.replace(/^.*\?|\/$/g, '')}'`,

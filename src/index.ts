@@ -43,6 +43,7 @@ export type {
   SelectOptions,
   SqlValue,
 } from './databases/contract.ts'
+export type { AppStatus, Gateway, LedgerCounts, OutcomeState, Receipt } from './deprecated/app/contract.ts'
 export type { BlockedKey, DeadLetter, HomeCounts } from './home/contract.ts'
 export type { OwnerStatus } from './link/contract.ts'
 export type { ErrorCode, ErrorEntry } from './std/error-table.ts'

@@ -1,6 +1,7 @@
 /** An app as its user holds it: defined, started, written to and asked in the user's own process. */
+import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/app/contract.ts'
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
-import type { Link, NodeAddress, OwnerStatus } from '../link/contract.ts'
+import type { Link, NodeAddress } from '../link/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import type { AnyCommand, Command } from './command.ts'
 import type { Definition } from './definition.ts'
@@ -46,9 +47,9 @@ export interface Enqueued<Result = unknown, Code extends string = string> {
 }
 
 export interface DeadLetterBox {
-  list(options?: { readonly after?: number; readonly limit?: number }): Promise<DeadLetter[]>
+  list(options?: { readonly after?: number; readonly limit?: number }): Promise<(DeadLetter & InPartition)[]>
   /** Throws 'dead-letter-unknown'. */
-  get(position: number): Promise<DeadLetter>
+  get(position: number): Promise<DeadLetter & InPartition>
   /**
    * Lets the command be tried again, ahead of what waits behind it. When its id
    * was sent again since, and that command was applied or rejected ('decided') or
@@ -58,7 +59,7 @@ export interface DeadLetterBox {
   redrive(position: number): Promise<'waiting' | 'decided' | undefined>
   /** Gives it up and lets its key go on. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
-  blockedKeys(): Promise<BlockedKey[]>
+  blockedKeys(): Promise<(BlockedKey & InPartition)[]>
 }
 
 export interface StartOptions {
@@ -71,7 +72,7 @@ export interface StartOptions {
 export interface App<
   Commands extends readonly AnyCommand[] = readonly AnyCommand[],
   Queries extends readonly AnyQuery[] = readonly AnyQuery[],
-> {
+> extends OldApp {
   readonly kind: 'headrace-app'
   /** Types only; never present. */
   readonly types?: { readonly commands: Commands; readonly queries: Queries }
@@ -86,7 +87,7 @@ export interface App<
   start(options?: StartOptions): Promise<void>
   /** Stops taking, finishes what is in flight, and closes; within stopTimeoutMs. What is safe on disk goes on at the next start. */
   stop(): Promise<void>
-  status(): Promise<OwnerStatus>
+  status(): Promise<AppStatus>
   /** Submits a command and waits for its outcome. */
   submit<Name extends string, Input, Output, Result, Code extends string>(
     command: Command<Name, Input, Output, Result, Code>,
@@ -98,7 +99,7 @@ export interface App<
     command: Command<Name, Input, Output, Result, Code>,
     input: NoInfer<Input>,
     options?: SubmitOptions,
-  ): Promise<Enqueued<Result, Code>>
+  ): Promise<Enqueued<Result, Code> & Receipt>
   /** Runs a query. Its answer is plain data, as a caller over HTTP gets it. */
   query<Name extends string, Input, Output, Result>(
     query: Query<Name, Input, Output, Result>,

@@ -5,7 +5,7 @@ import { checkNames } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { type AnyCommand, checkName } from './command.ts'
 import { checkedIdentify, type IdentifyOptions } from './identify.ts'
-import { type AppOptions, type ResolvedOptions, resolveOptions } from './options.ts'
+import { type AppOptions, deprecationsOf, type ResolvedOptions, resolveOptions } from './options.ts'
 import type { AnyQuery } from './query.ts'
 import { checkRates, type Rates } from './rates.ts'
 
@@ -48,6 +48,8 @@ export interface AppDefinition<
 export interface Definition {
   readonly name: string
   readonly options: ResolvedOptions
+  /** Warnings for the start: several processes define the app, and one of them starts it. */
+  readonly deprecations: readonly string[]
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly queries: ReadonlyMap<string, AnyQuery>
   readonly identify: IdentifyOptions | null
@@ -76,6 +78,7 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
   return Object.freeze({
     name,
     options,
+    deprecations: deprecationsOf(given, environment),
     commands,
     queries,
     identify: identify === undefined ? null : checkedIdentify(identify),

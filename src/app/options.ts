@@ -4,6 +4,8 @@
  */
 import { checkNames, checkOrder, type NumberOption, numberOption as number } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { deprecationsIn, renamed } from '../std/deprecation.ts'
+import { type OldLimits, oldLimits, spelled } from '../deprecated/app/options.ts'
 
 /** Every limit of the write path, with its unit in its name. */
 export const limitTable = Object.freeze({
@@ -47,7 +49,7 @@ export const limitTable = Object.freeze({
 export type LimitName = keyof typeof limitTable
 export type Limits = { readonly [K in LimitName]: number }
 
-export interface AppOptions extends Partial<Limits> {
+export interface AppOptions extends Partial<Limits>, Partial<OldLimits> {
   /** Where the databases live. Default: ./data */
   readonly dataDir?: string
   /** What tells this node from others on the same home. Default: the name of its machine, and four letters. */
@@ -109,9 +111,10 @@ export function resolveNumbers<Table extends Readonly<Record<string, NumberOptio
  * Options in order of weight: what the code gives, then the environment, then
  * the default. Throws 'option-unknown' and 'option-invalid'.
  */
-export function resolveOptions(given: AppOptions, environment: Environment): ResolvedOptions {
+export function resolveOptions(options: AppOptions, environment: Environment): ResolvedOptions {
+  const given = renamed('of the app', options, oldLimits)
   checkNames('The app', given, appNames)
-  const limits = resolveNumbers(limitTable, given, environment)
+  const limits = resolveNumbers(limitTable, given, renamed('in the environment', environment, oldVariables))
   checkOrder(limits, 'batchCommandsMax', 'memoryCommandsMax')
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
   const dataDir = given.dataDir ?? environment['HEADRACE_DATA_DIR'] ?? 'data'
@@ -124,6 +127,13 @@ export function resolveOptions(given: AppOptions, environment: Environment): Res
     nodeName: nameIn('nodeName', given.nodeName, environment),
     linkHost: addressIn(nameIn('linkHost', given.linkHost, environment)),
   })
+}
+
+const oldVariables = spelled(oldLimits, environmentName)
+
+/** A line for each old name among the options of an app. */
+export function deprecationsOf(given: AppOptions, environment: Environment): string[] {
+  return [...deprecationsIn('of the app', given, oldLimits), ...deprecationsIn('in the environment', environment, oldVariables)]
 }
 
 /** Throws 'option-invalid' for what names no machine. */

@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FastifyBaseLogger } from 'fastify'
 import { environmentName, limitTable } from '../app/options.ts'
+import { withoutOldFlags } from '../deprecated/cli/flags.ts'
 import { resolveServerOptions } from '../edge/options.ts'
 import { Child } from '../node/child.ts'
 import { Node } from '../node/node.ts'
@@ -34,7 +35,8 @@ interface Door {
 }
 
 /** Resolves with the exit code, when the node has stopped. */
-export async function start(terminal: Terminal, options: StartOptions, file: string): Promise<number> {
+export async function start(terminal: Terminal, flags: StartOptions, file: string): Promise<number> {
+  const options = withoutOldFlags(flags, process.env)
   const end = endOfLife()
   const { data, queue, edges = 1 } = options
   const limits = givenLimits(options, limitTable)

@@ -8,6 +8,8 @@
 import { checkNames, checkOrder, numberOption as number } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { type Environment, resolveNumbers } from '../app/options.ts'
+import { type OldEdgeOptions, oldEdgeOptions } from '../deprecated/edge/options.ts'
+import { renamedWithWarning } from '../std/deprecation.ts'
 
 const KiB = 1024
 const MiB = 1024 * KiB
@@ -77,14 +79,14 @@ export const serverTable = Object.freeze({
 })
 
 export type EdgeLimits = { readonly [K in keyof typeof edgeTable]: number }
-export type EdgeOptions = Partial<EdgeLimits>
+export type EdgeOptions = Partial<EdgeLimits> & OldEdgeOptions
 
 type ServerLimits = EdgeLimits & { readonly [K in keyof typeof serverTable]: number }
 
 const logLevels = ['fatal', 'error', 'warn', 'info', 'debug', 'trace', 'silent'] as const
 export type LogLevel = (typeof logLevels)[number]
 
-export interface ServerOptions extends Partial<ServerLimits> {
+export interface ServerOptions extends Partial<ServerLimits>, OldEdgeOptions {
   /** The address to listen on. Default: '127.0.0.1', this machine only. */
   readonly host?: string
   /** What the log holds. Default: 'info'. */
@@ -98,7 +100,7 @@ export interface ResolvedServerOptions extends ServerLimits {
 
 /** The limits of the routes: what the code gives, then the environment, then the default. Throws 'option-unknown' and 'option-invalid'. */
 export function resolveEdgeOptions(given: EdgeOptions, environment: Environment): EdgeLimits {
-  checkNames('The plugin', given, Object.keys(edgeTable))
+  checkNames('The plugin', renamedWithWarning('of the plugin', given, oldEdgeOptions), Object.keys(edgeTable))
   const limits = resolveNumbers(edgeTable, given, environment)
   checkEdge(limits)
   return Object.freeze(limits)
@@ -112,7 +114,8 @@ function checkEdge(limits: EdgeLimits): void {
 
 /** The options of a server of our own, in the same order of weight. Throws 'option-unknown' and 'option-invalid'. */
 export function resolveServerOptions(given: ServerOptions, environment: Environment): ResolvedServerOptions {
-  checkNames('The server', given, [...Object.keys(edgeTable), ...Object.keys(serverTable), 'host', 'logLevel'])
+  const known = [...Object.keys(edgeTable), ...Object.keys(serverTable), 'host', 'logLevel']
+  checkNames('The server', renamedWithWarning('of the server', given, oldEdgeOptions), known)
   const limits = { ...resolveNumbers(edgeTable, given, environment), ...resolveNumbers(serverTable, given, environment) }
   checkEdge(limits)
   checkOrder(limits, 'headersTimeoutMs', 'requestTimeoutMs')

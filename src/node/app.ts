@@ -6,14 +6,17 @@ import { checkedQueue, type Definition } from '../app/definition.ts'
 import { callerText, identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
 import { inputText } from '../app/input.ts'
 import type { Query } from '../app/query.ts'
+import type { AppStatus, Gateway, Receipt } from '../deprecated/app/contract.ts'
+import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/node/app.ts'
 import { noCounts, type OpenHome, type Readers } from '../home/contract.ts'
 import { openReaders } from '../home/open.ts'
-import type { CommandAddress, Link, NodeAddress, OwnerStatus, Sender, Settled, Taken } from '../link/contract.ts'
+import type { CommandMessage, Link, NodeAddress, Sender, Settled, Taken } from '../link/contract.ts'
 import { traced } from '../link/traced.ts'
 import { abortable } from '../owner/abortable.ts'
 import { loaderIn } from '../owner/loader.ts'
 import { newLife } from '../members/life.ts'
 import { openApp, type RunningApp } from '../members/open.ts'
+import { warnDeprecated } from '../std/deprecation.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { version } from './package.ts'
@@ -35,6 +38,8 @@ export class HeadraceApp implements App {
   readonly definition: Definition
   readonly deadLetters: DeadLetterBox
   readonly link: Link
+  readonly gateway: Gateway
+  #dataDir: string
   #starting: Promise<Running> | null = null
   #running: Running | null = null
   #stopping: Promise<void> | null = null
@@ -46,6 +51,7 @@ export class HeadraceApp implements App {
   constructor(definition: Definition, parts: AppParts = {}) {
     this.definition = definition
     this.#parts = parts
+    this.#dataDir = definition.options.dataDir
     const owner = (): RunningApp => this.#owner()
     this.link = {
       describe: async () => owner().describe(),
@@ -63,12 +69,14 @@ export class HeadraceApp implements App {
         return owner().operations
       },
     }
+    this.gateway = gatewayOf(definition, this.link)
     this.deadLetters = {
-      list: async ({ after = 0, limit = 100 } = {}) => owner().operations.deadLetters({ after, limit }),
-      get: async (position) => owner().operations.deadLetter(position),
+      list: async ({ after = 0, limit = 100 } = {}) =>
+        (await owner().operations.deadLetters({ after, limit })).map((letter) => inPartition(letter, definition)),
+      get: async (position) => inPartition(await owner().operations.deadLetter(position), definition),
       redrive: async (position) => owner().operations.redrive(position),
       drop: async (position) => owner().operations.drop(position),
-      blockedKeys: async () => owner().operations.blockedKeys(),
+      blockedKeys: async () => (await owner().operations.blockedKeys()).map((key) => inPartition(key, definition)),
     }
   }
 
@@ -76,9 +84,14 @@ export class HeadraceApp implements App {
     return this.definition.name
   }
 
+  get options(): App['options'] {
+    return oldOptionsOf({ ...this.definition.options, dataDir: this.#dataDir })
+  }
+
   async start(options: StartOptions = {}): Promise<void> {
     const before = this.#stopping !== null ? 'stopped' : this.#starting !== null ? 'started' : null
     if (before !== null) throw new HeadraceError('app-invalid', `The app '${this.name}' was ${before} before; define a new one.`)
+    this.definition.deprecations.forEach(warnDeprecated)
     this.#starting = this.#start(options)
     try {
       this.#running = await this.#starting
@@ -107,6 +120,7 @@ export class HeadraceApp implements App {
     const definition = queue === undefined ? this.definition : { ...this.definition, queue: queue === 'none' ? null : checkedQueue(queue) }
     const { databases, options } = definition
     const { now, seen } = this.#parts
+    this.#dataDir = dataDir
     let readers: Readers | null = null
     try {
       const owner = await openApp({
@@ -147,17 +161,17 @@ export class HeadraceApp implements App {
     await running?.readers.close()
   }
 
-  async status(): Promise<OwnerStatus> {
-    if (this.#running !== null) return this.#running.owner.status()
+  async status(): Promise<AppStatus> {
+    if (this.#running !== null) return withOldCounts(await this.#running.owner.status())
     const [state, reason] = this.#failure === null ? (['starting', this.#notStarted()] as const) : (['failed', this.#failure] as const)
-    return {
+    return withOldCounts({
       state,
       reason: errorMessage(reason),
       inFlight: 0,
       expectedWaitMs: 0,
       counts: noCounts,
       cache: null,
-    }
+    })
   }
 
   async submit<Name extends string, Input, Output, Result, Code extends string>(
@@ -165,7 +179,7 @@ export class HeadraceApp implements App {
     input: NoInfer<Input>,
     options: SubmitOptions = {},
   ): Promise<Outcome<Result, Code>> {
-    const settled = await abortable(this.#send(addressOf(command.name, options), options.caller, input, false), options.signal)
+    const settled = await abortable(this.#send(this.#message(command.name, input, options), false), options.signal)
     return JSON.parse((settled as Settled).body) as Outcome<Result, Code>
   }
 
@@ -173,16 +187,16 @@ export class HeadraceApp implements App {
     command: Command<Name, Input, Output, Result, Code>,
     input: NoInfer<Input>,
     options: SubmitOptions = {},
-  ): Promise<Enqueued<Result, Code>> {
-    const address = addressOf(command.name, options)
-    const settled = await abortable(this.#send(address, options.caller, input, true), options.signal)
-    return {
-      id: address.id,
-      outcome: async ({ signal = new AbortController().signal } = {}) => {
-        const { body } = settled ?? (await this.link.awaitOutcome(address, signal))
-        return JSON.parse(body) as Outcome<Result, Code>
-      },
+  ): Promise<Enqueued<Result, Code> & Receipt> {
+    const message = this.#message(command.name, input, options)
+    const known = await abortable(this.#send(message, true), options.signal)
+    const address = { command: message.command, tenant: message.tenant, id: message.id }
+    const settled = async (signal = new AbortController().signal): Promise<Settled> => known ?? this.link.awaitOutcome(address, signal)
+    const enqueued: Enqueued<Result, Code> = {
+      id: message.id,
+      outcome: async ({ signal } = {}) => JSON.parse((await settled(signal)).body) as Outcome<Result, Code>,
     }
+    return new EnqueuedReceipt(enqueued, settled, message, this.definition)
   }
 
   async query<Name extends string, Input, Output, Result>(
@@ -194,9 +208,8 @@ export class HeadraceApp implements App {
     return JSON.parse(await this.link.ask({ query: name, ...senderOf(options), input: text }, options.signal)) as Result
   }
 
-  /** Resolves with the outcome, or with null when the command is kept and nothing else was asked for. */
-  async #send({ command, tenant, id }: CommandAddress, caller: unknown, input: unknown, keep: boolean): Promise<Settled | null> {
-    const message = {
+  #message(command: string, input: unknown, { id = randomUUID(), tenant = 'default', caller }: SubmitOptions): CommandMessage {
+    return {
       command,
       tenant,
       id,
@@ -207,6 +220,10 @@ export class HeadraceApp implements App {
       again: false,
       suspect: false,
     }
+  }
+
+  /** Resolves with the outcome, or with null when the command is kept and nothing else was asked for. */
+  #send(message: CommandMessage, keep: boolean): Promise<Settled | null> {
     return new Promise((resolve, reject) => {
       const taken: Taken = this.link.take(message, { settled: resolve, kept: () => resolve(null), refused: reject })
       if (keep) taken.keep()
@@ -221,10 +238,6 @@ export class HeadraceApp implements App {
   #notStarted(): HeadraceError {
     return new HeadraceError('app-not-started', `The app '${this.name}' is not started: await app.start() first.`)
   }
-}
-
-function addressOf(command: string, { id = randomUUID(), tenant = 'default' }: SubmitOptions): CommandAddress {
-  return { command, tenant, id }
 }
 
 function senderOf({ tenant = 'default', caller }: Omit<SubmitOptions, 'id'>): Sender {

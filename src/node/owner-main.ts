@@ -9,6 +9,7 @@ import { createMetrics } from '../observe/metrics.ts'
 import { openApp, type RunningApp } from '../members/open.ts'
 import { blame } from '../owner/strays.ts'
 import { pause } from '../std/backoff.ts'
+import { warnDeprecated } from '../std/deprecation.ts'
 import { listen } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { type AppOrder, loadOrdered } from './order.ts'
@@ -31,6 +32,7 @@ export interface OwnerOrder extends AppOrder {
 obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const { places, past, life, address, logCommands } = order
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
+  if (past === null) definition.deprecations.forEach(warnDeprecated)
   loaded(definition.queries.size > 0 || definition.identify !== null)
   logFrom(definition.name, logCommands)
   // Before the first batch: it may have waited in home.

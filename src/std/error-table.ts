@@ -138,6 +138,7 @@ export const errorTable = Object.freeze({
     'Leave BEGIN, COMMIT, ATTACH, PRAGMA and schema changes out of handlers.',
   ),
   'epoch-outdated': entry(503, true, 'A newer owner has taken over', 'Stop this node; the newer owner carries on.'),
+  'data-partitions': entry(500, false, 'The data directory has another number of partitions', 'Nothing: this code is no longer thrown.'),
   'data-in-use': entry(503, true, 'The files of the app are in use', 'Stop the other node, or start this one on other files.'),
   'queue-differs': entry(
     500,

@@ -31,7 +31,8 @@ describe('the table of errors', () => {
       .filter((file) => file.endsWith('.ts') && !/\.test(-d)?\.ts$/.test(file) && !file.endsWith('std/error-table.ts'))
       .map((file) => readFileSync(join(source, file), 'utf8'))
     const unused = entries.map(([code]) => code).filter((code) => !texts.some((text) => text.includes(`'${code}'`)))
-    expect(unused).toEqual([])
+    // Programs of older releases may still name it.
+    expect(unused).toEqual(['data-partitions'])
   })
 })
 

@@ -1,6 +1,7 @@
 /** `headrace start app.ts`: serves an app over HTTP until it is told to stop. */
 import { type Command, Option } from 'commander'
 import { limitTable } from '../../app/options.ts'
+import { addOldFlags } from '../../deprecated/cli/flags.ts'
 import { edgeTable, serverTable } from '../../edge/options.ts'
 import { act } from '../action.ts'
 import { exitCodesHelp } from '../exit.ts'
@@ -64,6 +65,7 @@ export function addStart(program: Command): void {
     .option('--json', 'events and log as JSON lines on standard output')
     .addHelpText('after', help)
   for (const [heading, limits] of Object.entries(limitTables)) addLimitFlags(command, heading, limits)
+  addOldFlags(command, wholeNumber(0))
   command.action(
     act<StartOptions>(async ({ terminal, options, words: [file = ''] }) =>
       options.watch === true && watched === null

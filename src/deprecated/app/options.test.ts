@@ -1,0 +1,50 @@
+import { describe, expect, it } from 'vitest'
+import { deprecationsOf, environmentName, resolveOptions } from '../../app/options.ts'
+import { withoutOldFlags } from '../cli/flags.ts'
+
+describe.each([
+  ['queueWaitMsMax', 'expectedWaitMsMax'],
+  ['queuedBytesMax', 'waitingBytesMax'],
+  ['queuedCommandsMax', 'waitingCommandsMax'],
+  ['windowBytesMax', 'memoryBytesMax'],
+  ['windowCommandsMax', 'memoryCommandsMax'],
+  ['partitions', 'queuePartitions'],
+] as const)('the old option %s', (old, now) => {
+  const [oldVariable, variable] = [environmentName(old), environmentName(now)]
+
+  it(`sets ${now}, from the code and from the environment, with a line that names it`, () => {
+    expect(resolveOptions({ [old]: 2048 }, {})).toEqual(resolveOptions({ [now]: 2048 }, {}))
+    expect(resolveOptions({}, { [oldVariable]: '2048', [variable]: '' })[now]).toBe(2048)
+    expect(deprecationsOf({ [old]: 2048 }, { [oldVariable]: '2048' })).toEqual([
+      expect.stringMatching(`^${old} .* ${now}\\.$`),
+      expect.stringMatching(`^${oldVariable} .* ${variable}\\.$`),
+    ])
+  })
+
+  it('weighs as the new name does: the code first, then the environment', () => {
+    expect(resolveOptions({ [old]: 2048 }, { [variable]: '4096' })[now]).toBe(2048)
+    expect(resolveOptions({ [now]: 2048 }, { [oldVariable]: '4096' })[now]).toBe(2048)
+  })
+
+  it('is refused beside the new name with another value, and not with the same', () => {
+    expect(() => resolveOptions({ [old]: 2048, [now]: 4096 }, {})).toThrow(`is the old name of ${now}, and their values differ`)
+    expect(() => resolveOptions({}, { [oldVariable]: '2048', [variable]: '4096' })).toThrow(`Remove ${oldVariable}.`)
+    expect(() => withoutOldFlags({ [old]: 2048, [now]: 4096 }, {})).toThrow(/^--.* is the old name of --/)
+    expect(resolveOptions({ [old]: 2048, [now]: 2048 }, {})[now]).toBe(2048)
+  })
+
+  it('in the environment gives way to a flag', () => {
+    const environment = { [oldVariable]: '2048' }
+    withoutOldFlags({ [now]: 4096 }, environment)
+    expect(environment).toEqual({})
+  })
+})
+
+it('lanes changes nothing, and says so', () => {
+  expect(resolveOptions({ lanes: 4 }, { HEADRACE_LANES: '2' })).toEqual(resolveOptions({}, {}))
+  expect(deprecationsOf({ lanes: 4 }, {})).toEqual([expect.stringMatching(/^lanes .* does nothing now/)])
+})
+
+it('an app without old names hears of none', () => {
+  expect(deprecationsOf({ memoryBytesMax: 2048 }, { HEADRACE_LANES: '' })).toEqual([])
+})

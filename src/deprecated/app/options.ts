@@ -1,0 +1,40 @@
+/** The old options of an app. */
+import type { OldOptions } from '../../std/deprecation.ts'
+
+export interface OldLimits {
+  /** @deprecated Use `expectedWaitMsMax`. */
+  readonly queueWaitMsMax: number
+  /** @deprecated Use `waitingBytesMax`. */
+  readonly queuedBytesMax: number
+  /** @deprecated Use `waitingCommandsMax`. */
+  readonly queuedCommandsMax: number
+  /** @deprecated Use `memoryBytesMax`. */
+  readonly windowBytesMax: number
+  /** @deprecated Use `memoryCommandsMax`. */
+  readonly windowCommandsMax: number
+  /** @deprecated Use `queuePartitions` in an app with a queue. Without a queue it does nothing. */
+  readonly partitions: number
+  /** @deprecated Does nothing: one loop applies all batches. */
+  readonly lanes: number
+}
+
+export const oldLimits = {
+  queueWaitMsMax: { now: 'expectedWaitMsMax' },
+  queuedBytesMax: { now: 'waitingBytesMax' },
+  queuedCommandsMax: { now: 'waitingCommandsMax' },
+  windowBytesMax: { now: 'memoryBytesMax' },
+  windowCommandsMax: { now: 'memoryCommandsMax' },
+  partitions: { now: 'queuePartitions', idle: 'only a queue of commands has partitions, and for those it counts as queuePartitions' },
+  lanes: { idle: 'one loop applies all batches' },
+} as const satisfies OldOptions & Record<keyof OldLimits, unknown>
+
+/** The same options as environment variables or as flags. */
+export function spelled(old: OldOptions, spell: (name: string) => string): OldOptions {
+  return Object.fromEntries(
+    Object.entries(old).map(([name, option]) => {
+      if (option.now === undefined) return [spell(name), option]
+      const now = spell(option.now)
+      return [spell(name), option.idle === undefined ? { now } : { now, idle: option.idle.replace(option.now, now) }]
+    }),
+  )
+}

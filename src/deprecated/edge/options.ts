@@ -1,0 +1,9 @@
+/** The old options of the routes. */
+import type { OldOptions } from '../../std/deprecation.ts'
+
+export interface OldEdgeOptions {
+  /** @deprecated Does nothing: a line of a bulk request waits for room until `bulkMsMax`. */
+  readonly bulkRetryMs?: number
+}
+
+export const oldEdgeOptions: OldOptions = { bulkRetryMs: { idle: 'a line of a bulk request waits for room until bulkMsMax' } }
