@@ -1,4 +1,5 @@
 /** A cache: L1 in process, a store that processes share, a bus between them; any of the three can be left out. */
+import { savedHotKeys, saveHotKeys } from '../deprecated/cache/hot-keys.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Core } from './core.ts'
 import type { HotKey } from './hot-keys.ts'
@@ -54,6 +55,16 @@ export class Cache extends Namespace {
   /** The keys that are asked for most, the hottest first. */
   hotKeys(count?: number): HotKey[] {
     return this.#core.hot?.top(count) ?? []
+  }
+
+  /** @deprecated Keep what `hotKeys()` returns in a place of your own. */
+  saveHotKeys(): Promise<void> {
+    return saveHotKeys(this.#tiers, this.hotKeys())
+  }
+
+  /** @deprecated Keep what `hotKeys()` returns in a place of your own. */
+  savedHotKeys(): Promise<HotKey[]> {
+    return savedHotKeys(this.#tiers)
   }
 
   /** Lets all keys fall, also those of the namespaces that this process uses. As `namespace(…).clear()`. */

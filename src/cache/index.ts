@@ -7,3 +7,7 @@ export type { About, CacheOptions, GetOptions, NamespaceOptions, SetOptions } fr
 export { json, type Serializer } from './l2/codec.ts'
 export type { CacheStats } from './stats.ts'
 export type { WarmOptions, WarmProgress, WarmReport } from './warm.ts'
+
+export { type CachePlan, type CachePrediction, predictCache, type Workload } from '../deprecated/cache/model.ts'
+export { type CacheRun, type CacheRunPrediction, type DrawnKey, predictCacheRun } from '../deprecated/cache/model-run.ts'
+export { type Versioned, versioned } from '../deprecated/cache/versioned.ts'

@@ -38,6 +38,10 @@ export class Tiers {
     return this.#ring !== null
   }
 
+  storeOf(key: string): SafeStore | null {
+    return this.#ring?.of(key) ?? null
+  }
+
   share(local: Local, options: NamespaceOptions): Shared | null {
     this.#locals.set(local.namespace, local)
     if (this.#ring === null) return null

@@ -45,9 +45,9 @@ export interface CachePrediction {
   readonly loadsAvoided: number
 }
 
-export function predictCache(run: CacheRun): CachePrediction {
+export function predictCache(run: CacheRun, presence = presenceByReads): CachePrediction {
   const asked = run.keys.filter(({ reads }) => reads > 0)
-  const present = presenceByReads(asked, run.capacity)
+  const present = presence(asked, run.capacity)
   let reads = 0
   let loads = 0
   let misses = 0

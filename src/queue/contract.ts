@@ -25,8 +25,9 @@
  * What an engine cannot do is a flag of `QueueCapabilities`.
  */
 import { HeadraceError } from '../std/errors.ts'
+import type { OldCapabilities } from '../deprecated/queue/capabilities.ts'
 
-export interface QueueCapabilities {
+export interface QueueCapabilities extends OldCapabilities {
   /** A lease ends `ttlMs` after its last extension. Without it (RabbitMQ) a lease ends with the connection of its holder. */
   readonly expires: boolean
   /** An id that still waits in its partition is not appended twice. Without it a repeated append is delivered twice. */

@@ -28,3 +28,6 @@ export {
   type RunOptions,
   type TopicAdmin,
 } from './queue.ts'
+
+export { predictQueue, type QueueModelInput, type QueuePrediction } from '../deprecated/queue/model.ts'
+export type { PartitionLocks } from '../deprecated/queue/options.ts'

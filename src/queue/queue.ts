@@ -3,6 +3,17 @@
  * order and durably (`queue/contract.ts`); here is what makes a good queue of
  * it: publishing in batches, consuming by key, retries, delays, dead letters.
  */
+import { Companion } from '../deprecated/queue/companion.ts'
+import {
+  type LeasedCounts,
+  type LeasedGroupCounts,
+  type OldQueueOptions,
+  oldQueueOptions,
+  type OldRunOptions,
+  oldRunOptions,
+  withLeased,
+} from '../deprecated/queue/options.ts'
+import { renamedWithWarning } from '../std/deprecation.ts'
 import { listen, tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import {
@@ -11,7 +22,6 @@ import {
   type DeadMessage,
   type GroupCounts,
   type NewMessage,
-  type PartitionCounts,
   type QueueEngine,
   type QueueMessage,
   type QueueTopic,
@@ -37,7 +47,7 @@ import { type Schedule, Schedules } from './schedules.ts'
 import { type OnFull, type Published, TopicProducer } from './producer.ts'
 import { type MessageStatus, statusOf, type StatusOptions } from './status.ts'
 
-export interface QueueOptions extends Partial<QueueLimits> {
+export interface QueueOptions extends Partial<QueueLimits>, OldQueueOptions {
   /** Where messages are kept: `sqliteQueue(…)`, `postgresQueue(…)` … The queue closes it. */
   readonly engine: QueueEngine
   /** What publish does when a partition holds messagesMax, or too much is on its way: reject at once, or wait. Default: 'refuse'. */
@@ -57,7 +67,7 @@ export interface DeclareOptions {
   readonly messagesMax?: number
 }
 
-export interface RunOptions extends Partial<ConsumerLimits> {
+export interface RunOptions extends Partial<ConsumerLimits>, OldRunOptions {
   /** Default: 'default'. */
   readonly group?: string
   /** Messages of a partition in memory. Default: found by measurement, up to prefetchMax. */
@@ -79,7 +89,7 @@ export interface Consumer {
 /** What an operator sees of a topic, and does to it. Groups default to 'default'. */
 export interface TopicAdmin {
   groups(): Promise<string[]>
-  counts(group?: string): Promise<PartitionCounts[]>
+  counts(group?: string): Promise<LeasedCounts[]>
   /** The next messages of a partition; by default of the shared one, where those without a key are. */
   peek(options?: { readonly group?: string; readonly partition?: number; readonly limit?: number }): Promise<QueueMessage[]>
   /** What is delayed, the next ones first; `availableAt` tells when each is due. */
@@ -117,7 +127,7 @@ export interface Queue extends AsyncDisposable {
    */
   schedule(name: string, schedule: Schedule): Promise<void>
   /** Depth and age of the topics that this queue has declared or used, for each of their groups. */
-  counts(): Promise<GroupCounts[]>
+  counts(): Promise<LeasedGroupCounts[]>
   /** Closes the consumers gracefully, then waits for what is on its way, then closes the engine. */
   close(): Promise<void>
 }
@@ -147,6 +157,7 @@ class MessageQueue implements Queue {
   readonly #topics = new Map<string, Promise<Known>>()
   readonly #consumptions = new Set<Consumption>()
   readonly #schedules: Schedules
+  readonly #companion: Companion | null
   readonly #ignoreLooks: () => void
   #looking: Promise<GroupCounts[]> | null = null
   #closing: Promise<void> | null = null
@@ -154,16 +165,18 @@ class MessageQueue implements Queue {
   constructor(options: QueueOptions) {
     if (typeof options?.engine?.declare !== 'function')
       throw new HeadraceError('option-invalid', 'createQueue needs an engine, such as sqliteQueue({ file }).')
-    checkNames('createQueue', options, queueNames)
+    checkNames('createQueue', renamedWithWarning('of createQueue', options, oldQueueOptions), queueNames)
     const { onFull = 'refuse', engine } = options
     if (onFull !== 'refuse' && onFull !== 'wait') throw new HeadraceError('option-invalid', "onFull must be 'refuse' or 'wait'.")
     this.#options = options
     this.#limits = checkQueueLimits(options)
     this.#onFull = onFull
     this.engine = engine
+    const onError = (error: HeadraceError): void => tellError(options.onError, error)
+    this.#companion = options.companion === undefined ? null : new Companion(createQueue({ engine: options.companion, onError }), this)
     this.#schedules = new Schedules({
       append: (name, at, schedule) => this.#appendDue(name, at, schedule),
-      onError: (error) => tellError(options.onError, error),
+      onError,
     })
     this.#ignoreLooks = listen('headrace:queue-look', ({ add }) => add(engine.engine, this.#look()))
     this.producer = { publish: (topic, message, publishing) => this.#publish(topic, message, publishing) }
@@ -184,6 +197,7 @@ class MessageQueue implements Queue {
     const before = await this.#topics.get(name)?.catch(() => null)
     const known = { topic, producer: before?.producer ?? new TopicProducer(topic, this.#limits, this.#onFull) }
     this.#topics.set(name, Promise.resolve(known))
+    await this.#companion?.relay(name)
     return admin(topic)
   }
 
@@ -200,14 +214,14 @@ class MessageQueue implements Queue {
     await this.#schedules.add(name, schedule)
   }
 
-  async counts(): Promise<GroupCounts[]> {
-    const counts: GroupCounts[] = []
+  async counts(): Promise<LeasedGroupCounts[]> {
+    const counts: LeasedGroupCounts[] = []
     // One after the other: who looks is not to take all connections of the engine.
     for (const known of [...this.#topics.values()]) {
       const topic = (await known.catch(() => null))?.topic
       if (topic === undefined) continue
       for (const group of await topic.groups())
-        counts.push({ topic: topic.name, group, paused: await topic.isPaused(group), partitions: await topic.counts(group) })
+        counts.push({ topic: topic.name, group, paused: await topic.isPaused(group), partitions: withLeased(await topic.counts(group)) })
     }
     return counts
   }
@@ -223,7 +237,7 @@ class MessageQueue implements Queue {
 
   async #close(): Promise<void> {
     this.#ignoreLooks()
-    await Promise.all([this.#schedules.close(), ...[...this.#consumptions].map((each) => each.close())])
+    await Promise.all([this.#schedules.close(), this.#companion?.close(), ...[...this.#consumptions].map((each) => each.close())])
     const known = await Promise.all([...this.#topics.values()].map((each) => each.catch(() => null)))
     await Promise.all(known.flatMap((each) => (each === null ? [] : [each.producer.close()])))
     await this.engine.close()
@@ -250,8 +264,9 @@ class MessageQueue implements Queue {
     await known.appendDue(name, at.getTime(), newMessage(message, options, known.partitions, this.#limits.messageBytesMax, Date.now()))
   }
 
-  async #run(name: string, handler: BatchHandler, options: RunOptions): Promise<Consumption> {
+  async #run(name: string, handler: BatchHandler, given: RunOptions): Promise<Consumption> {
     this.#checkOpen()
+    const options = renamedWithWarning('of a consumer', given, oldRunOptions)
     checkNames('run', options, runNames)
     const { group = standardGroup, prefetch } = options
     checkQueueName('group', group)
@@ -321,7 +336,7 @@ async function publishWithin(transaction: unknown, topic: QueueTopic, message: N
 function admin(topic: QueueTopic): TopicAdmin {
   return {
     groups: () => topic.groups(),
-    counts: (group = standardGroup) => topic.counts(group),
+    counts: async (group = standardGroup) => withLeased(await topic.counts(group)),
     peek: ({ group = standardGroup, partition = sharedPartition, limit = 10 } = {}) => topic.peek(group, partition, limit),
     delayed: ({ group = standardGroup, limit = 100 } = {}) => topic.delayed(group, limit),
     reschedule: async (id, at) => topic.reschedule(id, timeOf(at)),

@@ -1,6 +1,7 @@
 /** What a coordinator offers: options, transactions, recovery, doubts. */
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import type { BranchEnd, PartitionEpoch } from '../databases/participant-contract.ts'
+import type { OldBeginOptions, Site } from '../deprecated/transaction/site.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Doubt, DoubtVerdict } from './doubts.ts'
 import type { GidParts } from './gid.ts'
@@ -43,7 +44,7 @@ export type OpenedDatabases<Given extends DatabasesGiven> = Given extends readon
   ? { readonly [K in Name]: Database }
   : { readonly [K in keyof Given]: Database }
 
-export interface BeginOptions {
+export interface BeginOptions extends OldBeginOptions {
   /** Names of the databases it may use. Default: all. */
   readonly databases?: readonly string[]
   /** Each branch checks these epochs with its first statement, and keeps them from rising until it ends. */
@@ -85,6 +86,8 @@ export interface Transaction<Given extends DatabasesGiven = readonly string[]> {
 
 export interface Coordinator extends AsyncDisposable {
   readonly deployment: Deployment
+  /** @deprecated Use `deployment`. */
+  readonly site: Site
   /**
    * Runs `run` in one global transaction, commits it in all databases, and
    * returns what `run` returned. What `run` throws undoes everything, and is

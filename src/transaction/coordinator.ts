@@ -41,6 +41,8 @@ import { LostCommits } from './lost-commits.ts'
 import { openDeployment, type Deployment } from './deployment.ts'
 import { StatsBook, type TransactionStats } from './stats.ts'
 import { callbackView } from './callback-view.ts'
+import { oldBeginOptions, type Site, siteOf } from '../deprecated/transaction/site.ts'
+import { renamedWithWarning } from '../std/deprecation.ts'
 
 /** Failures after which the transaction is tried again. A lost commit is not among them: it may have happened. */
 const transientCodes: ReadonlySet<string> = new Set([
@@ -106,6 +108,7 @@ function isInside(coordinator: Coordinator): boolean {
 
 class OpenCoordinator implements Coordinator {
   readonly deployment: Deployment
+  readonly site: Site
   readonly #limits: CoordinatorLimits
   readonly #home: string | null
   readonly #parts: TransactionParts
@@ -121,6 +124,7 @@ class OpenCoordinator implements Coordinator {
   constructor(deployment: Deployment, limits: CoordinatorLimits, options: CoordinatorOptions) {
     const { clock = processClock, random = Math.random, node = 'n', epoch, randomInt, home = null, isRetired = () => false } = options
     this.deployment = deployment
+    this.site = siteOf(deployment)
     this.#limits = limits
     this.#home = home
     this.#random = random
@@ -141,9 +145,10 @@ class OpenCoordinator implements Coordinator {
   }
 
   async transaction<T, const Given extends DatabasesGiven = readonly string[]>(
-    options: TransactionOptions<Given>,
+    asked: TransactionOptions<Given>,
     run: (tx: Transaction<Given>) => Promise<T>,
   ): Promise<T> {
+    const options = renamedWithWarning('of a transaction', asked, oldBeginOptions)
     checkNames('transaction', options, [...beginNames, 'retriesMax'])
     if (typeof run !== 'function')
       throw new HeadraceError('option-invalid', 'transaction() needs a function: transaction(options, async (tx) => …).')
@@ -180,7 +185,8 @@ class OpenCoordinator implements Coordinator {
     }
   }
 
-  begin(options: BeginOptions = {}): Promise<GlobalTransaction> {
+  begin(asked: BeginOptions = {}): Promise<GlobalTransaction> {
+    const options = renamedWithWarning('of a transaction', asked, oldBeginOptions)
     checkNames('begin', options, beginNames)
     return this.#begin(options, 0)
   }

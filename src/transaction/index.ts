@@ -37,3 +37,5 @@ export {
   receiveCall,
   sqliteBarrierSql,
 } from './http/barrier.ts'
+
+export * from '../deprecated/transaction/exports.ts'

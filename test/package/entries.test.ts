@@ -24,6 +24,7 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
   // It is the whole app.
   testing: { parts, packages: ['@photostructure/sqlite', 'node-gyp-build'] },
+  'testing/servers': { parts: [], packages: [] },
   client: { parts: [], packages: [] },
   server: { parts: [], packages: ['fastify', 'fastify-plugin', 'prom-client'] },
 }
@@ -47,7 +48,7 @@ test.each(Object.entries(mayLoad))('headrace/%s loads itself alone', (entry, may
   const loaded = loadedBy(`headrace/${entry}`)
   expect(loaded.some((url) => url.startsWith(dist))).toBe(true)
   const others = loaded.flatMap((url) => {
-    const part = parts.find((each) => url.startsWith(`${dist}${each}/`))
+    const part = parts.find((each) => [`${dist}${each}/`, `${dist}deprecated/${each}/`].some((folder) => url.startsWith(folder)))
     if (part !== undefined) return may.parts.includes(part) || url.endsWith('contract.js') ? [] : [url.slice(dist.length)]
     const name = /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(url)?.[1]
     return name === undefined || may.packages.includes(name) ? [] : [name]

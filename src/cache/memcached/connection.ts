@@ -10,11 +10,12 @@
  */
 import { createHash } from 'node:crypto'
 import { MemcacheClient } from 'memcache-client'
+import { type OldMemcachedOptions, withoutServer } from '../../deprecated/cache/memcached.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
 
-export interface MemcachedOptions {
+export interface MemcachedOptions extends OldMemcachedOptions {
   /** Default: memcached://127.0.0.1:11211 */
   readonly url?: string | undefined
   /** Starts every key: 1 to 32 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:' */
@@ -46,7 +47,8 @@ export class MemcachedConnection {
   readonly #timeoutMs: number
   #closed = false
 
-  constructor(options: MemcachedOptions) {
+  constructor(given: MemcachedOptions) {
+    const options = withoutServer(given)
     checkNames('memcachedCache', options, ['url', 'prefix', 'timeoutMs', 'connectionsMax', 'itemBytesMax'])
     const { url = 'memcached://127.0.0.1:11211', prefix = 'headrace:', timeoutMs = 1_000, connectionsMax = 2 } = options
     const server = /^memcached:\/\/([A-Za-z0-9._-]+:\d{1,5})$/.exec(url)?.[1]

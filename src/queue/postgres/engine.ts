@@ -31,6 +31,7 @@ import { QueueClient, queueClosed } from './client.ts'
 import { PostgresLease } from './lease.ts'
 import { appendedOf, messageIn, rowOf } from './rows.ts'
 import { callWithin } from './transaction.ts'
+import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface PostgresQueueOptions {
   /** `postgres://user:password@host:port/database`. */
@@ -45,7 +46,7 @@ export interface PostgresQueueOptions {
   readonly connectionsMax?: number
 }
 
-export const postgresQueueCapabilities: QueueCapabilities = Object.freeze({
+export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities({
   expires: true,
   dedupes: true,
   exactBounds: true,

@@ -28,11 +28,12 @@ import { findPartitions } from './find-topic.ts'
 import { Publisher } from './publisher.ts'
 import { RabbitTopic } from './topic.ts'
 import { declareTopic } from './topology.ts'
+import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 /** How long a closing queue waits for the broker to have what it moves, in milliseconds. */
 const lastSentMs = 2_000
 
-export const rabbitmqQueueCapabilities: QueueCapabilities = Object.freeze({
+export const rabbitmqQueueCapabilities: QueueCapabilities = withOldCapabilities({
   expires: false,
   dedupes: false,
   exactBounds: false,

@@ -44,6 +44,7 @@ import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
 import { queueFormat, queueSchema } from './schema.ts'
 import { QueueStore, type TopicRow } from './store.ts'
+import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface SqliteQueueOptions {
   /** Path of the file; it is made when it is missing, its folder is not. Use a file of its own. */
@@ -56,7 +57,7 @@ export interface SqliteQueueOptions {
   readonly cacheKiB?: number
 }
 
-export const sqliteQueueCapabilities: QueueCapabilities = Object.freeze({
+export const sqliteQueueCapabilities: QueueCapabilities = withOldCapabilities({
   expires: true,
   dedupes: true,
   exactBounds: true,

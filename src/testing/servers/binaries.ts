@@ -48,7 +48,7 @@ export function programMissing(kind: keyof typeof table): string | null {
 }
 
 /** The full path of a program, from PATH or from where Debian keeps it; null when there is none. */
-function findProgram(program: string): string | null {
+export function findProgram(program: string): string | null {
   const folders = [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin', ...postgresFolders()]
   for (const folder of folders) {
     if (folder === '') continue

@@ -1,0 +1,18 @@
+/** The old way for a load to say its version. */
+import { Cached } from '../../cache/load.ts'
+import { checkAbout } from '../../cache/options.ts'
+
+/** @deprecated Use `Cached`. */
+export class Versioned<T> extends Cached<T> {
+  readonly version: number
+
+  constructor(value: T, version: number) {
+    super(value, checkAbout({ version }))
+    this.version = version
+  }
+}
+
+/** @deprecated Use `cached(value, { version })`. */
+export function versioned<T>(value: T, version: number): Versioned<T> {
+  return new Versioned(value, version)
+}

@@ -1,0 +1,35 @@
+/** A companion takes no new messages. The delayed ones that it still holds go to their topic when they are due, under their ids. */
+import type { Delivery, PublishOptions } from '../../queue/message.ts'
+import { consumerLimitTable } from '../../queue/options.ts'
+
+/** What is used of a queue. */
+interface Queue {
+  readonly producer: { publish(topic: string, message: unknown, options: PublishOptions): Promise<unknown> }
+  readonly consumer: {
+    run(topic: string, handler: (delivery: Delivery) => unknown, options: { group: string; retries: number }): Promise<unknown>
+  }
+  topics(): Promise<string[]>
+  close(): Promise<void>
+}
+
+export class Companion {
+  readonly #companion: Queue
+  readonly #queue: Queue
+  readonly #relayed = new Set<string>()
+
+  constructor(companion: Queue, queue: Queue) {
+    this.#companion = companion
+    this.#queue = queue
+  }
+
+  async relay(topic: string): Promise<void> {
+    if (this.#relayed.has(topic) || !(await this.#companion.topics()).includes(topic)) return
+    const forward = ({ value, key, id, headers }: Delivery): unknown => this.#queue.producer.publish(topic, value, { key, id, headers })
+    await this.#companion.consumer.run(topic, forward, { group: 'relay', retries: consumerLimitTable.retries.max })
+    this.#relayed.add(topic)
+  }
+
+  close(): Promise<void> {
+    return this.#companion.close()
+  }
+}

@@ -1,0 +1,24 @@
+/** What `headrace/testing` exports only for older programs: tools of Headrace's own tests, and the suites of the contracts that have not changed. */
+export {
+  /** @deprecated */ type LockHarness,
+  /** @deprecated */ lockConformance,
+  /** @deprecated */ type TestRunner,
+} from '../../lock/conformance.ts'
+export {
+  /** @deprecated */ type InboxHarness,
+  /** @deprecated */ inboxConformance,
+} from '../../queue/inbox-conformance.ts'
+export {
+  /** @deprecated */ type SagaLogHarness,
+  /** @deprecated */ type SagaLogRunner,
+  /** @deprecated */ sagaLogConformance,
+} from '../../transaction/orchestrator/log-conformance.ts'
+export {
+  /** @deprecated */ TcpProxy,
+} from '../../testing/tcp-proxy.ts'
+export {
+  /** @deprecated */ shifting,
+  /** @deprecated */ zipf,
+  /** @deprecated */ zipfWithScans,
+} from '../../testing/traces.ts'
+export * from './servers.ts'

@@ -1,0 +1,112 @@
+/** What `headrace/transaction` exports only for older programs. In place of one of the types, take that of the call which uses it. */
+export {
+  /** @deprecated Use `coordinator.doubts()`. */ listDoubts,
+  /** @deprecated Use `coordinator.doubts()`. */ showDoubt,
+  /** @deprecated Use `coordinator.resolveDoubt()`. */ resolveDoubt,
+  /** @deprecated */ type DoubtBranch,
+  /** @deprecated */ type DoubtState,
+} from '../../transaction/doubts.ts'
+export {
+  /** @deprecated Use `orchestrator.parked()`, or `headrace saga ls`. */ listRuns,
+  /** @deprecated Use `orchestrator.history(id)`, or `headrace saga show`. */ showRun,
+  /** @deprecated Use `orchestrator.redrive(id)`. */ redriveRun,
+  /** @deprecated */ type RunCall,
+  /** @deprecated */ type RunListing,
+  /** @deprecated */ type RunStory,
+} from '../../transaction/orchestrator/inspect.ts'
+export {
+  /** @deprecated Use `tx.explain()`. */ chooseHome,
+  /** @deprecated Use `tx.explain()`. */ planCommit,
+  /** @deprecated */ type HomeCandidate,
+  /** @deprecated */ type Plan,
+  /** @deprecated */ type PlanBranch,
+  /** @deprecated */ type PlanInput,
+  /** @deprecated */ type Protocol,
+} from '../../transaction/planner.ts'
+export {
+  /** @deprecated A `Doubt` has the parts of its gid. */ homeTag,
+  /** @deprecated A `Doubt` has the parts of its gid. */ parseGid,
+  /** @deprecated */ type GidParts,
+} from '../../transaction/gid.ts'
+export {
+  /** @deprecated Use `coordinator.stats()`. */ measuredShare,
+  /** @deprecated Use `coordinator.stats()`. */ successOfTry,
+  /** @deprecated Use `coordinator.stats()`. */ successWithRetries,
+  /** @deprecated */ type Share,
+} from '../../models/success.ts'
+export {
+  /** @deprecated docs/transactions.md lists the limits. */ coordinatorLimitTable,
+  /** @deprecated */ type CoordinatorLimits,
+} from '../../transaction/options.ts'
+export {
+  /** @deprecated docs/saga.md lists the limits. */ orchestratorLimitTable,
+  /** @deprecated */ type OrchestratorLimits,
+} from '../../transaction/orchestrator/options.ts'
+export type {
+  /** @deprecated */ Participant,
+  /** @deprecated */ ParticipantHandle,
+} from '../../databases/participant-contract.ts'
+export type {
+  /** @deprecated */ TransactionClock,
+} from '../../transaction/clock.ts'
+export type {
+  /** @deprecated */ BeginOptions,
+  /** @deprecated */ DatabasesGiven,
+  /** @deprecated */ OpenedDatabases,
+  /** @deprecated */ TransactionOptions,
+} from '../../transaction/coordinator-contract.ts'
+export type {
+  /** @deprecated */ CommitOptions,
+  /** @deprecated */ PreparedTransaction,
+} from '../../transaction/global-transaction-contract.ts'
+export type {
+  /** @deprecated */ RecoveredBranch,
+  /** @deprecated */ RecoveryReport,
+} from '../../transaction/recovery.ts'
+export type {
+  /** @deprecated */ ParticipantStats,
+  /** @deprecated */ ProtocolStats,
+  /** @deprecated */ SetStats,
+  /** @deprecated */ TransactionStats,
+} from '../../transaction/stats.ts'
+export type {
+  /** @deprecated */ CallHandlers,
+  /** @deprecated */ CallOperation,
+} from '../../transaction/http/barrier.ts'
+export type {
+  /** @deprecated */ HttpFinalStepOptions,
+} from '../../transaction/http/steps.ts'
+export type {
+  /** @deprecated */ HttpAnswer,
+  /** @deprecated */ HttpCall,
+  /** @deprecated */ HttpRequest,
+} from '../../transaction/http/client.ts'
+export type {
+  /** @deprecated */ CallLimits,
+} from '../../transaction/orchestrator/call-limits.ts'
+export type {
+  /** @deprecated */ WaitOptions,
+} from '../../transaction/orchestrator/orchestrator-contract.ts'
+export type {
+  /** @deprecated */ RunError,
+  /** @deprecated */ RunRecord,
+} from '../../transaction/orchestrator/records.ts'
+export type {
+  /** @deprecated */ CallContext,
+} from '../../transaction/orchestrator/run.ts'
+export type {
+  /** @deprecated */ Saga,
+  /** @deprecated */ SagaSteps,
+} from '../../transaction/saga/saga.ts'
+export type {
+  /** @deprecated */ Tcc,
+  /** @deprecated */ TccFinishContext,
+  /** @deprecated */ TccParticipants,
+  /** @deprecated */ TccTryContext,
+} from '../../transaction/tcc/tcc.ts'
+export type {
+  /** @deprecated */ ThreePhase,
+  /** @deprecated */ ThreePhaseContext,
+} from '../../transaction/three-phase/three-phase.ts'
+export { retriesFor } from './retries.ts'
+export { openSite, type Site, type SiteOptions } from './site.ts'

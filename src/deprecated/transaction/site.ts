@@ -1,0 +1,26 @@
+/** A deployment under its old name, and the old name of an option of its transactions. */
+import type { ConnectOptions, PartitionEpoch } from '../../databases/participant-contract.ts'
+import type { OldOptions } from '../../std/deprecation.ts'
+import { type Deployment, type DeploymentOptions, openDeployment } from '../../transaction/deployment.ts'
+
+/** @deprecated Use `coordinator.deployment`. */
+export interface Site extends Deployment {
+  readonly deployment: string
+}
+
+/** @deprecated Use `CoordinatorOptions`. */
+export type SiteOptions = DeploymentOptions
+
+export const siteOf = (deployment: Deployment): Site => ({ ...deployment, deployment: deployment.name })
+
+/** @deprecated Use `createCoordinator({ …, recovery: false })`. */
+export async function openSite(options: SiteOptions, connect: ConnectOptions = {}): Promise<Site> {
+  return siteOf(await openDeployment(options, connect))
+}
+
+export interface OldBeginOptions {
+  /** @deprecated Use `epochs`. */
+  readonly fences?: readonly PartitionEpoch[]
+}
+
+export const oldBeginOptions: OldOptions = { fences: { now: 'epochs' } }
