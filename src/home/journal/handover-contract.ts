@@ -6,7 +6,7 @@ import type { Journal } from './journal.ts'
 export interface Handover {
   readonly journal: Journal
   readonly options: HomeOptions
-  notice(level: 'info' | 'warn', message: string): void
+  warn(message: string): void
   /** Ends what is prepared on servers, as the journal has decided. Answers the decisions that are still needed. */
   finishServers(): Promise<Decision[]>
   /** After each page: lets the process answer and stop. Throws 'stopping'. */

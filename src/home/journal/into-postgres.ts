@@ -35,8 +35,7 @@ export const intoPostgres: Into = async (handover) => {
     const identity = await patient(() => mustBeHome(participant, options).then(found))
     if (identity === journal.identity) return name
     if (identity !== undefined) {
-      handover.notice(
-        'warn',
+      handover.warn(
         `${journal.file.path} is left alone (${journal.contents}): ${name} was released from it, and has a home of its own by now. Move the file away to end this warning.`,
       )
       return null

@@ -120,8 +120,7 @@ async function merge(handover: Handover, home: AppFile, others: readonly AppFile
   })
   const lacks =
     behind.length === 0 ? '' : ` These files lack the last batches before a crash, which only the journal has: ${behind.join(', ')}.`
-  handover.notice(
-    'warn',
+  handover.warn(
     `The app has run without ${journal.file.path}: a command that was sent again meanwhile may have been applied twice. New dead letters, with those commands that still waited: ${letters}.${lacks}`,
   )
 }

@@ -34,15 +34,15 @@ const decisionsMax = 1_000_000
 
 /** `commands`: the names of those of the app. Throws what a start would refuse the data with. */
 export async function takeOverJournal(options: HomeOptions, commands: readonly string[]): Promise<void> {
-  const notice = (level: 'info' | 'warn', message: string): void => tell('headrace:notice', () => ({ app: options.app, level, message }))
+  const warn = (message: string): void => tell('headrace:notice', () => ({ app: options.app, level: 'warn', message }))
   const seen = untaken(options.dataDir)
   if (seen === null) return
   const isOurs = seen.isOf(options.databases, commands)
   seen.close()
-  if (!isOurs) return notice('warn', `${seen.file.path} is left alone: it has none of the databases and commands of this app.`)
+  if (!isOurs) return warn(`${seen.file.path} is left alone: it has none of the databases and commands of this app.`)
   const owned = await ownJournal(options.dataDir)
   try {
-    if (owned !== null) await handOver(handoverOf(owned.journal, options, notice))
+    if (owned !== null) await handOver(handoverOf(owned.journal, options, warn))
   } finally {
     owned?.close()
   }
@@ -57,14 +57,16 @@ async function handOver(handover: Handover): Promise<void> {
   if (home === null) return
   crashPoint('journal.after-decision')
   await journal.enter('taken')
-  handover.notice('info', `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more.`)
+  handover.warn(
+    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. See docs/upgrading.md for what has changed since: the default of handlerTimeoutMs and the meaning of outcomesMax, among others.`,
+  )
 }
 
-function handoverOf(journal: Journal, options: HomeOptions, notice: Handover['notice']): Handover {
+function handoverOf(journal: Journal, options: HomeOptions, warn: Handover['warn']): Handover {
   return {
     journal,
     options,
-    notice,
+    warn,
     finishServers: () => finishServers(journal, options),
     async between() {
       crashPoint('journal.between-pages')

@@ -22,7 +22,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     async ([release, layout]) => {
       const data = await stored(release, layout)
       const named = release !== '81a1c7f' && layout === 'files' ? { HOME_DATABASE: 'orders' } : {}
-      const node = await startNode(file('app.ts'), data.dataDir, ['--log-level', 'info'], {
+      const node = await startNode(file('app.ts'), data.dataDir, [], {
         environment: { ...data.environment, ...named },
       })
       onTestFinished(() => void node.child.kill('SIGKILL'))
