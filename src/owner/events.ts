@@ -30,7 +30,7 @@ export function storedEvents(entry: Entry, emitted: readonly EmittedEvent[], top
         `Command '${command}' emits to the topic ${JSON.stringify(topic)}, which the app does not declare: name it in events.topics of defineApp.`,
       )
     const id = `${digestOf(scoped)}.${index}`
-    const { body } = newMessage(message, { key, id, headers }, 1, messageBytesLimit, now)
+    const { body } = newMessage(message, { key, id, headers }, { partitions: 1 }, messageBytesLimit, now)
     return { topic, key, id, headers: JSON.stringify(headers), body, at: now }
   })
 }

@@ -490,7 +490,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     it('gives urgent messages first, and in a flood of them still one of the others now and then', async ({ topic, lease }) => {
       const of = (priority: Priority, count: number): NewMessage[] => {
         const headers = { [priorityHeader]: priority }
-        return numbered(count, { key: '', body: priority, headers, partition: placeOf('', partitions, headers) })
+        return numbered(count, { key: '', body: priority, headers, partition: placeOf('', { partitions }, headers) })
       }
       await topic.append([...of('low', 2), ...of('normal', 6), ...of('high', 30)])
       const own = await lease({ partition: sharedPartition })
@@ -514,7 +514,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
 
     it('keeps the priority of a message that is delayed, fails, or is redriven', async ({ topic, lease }) => {
       const headers = { [priorityHeader]: 'high' }
-      const partition = placeOf('', partitions, headers)
+      const partition = placeOf('', { partitions }, headers)
       const urgent = message({ key: '', headers, partition, availableAt: Date.now() + 300 })
       await topic.append([urgent])
       const own = await lease({ partition: sharedPartition })

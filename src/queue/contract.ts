@@ -216,6 +216,8 @@ export interface GroupCounts {
 export interface QueueTopic {
   readonly name: string
   readonly partitions: number
+  /** Made in the first format of its engine. Such a topic keeps the hash by which it places keys (`partition.ts`). */
+  readonly isFirstFormat?: boolean
   /**
    * Keeps messages durably, in the order given. The answers stand in the same
    * order. An engine that refuses all of them for one names that one: `isBlamed`.

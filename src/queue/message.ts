@@ -21,7 +21,7 @@ import {
 } from './contract.ts'
 import { isStorable } from '../std/text.ts'
 import { errorMessage } from '../std/thrown.ts'
-import { placeOf, priorityHeader, trackHeader } from './partition.ts'
+import { type Partitioning, placeOf, priorityHeader, trackHeader } from './partition.ts'
 
 export interface PublishOptions {
   /** What orders it: messages with one key are handled strictly in order. Up to 512 bytes. Default: none, and whoever is free handles it. */
@@ -86,7 +86,7 @@ const noHeaders: MessageHeaders = Object.freeze({})
 const invalid = (message: string): HeadraceError => new HeadraceError('message-invalid', message)
 
 /** Checks everything before anything is kept. Throws 'message-invalid', 'message-too-large' and 'option-unknown'. */
-export function newMessage(value: unknown, options: PublishOptions, partitions: number, bytesMax: number, now: number): NewMessage {
+export function newMessage(value: unknown, options: PublishOptions, topic: Partitioning, bytesMax: number, now: number): NewMessage {
   for (const name of Object.keys(options)) {
     if (!publishNames.includes(name))
       throw new HeadraceError('option-unknown', `publish has no option '${name}'. Known: ${publishNames.join(', ')}.`)
@@ -106,7 +106,7 @@ export function newMessage(value: unknown, options: PublishOptions, partitions: 
       ? given
       : { ...given, ...(priority === 'normal' ? {} : { [priorityHeader]: priority }), ...(track ? { [trackHeader]: 'true' } : {}) }
   return {
-    partition: placeOf(key, partitions, headers),
+    partition: placeOf(key, topic, headers),
     key,
     id,
     headers,

@@ -91,7 +91,7 @@ export async function addToOutbox(
 ): Promise<string[]> {
   const now = Date.now()
   const rows = messages.map(({ topic, message, ...options }) => {
-    const { id, key, headers, body, availableAt } = newMessage(message, options, 1, messageBytesMax, now)
+    const { id, key, headers, body, availableAt } = newMessage(message, options, { partitions: 1 }, messageBytesMax, now)
     return { topic, id, key_text: key, headers: JSON.stringify(headers), body, published_at: now, available_at: availableAt }
   })
   await database.insertMany(table, rows)
@@ -254,7 +254,7 @@ export class OutboxRelay implements AsyncDisposable {
     try {
       const topic = this.#topics.get(name) ?? (await this.#open(name))
       this.#topics.set(name, topic)
-      const answers = await topic.append(rows.map((row) => messageOf(row, topic.partitions)))
+      const answers = await topic.append(rows.map((row) => messageOf(row, topic)))
       const kept = rows.filter((_, index) => answers[index] !== 'full').map(({ n }) => n)
       if (kept.length > 0) await this.#options.transact((database) => database.deleteIn(table, 'n', kept))
       this.#published += kept.length
@@ -334,10 +334,10 @@ function byTopic(rows: readonly OutboxRow[]): Map<string, OutboxRow[]> {
   return topics
 }
 
-function messageOf(row: OutboxRow, partitions: number): NewMessage {
+function messageOf(row: OutboxRow, topic: QueueTopic): NewMessage {
   const headers = JSON.parse(row.headers) as MessageHeaders
   return {
-    partition: placeOf(row.key_text, partitions, headers),
+    partition: placeOf(row.key_text, topic, headers),
     key: row.key_text,
     id: row.id,
     headers,

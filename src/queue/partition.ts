@@ -1,5 +1,6 @@
 /** Where a message goes: the same partition in every client, on every engine. */
-import { type MessageHeaders, sharedPartition, sharedPartitions } from './contract.ts'
+import { hash32 } from '../std/hash.ts'
+import { type MessageHeaders, type QueueTopic, sharedPartition, sharedPartitions } from './contract.ts'
 
 /**
  * The partition of a key, from 0: murmur2 of its bytes, as the default
@@ -19,11 +20,22 @@ export const priorityHeader = 'headrace:priority'
 /** The header that asks the consumer to tell how the message stands (`status.ts`). */
 export const trackHeader = 'headrace:track'
 
-/** The partition of a message with this key and these headers. */
-export function placeOf(key: string, partitions: number, headers: MessageHeaders = {}): number {
-  if (key !== '') return partitionOf(key, partitions)
+/** What of a topic says where its messages go. */
+export type Partitioning = Pick<QueueTopic, 'partitions' | 'isFirstFormat'>
+
+/**
+ * The partition of a key in a topic. One of the first format keeps its hash: waiting
+ * messages keep their order with new ones, and the rows of an inbox name their partition.
+ */
+export const partitionIn = (key: string, { partitions, isFirstFormat }: Partitioning): number =>
+  isFirstFormat === true ? hash32(key) % partitions : partitionOf(key, partitions)
+
+/** The partition of a message with this key and these headers. In a topic of the first format, messages without a key have one order. */
+export function placeOf(key: string, topic: Partitioning, headers: MessageHeaders = {}): number {
+  if (key !== '') return partitionIn(key, topic)
   const priority = headers[priorityHeader]
-  return priority === 'high' || priority === 'low' ? sharedPartitions[priority] : sharedPartition
+  if (priority === 'high' || priority === 'low') return sharedPartitions[priority]
+  return topic.isFirstFormat === true ? partitionIn(key, topic) : sharedPartition
 }
 
 /** The partitions of a topic: from 0, then those of messages without a key. */

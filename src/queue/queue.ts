@@ -247,7 +247,7 @@ class MessageQueue implements Queue {
     this.#checkOpen()
     const { topic: known, producer } = await this.#known(topic)
     try {
-      const message = newMessage(value, options, known.partitions, this.#limits.messageBytesMax, Date.now())
+      const message = newMessage(value, options, known, this.#limits.messageBytesMax, Date.now())
       if (options.transaction === undefined) return await producer.publish(message, options.signal)
       return await publishWithin(options.transaction, known, message)
     } catch (error) {
@@ -261,7 +261,7 @@ class MessageQueue implements Queue {
   async #appendDue(name: string, at: Date, { topic, message, cron: _, timezone: __, ...publishing }: Schedule): Promise<void> {
     const { topic: known } = await this.#known(topic)
     const options = { ...publishing, id: `${name}@${at.toISOString()}` }
-    await known.appendDue(name, at.getTime(), newMessage(message, options, known.partitions, this.#limits.messageBytesMax, Date.now()))
+    await known.appendDue(name, at.getTime(), newMessage(message, options, known, this.#limits.messageBytesMax, Date.now()))
   }
 
   async #run(name: string, handler: BatchHandler, given: RunOptions): Promise<Consumption> {

@@ -37,7 +37,7 @@ export function publish(terminal: Terminal, flags: PublishFlags, name: string, b
     const { id, key, priority, delay, wait } = flags
     const given = Object.entries({ id, key, priority, delay }).filter(([, value]) => value !== undefined)
     const options = { ...Object.fromEntries(given), track: wait !== undefined }
-    const message = usable(() => newMessage(parsed(body), options, topic.partitions, queueLimitTable.messageBytesMax.default, Date.now()))
+    const message = usable(() => newMessage(parsed(body), options, topic, queueLimitTable.messageBytesMax.default, Date.now()))
     const [answer] = await topic.append([message])
     if (answer === 'full') throw topicFull(name)
     if (wait !== undefined) return follow(terminal, topic, group, message.id, wait)

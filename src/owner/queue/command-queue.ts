@@ -14,7 +14,7 @@ import type { Home } from '../../home/contract.ts'
 import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
 import { messageBytesLimit, type QueueEngine, type QueueMessage, type QueueTopic } from '../../queue/contract.ts'
 import { checkQueueLimits } from '../../queue/options.ts'
-import { partitionOf } from '../../queue/partition.ts'
+import { partitionIn } from '../../queue/partition.ts'
 import { type Published, TopicProducer } from '../../queue/producer.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { tell } from '../../std/diagnostics.ts'
@@ -155,7 +155,7 @@ export class CommandQueue {
     }
     const isNew = this.#underWay.begin(id)
     this.#waiting.callers.await({ id, digest, input: message.input }, caller)
-    const published = messageOf(checked, message, this.#topic.partitions)
+    const published = messageOf(checked, message, this.#topic)
     const publish = (): Promise<Published> => this.#producer.publish(published)
     const sent = caller.isNode === true && this.#still !== null ? this.#still.confirmed().then(publish) : publish()
     sent.then(
@@ -264,7 +264,7 @@ export class CommandQueue {
     this.#underWay.begin(id)
     // One that somebody has sent to the wrong partition is applied from there: to wait for room in another one would keep it from getting any.
     if (message.partition < 0) {
-      const forwarded = this.#forward(message, checked, partitionOf(key, this.#topic.partitions), delivery)
+      const forwarded = this.#forward(message, checked, partitionIn(key, this.#topic), delivery)
       return this.#forwarding < forwardingMax ? null : forwarded
     }
     this.#apply(message, command, checked, delivery)

@@ -1,5 +1,6 @@
 /** A topic that is declared before something is published to it first: its queue may be away until then. */
 import type { Appended, NewMessage, QueueEngine, QueueTopic, TopicOptions } from '../../queue/contract.ts'
+import { placeOf } from '../../queue/partition.ts'
 import { HeadraceError } from '../../std/errors.ts'
 
 export class DeclaredTopic implements Pick<QueueTopic, 'name' | 'partitions' | 'append'> {
@@ -35,6 +36,9 @@ export class DeclaredTopic implements Pick<QueueTopic, 'name' | 'partitions' | '
     const topic = await this.found()
     // Whoever has home now publishes them: here they would come again, behind newer ones.
     if (this.#stopped.aborted) throw new HeadraceError('queue-closed')
-    return topic.append(messages)
+    // Only the declaration tells how the topic places its keys.
+    return topic.append(
+      topic.isFirstFormat === true ? messages.map((each) => ({ ...each, partition: placeOf(each.key, topic) })) : messages,
+    )
   }
 }

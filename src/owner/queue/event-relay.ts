@@ -235,7 +235,7 @@ export class EventRelay {
 
   async #publish({ n, topic: name, key, id, headers, body, at }: QueuedEvent, topic: Topic): Promise<void> {
     const message: NewMessage = {
-      partition: placeOf(key, topic.partitions),
+      partition: placeOf(key, topic),
       key,
       id,
       headers: JSON.parse(headers) as MessageHeaders,

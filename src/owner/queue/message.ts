@@ -20,7 +20,7 @@
 import type { Limits } from '../../app/options.ts'
 import type { CommandMessage } from '../../link/contract.ts'
 import type { NewMessage, QueueMessage } from '../../queue/contract.ts'
-import { partitionOf } from '../../queue/partition.ts'
+import { type Partitioning, partitionIn } from '../../queue/partition.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { digestOf } from '../../std/hash.ts'
 import { jsonDepth, jsonText } from '../../std/json.ts'
@@ -36,10 +36,10 @@ export const commandGroup = 'apply'
 
 export const commandTopic = (app: string): string => `${app}.commands`
 
-export function messageOf({ key, id, digest }: Checked, message: CommandMessage, partitions: number): NewMessage {
+export function messageOf({ key, id, digest }: Checked, message: CommandMessage, topic: Partitioning): NewMessage {
   const { command, tenant, caller, input, traceparent } = message
   return {
-    partition: partitionOf(key, partitions),
+    partition: partitionIn(key, topic),
     key,
     id: messageIdOf(id, digest),
     headers: {

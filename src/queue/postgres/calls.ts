@@ -10,7 +10,7 @@ export function queueCalls(schema: string) {
     `select * from ${s}.headrace_queue_${name}(${Array.from({ length: parameters }, (_, index) => `$${index + 1}`).join(', ')})`
   return {
     version: `select case when to_regclass('${s}.headrace_queue_meta') is null then null else 0 end as found`,
-    tables: `select version from ${s}.headrace_queue_meta`,
+    tables: `select * from ${s}.headrace_queue_meta`,
     declare: call('declare', 4),
     open: `select n, partitions from ${s}.headrace_queue_topic where name = $1`,
     topics: `select name from ${s}.headrace_queue_topic order by name`,

@@ -15,7 +15,7 @@ import { connectionLost, postgresError, sqlState } from '../../connections/postg
 import { hearClients } from '../../connections/postgres-pool.ts'
 import { type QueueCalls, queueCalls } from './calls.ts'
 import { leaseOver, postgresQueueSql, queueChannel } from './sql.ts'
-import { queueTablesVersion } from './tables.ts'
+import { firstQueueTablesVersion, queueTablesVersion } from './tables.ts'
 
 export interface QueueClientOptions {
   readonly url: string
@@ -37,6 +37,8 @@ const reconnectMaxMs = 1_000
 /** Two clients that set up at once wait for each other under this number. */
 const setUpLock = '4712061871090717'
 const name = 'queue'
+/** How long an upgrade may take, in milliseconds: it copies every message. */
+const upgradeTimeoutMs = 600_000
 
 export class QueueClient {
   readonly calls: QueueCalls
@@ -47,6 +49,7 @@ export class QueueClient {
   #session: Client | null = null
   #listening: Promise<void> | null = null
   #retry: NodeJS.Timeout | null = null
+  #firstFormatTopics = 0
   #closed = false
 
   constructor(options: QueueClientOptions) {
@@ -56,6 +59,11 @@ export class QueueClient {
 
   get closed(): boolean {
     return this.#closed
+  }
+
+  /** Of a topic by its number, after the first call. */
+  isFirstFormat(topic: number): boolean {
+    return topic <= this.#firstFormatTopics
   }
 
   /** One statement; its rows, and how many it changed. `next` follows on the same connection: if both are answered, the server lived on between them. */
@@ -110,28 +118,47 @@ export class QueueClient {
 
   async #start(): Promise<void> {
     const { schema, setUp } = this.#options
+    const script = `postgresQueueSql('${schema}')`
     const { rows } = await this.#within(this.calls.version, [])
-    if (rows[0]?.['found'] === null && !setUp)
+    const found = rows[0]?.['found'] === null ? null : await this.#version()
+    if (found === queueTablesVersion) return
+    if (found === null && !setUp)
       throw new HeadraceError(
         'tables-missing',
-        `PostgreSQL has no tables for queues in the schema ${schema}: run postgresQueueSql('${schema}') in a migration, or leave setUp on.`,
+        `PostgreSQL has no tables for queues in the schema ${schema}: run ${script} in a migration, or leave setUp on.`,
       )
-    if (rows[0]?.['found'] !== null) {
-      const { rows: meta } = await this.#within(this.calls.tables, [])
-      const found = Number(meta[0]?.['version'] ?? 0)
-      if (found !== queueTablesVersion)
-        throw new HeadraceError(
-          'tables-outdated',
-          `The queue tables (headrace_queue_…) of PostgreSQL have version ${found}; this Headrace needs version ${queueTablesVersion}. ${found < queueTablesVersion ? `Run postgresQueueSql('${schema}') in a migration.` : 'Use the newer Headrace that made them.'}`,
-          { details: { found, needed: queueTablesVersion } },
-        )
+    const outdated = (remedy: string, cause?: unknown): HeadraceError =>
+      new HeadraceError(
+        'tables-outdated',
+        `The queue tables (headrace_queue_…) of PostgreSQL have version ${found}; this Headrace needs version ${queueTablesVersion}. ${remedy}`,
+        { details: { found, needed: queueTablesVersion }, cause },
+      )
+    if (found !== null && found > queueTablesVersion && found !== firstQueueTablesVersion)
+      throw outdated('Use the newer Headrace that made them.')
+    const migrate = `Run ${script} in a migration, as the owner of the tables: it upgrades them in place.`
+    if (!setUp) throw outdated(migrate)
+    const timeoutMs = found === null ? this.#options.timeoutMs : upgradeTimeoutMs
+    try {
+      // Several statements in one text are one transaction.
+      await this.#within(
+        `set transaction isolation level read committed; set local statement_timeout = ${timeoutMs}; select pg_advisory_xact_lock(${setUpLock}); ${postgresQueueSql(schema)}`,
+        null,
+        undefined,
+        timeoutMs,
+      )
+    } catch (error) {
+      throw found !== null && HeadraceError.is(error) && error.code === 'engine-refused' ? outdated(migrate, error) : error
     }
-    if (setUp && rows[0]?.['found'] === null)
-      await this.#within(`begin; select pg_advisory_xact_lock(${setUpLock}); ${postgresQueueSql(schema)}; commit`, null)
+    await this.#version()
   }
 
-  async #within(text: string, values: readonly unknown[] | null, next?: string): Promise<QueueAnswer> {
-    const { timeoutMs } = this.#options
+  async #version(): Promise<number> {
+    const [meta] = (await this.#within(this.calls.tables, [])).rows
+    this.#firstFormatTopics = Number(meta?.['first_format_topics'] ?? 0)
+    return Number(meta?.['version'] ?? 0)
+  }
+
+  async #within(text: string, values: readonly unknown[] | null, next?: string, timeoutMs = this.#options.timeoutMs): Promise<QueueAnswer> {
     if (this.#closed) throw queueClosed()
     const client = await this.#connect()
     let broken = false

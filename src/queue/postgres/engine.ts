@@ -121,6 +121,7 @@ class PostgresQueueEngine implements QueueEngine {
 class PostgresTopic implements QueueTopic {
   readonly name: string
   readonly partitions: number
+  readonly isFirstFormat: boolean
   readonly #n: number
   readonly #client: QueueClient
   readonly #appends: QueueAppends
@@ -132,6 +133,7 @@ class PostgresTopic implements QueueTopic {
   ) {
     this.name = name
     this.partitions = partitions
+    this.isFirstFormat = client.isFirstFormat(n)
     this.#n = n
     this.#client = client
     this.#appends = appends

@@ -20,6 +20,7 @@ import { sharedPartition } from '../contract.ts'
 import { lowestPartition as lowest } from '../partition.ts'
 import { operatorFunctions } from './operator-sql.ts'
 import { messageColumns as names, outside, queueTables } from './tables.ts'
+import { queueUpgrade } from './upgrade.ts'
 
 export const queueChannel = 'headrace_queue'
 
@@ -32,7 +33,7 @@ export const quoted = (name: string): string => `"${name}"`
 /** The clock of the server, in milliseconds since 1970. */
 const nowMs = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
 
-/** What must exist, as one script that changes nothing when it does. The schema is a plain name: letters, digits, underscores. */
+/** What must exist, as one script that changes nothing when it does, and upgrades older tables. The schema is a plain name: letters, digits, underscores. */
 export function postgresQueueSql(schema = 'public'): string {
   const s = quoted(schema)
   const here = (row: string): string => `${row}.topic = p_topic and ${row}.partition = p_partition and ${row}.name = p_group`
@@ -40,7 +41,7 @@ export function postgresQueueSql(schema = 'public'): string {
   const nextDue = `(select min(d.due) from unnest(p_partitions) p, lateral (
     select m.due from ${s}.headrace_queue_message m
     where m.topic = p_topic and m.partition = p and m.name = p_group and m.due is not null order by m.due limit 1) d)`
-  return `
+  return `${queueUpgrade(s)}
 ${queueTables(s)}
 
 create or replace function ${s}.headrace_queue_declare(p_name text, p_partitions integer, p_max bigint, p_groups text[])

@@ -1,7 +1,9 @@
 /** The tables of a queue in PostgreSQL; what they are for is told in `sql.ts`, where the functions on them are. */
 
-/** Goes up with every change of tables or functions. */
+/** Goes up with every change of tables or functions: `setUp` then runs the script again. */
 export const queueTablesVersion = 1
+/** The first format has a higher number than this one, so the next is 3. */
+export const firstQueueTablesVersion = 2
 
 const fields = `
   id text collate "C" not null,

@@ -9,6 +9,7 @@ import { createHash, randomUUID } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, reasonCharactersMax } from '../contract.ts'
 import { Mutex } from '../../std/mutex.ts'
+import type { Partitioning } from '../partition.ts'
 import { browse, browseMax, type Forget, heldMax, stateOf } from './browse.ts'
 import { withChannel } from './calls.ts'
 import type { Outgoing } from './publisher.ts'
@@ -41,9 +42,8 @@ const letterOnly = Object.fromEntries(
 /** How long a count of letters by partition is good while their number stays, in milliseconds. */
 const countedMsMax = 30_000
 
-export interface DeadLettersHost extends TokenHost {
+export interface DeadLettersHost extends TokenHost, Partitioning {
   readonly name: string
-  readonly partitions: number
   /** Sends messages; rejects unless all of them are kept. */
   keep(messages: readonly Outgoing[]): Promise<void>
 }
@@ -165,14 +165,14 @@ export class DeadLetters {
       const name = nameOf(raw)
       const copy = copies.get(name) ?? 0
       copies.set(name, copy + 1)
-      return { raw, letter: copy === 0 ? name : `${name}-${copy}`, partition: placeFor(raw, this.#host.partitions) }
+      return { raw, letter: copy === 0 ? name : `${name}-${copy}`, partition: placeFor(raw, this.#host) }
     })
   }
 
   #read({ raw, letter, partition }: Letter): DeadMessage {
     return {
       letter,
-      message: messageFrom(raw, partition, this.#host.partitions, headerNumber(raw, positionHeader) ?? 0),
+      message: messageFrom(raw, partition, this.#host, headerNumber(raw, positionHeader) ?? 0),
       reason: {
         code: headerText(raw, codeHeader) ?? 'unknown',
         message: headerText(raw, reasonHeader) ?? '',

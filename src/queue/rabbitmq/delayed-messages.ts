@@ -24,13 +24,13 @@ export class DelayedMessages {
   }
 
   async list(group: string, limit: number): Promise<QueueMessage[]> {
-    const { name, partitions } = this.#host
+    const { name } = this.#host
     const found: QueueMessage[] = []
     const list: Look = async (messages) => {
       for (const raw of messages) {
         // A retry waits for its group alone.
         if (targetOf(raw)?.startsWith(`${queuePrefix(name)}${group}:`) === false) continue
-        const message = messageFrom(raw, placeFor(raw, partitions), partitions, 0)
+        const message = messageFrom(raw, placeFor(raw, this.#host), this.#host, 0)
         found.push({ ...message, availableAt: Math.floor(dueOf(raw)) })
       }
     }

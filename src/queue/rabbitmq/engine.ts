@@ -24,7 +24,7 @@ import { withChannel } from './calls.ts'
 import { RabbitConnection } from './connection.ts'
 import { queueClosed } from './errors.ts'
 import { type KnownOptions, knownOptions, type RabbitmqQueueOptions } from './options.ts'
-import { findPartitions } from './find-topic.ts'
+import { findPartitions, hasFirstFormat } from './find-topic.ts'
 import { Publisher } from './publisher.ts'
 import { RabbitTopic } from './topic.ts'
 import { declareTopic } from './topology.ts'
@@ -106,9 +106,10 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     const { name, partitions } = options
     const known = this.#topics.get(name)
     if (known !== undefined && known.partitions !== partitions) throw partitionsDiffer(name, known.partitions, partitions)
-    await withChannel(this.consuming, this.options, (channel) => declareTopic(channel, this.options, options))
+    const isFirstFormat = known?.isFirstFormat ?? (await hasFirstFormat(this.consuming, this.options, name))
+    await withChannel(this.consuming, this.options, (channel) => declareTopic(channel, this.options, options, isFirstFormat))
     // Another call may have made it meanwhile.
-    const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions)
+    const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)
     this.#topics.set(name, topic)
     topic.know(options)
     return topic
@@ -126,7 +127,11 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     checkQueueName('topic', name)
     if (this.#closing !== null) throw queueClosed()
     const partitions = await findPartitions(this.consuming, this.options, name, groups)
-    const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions)
+    const isFirstFormat = await hasFirstFormat(this.consuming, this.options, name)
+    // Its groups lack queues, unless a program has declared them since.
+    if (isFirstFormat)
+      await withChannel(this.consuming, this.options, (channel) => declareTopic(channel, this.options, { name, partitions, groups }, true))
+    const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)
     this.#topics.set(name, topic)
     topic.know({ groups })
     return topic

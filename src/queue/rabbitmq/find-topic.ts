@@ -16,7 +16,17 @@ import { stateOf } from './browse.ts'
 import { answered, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import type { KnownOptions } from './options.ts'
-import { deadName, declareDefinition, declaredName, definitionName, messagesName } from './topology.ts'
+import {
+  deadName,
+  declareDefinition,
+  declaredName,
+  definitionName,
+  firstFormatName,
+  intakeName,
+  messagesName,
+  waitName,
+  waitSteps,
+} from './topology.ts'
 
 /** Throws 'topic-unknown' when one of the groups is not there. */
 export async function findPartitions(
@@ -42,13 +52,24 @@ export async function findPartitions(
   return partitions
 }
 
+/**
+ * A topic of the first format has an intake, and no queues for delayed messages. A
+ * declaration marks it before it adds those, and a new topic gets its intake after them.
+ */
+export async function hasFirstFormat(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<boolean> {
+  const isThere = (queue: string): Promise<boolean> => exists(connection, options, (channel) => stateOf(channel, options, queue))
+  if (!(await isThere(intakeName(topic)))) return false
+  if (!(await isThere(waitName(topic, waitSteps[0] as number)))) return true
+  return hasExchange(connection, options, firstFormatName(topic))
+}
+
+const hasExchange = (connection: RabbitConnection, options: KnownOptions, exchange: string): Promise<boolean> =>
+  exists(connection, options, (channel) => answered(options, `looking at exchange '${exchange}'`, channel.checkExchange(exchange)))
+
 async function declaredPartitions(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<number> {
-  const exchange = declaredName(topic)
   const isDeclared =
     (await exists(connection, options, (channel) => stateOf(channel, options, definitionName(topic)))) &&
-    (await exists(connection, options, (channel) =>
-      answered(options, `looking at exchange '${exchange}'`, channel.checkExchange(exchange)),
-    ))
+    (await hasExchange(connection, options, declaredName(topic)))
   if (!isDeclared) throw topicUnknown(topic)
   try {
     // No queue can have this number: were it gone by now, none would be made.

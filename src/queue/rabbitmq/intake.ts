@@ -91,7 +91,7 @@ export class Intake {
 
   /** Where a message goes from here. */
   #next(raw: ConsumeMessage): { readonly outgoing: Outgoing; readonly mayVanish: boolean } {
-    const { partitions, name } = this.#host
+    const { name } = this.#host
     const { content } = raw
     const to = (exchange: string, routingKey: string, changes = waitingOnly): Outgoing => ({
       exchange,
@@ -104,6 +104,6 @@ export class Intake {
     const target = targetOf(raw)
     // A retry, for its group alone. The queues of a group go when nobody wants its messages any more.
     if (target?.startsWith(queuePrefix(name)) === true) return { outgoing: to('', target), mayVanish: true }
-    return { outgoing: to(exchangeName(name), partitionName(placeFor(raw, partitions))), mayVanish: false }
+    return { outgoing: to(exchangeName(name), partitionName(placeFor(raw, this.#host))), mayVanish: false }
   }
 }

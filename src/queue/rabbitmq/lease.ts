@@ -25,7 +25,7 @@ import {
 } from '../contract.ts'
 import { pause } from '../../std/backoff.ts'
 import { late, within } from '../../std/within.ts'
-import { withoutKey } from '../partition.ts'
+import { type Partitioning, withoutKey } from '../partition.ts'
 import { stateOf } from './browse.ts'
 import { acknowledge, answered, closeChannel, openChannel, settled } from './calls.ts'
 import { channelError, queueClosed } from './errors.ts'
@@ -47,9 +47,8 @@ const filledMsMax = 1_000
 const filledLookMs = 5
 
 /** The topic, as a lease sees it. */
-export interface LeaseHost extends TokenHost {
+export interface LeaseHost extends TokenHost, Partitioning {
   readonly name: string
-  readonly partitions: number
   isPausedHere(group: string): boolean
   /** Sends messages on; rejects unless all of them are kept. */
   keep(messages: readonly Outgoing[]): Promise<void>
@@ -309,7 +308,7 @@ export class RabbitLease implements QueueLease {
 
   /** Without a partition, each message says where it belongs. */
   async #consume(queue: string, partition: number | null, prefetch: number): Promise<string> {
-    const { options, partitions } = this.#host
+    const { options } = this.#host
     const channel = this.#channel as Channel
     // In one go: an acknowledgement sets the prefetch, too.
     const [, { consumerTag }] = await answered(
@@ -317,7 +316,7 @@ export class RabbitLease implements QueueLease {
       `consuming '${queue}'`,
       Promise.all([
         channel.prefetch(prefetch),
-        channel.consume(queue, (raw) => (raw === null ? this.lose() : this.#deliver(raw, partition ?? placeFor(raw, partitions)))),
+        channel.consume(queue, (raw) => (raw === null ? this.lose() : this.#deliver(raw, partition ?? placeFor(raw, this.#host)))),
       ]),
     )
     return consumerTag
@@ -334,7 +333,7 @@ export class RabbitLease implements QueueLease {
   }
 
   #read({ position, partition, raw }: Delivered): QueueMessage {
-    const message = messageFrom(raw, partition, this.#host.partitions, position)
+    const message = messageFrom(raw, partition, this.#host, position)
     const token = this.#token
     return token === null ? message : { ...message, ...token.triesOf(message.id), interrupted: message.interrupted && token.previousDied }
   }

@@ -51,6 +51,7 @@ const heldPauseMs = 200
 export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly name: string
   readonly partitions: number
+  readonly isFirstFormat: boolean
   readonly options: KnownOptions
   readonly consuming: RabbitConnection
   readonly publisher: Publisher
@@ -67,9 +68,10 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   #order: Promise<unknown> = Promise.resolve()
   #isClosed = false
 
-  constructor(host: TokenHost, name: string, partitions: number) {
+  constructor(host: TokenHost, name: string, partitions: number, isFirstFormat: boolean) {
     this.name = name
     this.partitions = partitions
+    this.isFirstFormat = isFirstFormat
     this.options = host.options
     this.consuming = host.consuming
     this.publisher = host.publisher
@@ -197,7 +199,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
         `Another process consumes partition ${partition} of '${this.name}', and RabbitMQ shows nobody else what it has delivered. Look there, or stop that consumer.`,
       )
     return browse(this.consuming, this.options, queue, limit, async (messages) =>
-      messages.map((raw, index) => messageFrom(raw, partition, this.partitions, index + 1)),
+      messages.map((raw, index) => messageFrom(raw, partition, this, index + 1)),
     )
   }
 

@@ -7,6 +7,7 @@
  * | `headrace:T` (exchange, direct) | takes messages; the routing key is the name of the partition |
  * | `headrace:T` (queue) | holds nothing: its x-max-length is the number of partitions, which makes the broker refuse another |
  * | `headrace:T:declared` (exchange) | takes nothing: it is made last, so where it is a declaration has ended, with all of its groups |
+ * | `headrace:T:first-format` (exchange) | takes nothing: the topic was made in the first format, and keeps its hash of keys |
  * | `headrace:T:in` | the intake: any client sends here, and the key is hashed for it |
  * | `headrace:T:wait:MS` | delayed messages; after so many milliseconds each goes to the intake (`waiting.ts`) |
  * | `headrace:T:G:N` | the messages of partition N for group G, with a single active consumer |
@@ -38,6 +39,7 @@ const deliveriesMax = 2_000_000_000
 export const exchangeName = (topic: string): string => `headrace:${topic}`
 export const definitionName = (topic: string): string => exchangeName(topic)
 export const declaredName = (topic: string): string => `headrace:${topic}:declared`
+export const firstFormatName = (topic: string): string => `headrace:${topic}:first-format`
 export const intakeName = (topic: string): string => `headrace:${topic}:in`
 /** What the names of its other queues begin with; those of a group go on with its name and a colon. */
 export const queuePrefix = (topic: string): string => `headrace:${topic}:`
@@ -58,12 +60,17 @@ export const waitSteps = [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 10
 
 const single = { 'x-single-active-consumer': true }
 
-/** Makes what is missing of a topic. */
-export async function declareTopic(channel: Channel, options: KnownOptions, { name, partitions, groups }: TopicOptions): Promise<void> {
+/** Makes what is missing of a topic. The order tells the formats apart, whenever it is cut off: see `hasFirstFormat`. */
+export async function declareTopic(
+  channel: Channel,
+  options: KnownOptions,
+  { name, partitions, groups }: Omit<TopicOptions, 'messagesMax'>,
+  isFirstFormat: boolean,
+): Promise<void> {
   await declareDefinition(channel, options, name, partitions)
   const exchange = exchangeName(name)
   await declareExchange(channel, options, exchange)
-  await declareQueue(channel, options, intakeName(name), single)
+  if (isFirstFormat) await declareExchange(channel, options, firstFormatName(name))
   for (const ms of waitSteps) {
     await declareQueue(channel, options, waitName(name, ms), {
       'x-message-ttl': ms,
@@ -74,6 +81,7 @@ export async function declareTopic(channel: Channel, options: KnownOptions, { na
       'x-overflow': 'reject-publish',
     })
   }
+  await declareQueue(channel, options, intakeName(name), single)
   for (const group of groups) {
     await declareQueue(channel, options, againName(name, group), {})
     for (const partition of allPartitions(partitions)) {

@@ -3,6 +3,8 @@ import type { Message } from 'amqplib'
 import { expect, it } from 'vitest'
 import { messageFrom, propertiesAgain } from './wire.ts'
 
+const topic = { partitions: 1 }
+
 const size = (value: unknown): number => Buffer.byteLength(JSON.stringify(value))
 const sentOn = (headers: Readonly<Record<string, unknown>>): Message => {
   const raw = { content: Buffer.from('1'), fields: {}, properties: { messageId: 'a', headers: { 'headrace:key': 'k', ...headers } } }
@@ -16,28 +18,31 @@ it('sends on what has more headers than can be written, and its consumer refuses
   for (const headers of [trace, many, long, { ...many, ...trace }]) {
     const message = sentOn(headers)
     expect(size(message.properties.headers)).toBeLessThan(60_000)
-    expect(messageFrom(message, 0, 1, 1)).toMatchObject({ id: 'a', key: 'k', malformed: 'The headers have more than 16384 bytes.' })
+    expect(messageFrom(message, 0, topic, 1)).toMatchObject({ id: 'a', key: 'k', malformed: 'The headers have more than 16384 bytes.' })
   }
   const other = sentOn({ id: 17, ...many })
-  expect(messageFrom({ ...other, properties: { ...other.properties, messageId: '' } }, 0, 1, 1).id).toBe('17')
+  expect(messageFrom({ ...other, properties: { ...other.properties, messageId: '' } }, 0, topic, 1).id).toBe('17')
   const key = sentOn({ 'headrace:key': 'k'.repeat(70_000) })
-  expect(messageFrom(key, 0, 1, 1).malformed).toMatch(/^The header headrace:key must be a text of up to/)
+  expect(messageFrom(key, 0, topic, 1).malformed).toMatch(/^The header headrace:key must be a text of up to/)
   // Tables and bytes are no headers of a message.
   const bytes = { a: 1, b: true, c: Buffer.alloc(60_000) }
   expect(sentOn(bytes).properties.headers).toEqual({ 'headrace:key': 'k', ...bytes })
-  expect(messageFrom(sentOn({ ...bytes, d: bytes.c }), 0, 1, 1)).toMatchObject({ headers: { a: '1', b: 'true' }, malformed: null })
+  expect(messageFrom(sentOn({ ...bytes, d: bytes.c }), 0, topic, 1)).toMatchObject({ headers: { a: '1', b: 'true' }, malformed: null })
   const tables = { a: '1', t: { b: 'x'.repeat(100_000) } }
-  expect(messageFrom(sentOn(tables), 0, 1, 1)).toMatchObject({ headers: { a: '1' }, malformed: null })
-  expect(messageFrom(sentOn({ a: '1', 'X-Error': 'x'.repeat(70_000) }), 0, 1, 1)).toMatchObject({ headers: { a: '1' }, malformed: null })
+  expect(messageFrom(sentOn(tables), 0, topic, 1)).toMatchObject({ headers: { a: '1' }, malformed: null })
+  expect(messageFrom(sentOn({ a: '1', 'X-Error': 'x'.repeat(70_000) }), 0, topic, 1)).toMatchObject({
+    headers: { a: '1' },
+    malformed: null,
+  })
   let nested = {}
   for (let depth = 0; depth < 50_000; depth++) nested = { t: nested }
-  expect(messageFrom(sentOn({ a: '1', nested }), 0, 1, 1)).toMatchObject({ headers: { a: '1' }, malformed: null })
+  expect(messageFrom(sentOn({ a: '1', nested }), 0, topic, 1)).toMatchObject({ headers: { a: '1' }, malformed: null })
   expect(sentOn({ a: '1', t: { b: [1, 2] } }).properties.headers).toEqual({ 'headrace:key': 'k', a: '1', t: { b: [1, 2] } })
 })
 
 /** What becomes of a message that came with these properties. */
 const read = (properties: object, body: string | Buffer = '1') =>
-  messageFrom({ content: Buffer.from(body), fields: {}, properties: { messageId: 'a', ...properties } } as unknown as Message, 0, 1, 1)
+  messageFrom({ content: Buffer.from(body), fields: {}, properties: { messageId: 'a', ...properties } } as unknown as Message, 0, topic, 1)
 
 it('finds the id in the property, else in a header, else in the body', () => {
   const body = '{"id":"of-body"}'

@@ -23,7 +23,7 @@ import { utf8Of } from '../../std/encoding.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { checkUtf8, parseJson } from '../../std/json-input.ts'
 import { isStorable } from '../../std/text.ts'
-import { partitionOf, placeOf, priorityHeader, trackHeader } from '../partition.ts'
+import { type Partitioning, partitionIn, placeOf, priorityHeader, trackHeader } from '../partition.ts'
 
 export type Properties = Options.Publish & { readonly messageId: string }
 
@@ -129,11 +129,11 @@ function keyOf(message: Message): string | null {
 }
 
 /** Where a message belongs. */
-export const placeFor = (message: Message, partitions: number): number =>
-  placeOf(keyOf(message) ?? '', partitions, { [priorityHeader]: headerText(message, priorityHeader) ?? '' })
+export const placeFor = (message: Message, topic: Partitioning): number =>
+  placeOf(keyOf(message) ?? '', topic, { [priorityHeader]: headerText(message, priorityHeader) ?? '' })
 
-/** The message that came, with what is wrong with it. `partitions` is that of its topic. */
-export function messageFrom(raw: Message, partition: number, partitions: number, position: number): QueueMessage {
+/** The message that came, with what is wrong with it. */
+export function messageFrom(raw: Message, partition: number, topic: Partitioning, position: number): QueueMessage {
   const { properties, content } = raw
   const key = keyOf(raw)
   const { body, trouble } = bodyFrom(content, properties.contentEncoding)
@@ -144,8 +144,8 @@ export function messageFrom(raw: Message, partition: number, partitions: number,
       ? `The message needs an id, one for each, which tells a repetition: message_id, a header 'id', or 'id' in the body, of 1 to ${messageIdCharactersMax} visible ASCII characters.`
       : key === null
         ? `The header ${own}key must be a text of up to ${messageKeyBytesMax} bytes, without zero characters.`
-        : key !== '' && partitionOf(key, partitions) !== partition
-          ? `The key ${JSON.stringify(key)} belongs to partition ${partitionOf(key, partitions)}, not ${partition}.`
+        : key !== '' && partitionIn(key, topic) !== partition
+          ? `The key ${JSON.stringify(key)} belongs to partition ${partitionIn(key, topic)}, not ${partition}.`
           : (trouble ?? (headers === null ? `The headers have more than ${headerBytesMax} bytes.` : null))
   const seconds: unknown = properties.timestamp
   return {

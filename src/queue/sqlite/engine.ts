@@ -19,7 +19,7 @@
  * Messages of other processes are noticed by `pragma data_version`, asked every
  * `pollMs` while somebody waits; those of this process at once.
  */
-import { DatabaseSync, type DatabaseSyncInstance, type StatementSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import {
@@ -41,9 +41,10 @@ import {
 import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { openQueueFile } from './file.ts'
 import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
-import { queueFormat, queueSchema } from './schema.ts'
-import { QueueStore, type TopicRow } from './store.ts'
+import type { TopicRow } from './rows.ts'
+import { QueueStore } from './store.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface SqliteQueueOptions {
@@ -118,7 +119,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     this.#file = file
     this.#timeoutMs = timeoutMs
     this.#pollMs = pollMs
-    this.#database = open(file, cacheKiB)
+    this.#database = openQueueFile(file, cacheKiB, busyMs)
     this.#version = this.#database.prepare('pragma data_version')
     this.store = new QueueStore(this.#database)
   }
@@ -270,12 +271,14 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
 class SqliteTopic implements QueueTopic {
   readonly name: string
   readonly partitions: number
+  readonly isFirstFormat: boolean
   readonly #engine: SqliteQueueEngine
   readonly #row: TopicRow
 
   constructor(engine: SqliteQueueEngine, row: TopicRow) {
     this.name = row.name
     this.partitions = row.partitions
+    this.isFirstFormat = row.is_first_format === 1
     this.#engine = engine
     this.#row = row
   }
@@ -375,25 +378,3 @@ class SqliteTopic implements QueueTopic {
 }
 
 const queueClosed = (): HeadraceError => new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')
-
-function open(file: string, cacheKiB: number): DatabaseSyncInstance {
-  try {
-    const database = new DatabaseSync(file)
-    // Setting up waits longer: several processes may begin at once.
-    database.exec('pragma busy_timeout = 5000')
-    const { user_version: format } = database.prepare('pragma user_version').get() as { user_version: number }
-    if (format !== 0 && format !== queueFormat) {
-      database.close()
-      throw new HeadraceError(
-        'data-version',
-        `The queue in ${file} has format ${format}; this Headrace reads format ${queueFormat}. Use the version of Headrace that made it.`,
-      )
-    }
-    database.exec('pragma journal_mode = wal; pragma synchronous = full')
-    database.exec(`begin immediate; ${queueSchema}; pragma user_version = ${queueFormat}; commit`)
-    database.exec(`pragma busy_timeout = ${busyMs}; pragma cache_size = -${cacheKiB}`)
-    return database
-  } catch (error) {
-    throw sqliteError(file, error)
-  }
-}

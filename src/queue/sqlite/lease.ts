@@ -19,7 +19,8 @@ import {
   type Tries,
 } from '../contract.ts'
 import { takeOrder } from '../partition.ts'
-import type { Held, QueueStore, TopicRow } from './store.ts'
+import type { Held, QueueStore } from './store.ts'
+import type { TopicRow } from './rows.ts'
 
 /** The engine, as a lease sees it. */
 export interface LeaseHost {

@@ -1,6 +1,15 @@
 /** Messages as rows of a queue file. */
 import type { MessageHeaders, QueueMessage } from '../contract.ts'
 
+export interface TopicRow {
+  readonly n: number
+  readonly name: string
+  readonly partitions: number
+  readonly messages_max: number
+  /** Only a file that was upgraded has this column. */
+  readonly is_first_format?: number
+}
+
 export interface MessageRow {
   readonly partition: number
   readonly position: number

@@ -1,5 +1,7 @@
 /** The tables of a queue file. `queueFormat` goes up with every change; it stands in `user_version`. */
 export const queueFormat = 1
+/** The first format has a higher number than this one, so the next is 3. */
+export const firstQueueFormat = 2
 
 export const queueSchema = `
 create table if not exists topic (

@@ -7,7 +7,7 @@ const here = 'topic = ?1 and partition = ?2 and name = ?3'
 const live = 'from_us <= ?3 and from_us + ttl_us > ?3'
 
 export const queueStatements = {
-  topicByName: 'select n, name, partitions, messages_max from topic where name = ?1',
+  topicByName: 'select * from topic where name = ?1',
   topics: 'select name from topic order by name',
   addTopic: 'insert into topic (name, partitions, messages_max) values (?1, ?2, ?3)',
   setMax: 'update topic set messages_max = ?2 where n = ?1',

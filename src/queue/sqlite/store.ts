@@ -29,15 +29,8 @@ import {
 } from '../contract.ts'
 import { allPartitions, withoutKey } from '../partition.ts'
 import { rangesOf } from '../ranges.ts'
-import { type DeadRow, messageOf, type MessageRow } from './rows.ts'
+import { type DeadRow, messageOf, type MessageRow, type TopicRow } from './rows.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
-
-export interface TopicRow {
-  readonly n: number
-  readonly name: string
-  readonly partitions: number
-  readonly messages_max: number
-}
 
 interface PlaceRow {
   readonly next: number

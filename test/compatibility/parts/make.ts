@@ -38,3 +38,5 @@ for (const program of chosen.length > 0
     await Promise.all(servers.map((server) => server.stop()))
   }
 }
+// Handlers that were left hanging on purpose hold timers.
+process.exit(0)

@@ -1,0 +1,61 @@
+/**
+ * From the first format of the queue tables to today's, as one statement: all of it, or nothing.
+ *
+ * The first format has one message for all groups, and how far each group is: all up
+ * to 'acked' is done, but for what is 'open'. Each group gets a copy of what it has not
+ * done, at the same position. Leases end, and their epochs go on. Of two messages with
+ * one id, a redriven one and one that was published again, the earlier stays.
+ */
+import { lowestPartition } from '../partition.ts'
+import { messageColumns, queueTables, queueTablesVersion } from './tables.ts'
+
+const replaced = ['part', 'place', 'message', 'delayed', 'trim']
+const made = ['part', 'place', 'message', 'member', 'schedule', 'status']
+
+/** In the schema `s`, as SQL quotes it. Does nothing on other formats. */
+export function queueUpgrade(s: string): string {
+  const tables = (names: readonly string[]): string => names.map((name) => `${s}.headrace_queue_${name}`).join(', ')
+  return `
+do $upgrade$
+declare
+  accounts text;
+  outdated text;
+begin
+  if not exists (select from pg_tables where '"' || schemaname || '"' = '${s}' and tablename = 'headrace_queue_trim') then return; end if;
+  lock table ${tables(['meta', 'topic', 'group', ...replaced, 'dead'])};
+  select string_agg(case grantee when 0 then 'public' else grantee::regrole::text end, ', ') into accounts
+    from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) where oid = '${s}.headrace_queue_part'::regclass and privilege_type = 'UPDATE';
+  create temporary table headrace_first_place on commit drop as
+    select topic, partition, name, acked, open, epoch, next from ${s}.headrace_queue_place join ${s}.headrace_queue_part using (topic, partition);
+  create temporary table headrace_first_message on commit drop as
+    select topic, partition, name, position, ${messageColumns}, null::bigint as due, redriven, origin
+    from ${s}.headrace_queue_message join headrace_first_place using (topic, partition)
+    where (position > acked or position = any (open)) and coalesce(only_for, name) = name
+    union all
+    select topic, partition, name, -n, ${messageColumns}, available_at, 0, -n
+    from ${s}.headrace_queue_delayed join headrace_first_place using (topic, partition);
+  for outdated in select oid::regprocedure from pg_proc where pronamespace = '${s}'::regnamespace and starts_with(proname, 'headrace_queue1_') loop
+    execute 'drop function ' || outdated;
+  end loop;
+  drop table ${tables(replaced)};
+  alter table ${s}.headrace_queue_dead drop column malformed, drop constraint if exists headrace_queue_dead_topic_name_partition_position_key;
+  -- Topics up to this number place their keys as they did.
+  alter table ${s}.headrace_queue_meta add column first_format_topics integer;
+  update ${s}.headrace_queue_meta set version = ${queueTablesVersion}, first_format_topics = (select max(n) from ${s}.headrace_queue_topic);
+${queueTables(s)}
+  insert into ${s}.headrace_queue_message (topic, partition, name, position, ${messageColumns}, due, redriven, origin)
+    select * from headrace_first_message order by position < 0, position on conflict do nothing;
+  with counted as (
+    select topic, partition, name, next, epoch, count(position) - count(due) as waiting, count(due) as delayed, least(min(position), 0) as first
+    from headrace_first_place left join ${s}.headrace_queue_message using (topic, partition, name) group by 1, 2, 3, 4, 5
+    union all
+    select topic, partition, name, 1, 0, 0, 0, 0 from ${s}.headrace_queue_group, generate_series(${lowestPartition}, -1) partition
+  ), parts as (
+    insert into ${s}.headrace_queue_part (topic, partition, name, next, first, delayed) select topic, partition, name, next, first, delayed from counted
+  )
+  insert into ${s}.headrace_queue_place (topic, partition, name, gone, epoch) select topic, partition, name, next - 1 - waiting, epoch from counted;
+  -- Accounts that could publish go on.
+  execute 'grant select, insert, update, delete on ${tables(made)} to ' || accounts;
+  execute 'grant usage on sequence ${s}.headrace_queue_outside to ' || accounts;
+end $upgrade$;`
+}

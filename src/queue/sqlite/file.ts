@@ -1,0 +1,68 @@
+/** Opens a queue file, and makes or upgrades its tables in one transaction. */
+import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { withoutKey } from '../partition.ts'
+import { firstQueueFormat, queueFormat, queueSchema } from './schema.ts'
+
+const fields = 'id, key, headers, body, published_at, available_at'
+
+/**
+ * The first format has one message for all groups, and how far each group is: all up
+ * to 'acked' is done, but for what is 'open'. Each group gets a copy of what it has not
+ * done, at the same position. Leases end, and their epochs go on. Of two messages with
+ * one id, a redriven one and one that was published again, the earlier stays.
+ */
+const upgradeSql = `
+drop index message_id;
+alter table message rename to first_message;
+alter table place rename to first_place;
+alter table consumers rename to first_group;
+alter table dead drop column malformed;
+alter table topic add column is_first_format integer not null default 0;
+update topic set is_first_format = 1;
+${queueSchema}
+insert into topic_group (topic, name, paused) select topic, name, paused from first_group;
+insert into message (topic, partition, name, position, ${fields}, redriven, origin)
+  select topic, partition, name, position, ${fields}, redriven, origin from first_message join first_place using (topic, partition)
+  where (position > acked or position in (select value from json_each(open))) and coalesce(only_for, name) = name
+  order by position on conflict do nothing;
+insert into message (topic, partition, name, position, ${fields}, due, origin)
+  select topic, partition, name, -n, ${fields}, available_at, -n from delayed join first_place using (topic, partition)
+  where true on conflict do nothing;
+insert into place (topic, name, partition, next, gone, delayed, epoch)
+  select l.topic, l.name, l.partition, next, next - 1 - count(m.position) + count(m.due), count(m.due), epoch
+  from first_place l join part using (topic, partition) left join message m using (topic, partition, name) group by 1, 2, 3;
+insert into place (topic, name, partition) select topic, name, value from topic_group, json_each('${JSON.stringify(withoutKey)}');
+drop table first_message;
+drop table first_place;
+drop table first_group;
+drop table part;
+drop table delayed;`
+
+/** `busyMs`: how long a statement waits for another process, once the file is open. */
+export function openQueueFile(file: string, cacheKiB: number, busyMs: number): DatabaseSyncInstance {
+  let database: DatabaseSyncInstance | null = null
+  try {
+    database = new DatabaseSync(file)
+    // Setting up waits longer: several processes may begin at once.
+    database.exec('pragma busy_timeout = 5000')
+    const format = formatOf(database)
+    if (format !== 0 && format !== queueFormat && format !== firstQueueFormat)
+      throw new HeadraceError(
+        'data-version',
+        `The queue in ${file} has format ${format}; this Headrace reads format ${queueFormat}. Use the version of Headrace that made it.`,
+      )
+    database.exec('pragma journal_mode = wal; pragma synchronous = full; begin immediate')
+    // Asked again under the lock: another process may have upgraded it meanwhile.
+    database.exec(`${formatOf(database) === firstQueueFormat ? upgradeSql : queueSchema}; pragma user_version = ${queueFormat}; commit`)
+    database.exec(`pragma busy_timeout = ${busyMs}; pragma cache_size = -${cacheKiB}`)
+    return database
+  } catch (error) {
+    database?.close()
+    throw sqliteError(file, error)
+  }
+}
+
+const formatOf = (database: DatabaseSyncInstance): number =>
+  (database.prepare('pragma user_version').get() as { user_version: number }).user_version

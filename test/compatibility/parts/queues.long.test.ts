@@ -1,0 +1,210 @@
+import { DatabaseSync } from '@photostructure/sqlite'
+import amqp from 'amqplib'
+import { mysql } from '../../../src/entries/mysql.ts'
+import { postgres, postgresQueue, postgresQueueSql } from '../../../src/entries/postgres.ts'
+import { createInbox, createQueue, type Delivery, type QueueEngine, startOutboxRelay, type Transact } from '../../../src/queue/index.ts'
+import { rabbitmqQueue } from '../../../src/entries/rabbitmq.ts'
+import { sqlite, sqliteQueue } from '../../../src/entries/sqlite.ts'
+import { createCoordinator } from '../../../src/transaction/index.ts'
+import { describe, expect, it } from 'vitest'
+import { DeclaredTopic } from '../../../src/owner/queue/declared-topic.ts'
+import { partitionOf } from '../../../src/queue/partition.ts'
+import { newDatabase, newVirtualHost } from '../../support/shared-servers.ts'
+import { runSql } from '../dumps.ts'
+import { type Release, releases } from '../releases.ts'
+import { closedAtEnd, describeOn, storedDatabase, storedFile, storedJson } from './stored.ts'
+
+const keys = ['a', 'b', 'c', 'd', 'e', 'f']
+const each = (state: string): string[] => keys.map((key) => `${state}-${key}`)
+const orders = { partitions: 3, groups: ['billing', 'mail'] }
+const storedPostgres = (release: Release) => storedDatabase(release, 'queues/postgres.sql', 'postgres')
+const queueOn = (engine: QueueEngine) => closedAtEnd(createQueue({ engine }))
+
+interface Broker {
+  readonly declarations: [method: 'assertQueue', ...Parameters<amqp.Channel['assertQueue']>][]
+  readonly messages: { queue: string; body: string; properties: amqp.Options.Publish }[]
+}
+
+async function storedBroker(release: Release): Promise<string> {
+  const url = await newVirtualHost()
+  const { declarations, messages } = storedJson<Broker>(release, 'queues/rabbitmq.json')
+  const connection = await amqp.connect(url)
+  const channel = await connection.createConfirmChannel()
+  for (const [method, ...given] of declarations) await channel[method](...given)
+  for (const { queue, body, properties } of messages) channel.sendToQueue(queue, Buffer.from(body), properties)
+  await channel.waitForConfirms()
+  await connection.close()
+  return url
+}
+
+const engines = {
+  sqlite: async (release: Release) => {
+    const file = storedFile(release, 'queues/queue.sqlite')
+    return { open: () => sqliteQueue({ file }), shop: sqlite('shop', { file: storedFile(release, 'queues/shop.sqlite') }) }
+  },
+  postgres: async (release: Release) => {
+    const url = await storedPostgres(release)
+    return { open: () => postgresQueue({ url }), shop: postgres('shop', { url }) }
+  },
+  rabbitmq: async (release: Release) => {
+    const url = await storedBroker(release)
+    return {
+      open: () => rabbitmqQueue({ url }),
+      shop: mysql('shop', { url: await storedDatabase(release, 'queues/mariadb.sql', 'mariadb') }),
+    }
+  },
+}
+const servers = { sqlite: [], postgres: ['postgres'], rabbitmq: ['rabbitmq', 'mariadb'] } as const
+
+for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
+  describeOn(servers[name], `a queue on ${name}`, () => {
+    it.each(releases)('of %s has every message once, in the order of its key, and goes on', async (release) => {
+      const { open, shop } = await engines[name](release)
+      const isFirst = release === '81a1c7f'
+      const isBroker = name === 'rabbitmq'
+      // Two processes at once, and one that comes later.
+      await Promise.all([1, 2].map(() => queueOn(open()).declare('orders', orders)))
+      const queue = queueOn(open())
+      const topic = await queue.declare('orders', orders)
+      // There the delayed ones are in a companion.
+      const delayed = isFirst && isBroker ? [] : ['delayed']
+      expect(await topic.isPaused('mail')).toBe(!isBroker)
+      expect(await topic.deadLetters({ group: 'billing' })).toMatchObject([
+        { message: { id: 'dead', key: 'x', malformed: null }, reason: { attempts: 1, message: expect.stringContaining('no money') } },
+      ])
+      await topic.redrive({ group: 'billing' })
+      for (const key of keys) await queue.producer.publish('orders', { id: `new-${key}` }, { id: `new-${key}`, key })
+      await queue.producer.publish('orders', { id: 'keyless-3' }, { id: 'keyless-3' })
+      const coordinator = closedAtEnd(await createCoordinator({ deployment: `q${release}`, databases: [shop] }))
+      const transact: Transact = (run) => coordinator.transaction({}, (tx) => run(tx.database('shop')))
+      closedAtEnd(startOutboxRelay({ engine: queue.engine, transact }))
+
+      const mailed: Delivery[] = []
+      await topic.resume('mail')
+      await queue.consumer.run('orders', (delivery) => void mailed.push(delivery), { group: 'mail' })
+      const all = [...each('done'), ...each('waiting'), ...each('new'), ...delayed, ...['dead', 'redriven', 'retried', 'leased', 'outbox']]
+        .concat('keyless-1', 'keyless-2', 'keyless-3')
+        .sort()
+      await expect.poll(() => mailed.map(({ id }) => id).sort(), { timeout: 20_000 }).toEqual(all)
+      for (const { id, value } of mailed) expect(value).toEqual({ id })
+      for (const key of isFirst ? [...keys, ''] : keys) {
+        const own = mailed.filter((delivery) => delivery.key === key && !['outbox', 'delayed'].includes(delivery.id))
+        expect(own.map(({ id }) => id)).toEqual(
+          key === '' ? ['keyless-1', 'keyless-2', 'keyless-3'] : [`done-${key}`, `waiting-${key}`, `new-${key}`],
+        )
+        expect(new Set(mailed.filter((delivery) => delivery.key === key).map(({ partition }) => partition)).size).toBe(1)
+      }
+
+      // The inbox knows what was billed: what was not acknowledged, and what a publisher repeats.
+      for (const key of keys) await queue.producer.publish('orders', {}, { id: `done-${key}`, key })
+      const bill = createInbox({ engine: shop.engine as 'sqlite', transact }).once(({ id }, database) =>
+        database.insertMany('billed', [{ id }]),
+      )
+      const billing = await queue.consumer.run('orders', bill, { group: 'billing' })
+      const billed = async () => (await transact((database) => database.sql`select id from billed`)).map(({ id }) => id).sort()
+      await expect.poll(billed, { timeout: 20_000 }).toEqual(all)
+      const left = async () => (await topic.counts('billing')).flatMap(({ depth, dead }) => [depth, dead]).filter((count) => count !== 0)
+      await expect.poll(left, { timeout: 20_000 }).toEqual([])
+      await billing.close()
+      expect(await billed()).toEqual(all)
+      expect((await topic.delayed({ group: 'billing' })).map(({ id }) => id)).toEqual(delayed.map(() => 'far'))
+      expect((await topic.counts('billing')).reduce((sum, counts) => sum + counts.delayed, 0)).toBe(delayed.length)
+
+      if (isFirst) {
+        // As the command line finds it, before any program has declared it.
+        const left = await (queue.engine.find?.('open', ['default']) ?? queue.engine.open('open'))
+        expect((await left.peek('default', 0, 10)).map(({ id }) => id)).toEqual(['2', '4'])
+        expect((await left.counts('default'))[0]?.depth).toBe(2)
+        expect((await queue.engine.declare({ name: 'later', partitions: 1, groups: ['g'], messagesMax: 1 })).isFirstFormat).toBe(false)
+      } else {
+        // A schedule that is not known begins with its next time.
+        const later = { partition: 0, key: 's', id: 'due', headers: {}, body: '{}', publishedAt: 0, availableAt: null }
+        await (await queue.engine.open('orders')).appendDue('yearly', Date.UTC(2200, 0), { ...later, partition: partitionOf('s', 3) })
+        await expect.poll(() => mailed.map(({ id }) => id), { timeout: 20_000 }).toContain('due')
+      }
+    })
+  })
+
+describe('a queue file of 81a1c7f', () => {
+  const release = '81a1c7f'
+
+  it('is as it was after an upgrade that failed at its end', async () => {
+    const file = storedFile(release, 'queues/queue.sqlite')
+    const database = closedAtEnd(new DatabaseSync(file))
+    const all = () => ['sqlite_master', 'message', 'place'].map((table) => database.prepare(`select * from ${table}`).all())
+    database.exec('create table other (n integer references delayed (n)); insert into other select n from delayed')
+    const before = all()
+    expect(() => sqliteQueue({ file })).toThrow(/FOREIGN KEY/)
+    expect(all()).toEqual(before)
+  })
+
+  it('has the delayed messages of a companion', async () => {
+    const relayed: string[] = []
+    const queue = queueOn(sqliteQueue({ file: storedFile(release, 'queues/companion.sqlite') }))
+    await queue.consumer.run('orders', ({ id }) => void relayed.push(id), { group: 'relay' })
+    await expect.poll(() => relayed).toEqual(['delayed'])
+  })
+
+  it('gets the events of an app where their keys have been', async () => {
+    const engine = closedAtEnd(sqliteQueue({ file: storedFile(release, 'queues/queue.sqlite') }))
+    const events = new DeclaredTopic(engine, { name: 'orders', ...orders, messagesMax: 100 }, new AbortController().signal)
+    await events.append(
+      keys.map((key) => ({ partition: partitionOf(key, 3), key, id: key, headers: {}, body: '1', publishedAt: 0, availableAt: null })),
+    )
+    const topic = await engine.open('orders')
+    const found = await Promise.all(
+      [0, 1, 2].map(async (partition) => new Set((await topic.peek('mail', partition, 100)).map(({ key }) => key))),
+    )
+    expect(keys.filter((key) => found.filter((there) => there.has(key)).length !== 1)).toEqual([])
+  })
+})
+
+describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
+  const definitions = (url: string) =>
+    runSql(
+      url,
+      `select pg_get_functiondef(oid) as text from pg_proc where proname like 'headrace_queue%'
+       union all select indexdef from pg_indexes where tablename like 'headrace_queue%'
+       union all select concat_ws(' ', table_name, column_name, data_type, is_nullable, column_default) from information_schema.columns
+         where table_name like 'headrace_queue%' and column_name <> 'first_format_topics' order by 1`,
+    )
+
+  // When this fails for a release, a table or function has changed since: raise queueTablesVersion.
+  it.each(releases)('of %s are those of a new queue once they are opened', async (release) => {
+    const urls = [await storedPostgres(release), await newDatabase('postgres')]
+    for (const url of urls) await closedAtEnd(postgresQueue({ url })).topics()
+    const [stored, made] = await Promise.all(urls.map(definitions))
+    expect(stored).toEqual(made)
+  })
+
+  it('of 81a1c7f ask for the migration where they cannot be upgraded, which keeps the rights of an account', async () => {
+    const url = await storedPostgres('81a1c7f')
+    const account = `queue_${Date.now()}`
+    await runSql(url, `create role ${account} login; grant select, insert, update, delete on all tables in schema public to ${account}`)
+    const limited = queueOn(postgresQueue({ url: Object.assign(new URL(url), { username: account }).href }))
+    const refusal = { code: 'tables-outdated', message: expect.stringContaining("Run postgresQueueSql('public')") }
+    await expect(limited.topics()).rejects.toMatchObject(refusal)
+    await expect(queueOn(postgresQueue({ url, setUp: false })).topics()).rejects.toMatchObject(refusal)
+    for (const _ of [1, 2]) await runSql(url, postgresQueueSql())
+    await limited.producer.publish('open', 5, { id: '5' })
+    const handled: string[] = []
+    await limited.consumer.run('open', ({ id }) => void handled.push(id))
+    await expect.poll(() => handled.toSorted()).toEqual(['2', '4', '5'])
+  })
+
+  it('of 81a1c7f are as they were when the upgrade is killed after it has begun to change them', async () => {
+    const url = await storedPostgres('81a1c7f')
+    await runSql(
+      url,
+      `create function die() returns event_trigger language plpgsql as 'begin perform pg_terminate_backend(pg_backend_pid()); perform pg_sleep(10); end';
+       create event trigger die on ddl_command_end when tag in ('CREATE SEQUENCE') execute function die()`,
+    )
+    const all = async () => [await definitions(url), await runSql(url, 'select * from headrace_queue_message order by 1, 2, 3')]
+    const before = await all()
+    const engine = closedAtEnd(postgresQueue({ url }))
+    await expect(engine.topics()).rejects.toMatchObject({ retryable: true })
+    expect(await all()).toEqual(before)
+    await runSql(url, 'drop event trigger die')
+    expect(await engine.topics()).toEqual(['open', 'orders'])
+  })
+})
