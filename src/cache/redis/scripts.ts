@@ -150,14 +150,14 @@ wake()
 return 1
 `
 
-/** The mark of a tag is "stamp floor changed-at". ARGV: version, '' for a cut or '?' to look; new stamp, keepMs. Answers stamp, floor and milliseconds since the change. */
+/** The mark of a tag is "stamp floor changed-at"; one of the first format has no time. ARGV: version, '' for a cut or '?' to look; new stamp, keepMs. Answers stamp, floor and milliseconds since the change. */
 const mark = `
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local old = redis.call('GET', KEYS[1])
 local stamp, floor, changed
-if old then stamp, floor, changed = string.match(old, '^(%S+) (%d+) (%d+)$') end
-floor, changed = tonumber(floor or '0'), tonumber(changed or '0')
+if old then stamp, floor, changed = string.match(old, '^(%S+) (%d+) ?(%d*)$') end
+floor, changed = tonumber(floor or '0'), tonumber(changed) or 0
 if not stamp or ARGV[1] == '' then stamp = ARGV[2] end
 if ARGV[1] ~= '?' then
   changed = now
