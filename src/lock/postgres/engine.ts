@@ -226,6 +226,8 @@ class PostgresLockEngine implements LockEngine {
   }
 
   async #start(): Promise<void> {
+    // Several statements in one text are one transaction.
+    const script = `select pg_advisory_xact_lock(${setUpLock}); ${postgresLocksSql(this.#schema)}`
     const [row] = await this.#query('looking for its functions', this.#calls.installed, [])
     if (row?.['installed'] !== true) {
       if (!this.#setsUp)
@@ -233,10 +235,10 @@ class PostgresLockEngine implements LockEngine {
           'engine-refused',
           `PostgreSQL has no functions for locks in the schema ${this.#schema}: run postgresLocksSql('${this.#schema}') in a migration, or leave setUp on.`,
         )
-      await this.#query(
-        'creating its tables',
-        `begin; select pg_advisory_xact_lock(${setUpLock}); ${postgresLocksSql(this.#schema)}; commit`,
-      )
+      await this.#query('creating its tables', script)
+    } else if (row['outdated'] === true && this.#setsUp) {
+      // The first functions work, but may grant a lock to a waiter that is gone. Only their owner can replace them.
+      await this.#query('renewing its functions', script).catch(() => {})
     }
     const prune = (): void => {
       this.#query('pruning locks', this.#calls.prune, [this.#tokenMemoryMs, pruneRowsMax]).catch(() => {})

@@ -184,7 +184,8 @@ end $$;
 export function lockCalls(schema: string) {
   const s = quoted(schema)
   return {
-    installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed`,
+    installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
+      (select strpos(prosrc, 'lock_shared') = 0 from pg_proc where oid = to_regprocedure('${s}.headrace_lock1_serve(text,boolean)')) as outdated`,
     // A list for each parameter, with a place for each call; then what is the same for all.
     acquire: `
       select state, value, ms, token_before
