@@ -352,6 +352,11 @@ describe('a SQLite file is of an app or of a coordinator', () => {
     expect(other().prepare("select name from sqlite_master where name = 'headrace_branch'").all()).toEqual([])
   })
 
+  it('refuses a file that belongs to an app with a journal', async () => {
+    other().exec('create table headrace_partition (partition integer); insert into headrace_partition values (0)')
+    expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('database-claimed')
+  })
+
   it('refuses an app the file in which a coordinator decides', async () => {
     const one = await open()
     const branch = await begin(one)

@@ -1,7 +1,7 @@
-import { mysql } from 'headrace/mysql'
-import { postgres } from 'headrace/postgres'
-import { sqlite } from 'headrace/sqlite'
-import { createCoordinator } from 'headrace/transaction'
+import { mysql } from '../../../src/entries/mysql.ts'
+import { postgres } from '../../../src/entries/postgres.ts'
+import { sqlite } from '../../../src/entries/sqlite.ts'
+import { createCoordinator } from '../../../src/transaction/index.ts'
 import { describe, expect, it } from 'vitest'
 import type { Participant } from '../../../src/databases/participant-contract.ts'
 import { runSql } from '../dumps.ts'
@@ -56,7 +56,7 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
           return tx.gid
         })
       const before = await sell(7)
-      await expect.poll(async () => (await coordinator.recover(), coordinator.doubts())).toEqual([])
+      await expect.poll(() => coordinator.recover().then(() => coordinator.doubts())).toEqual([])
       const after = await sell(8)
       for (const [name, { reader }] of coordinator.deployment.participants) {
         const committed = transactions.filter(({ isDecided, home, prepared }) => isDecided && [home, ...prepared].includes(name))

@@ -1,0 +1,343 @@
+SET statement_timeout = 0;
+SET lock_timeout = 0;
+SET idle_in_transaction_session_timeout = 0;
+SET client_encoding = 'UTF8';
+SET standard_conforming_strings = on;
+SELECT pg_catalog.set_config('search_path', '', false);
+SET check_function_bodies = false;
+SET xmloption = content;
+SET client_min_messages = warning;
+SET row_security = off;
+
+SET default_tablespace = '';
+
+SET default_table_access_method = heap;
+
+CREATE TABLE public.headrace_blocked_key (
+    key text NOT NULL COLLATE pg_catalog."C",
+    retry_at bigint
+);
+
+CREATE TABLE public.headrace_branch (
+    gid text NOT NULL COLLATE pg_catalog."C",
+    participant text NOT NULL COLLATE pg_catalog."C",
+    committed boolean NOT NULL,
+    at timestamp with time zone DEFAULT now() NOT NULL
+)
+WITH (fillfactor='50');
+
+CREATE TABLE public.headrace_command (
+    "position" bigint NOT NULL,
+    id text NOT NULL COLLATE pg_catalog."C",
+    key text NOT NULL COLLATE pg_catalog."C",
+    parked boolean NOT NULL,
+    digest text NOT NULL,
+    units bigint NOT NULL,
+    entry text NOT NULL
+);
+
+CREATE TABLE public.headrace_dead_letter (
+    "position" bigint NOT NULL,
+    key text NOT NULL COLLATE pg_catalog."C",
+    blocks boolean NOT NULL,
+    letter text NOT NULL
+);
+
+CREATE TABLE public.headrace_decision (
+    gid text NOT NULL COLLATE pg_catalog."C",
+    verdict text NOT NULL COLLATE pg_catalog."C",
+    participants text NOT NULL,
+    decided_at bigint NOT NULL
+)
+WITH (fillfactor='50');
+
+CREATE TABLE public.headrace_epoch (
+    deployment text NOT NULL COLLATE pg_catalog."C",
+    part bigint NOT NULL,
+    epoch bigint NOT NULL
+)
+WITH (fillfactor='50');
+
+CREATE TABLE public.headrace_event (
+    n bigint NOT NULL,
+    event text NOT NULL
+);
+
+CREATE TABLE public.headrace_home (
+    one boolean DEFAULT true NOT NULL,
+    app text NOT NULL,
+    identity text NOT NULL,
+    secret text NOT NULL,
+    node text NOT NULL,
+    owner text NOT NULL,
+    epoch bigint NOT NULL,
+    batch bigint NOT NULL,
+    "position" bigint NOT NULL,
+    open_ms bigint NOT NULL,
+    turns text NOT NULL,
+    tried bigint,
+    closed boolean NOT NULL,
+    successor text,
+    queue text,
+    CONSTRAINT headrace_home_one_check CHECK (one)
+)
+WITH (fillfactor='50');
+
+CREATE TABLE public.headrace_meta (
+    name text NOT NULL COLLATE pg_catalog."C",
+    value bigint NOT NULL
+)
+WITH (fillfactor='50');
+
+CREATE TABLE public.headrace_node (
+    name text NOT NULL COLLATE pg_catalog."C",
+    life text NOT NULL,
+    joined bigint NOT NULL,
+    beat bigint NOT NULL,
+    beat_at timestamp with time zone NOT NULL,
+    draining boolean NOT NULL,
+    about text NOT NULL
+)
+WITH (fillfactor='50');
+
+CREATE TABLE public.headrace_outcome_0 (
+    id text NOT NULL COLLATE pg_catalog."C",
+    status text NOT NULL,
+    digest text NOT NULL,
+    body text NOT NULL,
+    "position" bigint NOT NULL,
+    at bigint NOT NULL
+);
+
+CREATE TABLE public.headrace_outcome_1 (
+    id text NOT NULL COLLATE pg_catalog."C",
+    status text NOT NULL,
+    digest text NOT NULL,
+    body text NOT NULL,
+    "position" bigint NOT NULL,
+    at bigint NOT NULL
+);
+
+CREATE TABLE public.headrace_outcome_2 (
+    id text NOT NULL COLLATE pg_catalog."C",
+    status text NOT NULL,
+    digest text NOT NULL,
+    body text NOT NULL,
+    "position" bigint NOT NULL,
+    at bigint NOT NULL
+);
+
+CREATE TABLE public.headrace_stale (
+    place integer NOT NULL,
+    batch bigint NOT NULL,
+    keys text NOT NULL
+)
+WITH (fillfactor='50');
+
+CREATE TABLE public.saga_barrier (
+    gid character varying(60) NOT NULL COLLATE pg_catalog."C",
+    branch character varying(40) NOT NULL COLLATE pg_catalog."C",
+    operation character varying(16) NOT NULL COLLATE pg_catalog."C",
+    by_operation character varying(16) NOT NULL COLLATE pg_catalog."C",
+    answer text,
+    at bigint NOT NULL
+);
+
+CREATE TABLE public.saga_owner (
+    owner character varying(100) NOT NULL COLLATE pg_catalog."C",
+    beats bigint NOT NULL
+);
+
+CREATE TABLE public.saga_record (
+    id character varying(128) NOT NULL COLLATE pg_catalog."C",
+    seq bigint NOT NULL,
+    body text NOT NULL
+);
+
+CREATE TABLE public.saga_run (
+    id character varying(128) NOT NULL COLLATE pg_catalog."C",
+    name character varying(81) NOT NULL COLLATE pg_catalog."C",
+    gid character varying(60) NOT NULL COLLATE pg_catalog."C",
+    input text NOT NULL,
+    status character varying(9) NOT NULL COLLATE pg_catalog."C",
+    owner character varying(100) NOT NULL COLLATE pg_catalog."C",
+    epoch bigint NOT NULL,
+    records bigint NOT NULL,
+    error text,
+    started_at bigint NOT NULL,
+    changed_at bigint NOT NULL
+)
+WITH (fillfactor='50');
+
+INSERT INTO public.headrace_branch VALUES ('barrier', 'runs', true, '2026-12-25 21:54:49.454949+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_1', 'runs', true, '2026-12-25 21:54:49.471313+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_2', 'runs', true, '2026-12-25 21:54:49.546906+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_3', 'runs', true, '2026-12-25 21:54:49.558789+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_4', 'runs', true, '2026-12-25 21:54:49.578294+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_5', 'runs', true, '2026-12-25 21:54:49.59056+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_6', 'runs', true, '2026-12-25 21:54:49.601618+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_7', 'runs', true, '2026-12-25 21:54:49.60689+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_8', 'runs', true, '2026-12-25 21:54:49.610988+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_9', 'runs', true, '2026-12-25 21:54:49.619221+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_a', 'runs', true, '2026-12-25 21:54:49.631342+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_b', 'runs', true, '2026-12-25 21:54:49.639481+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_c', 'runs', true, '2026-12-25 21:54:49.644377+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_d', 'runs', true, '2026-12-25 21:54:49.656722+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_e', 'runs', true, '2026-12-25 21:54:49.945513+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_f', 'runs', true, '2026-12-25 21:54:49.948644+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_g', 'runs', true, '2026-12-25 21:54:49.952999+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_h', 'runs', true, '2026-12-25 21:54:49.95587+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_i', 'runs', true, '2026-12-25 21:54:49.958794+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_j', 'runs', true, '2026-12-25 21:54:49.96133+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_k', 'runs', true, '2026-12-25 21:54:49.964113+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_l', 'runs', true, '2026-12-25 21:54:49.967942+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_m', 'runs', true, '2026-12-25 21:54:49.970069+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_n', 'runs', true, '2026-12-25 21:54:49.972253+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_o', 'runs', true, '2026-12-25 21:54:49.973827+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_p', 'runs', true, '2026-12-25 21:54:49.979434+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_q', 'runs', true, '2026-12-25 21:54:50.276038+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_r', 'runs', true, '2026-12-25 21:54:50.281548+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_s', 'runs', true, '2026-12-25 21:54:50.284219+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_t', 'runs', true, '2026-12-25 21:54:50.287154+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_u', 'runs', true, '2026-12-25 21:54:50.2898+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_v', 'runs', true, '2026-12-25 21:54:50.293368+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_w', 'runs', true, '2026-12-25 21:54:50.296015+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_x', 'runs', true, '2026-12-25 21:54:50.300418+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_y', 'runs', true, '2026-12-25 21:54:50.305386+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_z', 'runs', true, '2026-12-25 21:54:50.309489+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_10', 'runs', true, '2026-12-25 21:54:50.312294+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_11', 'runs', true, '2026-12-25 21:54:50.31505+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_12', 'runs', true, '2026-12-25 21:54:50.316742+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_13', 'runs', true, '2026-12-25 21:54:50.319475+00');
+INSERT INTO public.headrace_branch VALUES ('sagalog_914d3d53e54e50b7_14', 'runs', true, '2026-12-25 21:54:50.322108+00');
+
+INSERT INTO public.headrace_meta VALUES ('tables', 1);
+
+INSERT INTO public.saga_barrier VALUES ('tried', 'book', 'try', 'try', '"seat 7"', 1798235689450);
+INSERT INTO public.saga_barrier VALUES ('cancelled', 'book', 'try', 'cancel', NULL, 1798235689457);
+INSERT INTO public.saga_barrier VALUES ('cancelled', 'book', 'cancel', 'cancel', NULL, 1798235689461);
+
+INSERT INTO public.saga_owner VALUES ('vm:23070:6d0c9fc8c723', 1);
+
+INSERT INTO public.saga_record VALUES ('saga-done', 1, '{"kind":"call","branch":"book","operation":"do","attempt":1}');
+INSERT INTO public.saga_record VALUES ('saga-done', 2, '{"kind":"done","branch":"book","operation":"do","result":"seat 7"}');
+INSERT INTO public.saga_record VALUES ('saga-done', 3, '{"kind":"call","branch":"send","operation":"do","attempt":1}');
+INSERT INTO public.saga_record VALUES ('saga-done', 4, '{"kind":"done","branch":"send","operation":"do","result":"sent"}');
+INSERT INTO public.saga_record VALUES ('saga-parked', 1, '{"kind":"call","branch":"book","operation":"do","attempt":1}');
+INSERT INTO public.saga_record VALUES ('saga-parked', 2, '{"kind":"done","branch":"book","operation":"do","result":"seat 7"}');
+INSERT INTO public.saga_record VALUES ('saga-parked', 3, '{"kind":"call","branch":"send","operation":"do","attempt":1}');
+INSERT INTO public.saga_record VALUES ('saga-parked', 4, '{"kind":"call","branch":"send","operation":"do","attempt":2}');
+INSERT INTO public.saga_record VALUES ('saga-parked', 5, '{"kind":"parked","error":{"branch":"send","operation":"do","code":"saga-failed","message":"out of paper"}}');
+INSERT INTO public.saga_record VALUES ('saga-middle', 1, '{"kind":"call","branch":"book","operation":"do","attempt":1}');
+INSERT INTO public.saga_record VALUES ('saga-middle', 2, '{"kind":"done","branch":"book","operation":"do","result":"seat 7"}');
+INSERT INTO public.saga_record VALUES ('saga-middle', 3, '{"kind":"call","branch":"send","operation":"do","attempt":1}');
+INSERT INTO public.saga_record VALUES ('tcc-done', 1, '{"kind":"call","branch":"book","operation":"try","attempt":1}');
+INSERT INTO public.saga_record VALUES ('tcc-done', 2, '{"kind":"done","branch":"book","operation":"try","result":"seat 7"}');
+INSERT INTO public.saga_record VALUES ('tcc-done', 3, '{"kind":"decided","decision":"forward"}');
+INSERT INTO public.saga_record VALUES ('tcc-done', 4, '{"kind":"call","branch":"book","operation":"confirm","attempt":1}');
+INSERT INTO public.saga_record VALUES ('tcc-done', 5, '{"kind":"done","branch":"book","operation":"confirm","result":"sent"}');
+INSERT INTO public.saga_record VALUES ('tcc-parked', 1, '{"kind":"call","branch":"book","operation":"try","attempt":1}');
+INSERT INTO public.saga_record VALUES ('tcc-parked', 2, '{"kind":"done","branch":"book","operation":"try","result":"seat 7"}');
+INSERT INTO public.saga_record VALUES ('tcc-parked', 3, '{"kind":"decided","decision":"forward"}');
+INSERT INTO public.saga_record VALUES ('tcc-parked', 4, '{"kind":"call","branch":"book","operation":"confirm","attempt":1}');
+INSERT INTO public.saga_record VALUES ('tcc-parked', 5, '{"kind":"call","branch":"book","operation":"confirm","attempt":2}');
+INSERT INTO public.saga_record VALUES ('tcc-parked', 6, '{"kind":"parked","error":{"branch":"book","operation":"confirm","code":"saga-failed","message":"out of paper"}}');
+INSERT INTO public.saga_record VALUES ('tcc-middle', 1, '{"kind":"call","branch":"book","operation":"try","attempt":1}');
+INSERT INTO public.saga_record VALUES ('tcc-middle', 2, '{"kind":"done","branch":"book","operation":"try","result":"seat 7"}');
+INSERT INTO public.saga_record VALUES ('tcc-middle', 3, '{"kind":"decided","decision":"forward"}');
+INSERT INTO public.saga_record VALUES ('tcc-middle', 4, '{"kind":"call","branch":"book","operation":"confirm","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-done', 1, '{"kind":"call","branch":"book","operation":"can-commit","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-done', 2, '{"kind":"done","branch":"book","operation":"can-commit"}');
+INSERT INTO public.saga_record VALUES ('three-done', 3, '{"kind":"decided","decision":"forward"}');
+INSERT INTO public.saga_record VALUES ('three-done', 4, '{"kind":"call","branch":"book","operation":"pre-commit","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-done', 5, '{"kind":"done","branch":"book","operation":"pre-commit"}');
+INSERT INTO public.saga_record VALUES ('three-done', 6, '{"kind":"call","branch":"book","operation":"do-commit","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-done', 7, '{"kind":"done","branch":"book","operation":"do-commit"}');
+INSERT INTO public.saga_record VALUES ('three-parked', 1, '{"kind":"call","branch":"book","operation":"can-commit","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-parked', 2, '{"kind":"done","branch":"book","operation":"can-commit"}');
+INSERT INTO public.saga_record VALUES ('three-parked', 3, '{"kind":"decided","decision":"forward"}');
+INSERT INTO public.saga_record VALUES ('three-parked', 4, '{"kind":"call","branch":"book","operation":"pre-commit","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-parked', 5, '{"kind":"done","branch":"book","operation":"pre-commit"}');
+INSERT INTO public.saga_record VALUES ('three-parked', 6, '{"kind":"call","branch":"book","operation":"do-commit","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-parked', 7, '{"kind":"call","branch":"book","operation":"do-commit","attempt":2}');
+INSERT INTO public.saga_record VALUES ('three-parked', 8, '{"kind":"parked","error":{"branch":"book","operation":"do-commit","code":"saga-failed","message":"out of paper"}}');
+INSERT INTO public.saga_record VALUES ('three-middle', 1, '{"kind":"call","branch":"book","operation":"can-commit","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-middle', 2, '{"kind":"done","branch":"book","operation":"can-commit"}');
+INSERT INTO public.saga_record VALUES ('three-middle', 3, '{"kind":"decided","decision":"forward"}');
+INSERT INTO public.saga_record VALUES ('three-middle', 4, '{"kind":"call","branch":"book","operation":"pre-commit","attempt":1}');
+INSERT INTO public.saga_record VALUES ('three-middle', 5, '{"kind":"done","branch":"book","operation":"pre-commit"}');
+INSERT INTO public.saga_record VALUES ('three-middle', 6, '{"kind":"call","branch":"book","operation":"do-commit","attempt":1}');
+
+INSERT INTO public.saga_run VALUES ('saga-done', 'saga/saga', 'shop_f6b1f542ce27b65a34734097d678d36e', '{"state":"done"}', 'completed', '', 1, 4, NULL, 1798235689538, 1798235689590);
+INSERT INTO public.saga_run VALUES ('saga-parked', 'saga/saga', 'shop_4be001b6a186b47fed31bd0f9d4a8d0c', '{"state":"parked"}', 'parked', '', 1, 5, '{"branch":"send","operation":"do","code":"saga-failed","message":"out of paper"}', 1798235689597, 1798235689631);
+INSERT INTO public.saga_run VALUES ('saga-middle', 'saga/saga', 'shop_8d1d0896d357295e844ae9bb5568b0a2', '{"state":"middle"}', 'running', 'vm:23070:6d0c9fc8c723', 1, 3, NULL, 1798235689639, 1798235689656);
+INSERT INTO public.saga_run VALUES ('tcc-done', 'tcc/tcc', 'shop_be9d014744788d5cc10e4c29c71a441b', '{"state":"done"}', 'completed', '', 1, 5, NULL, 1798235689945, 1798235689955);
+INSERT INTO public.saga_run VALUES ('tcc-parked', 'tcc/tcc', 'shop_90794d4d3c3b564c01b29eb46bfa3151', '{"state":"parked"}', 'parked', '', 1, 6, '{"branch":"book","operation":"confirm","code":"saga-failed","message":"out of paper"}', 1798235689958, 1798235689969);
+INSERT INTO public.saga_run VALUES ('tcc-middle', 'tcc/tcc', 'shop_77ec268e205abcd2343e76c96d4e4983', '{"state":"middle"}', 'running', 'vm:23070:6d0c9fc8c723', 1, 4, NULL, 1798235689972, 1798235689979);
+INSERT INTO public.saga_run VALUES ('three-done', 'three-phase/three', 'shop_02bbc6c0e0be37e29608f9b839c9b48b', '{"state":"done"}', 'completed', '', 1, 7, NULL, 1798235690274, 1798235690289);
+INSERT INTO public.saga_run VALUES ('three-parked', 'three-phase/three', 'shop_6e328a9838f0dfe0b8c50d85eb5357fc', '{"state":"parked"}', 'parked', '', 1, 8, '{"branch":"book","operation":"do-commit","code":"saga-failed","message":"out of paper"}', 1798235690293, 1798235690312);
+INSERT INTO public.saga_run VALUES ('three-middle', 'three-phase/three', 'shop_59454d84779c82eec341c0e7bfde7223', '{"state":"middle"}', 'running', 'vm:23070:6d0c9fc8c723', 1, 6, NULL, 1798235690314, 1798235690321);
+
+ALTER TABLE ONLY public.headrace_blocked_key
+    ADD CONSTRAINT headrace_blocked_key_pkey PRIMARY KEY (key);
+
+ALTER TABLE ONLY public.headrace_branch
+    ADD CONSTRAINT headrace_branch_key PRIMARY KEY (gid, participant);
+
+ALTER TABLE ONLY public.headrace_command
+    ADD CONSTRAINT headrace_command_id_key UNIQUE (id);
+
+ALTER TABLE ONLY public.headrace_command
+    ADD CONSTRAINT headrace_command_pkey PRIMARY KEY ("position");
+
+ALTER TABLE ONLY public.headrace_dead_letter
+    ADD CONSTRAINT headrace_dead_letter_pkey PRIMARY KEY ("position");
+
+ALTER TABLE ONLY public.headrace_decision
+    ADD CONSTRAINT headrace_decision_key PRIMARY KEY (gid);
+
+ALTER TABLE ONLY public.headrace_epoch
+    ADD CONSTRAINT headrace_epoch_key PRIMARY KEY (deployment, part);
+
+ALTER TABLE ONLY public.headrace_event
+    ADD CONSTRAINT headrace_event_pkey PRIMARY KEY (n);
+
+ALTER TABLE ONLY public.headrace_home
+    ADD CONSTRAINT headrace_home_pkey PRIMARY KEY (one);
+
+ALTER TABLE ONLY public.headrace_meta
+    ADD CONSTRAINT headrace_meta_pkey PRIMARY KEY (name);
+
+ALTER TABLE ONLY public.headrace_node
+    ADD CONSTRAINT headrace_node_pkey PRIMARY KEY (name);
+
+ALTER TABLE ONLY public.headrace_outcome_0
+    ADD CONSTRAINT headrace_outcome_0_pkey PRIMARY KEY (id);
+
+ALTER TABLE ONLY public.headrace_outcome_1
+    ADD CONSTRAINT headrace_outcome_1_pkey PRIMARY KEY (id);
+
+ALTER TABLE ONLY public.headrace_outcome_2
+    ADD CONSTRAINT headrace_outcome_2_pkey PRIMARY KEY (id);
+
+ALTER TABLE ONLY public.headrace_stale
+    ADD CONSTRAINT headrace_stale_pkey PRIMARY KEY (place);
+
+ALTER TABLE ONLY public.saga_barrier
+    ADD CONSTRAINT saga_barrier_pkey PRIMARY KEY (gid, branch, operation);
+
+ALTER TABLE ONLY public.saga_owner
+    ADD CONSTRAINT saga_owner_pkey PRIMARY KEY (owner);
+
+ALTER TABLE ONLY public.saga_record
+    ADD CONSTRAINT saga_record_pkey PRIMARY KEY (id, seq);
+
+ALTER TABLE ONLY public.saga_run
+    ADD CONSTRAINT saga_run_pkey PRIMARY KEY (id);
+
+CREATE INDEX headrace_command_parked ON public.headrace_command USING btree (key, "position") WHERE parked;
+
+CREATE INDEX saga_barrier_at ON public.saga_barrier USING btree (at);
+
+CREATE INDEX saga_run_open ON public.saga_run USING btree (status, owner, changed_at);
+
