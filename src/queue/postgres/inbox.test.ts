@@ -95,12 +95,15 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL that is set up badly${m
     expect(missingDatabase.code).toBe('engine-refused')
   })
 
-  it('names missing tables, and tables of another version', async ({ expect }) => {
+  it('names missing tables, and tables of another version that it may not renew', async ({ expect }) => {
     expect((await refused(postgresQueue({ url: server.url, setUp: false }))).code).toBe('tables-missing')
     expect((await refused(postgresQueue({ url: server.url }))).code).toBe('none')
     expect((await refused(postgresQueue({ url: server.url, setUp: false }))).code).toBe('none')
+    await admin.query('update headrace_queue_meta set version = 0; drop function headrace_queue_extend')
+    expect((await refused(postgresQueue({ url: server.url }))).code).toBe('none')
+    expect((await admin.query("select from pg_proc where proname = 'headrace_queue_extend'")).rowCount).toBe(1)
     await admin.query('update headrace_queue_meta set version = 0')
-    const older = await refused(postgresQueue({ url: server.url }))
+    const older = await refused(postgresQueue({ url: server.url, setUp: false }))
     expect(older.code).toBe('tables-outdated')
     expect(older.text).toMatch(/version 0; this Headrace needs version 1.*postgresQueueSql/)
     await admin.query(postgresQueueSql())

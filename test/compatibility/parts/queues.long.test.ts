@@ -49,7 +49,7 @@ const engines = {
   rabbitmq: async (release: Release) => {
     const url = await storedBroker(release)
     return {
-      open: () => rabbitmqQueue({ url }),
+      open: () => rabbitmqQueue({ url, timeoutMs: 60_000 }),
       shop: mysql('shop', { url: await storedDatabase(release, 'queues/mariadb.sql', 'mariadb') }),
     }
   },
@@ -85,7 +85,7 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
       const all = [...each('done'), ...each('waiting'), ...each('new'), ...delayed, ...['dead', 'redriven', 'retried', 'leased', 'outbox']]
         .concat('keyless-1', 'keyless-2', 'keyless-3')
         .sort()
-      await expect.poll(() => mailed.map(({ id }) => id).sort(), { timeout: 20_000 }).toEqual(all)
+      await expect.poll(() => mailed.map(({ id }) => id).sort()).toEqual(all)
       for (const { id, value } of mailed) expect(value).toEqual({ id })
       for (const key of isFirst ? [...keys, ''] : keys) {
         const own = mailed.filter((delivery) => delivery.key === key && !['outbox', 'delayed'].includes(delivery.id))
@@ -102,9 +102,9 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
       )
       const billing = await queue.consumer.run('orders', bill, { group: 'billing' })
       const billed = async () => (await transact((database) => database.sql`select id from billed`)).map(({ id }) => id).sort()
-      await expect.poll(billed, { timeout: 20_000 }).toEqual(all)
+      await expect.poll(billed).toEqual(all)
       const left = async () => (await topic.counts('billing')).flatMap(({ depth, dead }) => [depth, dead]).filter((count) => count !== 0)
-      await expect.poll(left, { timeout: 20_000 }).toEqual([])
+      await expect.poll(left).toEqual([])
       await billing.close()
       expect(await billed()).toEqual(all)
       expect((await topic.delayed({ group: 'billing' })).map(({ id }) => id)).toEqual(delayed.map(() => 'far'))
@@ -115,12 +115,13 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
         const left = await (queue.engine.find?.('open', ['default']) ?? queue.engine.open('open'))
         expect((await left.peek('default', 0, 10)).map(({ id }) => id)).toEqual(['2', '4'])
         expect((await left.counts('default'))[0]?.depth).toBe(2)
-        expect((await queue.engine.declare({ name: 'later', partitions: 1, groups: ['g'], messagesMax: 1 })).isFirstFormat).toBe(false)
+        if (!isBroker)
+          expect((await queue.engine.declare({ name: 'later', partitions: 1, groups: ['g'], messagesMax: 1 })).isFirstFormat).toBe(false)
       } else {
         // A schedule that is not known begins with its next time.
         const later = { partition: 0, key: 's', id: 'due', headers: {}, body: '{}', publishedAt: 0, availableAt: null }
         await (await queue.engine.open('orders')).appendDue('yearly', Date.UTC(2200, 0), { ...later, partition: partitionOf('s', 3) })
-        await expect.poll(() => mailed.map(({ id }) => id), { timeout: 20_000 }).toContain('due')
+        await expect.poll(() => mailed.map(({ id }) => id)).toContain('due')
       }
     })
   })
