@@ -1,6 +1,7 @@
 /** An app of each release starts unchanged on its data, also when that start is killed. */
 import { fileURLToPath } from 'node:url'
 import { describe, expect, onTestFinished, test } from 'vitest'
+import { newFolder, rowsIn } from '../../../src/home/sqlite/files-harness.ts'
 import { serverMissing } from '../../../src/testing/servers/binaries.ts'
 import { headrace, onlyDocument, post, startNode } from '../../cli/headrace.ts'
 import { sampled } from '../../support/sample.ts'
@@ -9,7 +10,6 @@ import { releases } from '../releases.ts'
 import { isServer, type Layout, layouts } from './layouts.ts'
 import { inputs } from './orders.ts'
 import { mustBeWhole, started, stored } from './stored.ts'
-import { newFolder } from '../../../src/home/sqlite/files-harness.ts'
 
 const file = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
@@ -70,6 +70,8 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     const elsewhere = { ...data, dataDir, environment: { ...data.environment, HEADRACE_DATA_DIR: dataDir } }
     await expect(started(elsewhere)).rejects.toMatchObject({ code: 'database-claimed' })
     await headrace(['run', file('start.ts')], { environment: { ...data.environment, HEADRACE_CRASH_POINT: 'journal.after-decision' } })
+    // The release opens format 2 alone.
+    expect(rowsIn(data.dataDir, 'journal', "select value from meta where name = 'format'")).not.toEqual([2])
     await mustBeWhole(elsewhere)
   })
 
