@@ -31,6 +31,8 @@ export interface StoreRead {
 
 export const nothingStored: StoreRead = Object.freeze({ entry: null, floor: 0, belowMs: 0 })
 
+export const floorKeepMsDefault = 600_000
+
 export interface LeaseRequest {
   readonly key: string
   /** The floor that the caller knows; the store takes it over when it is higher than its own. */
@@ -41,8 +43,8 @@ export interface LeaseRequest {
   readonly leaseMs: number
   /** Take the lease although the stored value is a hit (early refresh). */
   readonly refresh: boolean
-  /** How long a floor outlives its last raise, in milliseconds. */
-  readonly floorKeepMs: number
+  /** How long a floor outlives its last raise, in milliseconds. Default: `floorKeepMsDefault`. */
+  readonly floorKeepMs?: number
 }
 
 export type LeaseAnswer =
@@ -66,7 +68,7 @@ export interface FillRequest {
   /** How long to keep the value; at least freshMs. */
   readonly keepMs: number
   /** As of a lease. */
-  readonly floorKeepMs: number
+  readonly floorKeepMs?: number
   /** Nothing is stored later than so long after the call, in milliseconds: nobody waits for it any more, and what is there may be newer. Without it, no matter how late. */
   readonly withinMs?: number
 }

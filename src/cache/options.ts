@@ -3,7 +3,7 @@
  * documentation. Unknown names are refused with the nearest known one.
  */
 import { checkBounds, checkNames, checkWhole, numberOption as whole } from '../std/bounds.ts'
-import type { CacheBus, CacheStore } from './contract.ts'
+import { type CacheBus, type CacheStore, floorKeepMsDefault } from './contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Serializer } from './l2/codec.ts'
 
@@ -34,7 +34,12 @@ export const limitTable = Object.freeze({
   waitersMax: whole(100_000, 1, 10_000_000, 'Gets that wait for a load at once; past it 503 cache-busy.'),
   floorsMax: whole(100_000, 16, 16_000_000, 'Floors remembered in process; the oldest go first.'),
   tagsMax: whole(100_000, 16, 16_000_000, 'Tags known in process; one more empties L1.'),
-  floorKeepMs: whole(600_000, 1_000, yearMs, 'How long a floor outlives its last raise in the shared store: longer than any replica lags.'),
+  floorKeepMs: whole(
+    floorKeepMsDefault,
+    1_000,
+    yearMs,
+    'How long a floor outlives its last raise in the shared store: longer than any replica lags.',
+  ),
   leaseMs: whole(2_000, 50, 600_000, 'How long a load that died holds up the others; a live one extends its lease.'),
   l1TtlMsWithoutBus: whole(1_000, 1, yearMs, 'How long a value stays in L1 when there is a shared store and no bus.'),
   compressOverBytes: whole(16 * 1024, 64, 2 ** 30, 'Bodies larger than this are compressed for the shared store.'),

@@ -100,7 +100,7 @@ async function openEdges(
   try {
     const [url = ''] = await Promise.all(children.map(({ ready }) => ready))
     const given = resolveServerOptions(host === undefined ? {} : { host }, process.env).host
-    node.listens([given === '0.0.0.0' || given === '::' ? url.replace(/\/\/.*:/, '//0.0.0.0:') : url])
+    node.listens(given === '0.0.0.0' || given === '::' ? url.replace(/\/\/.*:/, '//0.0.0.0:') : url)
     return { url, close }
   } catch (error) {
     await close()

@@ -16,7 +16,7 @@ export interface Served {
   /** The server has closed; an app object goes on without it. */
   release(): Promise<void>
   /** The node listens there. It may be told before the start. */
-  listens(address: NodeAddress): void
+  listens(...address: NodeAddress): void
   /** Takes what this process counts of itself, for the metrics of the node. */
   counts(figures: () => Promise<string>): void
 }

@@ -60,7 +60,7 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
   }
   const port = operations === undefined ? null : await openOperations(edge, fastify.log, operations)
   if (port !== null) fastify.addHook('onClose', () => port.close())
-  onListening(fastify.server, (url) => served.listens([url + edge.prefix, port?.url ?? null]))
+  onListening(fastify.server, (url) => served.listens(url + edge.prefix, port?.url ?? null))
 }
 
 /**

@@ -95,7 +95,7 @@ function build(app: Servable, { logger, register, ...given }: CreateServerOption
   fastify.setErrorHandler(answerAllErrors)
   fastify.setNotFoundHandler(answerNotFound)
   const served = servedBy(app, fastify.log)
-  onListening(fastify.server, (url) => served.listens([url]))
+  onListening(fastify.server, (url) => served.listens(url))
   register?.(fastify, served.link)
   const edge = deferred<Edge>()
   fastify.register(async (scope) => {

@@ -61,7 +61,7 @@ function servedApp(app: App, log: Logger): Served {
       stopLogging()
       metrics.close()
     },
-    listens: (address) => {
+    listens: (...address) => {
       unlisten?.()
       unlisten = app.listens?.(address)
     },

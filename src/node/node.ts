@@ -128,7 +128,7 @@ export class Node implements Served {
     )
   }
 
-  listens(address: NodeAddress): void {
+  listens(...address: NodeAddress): void {
     this.#address = address
     // An owner that is started anew hears it with its order.
     void this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)

@@ -12,7 +12,17 @@
  * that its own node remembers.
  */
 import { setTimeout as pause } from 'node:timers/promises'
-import type { CacheStore, Change, FillAnswer, FillRequest, LeaseAnswer, LeaseRequest, StoreRead, TagMark } from '../contract.ts'
+import {
+  type CacheStore,
+  type Change,
+  type FillAnswer,
+  type FillRequest,
+  floorKeepMsDefault,
+  type LeaseAnswer,
+  type LeaseRequest,
+  type StoreRead,
+  type TagMark,
+} from '../contract.ts'
 import { type CacheRecord, decodeRecord, emptyRecord, encodeRecord, headBytes, newToken, noToken, viewRecord } from '../l2/record.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { MemcachedConnection, type MemcachedOptions, type Stored } from './connection.ts'
@@ -71,7 +81,7 @@ class MemcachedCacheStore implements CacheStore {
     return viewRecord(await this.#connection.get(`k:${key}`), Date.now())
   }
 
-  async lease({ key, floor, minVersion, leaseMs, refresh, floorKeepMs }: LeaseRequest): Promise<LeaseAnswer> {
+  async lease({ key, floor, minVersion, leaseMs, refresh, floorKeepMs = floorKeepMsDefault }: LeaseRequest): Promise<LeaseAnswer> {
     this.#floorKeepMs = Math.max(this.#floorKeepMs, floorKeepMs)
     const token = newToken()
     const { record, state, leftMs, holder } = await this.#update<LeaseStep>(key, (record) => {
@@ -113,7 +123,7 @@ class MemcachedCacheStore implements CacheStore {
     body,
     freshMs,
     keepMs,
-    floorKeepMs,
+    floorKeepMs = floorKeepMsDefault,
     withinMs = Number.POSITIVE_INFINITY,
   }: FillRequest): Promise<FillAnswer> {
     this.#floorKeepMs = Math.max(this.#floorKeepMs, floorKeepMs)

@@ -10,7 +10,17 @@
 import { createHash } from 'node:crypto'
 import { checkNames } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { CacheStore, Change, FillAnswer, FillRequest, LeaseAnswer, LeaseRequest, StoreRead, TagMark } from '../contract.ts'
+import {
+  type CacheStore,
+  type Change,
+  type FillAnswer,
+  type FillRequest,
+  floorKeepMsDefault,
+  type LeaseAnswer,
+  type LeaseRequest,
+  type StoreRead,
+  type TagMark,
+} from '../contract.ts'
 import { clientName } from '../../std/client-name.ts'
 import { ServerClock } from './clock.ts'
 import { CachePushes } from './pushes.ts'
@@ -85,7 +95,7 @@ class RedisCacheStore implements CacheStore {
     return viewRecord(record, now)
   }
 
-  async lease({ key, floor, minVersion, leaseMs, refresh, floorKeepMs }: LeaseRequest): Promise<LeaseAnswer> {
+  async lease({ key, floor, minVersion, leaseMs, refresh, floorKeepMs = floorKeepMsDefault }: LeaseRequest): Promise<LeaseAnswer> {
     const name = this.#key(key)
     await this.#pushes.ready()
     const waiter = this.#pushes.announce(name)
@@ -118,7 +128,17 @@ class RedisCacheStore implements CacheStore {
     return (await this.#run('extending a load lease', this.#scripts.extend, this.#key(key), [token, leaseMs])) === 1
   }
 
-  async fill({ key, token, version, raise, body, freshMs, keepMs, floorKeepMs, withinMs }: FillRequest): Promise<FillAnswer> {
+  async fill({
+    key,
+    token,
+    version,
+    raise,
+    body,
+    freshMs,
+    keepMs,
+    floorKeepMs = floorKeepMsDefault,
+    withinMs,
+  }: FillRequest): Promise<FillAnswer> {
     const until = withinMs === undefined ? '' : await this.#serverTimeAt(performance.now() + withinMs)
     const sentAt = performance.now()
     const args = [
