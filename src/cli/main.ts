@@ -20,6 +20,7 @@ import { addSaga } from './commands/saga.ts'
 import { addQueue } from './commands/queue.ts'
 import { addStart } from './commands/start.ts'
 import { addTx } from './commands/tx.ts'
+import { addVersion } from './commands/version.ts'
 import { CliError, exitCodes, exitCodesHelp } from './exit.ts'
 import { version } from '../node/package.ts'
 import { createTerminal } from './terminal.ts'
@@ -79,6 +80,7 @@ addSaga(program)
 addLock(program)
 addQueue(program)
 addDoctor(program)
+addVersion(program)
 
 try {
   await program.parseAsync(withProgramArguments(process.argv.slice(2)), { from: 'user' })

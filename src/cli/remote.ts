@@ -86,3 +86,14 @@ function problemError(options: RemoteOptions, path: string, status: number, docu
     hint,
   )
 }
+
+/** A node takes the tenant from who is calling, so `--tenant` would act for another tenant than it names. Throws 'usage'. */
+export function refuseTenant(tenant: string | undefined): void {
+  if (tenant === undefined || tenant === 'default') return
+  throw new CliError(
+    exitCodes.usage,
+    'usage',
+    'A client cannot name its own tenant to a node.',
+    "In place of --tenant, send what `identify` of the app knows a caller by, such as -H 'Authorization: Bearer …'.",
+  )
+}

@@ -122,7 +122,8 @@ async function announce(terminal: Terminal, { link }: Node, url: string, queue: 
     ...(queue === null ? {} : { queue }),
     commands,
     queries,
-    recovered,
+    // `queued` is the deprecated name.
+    recovered: { ...recovered, queued: recovered.waiting },
     readyMs: Math.round(readyMs),
     version,
   })

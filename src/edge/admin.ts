@@ -55,7 +55,9 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
 
   fastify.get('/status', async () => {
     const [{ name, dataDir }, status] = await Promise.all([link.describe(), link.operations.status()])
-    return { app: name, pid: process.pid, node: process.version, dataDir, ...status }
+    // `queued` and `queuedBytes` are the deprecated names.
+    const counts = { ...status.counts, queued: status.counts.waiting, queuedBytes: status.counts.waitingBytes }
+    return { app: name, pid: process.pid, node: process.version, dataDir, ...status, counts }
   })
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-letters', async ({ query }) => {
     const after = wholeNumber('after', query['after'] ?? '0', Number.MAX_SAFE_INTEGER)

@@ -10,6 +10,7 @@
  * back, and no promise.
  */
 import type { FastifyReply, FastifyRequest } from 'fastify'
+import { refuseNamedTenant } from '../deprecated/edge/tenant.ts'
 import type { Caller, CommandAddress, Sender, Settled, Taken } from '../link/contract.ts'
 import { answerLimit } from '../std/answer-limit.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -36,6 +37,7 @@ function send(edge: Edge, request: CommandRequest, reply: FastifyReply, sender: 
   const command = request.params.name
   const preference = readPrefer(headers['prefer'], edge.limits)
   edge.refuseWhenDraining()
+  refuseNamedTenant(headers, edge.link)
   if (request.body instanceof LineBody) {
     const { stream } = request.body
     // One answer is better than the same problem for every line.

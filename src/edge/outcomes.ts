@@ -1,5 +1,6 @@
 /** GET /outcomes/:command/:id: the stored outcome, or that the command still waits. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
+import { refuseNamedTenant } from '../deprecated/edge/tenant.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { outcomeReply, pendingReply } from './answers.ts'
 import type { Edge } from './edge.ts'
@@ -15,6 +16,7 @@ export function getOutcome(edge: Edge) {
     reply.header('cache-control', 'no-store').header('vary', 'accept')
     try {
       const { tenant } = await edge.senders.of(request)
+      refuseNamedTenant(headers, edge.link)
       const known = await edge.link.outcome({ command, tenant, id })
       if (known.state === 'unknown')
         throw new HeadraceError(

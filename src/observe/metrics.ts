@@ -6,6 +6,7 @@
  * with the unit; label values are names of the app, never input of a caller.
  */
 import { collectDefaultMetrics, Gauge, Registry } from 'prom-client'
+import { addOldMetrics } from '../deprecated/observe/metrics.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import type { OwnerStatus } from '../link/contract.ts'
 import type { AppEventName } from './app-events.ts'
@@ -49,6 +50,7 @@ export function createMetrics(source: MetricsSource): Metrics {
     cache.close,
   ]
   const show = stateGauges(registry)
+  addOldMetrics(registry)
   new Gauge({ name: 'headrace_batch_commands_max', help: 'Commands that one batch may have.', registers: [registry] }).set(
     source.options.batchCommandsMax,
   )

@@ -1,5 +1,6 @@
 /** `headrace load`: sends many commands and queries to a running node and tells what became of them. */
 import { type Command, Option } from 'commander'
+import { addOldLoadFlags } from '../../deprecated/cli/load.ts'
 import { act } from '../action.ts'
 import { exitCodesHelp } from '../exit.ts'
 import { address, headerOption, lengthOfTime, share, wholeNumber } from '../flags.ts'
@@ -20,13 +21,13 @@ from then, also for those that had to wait for a slow answer (open loop).
 
 With --query each command is followed by so many queries, over the same
 connections. Their parameters are drawn like the inputs, but anew: those members
-that the query has. Without a command there are queries alone.
+that the query has; or by --query-input. Without a command there are queries alone.
 
 The report puts what the node measured of itself (/metrics) beside what models
 say: hit ratio of the cache, and what it leaves to the databases; batches, wait
 and depth of the queue. Under overload there is no steady state, and it says so.
 
-For 30 s a command that got no answer, or 429 or 503, is sent again with the same
+A command that got no answer, or 429 or 503, is sent again with the same
 Idempotency-Key; the server applies each of them once.
 
 Examples:
@@ -51,7 +52,7 @@ function addresses(text: string, before: readonly string[]): readonly string[] {
 }
 
 export function addLoad(program: Command): void {
-  program
+  const command = program
     .command('load')
     .description('send many commands and queries and tell what became of them')
     .argument('[command]', 'the name of the command, such as order.buy')
@@ -66,6 +67,7 @@ export function addLoad(program: Command): void {
     .option('--generator <file>', 'a module that makes the inputs')
     .option('--from <file>', 'a file of inputs, one a line; - is standard input')
     .option('--query <name>', 'a query to ask beside the command, or alone, such as stock.left')
+    .option('--query-input <template>', 'an expression that gives its parameters (those of the inputs)')
     .option('--queries-per-command <n>', 'how many for each command (1)', wholeNumber(1, 10_000))
     .option(
       '-n, --requests <n>',
@@ -78,9 +80,15 @@ export function addLoad(program: Command): void {
     .option('--repeat <share>', 'share of commands that are sent twice with the same Idempotency-Key, such as 0.1', share, 0)
     .option('--bulk [lines]', 'send NDJSON, this many commands in a request (500)', wholeNumber(1, 1_000_000))
     .option('--seed <n>', 'seed of everything random in the inputs and the repeats', wholeNumber(0))
+    .option('--id-prefix <text>', 'what the Idempotency-Keys begin with (random)')
+    .addOption(
+      new Option('--retry-for <time>', 'how long a command without an answer is sent again').argParser(lengthOfTime).default(30_000, '30s'),
+    )
+    .addOption(new Option('--timeout <time>', 'longest wait for an answer').argParser(lengthOfTime).default(60_000, '60s'))
     .option('--json', 'the summary as one JSON object')
     .addHelpText('after', help)
     .action(
       act<LoadFlags>(async ({ terminal, options, words }) => (await import('../load/run.ts')).load(terminal, options, words[0] ?? null)),
     )
+  addOldLoadFlags(command)
 }

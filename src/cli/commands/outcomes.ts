@@ -4,7 +4,7 @@ import { act } from '../action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { address, type HeaderFields, headerOption } from '../flags.ts'
 import { localOutcome } from '../home-reader.ts'
-import { askNodeJson, defaultUrl } from '../remote.ts'
+import { askNodeJson, defaultUrl, refuseTenant } from '../remote.ts'
 import { table } from '../terminal.ts'
 
 interface Options {
@@ -50,6 +50,8 @@ export function addOutcomes(program: Command): void {
     .action(
       act<Options>(async ({ terminal, options, words }) => {
         const [command = '', id = ''] = words
+        // With -H the caller is known, and --tenant has no meaning.
+        if (options.data === undefined && options.header === undefined) refuseTenant(options.tenant)
         const outcome = options.data === undefined ? await ask(options, command, id) : await look(options.data, options, command, id)
         terminal.document(outcome)
         const style = outcome.status === 'committed' ? 'green' : outcome.status === 'failed' ? 'red' : 'yellow'

@@ -58,7 +58,8 @@ const listHelp = `
   growth/s  RabbitMQ: what waits now and did not before, a second
   consumed  partitions that a consumer has, of all
 
-RabbitMQ counts what it has delivered to a consumer as gone, and tells no ages.
+RabbitMQ counts what it has delivered to a consumer as gone, and tells ages only
+with --ages.
 
 Examples:
   headrace queue ls --url ./queue.sqlite --partitions
@@ -119,6 +120,8 @@ export function addQueue(program: Command): void {
     .addOption(
       new Option('--interval <time>', 'between the two looks that tell rates; 0 looks once').argParser(lengthOfTime).default(1_000, '1s'),
     )
+    .option('--ages', 'RabbitMQ: look at messages that nobody consumes, to tell how old the oldest is')
+    .option('--watch', 'look again and again, until it is interrupted')
     .addHelpText('after', listHelp)
     .action(
       act<ListFlags>(async ({ terminal, options, words: [topic] }) => (await import('../queues/list.ts')).list(terminal, options, topic)),

@@ -34,7 +34,7 @@ export async function inputsOf({ input, generator, from }: InputFlags, random: R
       given === 0 ? 'Where do the inputs come from?' : 'The inputs come from one place.',
       'Give one of --input, --generator and --from.',
     )
-  if (input !== undefined) return expressionInputs(input, random)
+  if (input !== undefined) return expressionInputs('--input', input, random)
   if (generator !== undefined) return generated(`The generator ${generator}`, await generatorOf(generator), random)
   const file = from ?? '-'
   if (file !== '-' && !existsSync(file)) throw new CliError(exitCodes.usage, 'file-missing', `There is no file ${file}.`)
@@ -42,14 +42,14 @@ export async function inputsOf({ input, generator, from }: InputFlags, random: R
 }
 
 /** Inputs from the text of a JavaScript expression over `i` and `random`, which JSON is, too. Throws 'input-invalid'. */
-function expressionInputs(text: string, random: Random): NextInput {
+export function expressionInputs(flag: string, text: string, random: Random): NextInput {
   try {
-    return generated('--input', new Function('i', 'random', `return (${text}\n)`) as Generator, random)
+    return generated(flag, new Function('i', 'random', `return (${text}\n)`) as Generator, random)
   } catch (error) {
     throw new CliError(
       exitCodes.usage,
       'input-invalid',
-      `--input is no expression: ${errorMessage(error)}.`,
+      `${flag} is no expression: ${errorMessage(error)}.`,
       'Such as { sku: "sku-" + random.zipf(100), quantity: 1 }',
     )
   }

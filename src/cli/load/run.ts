@@ -1,13 +1,15 @@
 /** Runs a load and shows it: what `headrace load` does. */
 import { randomBytes } from 'node:crypto'
+import { type OldLoadFlags, withoutOldLoadFlags } from '../../deprecated/cli/load.ts'
 import { createRandom, type Random } from '../../std/random.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { HeaderFields } from '../flags.ts'
 import { showProgress } from '../progress.ts'
+import { refuseTenant } from '../remote.ts'
 import { count, counted, duration, type Terminal } from '../terminal.ts'
 import { cacheFigures } from './cache-figures.ts'
 import { type LoadEnd, runLoad } from './engine.ts'
-import { type InputFlags, inputsOf, type NextInput } from './inputs.ts'
+import { expressionInputs, type InputFlags, inputsOf, type NextInput } from './inputs.ts'
 import { NodeWatch, type Observation } from './node-watch.ts'
 import { type NodesFigures, NodesWatch } from './nodes.ts'
 import { type DescribedQuery, probe } from './probe.ts'
@@ -19,11 +21,12 @@ import { bulkSender, mixedSender, querySender, type Sender, singleSender } from 
 import { isClean, isReadClean, Tally } from './tally.ts'
 import { createTransport, type Transport } from './transport.ts'
 
-export interface LoadFlags extends InputFlags {
+export interface LoadFlags extends InputFlags, OldLoadFlags {
   /** One, or one for each node. */
   readonly url: readonly string[]
   readonly header?: HeaderFields
   readonly query?: string
+  readonly queryInput?: string
   readonly queriesPerCommand?: number
   readonly requests?: number
   readonly duration?: number
@@ -32,14 +35,15 @@ export interface LoadFlags extends InputFlags {
   readonly repeat: number
   readonly bulk?: number | true
   readonly seed?: number
+  readonly idPrefix?: string
+  /** How long a command without an answer is sent again, in milliseconds. */
+  readonly retryFor: number
+  /** Longest wait for an answer, in milliseconds. */
+  readonly timeout: number
 }
 
 const defaultRequests = 10_000
 const defaultBulk = 500
-/** How long a command without an answer is sent again, in milliseconds. */
-const retryForMs = 30_000
-/** Longest wait for an answer, in milliseconds. */
-const requestTimeoutMs = 60_000
 
 /** What is sent, and in what order: so many queries after each command, or one of the two alone. */
 interface Mix {
@@ -50,13 +54,15 @@ interface Mix {
 }
 
 /** Resolves with the exit code. */
-export async function load(terminal: Terminal, options: LoadFlags, command: string | null): Promise<number> {
+export async function load(terminal: Terminal, flags: LoadFlags, command: string | null): Promise<number> {
+  refuseTenant(flags.tenant)
+  const options = withoutOldLoadFlags(flags)
   const mix = mixOf(options, command)
   const seed = options.seed ?? randomBytes(4).readUInt32BE()
   const random = createRandom(seed)
   const inputs = command === null ? null : await inputsOf(options, random.fork('inputs'))
   const parameters = mix.query === null ? null : await parametersOf(options, mix, random.fork('queries'))
-  const prefix = randomBytes(6).toString('base64url')
+  const prefix = options.idPrefix ?? randomBytes(6).toString('base64url')
   const bulk = options.bulk === true ? defaultBulk : options.bulk
   const requests = options.requests ?? (options.duration === undefined && options.from === undefined ? defaultRequests : undefined)
   const each = command === null ? 1 : 1 + mix.perCommand
@@ -65,7 +71,7 @@ export async function load(terminal: Terminal, options: LoadFlags, command: stri
     createTransport({
       urls,
       connections,
-      requestTimeoutMs,
+      requestTimeoutMs: options.timeout,
       ...(options.header === undefined ? {} : { headers: options.header }),
     })
   // Looks at the node do not wait behind its load.
@@ -108,7 +114,7 @@ export async function load(terminal: Terminal, options: LoadFlags, command: stri
       rate: options.rate === undefined ? undefined : options.rate * each,
       repeat: options.repeat,
       random,
-      retryForMs,
+      retryForMs: options.retryFor,
       signal: stop.signal,
       onAnswer: (answered) => (answered.job.kind === 'query' ? readTally : tally).add(answered),
       onRetry: (answer, { kind }) => (kind === 'query' ? readTally : tally).retry(answer),
@@ -157,6 +163,7 @@ function conclude(terminal: Terminal, options: LoadFlags, ended: Ended): boolean
     command,
     query,
     queriesPerCommand: mix.perCommand,
+    url: options.url[0],
     urls: options.url,
     loop: options.rate === undefined ? 'closed' : 'open',
     connections: options.connections,
@@ -185,26 +192,22 @@ function conclude(terminal: Terminal, options: LoadFlags, ended: Ended): boolean
   return ok
 }
 
-function mixOf({ query, queriesPerCommand, bulk }: LoadFlags, command: string | null): Mix {
+function mixOf({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, command: string | null): Mix {
   const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
   if (command === null && query === undefined)
     throw usage('What is to be sent?', 'Name a command, such as order.buy, or --query stock.left.')
-  if (query === undefined && queriesPerCommand !== undefined) throw usage('Which query?', 'Name it: --query stock.left.')
+  if (query === undefined && (queryInput ?? queriesPerCommand) !== undefined) throw usage('Which query?', 'Name it: --query stock.left.')
   if (query !== undefined && bulk !== undefined)
     throw usage('--bulk and --query do not go together.', 'Queries are asked one by one: run two loads side by side.')
   if (command === null && queriesPerCommand !== undefined) throw usage('For each of which commands?', 'Name one, such as order.buy.')
   return { command, query: query ?? null, perCommand: query === undefined || command === null ? 0 : (queriesPerCommand ?? 1) }
 }
 
-/** The parameters of queries come from where the inputs come from, drawn anew. */
+/** The parameters of queries come from an expression of their own, or from where the inputs come from, drawn anew. */
 async function parametersOf(options: LoadFlags, { command }: Mix, random: Random): Promise<NextInput> {
+  if (options.queryInput !== undefined) return expressionInputs('--query-input', options.queryInput, random)
   if (command !== null && options.from !== undefined)
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
-      'The lines of --from are the commands, and no queries.',
-      'Run two loads side by side, or draw the inputs with --input.',
-    )
+    throw new CliError(exitCodes.usage, 'usage', 'The lines of --from are the commands, and no queries.', 'Give --query-input.')
   return inputsOf(options, random)
 }
 

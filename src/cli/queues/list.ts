@@ -4,30 +4,45 @@ import { pause } from '../../std/backoff.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { type Align, count, counted, duration, table, type Terminal } from '../terminal.ts'
 import { openTopics, type QueueFlags, withQueues } from './engine.ts'
-import { type GroupRow, groupRows, type Look, look, type PartitionRow, partitionRows, type Rates } from './look.ts'
+import { type GroupRow, groupRows, type Look, look, type PartitionRow, partitionRows, type Rates, withAges } from './look.ts'
 
 export interface ListFlags extends QueueFlags {
   readonly group?: readonly string[]
   readonly partitions?: boolean
   /** Between two looks, in milliseconds; 0 looks once, and tells no rates. */
   readonly interval: number
+  readonly watch?: boolean
+  /** Finds out by a look at messages how old they are, where the engine does not tell. */
+  readonly ages?: boolean
 }
+
+/** Shortest time between two looks of `--watch`, in milliseconds. */
+const watchMsMin = 100
+const clearScreen = '\u001b[H\u001b[2J'
 
 /** Resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags, name: string | undefined): Promise<number> {
-  const { interval, group: only = [] } = flags
+  const { interval, watch = false, group: only = [] } = flags
+  if (watch && interval < watchMsMin)
+    throw new CliError(exitCodes.usage, 'usage', `--watch needs an --interval of at least ${watchMsMin}ms.`)
   return withQueues(flags, async (engine) => {
     const topics = await openTopics(engine, name, only)
     await mustHave(topics, only)
     let before: Look | null = null
     let now = await look(engine, topics, only)
-    if (interval > 0 && now.groups.length > 0) {
-      await pause(interval)
-      before = now
-      now = await look(engine, topics, only)
+    for (;;) {
+      if (interval > 0 && now.groups.length > 0) {
+        await pause(interval)
+        before = now
+        now = await look(engine, topics, only)
+      }
+      const rows = partitionRows(flags.ages === true ? await withAges(topics, now) : now, before)
+      // In a pipe, one table comes after the other.
+      if (watch && !terminal.json && process.stdout.isTTY) process.stdout.write(clearScreen)
+      show(terminal, rows, flags.partitions === true)
+      if (!watch || rows.length === 0) return exitCodes.ok
+      terminal.print()
     }
-    show(terminal, partitionRows(now, before), flags.partitions === true)
-    return exitCodes.ok
   })
 }
 
@@ -45,7 +60,8 @@ async function mustHave(topics: readonly QueueTopic[], only: readonly string[]):
 
 function show(terminal: Terminal, rows: readonly PartitionRow[], perPartition: boolean): void {
   const groups = groupRows(rows)
-  for (const row of perPartition ? rows : groups) terminal.document(row)
+  // Of a partition, `leased` is the deprecated form of `leases`.
+  for (const row of perPartition ? rows.map((each) => ({ ...each, leased: each.leases > 0 })) : groups) terminal.document(row)
   if (rows.length === 0) {
     terminal.print('No topic was declared there.')
     return

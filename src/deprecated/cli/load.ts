@@ -1,0 +1,35 @@
+/** The old flags of `headrace load`, and its old templates. The help does not list them. */
+import { type Command, Option } from 'commander'
+import { warnDeprecated } from '../../std/deprecation.ts'
+import { templateAsExpression } from './template.ts'
+
+export interface OldLoadFlags {
+  readonly prefer?: string
+  readonly tenant?: string
+}
+
+interface Replaced extends OldLoadFlags {
+  input?: string
+  queryInput?: string
+  header?: Readonly<Record<string, string>>
+}
+
+export function addOldLoadFlags(command: Command): void {
+  for (const flags of ['--prefer <value>', '--tenant <name>']) command.addOption(new Option(flags).hideHelp())
+}
+
+/** The flags as they are written today. */
+export function withoutOldLoadFlags<Flags extends Replaced>(given: Flags): Flags {
+  const flags = { ...given }
+  if (given.prefer !== undefined) {
+    warnDeprecated(`--prefer of headrace load is now -H 'Prefer: ${given.prefer}'.`)
+    flags.header = { prefer: given.prefer, ...given.header }
+  }
+  for (const name of ['input', 'queryInput'] as const) {
+    const expression = templateAsExpression(given[name] ?? '')
+    if (expression === null) continue
+    warnDeprecated(`The inputs of headrace load are JavaScript now: write ${expression} in place of ${given[name]}.`)
+    flags[name] = expression
+  }
+  return flags
+}

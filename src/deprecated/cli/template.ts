@@ -1,0 +1,78 @@
+/**
+ * The old templates of `headrace load`, translated into today's JavaScript: JSON in whose texts `{ … }` is replaced.
+ *
+ *   { "sku": "s{zipf(10)}", "buyer": "b{i % 1000}", "quantity": "{random(1, 5)}" }
+ *
+ * A text that is one expression and nothing else becomes its value. `{{` and `}}` stand for braces. `/` rounds down.
+ */
+
+/** Null unless the text is JSON, all of its `{ … }` are expressions, and one of them varies: other JSON means itself. */
+export function templateAsExpression(template: string): string | null {
+  const sources: string[] = []
+  const translated = (source: string): string => {
+    sources.push(source)
+    return expressionOf(source)
+  }
+  const textOf = (text: string): string => {
+    const alone = /^\{([^{}]*)\}$/.exec(text)?.[1]
+    if (alone !== undefined) return translated(alone)
+    const pieces = text.split(/(\{\{|\}\}|\{[^{}]*\})/).map((piece, at) => {
+      if (at % 2 === 0) return JSON.stringify(piece)
+      return piece === '{{' || piece === '}}' ? JSON.stringify(piece[0]) : translated(piece.slice(1, -1))
+    })
+    return pieces.join(' + ')
+  }
+  const valueIn = (value: unknown): string => {
+    if (typeof value === 'string') return textOf(value)
+    if (Array.isArray(value)) return `[${value.map(valueIn).join(', ')}]`
+    if (typeof value !== 'object' || value === null) return JSON.stringify(value)
+    const members = Object.entries(value).map(([name, member]) => `${JSON.stringify(name)}: ${valueIn(member)}`)
+    return `{ ${members.join(', ')} }`
+  }
+  try {
+    const expression = valueIn(JSON.parse(template))
+    return sources.some((source) => /\b(?:i|random|zipf|pick)\b/.test(source)) ? expression : null
+  } catch {
+    return null
+  }
+}
+
+const calls: Readonly<Record<string, (values: readonly string[]) => string>> = {
+  random: (values) => `random.between(${values.join(', ')})`,
+  zipf: (values) => `random.zipf(${values.join(', ')})`,
+  // Only the value that is picked may draw, or a seed would give other inputs than it did.
+  pick: (values) => `random.pick([${values.map((value) => `() => ${value}`).join(', ')}])()`,
+}
+
+/** Throws a SyntaxError for what is not arithmetic over `i`, numbers, 'texts' and `calls`. */
+function expressionOf(source: string): string {
+  const tokens: string[] = source.match(/\d+(?:\.\d+)?|'[^']*'|[A-Za-z]+|\S/g) ?? []
+  const take = (...signs: string[]): string | undefined => (signs.includes(tokens[0] ?? '') ? tokens.shift() : undefined)
+  const chain = (signs: string[], part: () => string): string => {
+    let left = part()
+    for (let sign = take(...signs); sign !== undefined; sign = take(...signs))
+      left = `${sign === '/' ? 'Math.floor' : ''}(${left} ${sign} ${part()})`
+    return left
+  }
+  const sum = (): string => chain(['+', '-'], () => chain(['*', '/', '%'], factor))
+  const closed = (text: string): string => {
+    if (take(')') === undefined) throw new SyntaxError(`')' is missing in {${source}}`)
+    return text
+  }
+  function factor(): string {
+    const token = tokens.shift() ?? ''
+    if (token === '-') return `(-${factor()})`
+    if (token === '(') return closed(sum())
+    if (token === 'i') return token
+    if (/^\d/.test(token)) return String(Number(token))
+    if (/^'.*'$/s.test(token)) return JSON.stringify(token.slice(1, -1))
+    const call = Object.hasOwn(calls, token) ? calls[token] : undefined
+    if (call === undefined || take('(') === undefined) throw new SyntaxError(`{${source}} has '${token}' where a value is expected`)
+    const values = [sum()]
+    while (take(',') !== undefined) values.push(sum())
+    return closed(call(values))
+  }
+  const expression = sum()
+  if (tokens.length > 0) throw new SyntaxError(`{${source}} has '${tokens[0]}' where it should end`)
+  return expression
+}
