@@ -1,0 +1,22 @@
+/**
+ * The build offers all that each release offered. When this fails, bring back what it names. Only what was closed for
+ * safety, or a wrong result that was corrected, goes into `<release>/surface/exceptions.txt`, with its reason.
+ */
+import { beforeAll, expect, test } from 'vitest'
+import { root } from '../structure/tree.ts'
+import { releases } from './releases.ts'
+import { complaints } from './surface/exceptions.ts'
+import { factBreaks, type Facts, factsOf } from './surface/facts.ts'
+import { recorded } from './surface/recorded.ts'
+import { typeBreaks } from './surface/types.ts'
+
+let today: Facts
+beforeAll(async () => {
+  today = await factsOf(root)
+})
+
+test.each(releases)('all that %s offered is still there', (release) => {
+  const { types, facts, exceptions } = recorded(release)
+  const breaks = [...typeBreaks(types, root, exceptions), ...factBreaks(facts, today)]
+  expect(complaints(release, breaks, exceptions).join('\n')).toBe('')
+})

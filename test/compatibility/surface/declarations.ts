@@ -1,0 +1,152 @@
+/**
+ * The types of a built package as one text: the declarations that its entries
+ * reach, without comments and private members, and what each entry exports.
+ *
+ *   declare module 'released' { interface Lock { … } function createLocks(…): Locks }
+ *   declare module 'released:headrace/lock' { export { createLocks, type Lock } from 'released' }
+ *
+ * The text is TypeScript, so the compiler that reads today's types reads it too.
+ */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import ts from 'typescript'
+
+export const entryPrefix = 'released:'
+
+type Target = string | { readonly default?: string }
+
+/** The file of types of each entry, by the name under which users import the entry. */
+export function entriesOf(folder: string): Map<string, string> {
+  const { name, exports } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+    name: string
+    exports: Record<string, Target>
+  }
+  return new Map(
+    Object.entries(exports).flatMap(([path, target]) =>
+      typeof target === 'string' ? [] : [[name + path.slice(1), join(folder, String(target.default).replace(/\.js$/, '.d.ts'))]],
+    ),
+  )
+}
+
+const options: ts.CompilerOptions = {
+  target: ts.ScriptTarget.ES2023,
+  lib: ['lib.es2023.d.ts', 'lib.esnext.disposable.d.ts'],
+  module: ts.ModuleKind.NodeNext,
+  strict: true,
+  noEmit: true,
+}
+
+/** Files of packages are parsed once: that is most of the time. */
+const parsed = new Map<string, ts.SourceFile | undefined>()
+
+/** The entries of a package and, beside them, a file that is only in memory. */
+export function programOf(folder: string, beside: { readonly name: string; readonly text: string } | null = null): ts.Program {
+  const host = ts.createCompilerHost(options)
+  const read = host.getSourceFile
+  host.jsDocParsingMode = ts.JSDocParsingMode.ParseNone
+  host.getCurrentDirectory = () => folder
+  host.getSourceFile = (name, version) => {
+    if (name === beside?.name) return ts.createSourceFile(name, beside.text, version)
+    if (!name.includes('/node_modules/')) return read(name, version)
+    if (!parsed.has(name)) parsed.set(name, read(name, version))
+    return parsed.get(name)
+  }
+  const types = ts.sys.directoryExists(join(folder, 'node_modules/@types/node')) ? ['node'] : []
+  return ts.createProgram([...entriesOf(folder).values(), ...(beside === null ? [] : [beside.name])], { ...options, types }, host)
+}
+
+export function moduleOf(program: ts.Program, file: string): ts.Symbol | undefined {
+  const source = program.getSourceFile(file)
+  return source && program.getTypeChecker().getSymbolAtLocation(source)
+}
+
+export const resolved = (checker: ts.TypeChecker, symbol: ts.Symbol): ts.Symbol =>
+  symbol.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(symbol) : symbol
+
+/** Whether a program can use the export at run time: `export type { AClass }` is no value. */
+export const isValueOf = (checker: ts.TypeChecker, module: ts.Symbol, name: string): boolean =>
+  checker.getPropertiesOfType(checker.getTypeOfSymbol(module)).some((each) => each.name === name)
+
+export const isForeign = (node: ts.Node): boolean => node.getSourceFile().fileName.includes('/node_modules/')
+
+export function isPrivate(node: ts.Declaration): boolean {
+  const name = ts.getNameOfDeclaration(node)
+  return (name !== undefined && ts.isPrivateIdentifier(name)) || (ts.getCombinedModifierFlags(node) & ts.ModifierFlags.Private) !== 0
+}
+
+const statementOf = (node: ts.Node): ts.Node => (ts.isVariableDeclaration(node) ? node.parent.parent : node)
+
+export function declarationsOf(folder: string): string {
+  const program = programOf(folder)
+  const checker = program.getTypeChecker()
+  const names = new Map<ts.Symbol, string>()
+  const imports = new Set<string>()
+
+  /** Files have names of their own, and here they share one scope with each other and with the globals. */
+  function nameOf(symbol: ts.Symbol): string {
+    const isTaken = (name: string): boolean =>
+      [...names.values()].includes(name) || checker.resolveName(name, undefined, ts.SymbolFlags.All, false) !== undefined
+    let name = names.get(symbol)
+    for (let count = 1; name === undefined; count++) {
+      const candidate = count === 1 ? symbol.name : `${symbol.name}$${count}`
+      if (!isTaken(candidate)) name = candidate
+    }
+    names.set(symbol, name)
+    return name
+  }
+
+  function nameAt(node: ts.Identifier): string {
+    const symbol = checker.getSymbolAtLocation(node)
+    if (symbol === undefined) return node.text
+    const target = resolved(checker, symbol)
+    const declaration = target.declarations?.[0]
+    if (declaration === undefined) return node.text
+    if (!isForeign(declaration)) return ts.isSourceFile(statementOf(declaration).parent) ? nameOf(target) : node.text
+    const imported = symbol.declarations?.[0]
+    const from = imported && !isForeign(imported) ? ts.findAncestor(imported, ts.isImportDeclaration) : undefined
+    if (imported === undefined || from === undefined) return node.text
+    const name = nameOf(ts.isImportSpecifier(imported) && !target.name.includes('=') && target.name !== 'default' ? target : symbol)
+    const clause = ts.isImportSpecifier(imported)
+      ? `{ ${(imported.propertyName ?? imported.name).text} as ${name} }`.replace(`{ ${name} as `, '{ ')
+      : `${ts.isNamespaceImport(imported) ? '* as ' : ''}${name}`
+    imports.add(`import ${clause} from '${(from.moduleSpecifier as ts.StringLiteral).text}';`)
+    return name
+  }
+
+  const printer = ts.createPrinter({ removeComments: true })
+  const { factory } = ts
+  function visit(node: ts.Node): ts.Node | undefined {
+    if (ts.isIdentifier(node)) return factory.createIdentifier(nameAt(node))
+    if (node.kind === ts.SyntaxKind.ExportKeyword || node.kind === ts.SyntaxKind.DeclareKeyword) return undefined
+    // A private constructor stays: without it the class would get a public one.
+    if (ts.isClassElement(node) && !ts.isConstructorDeclaration(node) && isPrivate(node)) return undefined
+    const copy = ts.visitEachChild(node, visit, undefined)
+    if (!ts.isImportTypeNode(copy) || copy.qualifier === undefined || !copy.argument.getText().includes('./')) return copy
+    return copy.isTypeOf
+      ? factory.createTypeQueryNode(copy.qualifier, copy.typeArguments)
+      : factory.createTypeReferenceNode(copy.qualifier, copy.typeArguments)
+  }
+
+  const entries = [...entriesOf(folder)].map(([entry, file]) => {
+    const module = moduleOf(program, file)
+    if (module === undefined) throw new Error(`${file} is missing: the package is not built.`)
+    const exported = checker.getExportsOfModule(module).map((symbol) => {
+      const name = nameOf(resolved(checker, symbol))
+      return `${isValueOf(checker, module, symbol.name) ? '' : 'type '}${name}${name === symbol.name ? '' : ` as ${symbol.name}`},`
+    })
+    return moduleText(entryPrefix + entry, ['export {', ...exported.sort().map((line) => `  ${line}`), "} from 'released';"])
+  })
+  const declarations = new Map<string, string[]>()
+  // Printing a declaration adds those that it names to the map, and the loop comes to them.
+  for (const [symbol, name] of names) {
+    const own = (symbol.declarations ?? []).filter((node) => !isForeign(node) && !ts.findAncestor(node, ts.isImportDeclaration))
+    const printed = own.map((node) => printer.printNode(ts.EmitHint.Unspecified, visit(statementOf(node)) as ts.Node, node.getSourceFile()))
+    declarations.set(name, printed)
+  }
+  const lines = [...declarations.keys()].sort().flatMap((name) => (declarations.get(name) ?? []).flatMap((text) => text.split('\n')))
+  const body = lines.map((line) => line.replace(/^(?: {4})+/, (indent) => indent.slice(indent.length / 2)))
+  return [...entries, moduleText('released', [...[...imports].sort(), ...body])].join('')
+}
+
+const moduleText = (name: string, lines: readonly string[]): string =>
+  `declare module '${name}' {\n${lines.map((line) => `  ${line}\n`).join('')}}\n`

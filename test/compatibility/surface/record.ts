@@ -1,0 +1,35 @@
+/**
+ * Records the surface of a release, once:
+ *
+ *   npx headrace run test/compatibility/surface/record.ts <release>
+ *
+ * The release must be in `releases.ts`, and PostgreSQL and MariaDB must be installed.
+ */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { startMariadb, startPostgres } from '../../../src/testing/servers/index.ts'
+import { checkoutOf, releases } from '../releases.ts'
+import { declarationsOf } from './declarations.ts'
+import { factsOf, factsText } from './facts.ts'
+import { typeBreaks } from './types.ts'
+
+const release = releases.find((each) => each === process.argv[2])
+if (release === undefined) throw new Error(`Name one of the releases in releases.ts: ${releases.join(', ')}.`)
+const checkout = checkoutOf(release)
+const folder = join(import.meta.dirname, '..', release, 'surface')
+mkdirSync(folder, { recursive: true })
+
+const types = declarationsOf(checkout)
+const unlike = typeBreaks(types, checkout)
+if (unlike.length > 0) throw new Error(`The record does not fit the build that it was made of:\n${unlike.join('\n')}`)
+writeFileSync(join(folder, 'types.txt'), types)
+writeFileSync(join(folder, 'facts.txt'), factsText(await factsOf(checkout)))
+writeFileSync(join(folder, 'exceptions.txt'), '', { flag: 'a' })
+
+const servers = await Promise.all([startPostgres(), startMariadb()])
+try {
+  writeFileSync(join(folder, 'server-tables.txt'), factsText(await factsOf(checkout, servers[0].url, servers[1].url)))
+} finally {
+  await Promise.all(servers.map((server) => server.stop()))
+}
+console.log(`Recorded in ${folder}`)

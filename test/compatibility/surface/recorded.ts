@@ -1,0 +1,18 @@
+/** The files that `record.ts` has written for a release. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Release } from '../releases.ts'
+import { exceptionsIn } from './exceptions.ts'
+import { factsIn } from './facts.ts'
+
+export function recorded(release: Release) {
+  const read = (name: string): string => readFileSync(join(import.meta.dirname, '..', release, 'surface', name), 'utf8')
+  const exceptions = exceptionsIn(read('exceptions.txt'))
+  const isAboutServers = (line: string): boolean => /^table \S+ in (?:PostgreSQL|MySQL)/.test(line)
+  return {
+    types: read('types.txt'),
+    facts: factsIn(read('facts.txt')),
+    exceptions: exceptions.filter((line) => !isAboutServers(line)),
+    servers: { facts: factsIn(read('server-tables.txt')), exceptions: exceptions.filter(isAboutServers) },
+  }
+}
