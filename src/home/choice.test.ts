@@ -15,7 +15,7 @@ import { homesIn } from './sqlite/look.ts'
 const schema = 'create table if not exists item (position bigint primary key not null)'
 
 /** Starts an app that names no home, sends it a command, and answers the position of its outcome. */
-async function send(dataDir: string, given: readonly (string | DatabaseHandle)[], id: string): Promise<number> {
+async function send(dataDir: string, given: readonly (string | DatabaseHandle)[], id: string, name = 'unit'): Promise<number> {
   const databases = Object.fromEntries(given.map((each, at) => [at, typeof each === 'string' ? sqlite(each, { schema }) : each]))
   const put = command('item.put', {
     input: z.null(),
@@ -26,7 +26,7 @@ async function send(dataDir: string, given: readonly (string | DatabaseHandle)[]
       return accept()
     },
   })
-  const app = defineApp({ name: 'unit', commands: [put], dataDir })
+  const app = defineApp({ name, commands: [put], dataDir })
   try {
     await app.start()
     const outcome = await app.submit(put, null, { id })
@@ -60,18 +60,18 @@ describe('an app that names no home', () => {
 
   test.for([
     ['its home is no database of it any more', ['a'], ['a', 'b'], ['b', 'c'], /belongs to another home/],
-    ['home.sqlite is that of another app', ['a', 'b'], ['a', 'b'], ['c', 'd'], /home of an app with other databases \(a, b\)/],
+    ['home.sqlite is that of another app', ['a', 'b'], ['a', 'b'], ['c', 'd'], /home of another app \(its databases: a, b\)/],
   ] as const)('is refused when %s', async ([, first, second, then, message]) => {
     const dataDir = newFolder()
     for (const files of [first, second]) await send(dataDir, files, 'one')
-    await expect(send(dataDir, then, 'one')).rejects.toThrow(message)
+    await expect(send(dataDir, then, 'one', 'other')).rejects.toThrow(message)
     expect(await send(dataDir, second, 'one')).toBe(1)
   })
 
-  test('has its only file as home beside the home.sqlite of another app', async () => {
+  test.for([[['a', 'b']], [['home']], [[]]])('has its only file as home beside the home.sqlite of an app with %j', async ([files = []]) => {
     const dataDir = newFolder()
-    await send(dataDir, ['a', 'b'], 'one')
-    await send(dataDir, ['c'], 'two')
+    await send(dataDir, files, 'one')
+    await send(dataDir, ['c'], 'two', 'other')
     expect(homes(dataDir)).toEqual(['c.sqlite', 'home.sqlite'])
   })
 
@@ -108,6 +108,13 @@ describe('an app that names no home', () => {
     test('keeps home.sqlite when a file is added, also beside a database that is named home', async () => {
       const servers = [await server('home'), await server('other')]
       await mustKeep(servers, [...servers, 'a'], 'home.sqlite')
+    })
+
+    test('takes no home.sqlite of another app for a database of the same name, nor for want of a file', async () => {
+      const dataDir = newFolder()
+      await send(dataDir, [await server('main'), 'a', 'b'], 'one')
+      expect(await send(dataDir, ['main'], 'two', 'second')).toBe(1)
+      await expect(send(dataDir, [await server('left'), await server('right')], 'one', 'third')).rejects.toThrow('home of another app')
     })
 
     test('keeps home.sqlite when one PostgreSQL database is left', async () => {

@@ -1,20 +1,19 @@
 /**
  * Which database is the home of an app that names none: the one that its data
  * has. Only an app without data gets the default of its definition.
+ *
+ * Apps may share a data directory, so a `home.sqlite` there need not be ours. What
+ * proves it is the mark of one of our files, or our claim, in it or on a server.
  */
 import { existsSync } from 'node:fs'
-import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { within } from '../std/within.ts'
+import { serversBelongTo } from './claims.ts'
 import type { HomeOptions } from './contract.ts'
 import { filesOf, homeFileOf, homeServerOf } from './files.ts'
 import { examine } from './sqlite/examine.ts'
 import { type Glance, glanceAt } from './sqlite/look.ts'
 import { isBeingReplaced } from './sqlite/replacement.ts'
-import { claimOf, deploymentOf, untilItAnswers } from './take-over.ts'
-
-/** Longest wait for a connection to close, in milliseconds. */
-const closeMsMax = 500
+import { claimOf } from './take-over.ts'
 
 /** Answers as `HomeOptions.home`. Changes nothing. Throws 'data-diverged', and 'engine-unavailable' after `databaseWaitMs`. */
 export async function homeOfData(options: HomeOptions): Promise<string | null> {
@@ -30,35 +29,19 @@ export async function homeOfData(options: HomeOptions): Promise<string | null> {
   // One that cannot be read may be ours: the start says what is wrong with it.
   if (own === null && existsSync(path)) examine(file, true).reader?.close()
   if (own?.isHome !== true) return options.home
-  const server = homeServerOf(options)
-  if (!knows(own, options)) {
-    if (options.home === null && files.length > 0) throw ofAnotherApp(path, own)
-    return options.home
-  }
-  return server === undefined || (await belongsTo(own, server, options)) ? null : options.home
-}
-
-/** Apps may share a data directory: its `home.sqlite` is not theirs when it has only other databases. */
-function knows({ databases }: Glance, options: HomeOptions): boolean {
-  return databases.length === 0 || options.databases.some(({ name }) => databases.includes(name))
-}
-
-/** A database that is the only one now may have had a home in a file, beside others. Its claim tells. */
-async function belongsTo({ identity }: Glance, server: ParticipantHandle, options: HomeOptions): Promise<boolean> {
-  const participant = await server.connect({ branchesMax: 1 })
-  try {
-    const deadline = performance.now() + options.databaseWaitMs
-    const claim = await untilItAnswers(() => participant.decision(claimOf(options.app)), deadline, options.stopping)
-    return claim?.participants[0] === deploymentOf(identity)
-  } finally {
-    await within(participant.close(), closeMsMax)
-  }
-}
-
-function ofAnotherApp(path: string, { databases }: Glance): HeadraceError {
-  return new HeadraceError(
+  if (await isOurs(own, options)) return null
+  // An app that was renamed, or whose servers are new, is known by the names of its databases.
+  if (options.home !== null || options.databases.some(({ name }) => own.databases.includes(name))) return options.home
+  throw new HeadraceError(
     'data-diverged',
-    `${path} is the home of an app with other databases (${databases.join(', ')}). Give this app a data directory of its own, or name one of its files as home. Nothing was changed.`,
+    `${path} is the home of another app (its databases: ${own.databases.join(', ') || 'no others'}). Give this app a data directory of its own${files.length === 0 ? '' : ', or name one of its files as home'}. Nothing was changed.`,
     { details: { path } },
   )
+}
+
+async function isOurs({ identity, databases, claims }: Glance, options: HomeOptions): Promise<boolean> {
+  // A home before the claims has none. Without databases nothing else tells whose it is.
+  const isClaimed = claims.includes(claimOf(options.app)) || claims.length + databases.length === 0
+  // Beside a home in PostgreSQL, a start with a further database has left the file when it was refused.
+  return (isClaimed && homeServerOf(options) === undefined) || (await serversBelongTo(identity, options)) === true
 }

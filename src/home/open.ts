@@ -1,28 +1,41 @@
 /** Opens home, wherever the app has it, and the readers of its databases. */
 import { existsSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import type { ReadDatabase } from '../databases/contract.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { homeOfData } from './choice.ts'
 import type { DecidingHome, Home, HomeOptions, OpenHome, OpenReaders } from './contract.ts'
-import { appFilesOf, fileOf, filesOf, homeServerOf, isOnServer } from './files.ts'
+import { appFilesOf, fileOf, filesOf, homeFileOf, homeServerOf, isOnServer } from './files.ts'
 import type { Life, SharedHome } from './nodes-contract.ts'
+import { glanceAt } from './sqlite/look.ts'
 import { openFileReader } from './sqlite/reader.ts'
 import { openSqliteHome } from './sqlite/start.ts'
 import { withServers } from './with-servers.ts'
 
-/**
- * Before a start: finds the home of an app, unless it is `named`, and gives it what
- * the first release has left in the data directory. Answers as `HomeOptions.home`.
- */
-export async function findHome(options: HomeOptions, named: boolean, commands: readonly string[]): Promise<string | null> {
-  const home = named ? options.home : await homeOfData(options)
-  const journal = join(options.dataDir, 'journal.sqlite')
-  const isDatabase = filesOf(options).some(({ path }) => path === resolve(journal))
-  if (!isDatabase && (existsSync(journal) || existsSync(`${journal}-wal`)))
-    await (await import('./journal/take-over.ts')).takeOverJournal({ ...options, home }, commands)
+export interface HomeSeeker {
+  /** Whether the app names its home. */
+  readonly named: boolean
+  /** The names of its commands. */
+  readonly commands: readonly string[]
+  readonly outcomesMax: number
+}
+
+/** Before a start: finds the home of an app, and gives it what the first release has left in the data directory. Answers as `HomeOptions.home`. */
+export async function findHome(options: HomeOptions, { named, commands, outcomesMax }: HomeSeeker): Promise<string | null> {
+  const path = resolve(options.dataDir, 'journal.sqlite')
+  const mayHave = (existsSync(path) || existsSync(`${path}-wal`)) && !filesOf(options).some((file) => file.path === path)
+  const hasJournal = mayHave && (await (await import('./journal/whose.ts')).hasJournal(options, commands))
+  // A journal stays in a file. In PostgreSQL the app could have no further database, and the database no other app.
+  const fresh = hasJournal && homeServerOf(options) !== undefined ? null : options.home
+  const home = named ? options.home : await homeOfData({ ...options, home: fresh })
+  if (hasJournal) await (await import('./journal/take-over.ts')).takeOverJournal({ ...options, home }, outcomesMax)
   return home
+}
+
+/** The `outcomesMax` that the app had when its home took a journal over; null when it has not. */
+export function firstOutcomesMax(options: HomeOptions): number | null {
+  return homeServerOf(options) === undefined ? (glanceAt(homeFileOf(options).path)?.firstOutcomesMax ?? null) : null
 }
 
 export const openHome: OpenHome = async (options) => {

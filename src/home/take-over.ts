@@ -5,7 +5,7 @@
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { DecidingHome, HomeOptions } from './contract.ts'
-import type { PartitionEpoch, Participant } from '../databases/participant-contract.ts'
+import type { Decision, PartitionEpoch, Participant } from '../databases/participant-contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import type { Coordinator } from '../transaction/coordinator-contract.ts'
 import { homeTag } from '../transaction/gid.ts'
@@ -22,10 +22,23 @@ export function deploymentOf(identity: string): string {
     .slice(-11)}`
 }
 
-/** The name of the row that says whose a database is. */
+export const claimPrefix = 'claim_'
+
+/** The name of the row that says whose a database is. It stands among the decisions, under a name that no transaction has. */
 export function claimOf(app: string): string {
-  return `claim_${homeTag(app)}`
+  return claimPrefix + homeTag(app)
 }
+
+/** The name of such a row in a home that has taken the journal of this identity over. */
+export const journalNoteOf = (identity: string): string => `journal_${deploymentOf(identity)}`
+
+/** A row of that kind. */
+export const noteOf = (gid: string, words: readonly string[]): Decision => ({
+  gid,
+  verdict: 'abort',
+  participants: words,
+  decidedAt: Date.now(),
+})
 
 /** Makes the databases ours, ends what earlier starts left in doubt, and shuts their last statements out. */
 export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome, 'epoch'>, options: HomeOptions): Promise<PartitionEpoch> {

@@ -2,14 +2,17 @@
  * Opens an app for this process: as the one owner of a home in files, or as a
  * node among those that share a home on a server.
  */
+import type { Definition } from '../app/definition.ts'
+import { limitTable } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { Life } from '../home/nodes-contract.ts'
-import { findHome, openHome, shareHome } from '../home/open.ts'
+import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
 import { Identifier } from '../owner/identifier.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { Queries } from '../owner/queries.ts'
+import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Freshness } from './freshness.ts'
 import { Member } from './member.ts'
@@ -39,8 +42,22 @@ export interface RunningApp extends Link {
 /** Throws what home refuses with. */
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   const { definition } = options
-  const home = await findHome(homeOptions(options), definition.namesHome ?? true, [...definition.commands.keys()])
-  return openOnHome({ ...options, definition: { ...definition, home } })
+  const { outcomesMax } = definition.options
+  const given = homeOptions(options)
+  const home = await findHome(given, { named: definition.namesHome ?? true, commands: [...definition.commands.keys()], outcomesMax })
+  const isFirst = outcomesMax < limitTable.outcomesMax.default && firstOutcomesMax({ ...given, home }) === outcomesMax
+  return openOnHome({
+    ...options,
+    definition: { ...definition, home, options: isFirst ? withRoomForOutcomes(definition) : definition.options },
+  })
+}
+
+/** In the first release `outcomesMax` made room for new commands, and today it refuses them. An app that still has its value of then must not stop for it. */
+function withRoomForOutcomes({ name: app, options }: Definition): Definition['options'] {
+  const outcomesMax = limitTable.outcomesMax.default
+  const message = `outcomesMax is ${options.outcomesMax}, as it was when the oldest ids were forgotten past it. None is forgotten early now, so ${outcomesMax} applies. Remove the option, or give it another value: past that, commands are refused.`
+  tell('headrace:notice', () => ({ app, level: 'warn', message }))
+  return { ...options, outcomesMax }
 }
 
 async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {

@@ -10,6 +10,7 @@
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import { logThrown } from '../std/thrown.ts'
 import { errorTable } from '../std/error-table.ts'
+import { isSameInput } from '../std/json-digest.ts'
 import type { AppEventName } from './app-events.ts'
 
 /** The part of a pino logger that is used. */
@@ -115,7 +116,7 @@ function logCommands(app: string, logger: Logger, take: () => LeftOut | null): (
       if (batch.app !== app) return
       for (const [applied, { status, body, digest }] of batch.outcomes) {
         const { command, tenant, key } = applied.entry
-        const isReused = digest !== applied.entry.digest
+        const isReused = !isSameInput(digest, applied.entry)
         write(isReused ? 'refused' : batch.repeated.has(applied) ? 'repeated' : status, command, tenant, () => {
           const { id, code } = JSON.parse(body) as { id: string; code?: string }
           if (isReused) return { id, code: 'id-reused', reason: errorTable['id-reused'].title }

@@ -10,8 +10,9 @@
 import type { Entry, StoredOutcome } from '../home/contract.ts'
 import type { Caller } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isSameInput } from '../std/json-digest.ts'
 import type { Load } from './admission.ts'
-import { idReused, isSameInput } from './outcome.ts'
+import { idReused } from './outcome.ts'
 import { type Told, Waiter } from './waiter.ts'
 
 /** What a caller is told, when `tell` is called. */
@@ -28,7 +29,7 @@ export abstract class Awaiting extends Waiter {
   /** What the caller is to hear of an outcome under its id. */
   answer(outcome: StoredOutcome): Answer {
     const { entry } = this
-    return { to: this, told: entry.digest === null || isSameInput(outcome, entry) ? outcome : idReused(outcome) }
+    return { to: this, told: entry.digest === null || isSameInput(outcome.digest, entry) ? outcome : idReused(outcome) }
   }
 }
 

@@ -65,10 +65,9 @@ describe('an app that is defined wrongly', () => {
     expect(await codeOf(defineApp({ name: 'a', commands: [both], home: databases.a, dataDir }).start())).toBe('app-invalid')
   })
 
-  it('is refused for several databases without a home, and for a home that is none of them', () => {
+  it('is refused for a home that is none of its databases', () => {
     const [a, b, other] = [sqlite('a'), sqlite('b'), sqlite('other')]
     const both = command('both.put', { input: z.object({}), key: () => 'k', databases: { a, b }, run: () => accept() })
-    expect(refusal(() => defineApp({ name: 'a', commands: [both] })).message).toContain('home: a')
     expect(refusal(() => defineApp({ name: 'a', commands: [both], home: other })).code).toBe('app-invalid')
   })
 })

@@ -3,8 +3,6 @@ import type { Decision } from '../app/command.ts'
 import type { Entry, OutcomeStatus, StoredOutcome } from '../home/contract.ts'
 import { type ErrorCode, errorTable } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { digestOf } from '../std/hash.ts'
-import { parseJson } from '../std/json-input.ts'
 import { errorMessage } from '../std/thrown.ts'
 
 /** Unique in all of home: neither the name of a command nor a tenant can hold a slash. */
@@ -15,13 +13,6 @@ export function scopedId(command: string, tenant: string, id: string): string {
 /** The caller's id in a scoped one. */
 export function callerId(scoped: string): string {
   return scoped.slice(scoped.indexOf('/', scoped.indexOf('/') + 1) + 1)
-}
-
-/** Whether an outcome is that of this input. One that was taken over from a journal has the digest of the text, which has no dot. */
-export function isSameInput({ digest }: StoredOutcome, sent: Pick<Entry, 'digest' | 'input'>): boolean {
-  return (
-    digest === sent.digest || (!digest.includes('.') && digest === digestOf(JSON.stringify(parseJson(sent.input, { name: 'The input' }))))
-  )
 }
 
 export function idReused({ id }: Pick<Entry, 'id'>): HeadraceError {

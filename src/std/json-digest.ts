@@ -10,6 +10,8 @@
  *
  * Home keeps what this gives, so it must never change.
  */
+import { digestOf } from './hash.ts'
+import { parseJson } from './json-input.ts'
 
 /** What `text` and `add` came to: two numbers without an object for each. */
 let high = 0
@@ -18,6 +20,11 @@ let low = 0
 export function digestOfJson(value: unknown): string {
   add(value)
   return `${high}.${low}`
+}
+
+/** Whether a stored digest is that of this input. An outcome that was taken over from a journal has the digest of the text, which has no dot. */
+export function isSameInput(stored: string, { digest, input }: { readonly digest: string; readonly input: string }): boolean {
+  return stored === digest || (!stored.includes('.') && stored === digestOf(JSON.stringify(parseJson(input, { name: 'The input' }))))
 }
 
 function add(value: unknown): void {

@@ -82,7 +82,7 @@ export function checkMemory(
   cores: number = availableParallelism(),
 ): Finding {
   const found = `${bytes(total)} of memory, ${count(cores)} ${cores === 1 ? 'core' : 'cores'}`
-  if (total < memoryMin) return finding('memory', 'warn', found, 'Lower windowBytesMax, inFlightMax and outcomesMax, or give it 512 MiB.')
+  if (total < memoryMin) return finding('memory', 'warn', found, 'Lower memoryBytesMax, inFlightMax and outcomesMax, or give it 512 MiB.')
   return finding('memory', 'ok', found)
 }
 

@@ -97,7 +97,7 @@ async function homeOf({ app }: GivenDatabases, flags: DatabaseFlags, toWriteFor:
   const home = await readHome(app, dataDir)
   if (home === null || home.deployment !== toWriteFor) return home
   await home.close()
-  return ownHome(app, dataDir)
+  return ownHome(app, dataDir, home)
 }
 
 async function openAll(handles: readonly ParticipantHandle[]): Promise<Participant[]> {

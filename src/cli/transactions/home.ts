@@ -10,7 +10,6 @@ import type { Definition } from '../../app/definition.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { freeName, type HomeOptions } from '../../home/contract.ts'
 import { homeFileOf, homeServerOf, isOnServer } from '../../home/files.ts'
-import type { Journal } from '../../home/journal/journal.ts'
 import { deploymentOf } from '../../home/take-over.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { CliError, exitCodes } from '../exit.ts'
@@ -24,13 +23,14 @@ export interface AppHome {
 
 /** Null when the app has no home yet, or one that decides for no other database. */
 export async function readHome({ definition }: App, dataDir: string): Promise<AppHome | null> {
-  const journal = await journalOf(definition, dataDir)
-  if (journal !== null) return toRead(journal.identity, journal.decisions, () => journal.close())
   const options = await whereHomeIs(definition, dataDir)
-  if (homeServerOf(options) !== undefined) return null
   const { lookAtHome } = await import('../../home/sqlite/look.ts')
-  const home = lookAtHome(homeFileOf(options).path)
-  if (home === null) return null
+  const home = homeServerOf(options) === undefined ? lookAtHome(homeFileOf(options).path) : null
+  if (home === null) {
+    // Until the first start of this version, the journal of the first release keeps the decisions.
+    const journal = (await import('../../home/journal/open.ts')).untaken(dataDir)
+    return journal === null ? null : toRead(journal.identity, journal.decisions, () => journal.close())
+  }
   const { decisions } = home.records
   const name = freeName(options.databases.filter(isOnServer).map((each) => each.name))
   return toRead(
@@ -44,28 +44,22 @@ function toRead(identity: string, log: Omit<DecisionLog, 'decideAbort' | 'forget
   return { deployment: deploymentOf(identity), log: { ...log, decideAbort: readOnly, forget: readOnly }, close: async () => close() }
 }
 
-/** Until the first start of this version, the journal of the first release keeps the decisions. */
-async function journalOf({ databases, commands }: Definition, dataDir: string): Promise<Journal | null> {
-  const journal = (await import('../../home/journal/open.ts')).untaken(dataDir)
-  if (journal?.isOf(databases, [...commands.keys()]) === true) return journal
-  journal?.close()
-  return null
-}
-
 async function whereHomeIs({ name: app, databases, home, namesHome, options }: Definition, dataDir: string): Promise<HomeOptions> {
-  const given = { ...options, app, dataDir, databases, home, queue: null }
-  return namesHome === true ? given : { ...given, home: await (await import('../../home/choice.ts')).homeOfData(given) }
+  const given = { ...options, app, dataDir, databases, home, queue: null, databaseWaitMs: 0 }
+  if (namesHome === true) return given
+  const { homeOfData } = await import('../../home/choice.ts')
+  // A server that is away is reported by whoever asks it next. The file of another app decides for none of our transactions.
+  return { ...given, home: await homeOfData(given).catch(() => null) }
 }
 
-/** Owns home until it is closed. Throws 'node-runs' while a node does. */
-export async function ownHome({ definition }: App, dataDir: string): Promise<AppHome> {
+/** Owns the home that `readHome` has shown, until it is closed. Throws 'node-runs' while a node does. */
+export async function ownHome({ definition }: App, dataDir: string, { log }: AppHome): Promise<AppHome> {
   const { name: app } = definition
   try {
-    const seen = await journalOf(definition, dataDir)
-    seen?.close()
-    const owned = seen === null ? null : await (await import('../../home/journal/open.ts')).ownJournal(dataDir)
-    if (owned !== null)
+    const owned = log.name === 'journal' ? await (await import('../../home/journal/open.ts')).ownJournal(dataDir) : null
+    if (owned !== null && owned.journal.state !== 'taken')
       return { deployment: deploymentOf(owned.journal.identity), log: owned.journal.decisions, close: async () => owned.close() }
+    owned?.close()
     const home = await (await import('../../home/open.ts')).openHomeAlone(await whereHomeIs(definition, dataDir))
     return { deployment: deploymentOf(home.identity), log: home.decisions, close: () => home.close() }
   } catch (error) {

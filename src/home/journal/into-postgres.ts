@@ -1,23 +1,26 @@
 /**
- * Writes a journal into a new home in PostgreSQL, which goes on where the journal
+ * Writes a journal into a new home in PostgreSQL, for an app that names it. It goes on where the journal
  * ends, under its identity. The claim of the database is that of the journal, so no
  * other node makes a home there meanwhile.
  */
 import { randomBytes } from 'node:crypto'
 import type { Decision, ParticipantHandle } from '../../databases/participant-contract.ts'
+import { holdEpoch, lockOf } from '../../databases/postgres/epoch-locks.ts'
 import type { Part } from '../../databases/postgres/flight.ts'
-import { decisionPart } from '../../databases/postgres/own-tables.ts'
+import { decisionPart, raisedEpochs } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { homeServerOf } from '../files.ts'
 import { closeSoon, mustBeHome, refuseOtherHome } from '../postgres/start.ts'
 import * as sql from '../postgres/statements.ts'
 import { firstTurns, withMore } from '../postgres/turns.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
-import { untilItAnswers } from '../take-over.ts'
+import { deploymentOf, untilItAnswers } from '../take-over.ts'
 import type { Handover, Into } from './handover-contract.ts'
 
 /** Longest time for the statement of one page, in milliseconds. */
 const pageMsMax = 60_000
+/** Higher than that of any start of the release: a copy of the journal cannot go on beside home. */
+const lastEpoch = 2 ** 48
 
 export const intoPostgres: Into = async (handover) => {
   const { journal, options } = handover
@@ -33,18 +36,16 @@ export const intoPostgres: Into = async (handover) => {
   }
   try {
     const identity = await patient(() => mustBeHome(participant, options).then(found))
-    if (identity === journal.identity) return name
-    if (identity !== undefined) {
-      handover.warn(
-        `${journal.file.path} is left alone (${journal.contents}): ${name} was released from it, and has a home of its own by now. Move the file away to end this warning.`,
-      )
-      return null
+    if (identity === journal.identity) {
+      handover.refuseIfPutBack(name)
+      return name
     }
     refuseOtherQueue(journal.file.path, journal.queue, options.queue)
     const decisions = await handover.finishServers()
     // A commit whose answer was lost may have come through, also that of a start that was killed.
     await write(handover, participant, decisions).catch(async (error: unknown) => {
-      if (options.stopping?.aborted === true || (await patient(found)) !== journal.identity) throw error
+      handover.refuseIfStopped()
+      if ((await patient(found)) !== journal.identity) throw error
     })
     return name
   } finally {
@@ -57,7 +58,16 @@ async function write(handover: Handover, participant: PostgresParticipant, decis
   const { identity, position, queue } = journal
   const turns = withMore(firstTurns, journal.counts.outcomes, 0)
   const held = { owner: identity, epoch: 1, batch: 0, position, openMs: 0, turns, tried: null, closed: true }
-  const branch = await participant.begin({ gid: 'home', statementTimeoutMs: pageMsMax })
+  // After a power cut the server keeps the session of the last try for hours. The lock of the journal proves that it is dead.
+  const lock = lockOf(identity)
+  await participant.endOlder(lock, held.epoch)
+  const signal = options.stopping === undefined ? {} : { signal: options.stopping }
+  const branch = await participant.begin({
+    gid: 'home',
+    statementTimeoutMs: pageMsMax,
+    lockTimeoutMs: options.statementTimeoutMs,
+    ...signal,
+  })
   const each = async <T>(pages: Iterable<T[]>, partOf: (page: T[]) => Part): Promise<void> => {
     for (const page of pages) {
       await branch.ask([partOf(page)])
@@ -65,8 +75,10 @@ async function write(handover: Handover, participant: PostgresParticipant, decis
     }
   }
   try {
-    // First: it waits for another transaction that does the same.
-    await branch.ask([sql.insertHome(options.app, identity, randomBytes(32).toString('base64url'), '', held, queue)])
+    await branch.ask([
+      holdEpoch(lock, held.epoch - 1),
+      sql.insertHome(options.app, identity, randomBytes(32).toString('base64url'), '', held, queue),
+    ])
     await each(journal.outcomes(), (page) => sql.insertOutcomes(turns.current, page))
     for (const parked of [false, true]) await each(journal.commands(parked), (page) => sql.insertCommands(page, parked))
     await each(journal.deadLetters(), sql.insertLetters)
@@ -75,7 +87,11 @@ async function write(handover: Handover, participant: PostgresParticipant, decis
       events += page.length
       return sql.insertEvents(events - page.length + 1, page)
     })
-    await branch.ask([sql.block(journal.blockedKeys()), ...decisions.map(decisionPart)])
+    await branch.ask([
+      sql.block(journal.blockedKeys()),
+      ...decisions.map(decisionPart),
+      raisedEpochs([{ deployment: deploymentOf(identity), partition: 0, epoch: lastEpoch }]),
+    ])
     await handover.close()
     await branch.commitWith([])
   } catch (error) {

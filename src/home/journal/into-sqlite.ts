@@ -8,18 +8,20 @@
  */
 import { mkdirSync } from 'node:fs'
 import { dirname } from 'node:path'
-import type { DeadLetter, Entry } from '../contract.ts'
+import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
+import type { DeadLetter, Entry, StoredOutcome } from '../contract.ts'
 import { appFilesOf, isOnServer } from '../files.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
 import { examine } from '../sqlite/examine.ts'
 import { AppFile, ownError } from '../sqlite/file.ts'
 import { lockHome } from '../sqlite/lock.ts'
 import { insertMark, type Mark, markSchema, moveMark } from '../sqlite/mark.ts'
-import { writePlaces } from '../sqlite/places.ts'
+import { writeClaim, writePlaces } from '../sqlite/places.ts'
 import { Records, recordSchema } from '../sqlite/records.ts'
 import { finishReplacement } from '../sqlite/replacement.ts'
-import { deploymentOf } from '../take-over.ts'
+import { journalNoteOf, noteOf } from '../take-over.ts'
 import type { Handover, Into } from './handover-contract.ts'
+import { warn } from './open.ts'
 import { filesBehind, redoFiles } from './redo.ts'
 
 export const intoSqlite: Into = async (handover) => {
@@ -41,9 +43,9 @@ async function into(handover: Handover, home: AppFile, others: readonly AppFile[
   const { mark } = home
   // The start refuses these files, and says why.
   if (others.some((file) => file.mark !== null && file.mark.home !== mark?.home)) return false
-  if (mark?.home === handover.journal.identity) return true
-  if (mark === null || mark.position === 0) await begin(handover, home, others)
-  else await merge(handover, home, others)
+  if (mark !== null && new DecisionTable(home).find(journalNoteOf(handover.journal.identity)) !== null) handover.refuseIfPutBack(home.path)
+  else if (mark === null || mark.position === 0) await begin(handover, home, others)
+  else return merge(handover, home, others)
   return true
 }
 
@@ -74,55 +76,63 @@ async function begin(handover: Handover, home: AppFile, others: readonly AppFile
     await each(journal.deadLetters(), (page) => records.dead.insert(page))
     await each(journal.events(), (page) => records.events.insert(page))
     for (const { key, retryAt } of journal.blockedKeys()) records.commands.block(key, retryAt)
-    for (const decision of decisions) records.decisions.insert(decision)
+    for (const decision of [...decisions, noteOf(journalNoteOf(identity), [String(handover.outcomesMax)])])
+      records.decisions.insert(decision)
+    writeClaim(home, options.app)
   })
 }
 
-async function merge(handover: Handover, home: AppFile, others: readonly AppFile[]): Promise<void> {
-  const { journal } = handover
+async function merge(handover: Handover, home: AppFile, others: readonly AppFile[]): Promise<boolean> {
+  const { journal, options } = handover
+  const { path } = journal.file
+  const behind = filesBehind(journal, [home, ...others])
+  if (behind.length > 0) {
+    // The files have gone on, so the redo may double work; and without it, outcomes would tell of writes that no file has.
+    const why = `a crash had kept its last batches from ${behind.join(', ')}, and the app has run without them`
+    warn(options, `${path} is left alone (${journal.contents}): ${why}. Its ids count as new. Keep the file: only it has those batches.`)
+    return false
+  }
   const mark = home.mark as Mark
   const [before, openMs] = [mark.position ?? 0, mark.openMs ?? 0]
-  const behind = filesBehind(journal, [home, ...others])
   await home.open()
   const records = new Records(home, mark)
-  // As a claim does, a decision under a name that no transaction has says that it was done.
-  const gid = `journal_${deploymentOf(journal.identity)}`
-  if (records.decisions.find(gid) !== null) return
-  /** Those whose id is new to home, under positions that are new, too. */
-  const unknown = <T extends Pick<Entry, 'id' | 'position'>>(page: readonly T[]): T[] => {
+  const moved = <T extends Pick<Entry, 'position'>>(item: T): T => ({ ...item, position: before + item.position })
+  let letters = 0
+  const bury = (page: readonly Omit<DeadLetter, 'blocks'>[]): void => {
     const decided = records.outcomes.find(page.map(({ id }) => id))
-    return page
-      .filter(({ id }) => !decided.has(id) && records.commands.find(id) === null)
-      .map((item) => ({ ...item, position: before + item.position }))
+    const unknown = page.filter(({ id }) => !decided.has(id) && records.commands.find(id) === null)
+    records.dead.insert(unknown.map((letter) => ({ ...moved(letter), blocks: false })))
+    letters += unknown.length
   }
-  const message = `It waited in ${journal.file.path} while the app ran without that file. Redrive it if it is still wanted.`
-  const letterOf = ({ suspect: _, ...entry }: Entry): DeadLetter => ({
+  /** A command that waits or has failed here is one that came again: the answer of the journal holds for it. */
+  const remember = (page: readonly StoredOutcome[]): void => {
+    const decided = records.outcomes.find(page.map(({ id }) => id))
+    const holds = page.filter(({ id, status }) =>
+      status === 'failed' ? !decided.has(id) && records.commands.find(id) === null : (decided.get(id)?.status ?? 'failed') === 'failed',
+    )
+    for (const { id } of holds) if (decided.has(id)) records.outcomes.forget(id)
+    records.outcomes.insert(holds.map(moved), openMs)
+  }
+  const message = `It waited in ${path} while the app ran without that file. Redrive it if it is still wanted.`
+  const letterOf = ({ suspect: _, ...entry }: Entry): Omit<DeadLetter, 'blocks'> => ({
     ...entry,
     code: 'data-diverged',
     message,
     diedAt: Date.now(),
-    blocks: false,
   })
-  let letters = 0
-  const bury = (page: readonly DeadLetter[]): void => {
-    records.dead.insert(page)
-    letters += page.length
-  }
   await inTransaction(handover, home, async () => {
     const each = pagesIn(handover, home)
     // Before the outcomes, among which a dead letter has its own.
-    await each(journal.deadLetters(), (page) => bury(unknown(page).map((letter) => ({ ...letter, blocks: false }))))
-    await each(journal.outcomes(), (page) => records.outcomes.insert(unknown(page), openMs))
-    for (const parked of [false, true]) await each(journal.commands(parked), (page) => bury(unknown(page).map(letterOf)))
+    await each(journal.deadLetters(), bury)
+    await each(journal.outcomes(), remember)
+    for (const parked of [false, true]) await each(journal.commands(parked), (page) => bury(page.map(letterOf)))
     await each(journal.events(), (page) => records.events.insert(page))
-    records.decide({ gid, verdict: 'abort', participants: [], decidedAt: Date.now() })
+    records.decisions.insert(noteOf(journalNoteOf(journal.identity), []))
     moveMark(home, { batch: mark.batch + 1, position: before + journal.position })
   })
-  const lacks =
-    behind.length === 0 ? '' : ` These files lack the last batches before a crash, which only the journal has: ${behind.join(', ')}.`
-  handover.warn(
-    `The app has run without ${journal.file.path}: a command that was sent again meanwhile may have been applied twice. New dead letters, with those commands that still waited: ${letters}.${lacks}`,
-  )
+  const twice = 'a command that was sent again meanwhile may have been applied twice'
+  warn(options, `The app has run without ${path}: ${twice}. New dead letters, with those commands that still waited: ${letters}.`)
+  return true
 }
 
 async function inTransaction(handover: Handover, home: AppFile, write: () => Promise<void>): Promise<void> {

@@ -3,7 +3,7 @@
  * it in the words of home, and notes in it how far its takeover has come.
  */
 import { existsSync, statSync } from 'node:fs'
-import { resolve } from 'node:path'
+import { basename, resolve } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { openDatabase } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
@@ -91,16 +91,19 @@ export class Journal {
     this.queue = String(meta.get('queue') ?? '') || null
   }
 
-  /** Whether it is that of an app with these databases and commands: apps may share a data directory. */
-  isOf(databases: readonly { readonly name: string }[], commands: readonly string[]): boolean {
-    const files = this.#names('select name from file')
-    const sent = this.#names(
+  /** The names of the SQLite files that it has written, by the names of their databases. */
+  get files(): Map<string, string> {
+    const rows = this.file.run('select name, path from file').all() as { name: string; path: string }[]
+    return new Map(rows.map(({ name, path }) => [name, basename(path)]))
+  }
+
+  /** Whether one of these commands waits, is dead, or was among the last ones. */
+  hasAnyOf(commands: readonly string[]): boolean {
+    const sent = this.file.run(
       `select substr(id, 1, instr(id, '/') - 1) as name from (select id from outcome order by n desc limit ${lastOutcomes})
        union select command from dead union select command from entry`,
     )
-    return (
-      files.length + sent.length === 0 || databases.some(({ name }) => files.includes(name)) || sent.some((name) => commands.includes(name))
-    )
+    return (sent.all() as { name: string }[]).some(({ name }) => commands.includes(name))
   }
 
   /** Throws 'data-corrupt' when its pages do not hold together. */
@@ -112,6 +115,8 @@ export class Journal {
   /** The file must be open to write. */
   async enter(state: JournalState): Promise<void> {
     await this.#write(() => this.file.run("update meta set value = ? where name = 'format'").run(formats[state]))
+    // People copy and delete the file without its log.
+    this.file.empty()
   }
 
   get counts(): { readonly outcomes: number; readonly waiting: number; readonly dead: number } {
@@ -128,7 +133,7 @@ export class Journal {
     return `outcomes: ${outcomes}, waiting commands: ${waiting}, dead letters: ${dead}`
   }
 
-  /** Their digests stay those of the release, since their inputs are gone: see `isSameInput`. */
+  /** Their digests stay those of the release, since their inputs are gone: see `isSameInput` of std/json-digest.ts. */
   outcomes(): Generator<StoredOutcome[]> {
     return this.#pages(`${selectOutcomes} order by n`, (row: Checked<StoredOutcome>) => this.#outcomeOf(row), 'body')
   }
@@ -213,10 +218,6 @@ export class Journal {
       this.file.rollback()
       throw sqliteError(this.file.name, error)
     }
-  }
-
-  #names(select: string): string[] {
-    return (this.file.run(select).all() as { name: string }[]).map(({ name }) => name)
   }
 
   #outcomeOf({ crc, ...outcome }: Checked<StoredOutcome>): StoredOutcome {

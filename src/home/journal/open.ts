@@ -1,8 +1,10 @@
-/** Opens a journal that no home has taken over: to read beside anybody, or to write, under the lock that nodes of the first release take. */
+/** Opens a journal: to read beside anybody, or to write, under the lock that nodes of the first release take. */
 import { join } from 'node:path'
 import { lockFile } from '../../connections/sqlite-lock.ts'
 import { pause } from '../../std/backoff.ts'
+import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { HomeOptions } from '../contract.ts'
 import { Journal } from './journal.ts'
 
 /** A node that was killed needs a moment to be gone: longest wait for its lock, and the pause between tries, in milliseconds. */
@@ -17,7 +19,7 @@ export function untaken(dataDir: string): Journal | null {
   return null
 }
 
-/** The same, open to write and locked until it is closed. Throws 'data-in-use'. */
+/** The journal in whatever state, open to write and locked until it is closed. Throws 'data-in-use'. */
 export async function ownJournal(dataDir: string): Promise<{ readonly journal: Journal; close(): void } | null> {
   const release = await lock(dataDir)
   let journal: Journal | null = null
@@ -26,7 +28,7 @@ export async function ownJournal(dataDir: string): Promise<{ readonly journal: J
     release()
   }
   try {
-    journal = untaken(dataDir)
+    journal = Journal.at(dataDir)
     await journal?.file.open()
   } catch (error) {
     close()
@@ -35,6 +37,10 @@ export async function ownJournal(dataDir: string): Promise<{ readonly journal: J
   if (journal !== null) return { journal, close }
   close()
   return null
+}
+
+export function warn({ app }: HomeOptions, message: string): void {
+  tell('headrace:notice', () => ({ app, level: 'warn', message }))
 }
 
 async function lock(dataDir: string): Promise<() => void> {

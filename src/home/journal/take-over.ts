@@ -14,7 +14,6 @@
  */
 import type { Decision } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { within } from '../../std/within.ts'
 import { gidPrefix } from '../../transaction/gid.ts'
@@ -25,24 +24,18 @@ import { takeServers } from '../with-servers.ts'
 import type { Handover } from './handover-contract.ts'
 import { intoSqlite } from './into-sqlite.ts'
 import type { Journal } from './journal.ts'
-import { ownJournal, untaken } from './open.ts'
+import { ownJournal, warn } from './open.ts'
 
 /** Longest wait for the databases to close, in milliseconds. */
 const closeMsMax = 5_000
 /** Of the decisions that recovery could not drop. */
 const decisionsMax = 1_000_000
 
-/** `commands`: the names of those of the app. Throws what a start would refuse the data with. */
-export async function takeOverJournal(options: HomeOptions, commands: readonly string[]): Promise<void> {
-  const warn = (message: string): void => tell('headrace:notice', () => ({ app: options.app, level: 'warn', message }))
-  const seen = untaken(options.dataDir)
-  if (seen === null) return
-  const isOurs = seen.isOf(options.databases, commands)
-  seen.close()
-  if (!isOurs) return warn(`${seen.file.path} is left alone: it has none of the databases and commands of this app.`)
+/** Throws what a start would refuse the data with. */
+export async function takeOverJournal(options: HomeOptions, outcomesMax: number): Promise<void> {
   const owned = await ownJournal(options.dataDir)
   try {
-    if (owned !== null) await handOver(handoverOf(owned.journal, options, warn))
+    if (owned !== null) await handOver(handoverOf(owned.journal, options, outcomesMax))
   } finally {
     owned?.close()
   }
@@ -57,25 +50,38 @@ async function handOver(handover: Handover): Promise<void> {
   if (home === null) return
   crashPoint('journal.after-decision')
   await journal.enter('taken')
-  handover.warn(
-    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. See docs/upgrading.md for what has changed since: the default of handlerTimeoutMs and the meaning of outcomesMax, among others.`,
+  warn(
+    options,
+    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/upgrading.md says what has changed since, such as the default of handlerTimeoutMs.`,
   )
 }
 
-function handoverOf(journal: Journal, options: HomeOptions, warn: Handover['warn']): Handover {
+function handoverOf(journal: Journal, options: HomeOptions, outcomesMax: number): Handover {
+  const refuseIfStopped = (): void => {
+    if (options.stopping?.aborted === true) throw new HeadraceError('stopping', 'The app was to stop before its journal was taken over.')
+  }
   return {
+    refuseIfStopped,
     journal,
     options,
-    warn,
+    outcomesMax,
+    refuseIfPutBack(home) {
+      if (journal.state !== 'open') return
+      throw new HeadraceError(
+        'data-diverged',
+        `${home} has taken ${journal.file.path} over before; this one is a copy that was put back (${journal.contents}). To go on with the copy, restore all data of the app from the same backup, without that home. To go on with home, move the journal away. Nothing was changed.`,
+        { details: { path: journal.file.path } },
+      )
+    },
     finishServers: () => finishServers(journal, options),
     async between() {
       crashPoint('journal.between-pages')
       await new Promise(setImmediate)
-      if (options.stopping?.aborted === true) throw new HeadraceError('stopping', 'The app was to stop before its journal was taken over.')
+      refuseIfStopped()
     },
     async close() {
       crashPoint('journal.before-close')
-      await journal.enter('closed')
+      if (journal.state === 'open') await journal.enter('closed')
       crashPoint('journal.before-decision')
     },
   }

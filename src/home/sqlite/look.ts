@@ -2,14 +2,17 @@
 import { readdirSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
+import { claimPrefix, journalNoteOf } from '../take-over.ts'
 import { examine } from './examine.ts'
 import { AppFile } from './file.ts'
-import { readMark } from './mark.ts'
+import { journalMarks, readMark } from './mark.ts'
 import { readPlaces } from './places.ts'
 import { Records } from './records.ts'
 
 /** How long a program that holds a whole file is waited for, in milliseconds. */
 const busyMs = 250
+const claimsMax = 1_000
 
 export interface SeenHome {
   readonly identity: string
@@ -41,21 +44,43 @@ export interface Glance {
   readonly isHome: boolean
   /** The other databases that the last start of a home had. */
   readonly databases: readonly string[]
+  /** Of the apps that have started on a home. */
+  readonly claims: readonly string[]
+  /** The `outcomesMax` that the app had when home took its journal over. */
+  readonly firstOutcomesMax: number | null
 }
 
 /** What a file says of itself; null when it has no mark that can be read. Whoever opens it is told what is wrong with it. */
 export function glanceAt(path: string): Glance | null {
+  return briefly(path, (database) => {
+    const mark = readMark(database, path)
+    if (mark === null) return null
+    if (mark.position === null) return { identity: mark.home, isHome: false, databases: [], claims: [], firstOutcomesMax: null }
+    const notes = new DecisionTable({ run: (text) => database.prepare(text) })
+    const [outcomesMax] = notes.find(journalNoteOf(mark.home))?.participants ?? []
+    return {
+      identity: mark.home,
+      isHome: true,
+      databases: readPlaces(database).flatMap(({ name, file }) => (file === basename(path) ? [] : [name])),
+      claims: notes.list(claimPrefix, claimsMax).map(({ gid }) => gid),
+      firstOutcomesMax: outcomesMax === undefined ? null : Number(outcomesMax),
+    }
+  })
+}
+
+/** The identities of the journals that have written a file. */
+export function journalsOf(path: string): string[] {
+  return briefly(path, (database) => [...journalMarks(database).keys()].map((scope) => scope.slice(0, scope.indexOf('/')))) ?? []
+}
+
+function briefly<T>(path: string, read: (database: DatabaseSyncInstance) => T): T | null {
   let database: DatabaseSyncInstance | null = null
   try {
     // SQLite would delete the log beside an empty file.
     if (statSync(path).size === 0) return null
     database = new DatabaseSync(path, { readOnly: true })
     database.exec(`pragma busy_timeout = ${busyMs}`)
-    const mark = readMark(database, path)
-    if (mark === null) return null
-    const isHome = mark.position !== null
-    const others = isHome ? readPlaces(database).filter(({ file }) => file !== basename(path)) : []
-    return { identity: mark.home, isHome, databases: others.map(({ name }) => name) }
+    return read(database)
   } catch {
     return null
   } finally {

@@ -4,6 +4,8 @@
  */
 import { basename, dirname, isAbsolute, relative } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
+import { claimOf, noteOf } from '../take-over.ts'
 import type { FileOptions } from './examine.ts'
 import type { AppFile } from './file.ts'
 
@@ -23,6 +25,12 @@ export function writePlaces(home: AppFile, others: readonly Pick<FileOptions, 'n
   insert.run(home.name, basename(home.path))
   for (const { name, path } of others) insert.run(name, fromFolder(dirname(home.path), path))
   for (const name of servers) insert.run(name, null)
+}
+
+/** Notes that home is that of this app: others may share its folder (choice.ts). In a transaction. */
+export function writeClaim(home: AppFile, app: string): void {
+  const notes = new DecisionTable(home)
+  if (notes.find(claimOf(app)) === null) notes.insert(noteOf(claimOf(app), []))
 }
 
 export function readPlaces(home: DatabaseSyncInstance): Place[] {

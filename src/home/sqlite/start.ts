@@ -24,7 +24,7 @@ import { type Found, SqliteHome } from './home.ts'
 import { lockHome } from './lock.ts'
 import { insertMark, journalMarks, journalTable, type Mark, markSchema, moveMark } from './mark.ts'
 import { Member } from './member.ts'
-import { writePlaces } from './places.ts'
+import { writeClaim, writePlaces } from './places.ts'
 import { Records, recordSchema } from './records.ts'
 import { finishReplacement } from './replacement.ts'
 
@@ -34,6 +34,8 @@ const roomBytesMin = 256 * 1024
 const epochStep = 2 ** 16
 
 export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs' | 'queue'> {
+  /** Neither is given for a copy. */
+  readonly app?: string
   readonly dataDir?: string
   readonly home: FileOptions
   /** The other SQLite files of the app. */
@@ -128,7 +130,7 @@ function keptIn(home: AppFile, mark: Mark): Records {
 }
 
 /** Raises the epoch, so that an older owner is refused from now on; a new home gets its tables. */
-async function take(home: AppFile, { queue, others, servers }: SqliteHomeOptions, kept: Records | null): Promise<Records> {
+async function take(home: AppFile, { app, queue, others, servers }: SqliteHomeOptions, kept: Records | null): Promise<Records> {
   await home.open()
   await home.begin()
   try {
@@ -142,6 +144,7 @@ async function take(home: AppFile, { queue, others, servers }: SqliteHomeOptions
       moveMark(home, { epoch: nextEpoch(epoch), batch: next, open: 1, ...(queue === null ? {} : { queue: queue.name }) })
     }
     if (servers !== null) writePlaces(home, others, servers)
+    if (app !== undefined) writeClaim(home, app)
     home.commit()
   } catch (error) {
     home.rollback()

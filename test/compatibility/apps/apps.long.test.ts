@@ -1,7 +1,15 @@
 /** An app of each release starts unchanged on its data, also when that start is killed. */
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { postgres } from 'headrace/postgres'
 import { describe, expect, onTestFinished, test } from 'vitest'
+import { holdEpoch, lockOf } from '../../../src/databases/postgres/epoch-locks.ts'
+import type { PostgresParticipant } from '../../../src/databases/postgres/participant.ts'
+import { insertHome, seeHome } from '../../../src/home/postgres/statements.ts'
+import { firstTurns } from '../../../src/home/postgres/turns.ts'
 import { newFolder, rowsIn } from '../../../src/home/sqlite/files-harness.ts'
+import { homesIn } from '../../../src/home/sqlite/look.ts'
 import { serverMissing } from '../../../src/testing/servers/binaries.ts'
 import { headrace, onlyDocument, post, startNode } from '../../cli/headrace.ts'
 import { sampled } from '../../support/sample.ts'
@@ -9,7 +17,8 @@ import { runSql } from '../dumps.ts'
 import { releases } from '../releases.ts'
 import { isServer, type Layout, layouts } from './layouts.ts'
 import { inputs } from './orders.ts'
-import { mustBeWhole, started, stored } from './stored.ts'
+import { shop } from './shop.ts'
+import { mustBeWhole, type Stored, started, stored } from './stored.ts'
 
 const file = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
@@ -41,7 +50,9 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
   )
 
   const pages = [1, 2, 3, 4, 5].map((page) => `journal.between-pages:${page}`)
-  const cases = all.flatMap((layout) => {
+  /** Such an app has its home in PostgreSQL. */
+  const named = { HOME_DATABASE: 'stock' }
+  const cases = [...all.map((layout) => [layout, {}] as const), ['postgres', named] as const].flatMap(([layout, more]) => {
     const files = placesOf(layout).filter((place) => !isServer(place))
     return [
       ...files.map((_, index) => `journal.after-redo:${index + 1}`),
@@ -49,30 +60,85 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       ...[...pages, 'journal.before-close', 'journal.before-decision', 'journal.after-decision'],
       // The start that follows gives the other files their marks.
       ...(layout === 'files' ? ['redo.before-apply', 'redo.between-files'] : []),
-    ].map((point) => [layout, point] as const)
+    ].map((point) => [layout, more, point] as const)
   })
 
+  async function killAt(point: string, { environment }: Stored, more: object): Promise<void> {
+    const { signal, stderr } = await headrace(['run', file('start.ts')], {
+      environment: { ...environment, ...more, HEADRACE_CRASH_POINT: point },
+    })
+    expect(signal, stderr).toBe('SIGKILL')
+  }
+
   test.for(sampled(cases, 12, 'test/compatibility/apps/apps.long'))(
-    'of a journal, in the layout %s, is there once after a kill at %s',
-    async ([layout, point]) => {
+    'of a journal, in the layout %s with %o, is there once after a kill at %s',
+    async ([layout, more, point]) => {
       const data = await stored('81a1c7f', layout)
-      const { signal, stderr } = await headrace(['run', file('start.ts')], {
-        environment: { ...data.environment, HEADRACE_CRASH_POINT: point },
-      })
-      expect(signal, stderr).toBe('SIGKILL')
-      await mustBeWhole(data)
+      await killAt(point, data, more)
+      await mustBeWhole(data, more)
     },
   )
 
-  test('of a journal goes to PostgreSQL, where no node without it makes a home before, and any node has it after', async () => {
+  test('of a journal on one PostgreSQL database stays in a file, beside the home of another app, and may get a further database', async () => {
     const data = await stored('81a1c7f', 'postgres')
-    const dataDir = newFolder()
-    const elsewhere = { ...data, dataDir, environment: { ...data.environment, HEADRACE_DATA_DIR: dataDir } }
-    await expect(started(elsewhere)).rejects.toMatchObject({ code: 'database-claimed' })
-    await headrace(['run', file('start.ts')], { environment: { ...data.environment, HEADRACE_CRASH_POINT: 'journal.after-decision' } })
-    // The release opens format 2 alone.
-    expect(rowsIn(data.dataDir, 'journal', "select value from meta where name = 'format'")).not.toEqual([2])
-    await mustBeWhole(elsewhere)
+    const other = await started(data, { HEADRACE_DATA_DIR: newFolder() }, { name: 'billing' })
+    await other.app.stop()
+    await mustBeWhole(data)
+    expect(homesIn(data.dataDir)).toEqual([join(data.dataDir, 'home.sqlite')])
+    const { app, buy } = await started(data, { ORDERS: 'orders' })
+    expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
+  })
+
+  describe('of a journal, for an app that names PostgreSQL as its home,', () => {
+    test('is known to every node once home has decided; before, no node without it makes a home', async () => {
+      const data = await stored('81a1c7f', 'postgres')
+      const dataDir = newFolder()
+      const elsewhere = { ...data, dataDir, environment: { ...data.environment, HEADRACE_DATA_DIR: dataDir } }
+      await expect(started(elsewhere)).rejects.toMatchObject({ code: 'database-claimed' })
+      await killAt('journal.after-decision', data, named)
+      // The release opens format 2 alone.
+      expect(rowsIn(data.dataDir, 'journal', "select value from meta where name = 'format'")).not.toEqual([2])
+      await mustBeWhole(elsewhere)
+    })
+
+    test('cannot go on as a copy that is put back', async () => {
+      const [data, backup] = [await stored('81a1c7f', 'postgres'), newFolder()]
+      cpSync(data.dataDir, backup, { recursive: true })
+      await mustBeWhole(data, named)
+      const putBack = { environment: { ...data.environment, HEADRACE_DATA_DIR: backup } }
+      await expect(started(putBack, named)).rejects.toThrow('a copy that was put back')
+      // As the release is refused.
+      await expect(started(putBack)).rejects.toMatchObject({ code: 'epoch-outdated' })
+    })
+
+    /** A session in the middle of the transaction, as a power cut leaves it. */
+    async function leftSession({ dataDir, environment }: Stored, isTakeover: boolean): Promise<void> {
+      const [identity] = rowsIn(dataDir, 'journal', "select value from meta where name = 'deployment'") as [string]
+      const participant = (await postgres('stock', { url: environment['STOCK'] ?? '' }).connect()) as PostgresParticipant
+      onTestFinished(() => participant.close())
+      await participant.ask([seeHome()])
+      const branch = await participant.begin({ gid: 'home', statementTimeoutMs: 60_000 })
+      onTestFinished(() => branch.abort())
+      const held = { owner: '', epoch: 1, batch: 0, position: 0, openMs: 0, turns: firstTurns, tried: null, closed: true }
+      await branch.ask([...(isTakeover ? [holdEpoch(lockOf(identity), 0)] : []), insertHome('shop', identity, '', '', held, null)])
+    }
+
+    test('is taken over though a power cut has left the session of the last try', async () => {
+      const data = await stored('81a1c7f', 'postgres')
+      await leftSession(data, true)
+      await mustBeWhole(data, named)
+    })
+
+    test('holds no stop up while it waits for the database', async () => {
+      const data = await stored('81a1c7f', 'postgres')
+      await leftSession(data, false)
+      const { app } = shop({ ...data.environment, ...named }, { statementTimeoutMs: 3_600_000 })
+      const refused = expect(app.start()).rejects.toMatchObject({ code: 'stopping' })
+      const waits = "select from pg_stat_activity where datname = current_database() and wait_event = 'transactionid'"
+      await expect.poll(() => runSql(data.environment['STOCK'] ?? '', waits)).toHaveLength(1)
+      await app.stop()
+      await refused
+    })
   })
 
   test('of a journal is rolled back on servers where it has no decision', async () => {

@@ -1,16 +1,16 @@
 /** What the takeover of a journal refuses, and what it does with data that has a history. */
 import { copyFileSync, cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { accept, command, defineApp } from 'headrace'
-import { sqlite, sqliteQueue } from 'headrace/sqlite'
+import { sqliteQueue } from 'headrace/sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { z } from 'zod'
 import { homeFile, localDeadLetters, localOutcome } from '../../../src/cli/home-reader.ts'
 import { lockFile } from '../../../src/connections/sqlite-lock.ts'
 import { Journal } from '../../../src/home/journal/journal.ts'
 import { newFolder, rowsIn, tamper } from '../../../src/home/sqlite/files-harness.ts'
 import { homesIn } from '../../../src/home/sqlite/look.ts'
+import { logEvents } from '../../../src/observe/log.ts'
 import { listen } from '../../../src/std/diagnostics.ts'
+import type { Layout } from './layouts.ts'
 import { inputs } from './orders.ts'
 import { shop } from './shop.ts'
 import { mustBeWhole, type Stored, started, stored } from './stored.ts'
@@ -43,7 +43,8 @@ test('an order that comes again through a queue is answered from its outcome', a
   await expect(app.submit(buy, inputs.refused, { id: 'sold' })).rejects.toMatchObject({ code: 'id-reused' })
 })
 
-test('many pages of outcomes are all there, also after the next start', async () => {
+/** 9,000 more, as copies of the first. */
+async function withManyOutcomes(): Promise<Stored> {
   const data = await files()
   const columns = 'status, digest, body, position, partition, at, crc'
   tamper(
@@ -52,6 +53,32 @@ test('many pages of outcomes are all there, also after the next start', async ()
     `with recursive more (i) as (select 1 union all select i + 1 from more where i < 9000)
      insert into outcome (hash, id, ${columns}) select 0, id || i, ${columns} from more, outcome where n = 1`,
   )
+  return data
+}
+
+test('an outcomesMax that the journal had reached refuses nothing, until the app has another one', async () => {
+  const data = await withManyOutcomes()
+  for (const id of ['one', 'two']) {
+    const { app, buy } = await started(data, {}, { outcomesMax: 9_000 })
+    expect(await app.submit(buy, inputs.sold, { id })).toMatchObject({ status: 'committed' })
+    await app.stop()
+  }
+  const { app, buy } = await started(data, {}, { outcomesMax: 9_001 })
+  await expect(app.submit(buy, inputs.sold, { id: 'three' })).rejects.toMatchObject({ code: 'queue-full' })
+})
+
+test('the log of commands calls an order that comes again repeated', async () => {
+  const lines: string[] = []
+  const write = (_: object, message: string): void => void lines.push(message)
+  onTestFinished(logEvents('shop', { level: 'debug', debug: write, info: write, warn: write, error: write }))
+  const { app, buy } = await started(await files())
+  await expect.poll(async () => (await app.status()).counts.waiting).toBe(2)
+  await app.submit(buy, inputs.sold, { id: 'sold' })
+  await expect.poll(() => lines).toContain('repeated')
+})
+
+test('many pages of outcomes are all there, also after the next start', async () => {
+  const data = await withManyOutcomes()
   await (await started(data)).app.stop()
   const { app, buy } = await started(data)
   const answers = await Promise.all(Array.from({ length: 9_000 }, (_, at) => app.submit(buy, inputs.sold, { id: `sold${at + 1}` })))
@@ -123,33 +150,85 @@ describe('a start is refused, and makes no home, when', () => {
   })
 })
 
-test('a journal is taken once: a file from before is refused', async () => {
-  const data = await stored('81a1c7f', 'file')
-  const before = newFolder()
-  cpSync(data.dataDir, before, { recursive: true })
-  await (await started(data)).app.stop()
-  for (const end of ['', '-wal']) copyFileSync(join(before, `shop.sqlite${end}`), join(data.dataDir, `shop.sqlite${end}`))
-  await expect(started(data)).rejects.toMatchObject({ code: 'data-diverged' })
+describe('after the takeover', () => {
+  const copy = (from: string, to: string, name: string): void => {
+    for (const end of ['', '-wal']) copyFileSync(join(from, name + end), join(to, name + end))
+  }
+
+  async function takenOver(layout: Layout): Promise<[data: Stored, backup: string]> {
+    const [data, backup] = [await stored('81a1c7f', layout), newFolder()]
+    cpSync(data.dataDir, backup, { recursive: true })
+    await (await started(data)).app.stop()
+    return [data, backup]
+  }
+
+  test('journal.sqlite alone refuses the release, and may be deleted', async () => {
+    const [data] = await takenOver('files')
+    const alone = { ...data, dataDir: newFolder() }
+    copyFileSync(join(data.dataDir, 'journal.sqlite'), join(alone.dataDir, 'journal.sqlite'))
+    expect(formatOf(alone)).not.toBe(2)
+    rmSync(join(data.dataDir, 'journal.sqlite'))
+    await mustBeWhole(data)
+  })
+
+  test('a journal.sqlite that cannot be read stops no start', async () => {
+    const [data] = await takenOver('files')
+    writeFileSync(join(data.dataDir, 'journal.sqlite'), 'x'.repeat(4096))
+    await mustBeWhole(data)
+  })
+
+  test('a copy of the journal that is put back is refused, and left as it is', async () => {
+    const [data, backup] = await takenOver('files')
+    copy(backup, data.dataDir, 'journal.sqlite')
+    await expect(started(data)).rejects.toThrow('a copy that was put back')
+    expect(formatOf(data)).toBe(2)
+  })
+
+  test('a file that used the same journal, and has no home, gets its ids too', async () => {
+    const [data, backup] = await takenOver('file')
+    const other = { ...data, dataDir: newFolder() }
+    copy(backup, other.dataDir, 'shop.sqlite')
+    copyFileSync(join(data.dataDir, 'journal.sqlite'), join(other.dataDir, 'journal.sqlite'))
+    await mustBeWhole({ ...other, environment: { ...data.environment, HEADRACE_DATA_DIR: other.dataDir } })
+  })
 })
 
-test('another app in the same directory leaves the journal alone', async () => {
+test('another app in the same directory leaves the journal alone, also with a command of the same name', async () => {
   const data = await files()
   const heard = notices()
-  const like = command('post.like', { input: z.object({}), key: () => 'k', databases: { posts: sqlite('posts') }, run: () => accept() })
-  const other = defineApp({ name: 'social', commands: [like], dataDir: data.dataDir })
-  await other.start()
-  await other.stop()
+  const other = await started(data, { STOCK: 'outlet', ORDERS: 'outlet' }, { name: 'outlet', events: undefined })
+  await other.app.stop()
   expect(heard).toEqual([expect.stringContaining('is left alone')])
   await mustBeWhole(data)
 })
 
 describe('where a version has run that ignored the journal', () => {
+  /** Its positions begin at 1 again. */
+  async function withRoomForRows(): Promise<Stored> {
+    const data = await files()
+    for (const [name, table] of Object.entries({ stock: 'moves', orders: 'orders' }))
+      tamper(data.dataDir, name, `update ${table} set position = position + 100`)
+    return data
+  }
+
+  /** As after a stop, where the files have every batch. */
+  async function stopped(): Promise<Stored> {
+    const data = await withRoomForRows()
+    tamper(data.dataDir, 'journal', 'delete from redo')
+    return data
+  }
+
   /** That version left the tables of the release in the files. */
-  async function ignoring(data: Stored, use: (opened: Awaited<ReturnType<typeof started>>) => Promise<unknown>): Promise<void> {
+  async function ignoring(
+    data: Stored,
+    use: (opened: Awaited<ReturnType<typeof started>>) => Promise<unknown>,
+    before?: () => unknown,
+  ): Promise<void> {
     const each = (sql: string): void => ['stock', 'orders'].forEach((name) => void tamper(data.dataDir, name, sql))
     each('alter table headrace_partition rename to hidden')
     tamper(data.dataDir, 'journal', 'alter table meta rename to hidden')
-    const opened = await started(data, { HOME_DATABASE: 'stock' })
+    const opened = shop({ ...data.environment, HOME_DATABASE: 'stock' }, {}, before)
+    await opened.app.start()
     await use(opened)
     await opened.app.stop()
     each('alter table hidden rename to headrace_partition')
@@ -163,16 +242,14 @@ describe('where a version has run that ignored the journal', () => {
   })
 
   test('a home that took commands gets the ids that it lacks, once, and what waited as dead letters', async () => {
-    const data = await files()
-    for (const [name, table] of Object.entries({ stock: 'moves', orders: 'orders' }))
-      tamper(data.dataDir, name, `update ${table} set position = position + 100`)
+    const data = await stopped()
     await ignoring(data, async ({ app, buy }) => {
       await app.submit(buy, inputs['waiting-1'], { id: 'waiting-1' })
       await app.submit(buy, { sku: 'a', units: 1 }, { id: 'refused' })
     })
     const heard = notices()
     await (await started(data)).app.stop()
-    expect(heard[0]).toMatch(/applied twice.*waited: 8\. These files lack .*: stock, orders\./)
+    expect(heard[0]).toMatch(/applied twice.*waited: 8\./)
     // As after a kill before it was marked as taken.
     tamper(data.dataDir, 'journal', "update meta set value = 3 where name = 'format'")
     const { app, buy, all } = await started(data)
@@ -185,5 +262,34 @@ describe('where a version has run that ignored the journal', () => {
       expect(await app.submit(buy, inputs[id], { id })).toMatchObject({ status: 'committed' })
     }
     expect((await app.query(all, {})).orders).toEqual(['waiting-1', 'refused', 'dead', 'waiting-2', 'sold', 'acme'])
+  })
+
+  test('an order that the journal has committed, and that failed or waits since it came again, is not applied twice', async () => {
+    const data = await stopped()
+    const fail = () => Promise.reject(new Error('not now'))
+    await ignoring(
+      data,
+      async ({ app, buy }) => {
+        await app.submit(buy, inputs.sold, { id: 'sold' })
+        await app.enqueue(buy, inputs.acme, { id: 'acme', tenant: 'acme' })
+      },
+      fail,
+    )
+    const { app, buy, all } = await started(data)
+    expect(await app.deadLetters.redrive(1)).toBe('decided')
+    expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
+    expect(await app.submit(buy, inputs.acme, { id: 'acme', tenant: 'acme' })).toEqual(data.answers.acme)
+    await expect.poll(async () => (await app.status()).counts.waiting).toBe(0)
+    expect((await app.query(all, {})).orders).toEqual(['sold', 'acme'])
+  })
+
+  test('a journal whose last batch the files never got is left alone, so that nobody is told of that batch', async () => {
+    const data = await withRoomForRows()
+    await ignoring(data, ({ app, buy }) => app.submit(buy, inputs.sold, { id: 'other' }))
+    const heard = notices()
+    const { app, buy, all } = await started(data)
+    expect(heard).toEqual([expect.stringMatching(/left alone.*stock, orders.*Keep the file/)])
+    await app.submit(buy, inputs.decided, { id: 'decided' })
+    expect((await app.query(all, {})).orders).toContain('decided')
   })
 })
