@@ -23,7 +23,7 @@ import type { Part, Result } from './flight.ts'
 import type { KnownOptions } from './options.ts'
 import { decideFirst, migrationSql, once, plain, raisedEpochs, upgradeScript } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
-import { isFirstLayout, upgradeProblem, upgradeRemedy } from './upgrade.ts'
+import { isFirstLayout, namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 import { Verbs } from './verbs.ts'
 
 const timeoutMsMax = 3_600_000
@@ -297,10 +297,21 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   /** Changes nothing unless the tables have the first layout. */
   async #upgrade(connection: Connection): Promise<void> {
     try {
-      await connection.script(upgradeScript, 'call', this.#callDeadlineMs)
+      await connection.script(
+        `set local statement_timeout = ${this.#options.statementTimeoutMs}; ${upgradeScript}`,
+        'call',
+        this.#callDeadlineMs,
+      )
       this.#isFirstLayout = false
     } catch (error) {
-      if (!HeadraceError.is(error) || error.details?.['sqlState'] !== '42501') throw error
+      const state = HeadraceError.is(error) ? error.details?.['sqlState'] : undefined
+      if (state === '57014' || state === '55P03')
+        throw new HeadraceError(
+          'engine-timeout',
+          `PostgreSQL '${this.name}' did not upgrade the tables of Headrace in time: another migration, or a session that has locked headrace_partition, is in the way. Try again.`,
+          { details: { database: this.name }, cause: error },
+        )
+      if (state !== '42501') throw error
       throw new HeadraceError('tables-outdated', `PostgreSQL '${this.name}' ${upgradeProblem} ${upgradeRemedy}`, { cause: error })
     }
   }
@@ -311,8 +322,8 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
     try {
       return await use(connection)
     } catch (error) {
-      if (!HeadraceError.is(error) || error.code !== 'tables-missing') throw error
-      // Perhaps one that the upgrade adds, or that another process has added since.
+      if (!HeadraceError.is(error) || error.code !== 'tables-missing' || !namesAddedTable(error.message)) throw error
+      // The upgrade adds it, or another process has added it since.
       await this.#upgrade(connection)
       return await use(connection)
     } finally {

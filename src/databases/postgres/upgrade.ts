@@ -17,6 +17,9 @@ export const isFirstLayout = `(${hasTable('headrace_partition')} and not ${hasTa
 /** What the account of the app needs on the tables that the upgrade adds. */
 const addedRights: Readonly<Record<string, readonly string[]>> = { headrace_epoch: tableRights.headrace_epoch, ...homeTableRights }
 
+/** Whether the message of an error names one of them. */
+export const namesAddedTable = (message: string): boolean => message.split(/[^\w.]+/).some((word) => Object.hasOwn(addedRights, word))
+
 const grants = Object.entries(addedRights).map(
   ([table, rights]) => `      execute 'grant ${rights.join(', ')} on ${table} to ' || account;`,
 )

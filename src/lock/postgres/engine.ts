@@ -55,6 +55,8 @@ export interface PostgresLocksOptions {
 const optionNames = ['url', 'pool', 'schema', 'setUp', 'timeoutMs', 'connectionsMax', 'waitersMax', 'durable', 'tokenMemoryMs']
 const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
+/** How long a renewal of the functions waits for a lock, in milliseconds: whoever holds it is renewing them. */
+const renewalWaitMs = 100
 /** Two clients that set up at once wait for each other under this number. */
 const setUpLock = '4712061871090715'
 
@@ -227,7 +229,8 @@ class PostgresLockEngine implements LockEngine {
 
   async #start(): Promise<void> {
     // Several statements in one text are one transaction.
-    const script = `select pg_advisory_xact_lock(${setUpLock}); ${postgresLocksSql(this.#schema)}`
+    const script = (waitMs: number): string =>
+      `set local lock_timeout = ${waitMs}; select pg_advisory_xact_lock(${setUpLock}); ${postgresLocksSql(this.#schema)}`
     const [row] = await this.#query('looking for its functions', this.#calls.installed, [])
     if (row?.['installed'] !== true) {
       if (!this.#setsUp)
@@ -235,10 +238,10 @@ class PostgresLockEngine implements LockEngine {
           'engine-refused',
           `PostgreSQL has no functions for locks in the schema ${this.#schema}: run postgresLocksSql('${this.#schema}') in a migration, or leave setUp on.`,
         )
-      await this.#query('creating its tables', script)
+      await this.#query('creating its tables', script(this.#timeoutMs))
     } else if (row['outdated'] === true && this.#setsUp) {
       // The first functions work, but may grant a lock to a waiter that is gone. Only their owner can replace them.
-      await this.#query('renewing its functions', script).catch(() => {})
+      await this.#query('renewing its functions', script(Math.min(renewalWaitMs, this.#timeoutMs))).catch(() => {})
     }
     const prune = (): void => {
       this.#query('pruning locks', this.#calls.prune, [this.#tokenMemoryMs, pruneRowsMax]).catch(() => {})
@@ -340,7 +343,7 @@ function explained(what: string, error: unknown): HeadraceError {
     )
   if (code === '25006')
     return new HeadraceError('engine-refused', `PostgreSQL is read-only here: ${what} needs the primary. Correct its url.`)
-  if (code === '57014' || said === 'Query read timeout')
+  if (code === '57014' || code === '55P03' || said === 'Query read timeout')
     return new HeadraceError('engine-timeout', `PostgreSQL did not answer ${what} in time.`)
   // Classes: connection, resources, operator intervention; then serialization and deadlock.
   if (/^(08|53|57P|40)/.test(code) || code.startsWith('E') || code === '')
