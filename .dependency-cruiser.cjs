@@ -77,7 +77,13 @@ module.exports = {
       from: { path: `^src/(lock|cache|queue|databases)/(${engines})/`, pathNot: forTests },
       to: {
         path: '^src/(?:lock|cache|queue|databases)/',
-        pathNot: ['^src/$1/$2/', '^src/cache/l2/record.ts', '^src/databases/sql/', '^src/queue/(?:partition|ranges).ts', contract],
+        pathNot: [
+          '^src/$1/$2/',
+          '^src/cache/l2/record.ts',
+          '^src/databases/sql/',
+          '^src/queue/(?:partition|ranges|repeated-id).ts',
+          contract,
+        ],
       },
     },
     ...Object.entries(clients).map(([engine, client]) => ({

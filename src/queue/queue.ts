@@ -27,6 +27,7 @@ import {
   type QueueTopic,
   sharedPartition,
   topicFull,
+  standardGroup,
 } from './contract.ts'
 import { checkBounds, checkNames } from '../std/bounds.ts'
 import { Consumption } from './consumption.ts'
@@ -39,7 +40,6 @@ import {
   consumerLimitTable,
   type QueueLimits,
   queueLimitTable,
-  standardGroup,
   topicLimitTable,
 } from './options.ts'
 import type { BatchHandler } from './partition-run.ts'
@@ -237,6 +237,7 @@ class MessageQueue implements Queue {
 
   async #close(): Promise<void> {
     this.#ignoreLooks()
+    this.engine.endUpgrade?.()
     await Promise.all([this.#schedules.close(), this.#companion?.close(), ...[...this.#consumptions].map((each) => each.close())])
     const known = await Promise.all([...this.#topics.values()].map((each) => each.catch(() => null)))
     await Promise.all(known.flatMap((each) => (each === null ? [] : [each.producer.close()])))

@@ -2,20 +2,23 @@
  * The connections of a queue on PostgreSQL: a pool for calls, and one session
  * that listens while somebody waits for messages.
  *
- * What must hold: every statement ends within `timeoutMs`, for past it the connection
- * is destroyed; when the session that listens is lost, all who wait are woken,
+ * What must hold: every statement ends within `timeoutMs` (but the work of an upgrade, which
+ * `endUpgrade` ends), for past it the connection is destroyed;
+ * when the session that listens is lost, all who wait are woken,
  * because notifications may have been missed, and another one is opened.
  */
 import type { Client, Pool, PoolClient, PoolConfig } from 'pg'
 import { HeadraceError } from '../../std/errors.ts'
 import { backoffMs } from '../../std/backoff.ts'
 import { clientName } from '../../std/client-name.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import { connectionLost, postgresError, sqlState } from '../../connections/postgres-errors.ts'
 import { hearClients } from '../../connections/postgres-pool.ts'
 import { type QueueCalls, queueCalls } from './calls.ts'
-import { leaseOver, postgresQueueSql, queueChannel } from './sql.ts'
+import { leaseOver, postgresQueueSql, queueChannel, quoted } from './sql.ts'
 import { firstQueueTablesVersion, queueTablesVersion } from './tables.ts'
+import { queueSetUpLocks, setUpBlocked } from './upgrade.ts'
 
 export interface QueueClientOptions {
   readonly url: string
@@ -32,18 +35,27 @@ interface QueueAnswer {
   readonly changed: number
 }
 
+interface StatementOptions {
+  readonly next?: string | undefined
+  readonly timeoutMs?: number
+  /** Closes the connection. */
+  readonly signal?: AbortSignal | undefined
+}
+
 const reconnectBaseMs = 50
 const reconnectMaxMs = 1_000
-/** Two clients that set up at once wait for each other under this number. */
-const setUpLock = '4712061871090717'
 const name = 'queue'
 /** How long an upgrade may take, in milliseconds: it copies every message. */
 const upgradeTimeoutMs = 600_000
+/** The server ends its work when the client is gone. Before PostgreSQL 14, and on Windows, it cannot: there the upgrade goes on to its end. */
+const watchClient = `do $$ begin set local client_connection_check_interval = 100;
+exception when undefined_object or invalid_parameter_value then null; end $$;`
 
 export class QueueClient {
   readonly calls: QueueCalls
   readonly #options: QueueClientOptions
   readonly #waiting = new Map<string, Set<() => void>>()
+  readonly #upgrading = new AbortController()
   #pool: Promise<Pool> | null = null
   #ready: Promise<void> | null = null
   #session: Client | null = null
@@ -69,7 +81,7 @@ export class QueueClient {
   /** One statement; its rows, and how many it changed. `next` follows on the same connection: if both are answered, the server lived on between them. */
   async query(text: string, values: readonly unknown[] = [], next?: string): Promise<QueueAnswer> {
     await this.#setUp()
-    return this.#within(text, values, next)
+    return this.#within(text, values, { next })
   }
 
   /** Calls back when there may be something new at a place, as the functions of the queue notify it, or notifications may have been missed; returns the way to stop. */
@@ -93,9 +105,14 @@ export class QueueClient {
     return stop
   }
 
+  endUpgrade(): void {
+    this.#upgrading.abort()
+  }
+
   async close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
+    this.endUpgrade()
     if (this.#retry !== null) clearTimeout(this.#retry)
     this.#wakeAll()
     destroy(this.#session)
@@ -117,7 +134,7 @@ export class QueueClient {
   }
 
   async #start(): Promise<void> {
-    const { schema, setUp } = this.#options
+    const { schema, setUp, timeoutMs } = this.#options
     const script = `postgresQueueSql('${schema}')`
     const { rows } = await this.#within(this.calls.version, [])
     const found = rows[0]?.['found'] === null ? null : await this.#version()
@@ -137,14 +154,14 @@ export class QueueClient {
       throw outdated('Use the newer Headrace that made them.')
     const migrate = `Run ${script} in a migration, as the owner of the tables: it upgrades them in place.`
     if (!setUp) throw outdated(migrate)
-    const timeoutMs = found === null ? this.#options.timeoutMs : upgradeTimeoutMs
+    const workMs = found === null ? timeoutMs : upgradeTimeoutMs
     try {
       // Several statements in one text are one transaction.
       await this.#within(
-        `set transaction isolation level read committed; set local statement_timeout = ${timeoutMs}; select pg_advisory_xact_lock(${setUpLock}); ${postgresQueueSql(schema)}`,
+        `set transaction isolation level read committed; set local statement_timeout = ${timeoutMs}; ${watchClient} ${queueSetUpLocks(quoted(schema))}
+        set local statement_timeout = ${workMs}; set local lock_timeout = ${timeoutMs}; ${postgresQueueSql(schema)}`,
         null,
-        undefined,
-        timeoutMs,
+        { timeoutMs: timeoutMs + workMs, signal: found === null ? undefined : this.#upgrading.signal },
       )
     } catch (error) {
       throw found !== null && HeadraceError.is(error) && error.code === 'engine-refused' ? outdated(migrate, error) : error
@@ -153,12 +170,21 @@ export class QueueClient {
   }
 
   async #version(): Promise<number> {
-    const [meta] = (await this.#within(this.calls.tables, [])).rows
+    const { rows } = await this.#within(this.calls.tables, []).catch((error: unknown) => {
+      if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
+      throw new HeadraceError(
+        'engine-timeout',
+        `PostgreSQL did not tell the version of the queue tables within ${this.#options.timeoutMs} ms. Another process may be upgrading them: try again.`,
+        { cause: error },
+      )
+    })
+    const [meta] = rows
     this.#firstFormatTopics = Number(meta?.['first_format_topics'] ?? 0)
     return Number(meta?.['version'] ?? 0)
   }
 
-  async #within(text: string, values: readonly unknown[] | null, next?: string, timeoutMs = this.#options.timeoutMs): Promise<QueueAnswer> {
+  async #within(text: string, values: readonly unknown[] | null, options: StatementOptions = {}): Promise<QueueAnswer> {
+    const { next, timeoutMs = this.#options.timeoutMs, signal } = options
     if (this.#closed) throw queueClosed()
     const client = await this.#connect()
     let broken = false
@@ -166,19 +192,23 @@ export class QueueClient {
       broken = true
     }
     client.on('error', breaks)
+    const abort = (): void => destroyStream(client)
+    signal?.addEventListener('abort', abort)
     const answered = <T>(running: Promise<T>): Promise<T> =>
       within(running, timeoutMs, () => {
         broken = true
         throw new HeadraceError('engine-timeout', `PostgreSQL did not answer a call of the queue within ${timeoutMs} ms.`)
       })
     try {
+      if (signal?.aborted === true) throw queueClosed()
       const result = await answered(values === null ? client.query(text) : client.query({ text, values: values as unknown[] }))
       if (next !== undefined) await answered(client.query(next))
       return { rows: (result.rows ?? []) as QueueRow[], changed: result.rowCount ?? 0 }
     } catch (error) {
       if (connectionLost(error)) broken = true
-      throw this.#closed ? queueClosed() : this.#explained(error)
+      throw this.#closed || signal?.aborted === true ? queueClosed() : this.#explained(error)
     } finally {
+      signal?.removeEventListener('abort', abort)
       client.off('error', breaks)
       client.release(broken)
       if (broken) destroyStream(client)
@@ -297,6 +327,12 @@ export class QueueClient {
   #explained(error: unknown): HeadraceError {
     const code = sqlState(error)
     if (code === leaseOver) return new HeadraceError('lease-lost', 'The lease is over.')
+    if (code === setUpBlocked)
+      return new HeadraceError(
+        'engine-timeout',
+        `The queue tables of PostgreSQL cannot be set up now: the call waited ${this.#options.timeoutMs} ms for ${errorMessage(error)}. Try again.`,
+        { cause: error },
+      )
     // What an id collides with is committed by now: the same call finds it there.
     if (code === '23505')
       return new HeadraceError(

@@ -104,6 +104,10 @@ class PostgresQueueEngine implements QueueEngine {
     return rows.map((row) => String(row['name']))
   }
 
+  endUpgrade(): void {
+    this.#client.endUpgrade()
+  }
+
   close(): Promise<void> {
     return this.#client.close()
   }

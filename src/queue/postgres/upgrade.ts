@@ -4,27 +4,64 @@
  * The first format has one message for all groups, and how far each group is: all up
  * to 'acked' is done, but for what is 'open'. Each group gets a copy of what it has not
  * done, at the same position. Leases end, and their epochs go on. Of two messages with
- * one id, a redriven one and one that was published again, the earlier stays.
+ * one id the later becomes a dead letter. A topic without groups has kept its messages for
+ * its first group: it gets the default one.
  */
+import { standardGroup } from '../contract.ts'
 import { lowestPartition } from '../partition.ts'
+import { repeatedIdReason } from '../repeated-id.ts'
 import { messageColumns, queueTables, queueTablesVersion } from './tables.ts'
 
 const replaced = ['part', 'place', 'message', 'delayed', 'trim']
 const made = ['part', 'place', 'message', 'member', 'schedule', 'status']
 
+/** Two clients that set up at once wait for each other under this number. */
+const setUpLock = '4712061871090717'
+
+/** What `queueSetUpLocks` raises when its time is up; the message names what it has waited for. */
+export const setUpBlocked = 'HR002'
+
+const tablesIn = (s: string, names: readonly string[]): string => names.map((name) => `${s}.headrace_queue_${name}`).join(', ')
+
+/** In PL/pgSQL: ends the block on other formats. */
+const lockFirstFormat = (s: string): string =>
+  `if not exists (select from pg_tables where '"' || schemaname || '"' = '${s}' and tablename = 'headrace_queue_trim') then return; end if;
+  lock table ${tablesIn(s, ['meta', 'topic', 'group', ...replaced, 'dead'])};`
+
+/** Takes the locks of a set-up in one statement, so that `statement_timeout` bounds the waits for all of them together. */
+export const queueSetUpLocks = (s: string): string => `
+do $locks$
+declare
+  awaited text := 'another process that sets them up or upgrades them';
+begin
+  perform pg_advisory_xact_lock(${setUpLock});
+  awaited := 'a session that has used them in an open transaction, as pg_dump does';
+  ${lockFirstFormat(s)}
+exception when query_canceled or lock_not_available then
+  raise exception '%', awaited using errcode = '${setUpBlocked}';
+end $locks$;`
+
 /** In the schema `s`, as SQL quotes it. Does nothing on other formats. */
 export function queueUpgrade(s: string): string {
-  const tables = (names: readonly string[]): string => names.map((name) => `${s}.headrace_queue_${name}`).join(', ')
+  const tables = (names: readonly string[]): string => tablesIn(s, names)
+  const accountsThatMay = (right: string, table: string): string =>
+    `(select string_agg(case grantee when 0 then 'public' else grantee::regrole::text end, ', ')
+    from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) where oid = '${tables([table])}'::regclass and privilege_type = '${right}')`
   return `
 do $upgrade$
 declare
   accounts text;
+  readers text;
   outdated text;
 begin
-  if not exists (select from pg_tables where '"' || schemaname || '"' = '${s}' and tablename = 'headrace_queue_trim') then return; end if;
-  lock table ${tables(['meta', 'topic', 'group', ...replaced, 'dead'])};
-  select string_agg(case grantee when 0 then 'public' else grantee::regrole::text end, ', ') into accounts
-    from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) where oid = '${s}.headrace_queue_part'::regclass and privilege_type = 'UPDATE';
+  ${lockFirstFormat(s)}
+  accounts := ${accountsThatMay('UPDATE', 'part')};
+  readers := ${accountsThatMay('SELECT', 'message')};
+  with added as (
+    insert into ${s}.headrace_queue_group (topic, name)
+    select n, '${standardGroup}' from ${s}.headrace_queue_topic where n not in (select topic from ${s}.headrace_queue_group) returning topic, name
+  )
+  insert into ${s}.headrace_queue_place (topic, partition, name, acked) select topic, partition, name, 0 from added join ${s}.headrace_queue_part using (topic);
   create temporary table headrace_first_place on commit drop as
     select topic, partition, name, acked, open, epoch, next from ${s}.headrace_queue_place join ${s}.headrace_queue_part using (topic, partition);
   create temporary table headrace_first_message on commit drop as
@@ -44,7 +81,14 @@ begin
   update ${s}.headrace_queue_meta set version = ${queueTablesVersion}, first_format_topics = (select max(n) from ${s}.headrace_queue_topic);
 ${queueTables(s)}
   insert into ${s}.headrace_queue_message (topic, partition, name, position, ${messageColumns}, due, redriven, origin)
-    select * from headrace_first_message order by position < 0, position on conflict do nothing;
+    select * from headrace_first_message order by position < 0, abs(position) on conflict do nothing;
+  insert into ${s}.headrace_queue_dead (topic, partition, name, position, ${messageColumns}, redriven, origin, code, reason, attempts, died_at)
+    select topic, partition, name, position, ${messageColumns}, redriven, origin, ${repeatedIdReason}, extract(epoch from now()) * 1000
+    from headrace_first_message join (
+      select topic, partition, name, position from headrace_first_message
+      except select topic, partition, name, position from ${s}.headrace_queue_message
+      except select topic, partition, name, position from ${s}.headrace_queue_dead
+    ) later using (topic, partition, name, position) order by position < 0, abs(position);
   with counted as (
     select topic, partition, name, next, epoch, count(position) - count(due) as waiting, count(due) as delayed, least(min(position), 0) as first
     from headrace_first_place left join ${s}.headrace_queue_message using (topic, partition, name) group by 1, 2, 3, 4, 5
@@ -54,7 +98,8 @@ ${queueTables(s)}
     insert into ${s}.headrace_queue_part (topic, partition, name, next, first, delayed) select topic, partition, name, next, first, delayed from counted
   )
   insert into ${s}.headrace_queue_place (topic, partition, name, gone, epoch) select topic, partition, name, next - 1 - waiting, epoch from counted;
-  -- Accounts that could publish go on.
+  -- Accounts that could publish go on, and so do those that read, such as that of a backup.
+  execute 'grant select on ${tables([...made, 'outside'])} to ' || readers;
   execute 'grant select, insert, update, delete on ${tables(made)} to ' || accounts;
   execute 'grant usage on sequence ${s}.headrace_queue_outside to ' || accounts;
 end $upgrade$;`

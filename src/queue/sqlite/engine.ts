@@ -119,7 +119,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     this.#file = file
     this.#timeoutMs = timeoutMs
     this.#pollMs = pollMs
-    this.#database = openQueueFile(file, cacheKiB, busyMs)
+    this.#database = openQueueFile(file, cacheKiB, busyMs, timeoutMs)
     this.#version = this.#database.prepare('pragma data_version')
     this.store = new QueueStore(this.#database)
   }

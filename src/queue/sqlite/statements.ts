@@ -1,5 +1,6 @@
 /** The statements on a queue file: prepared once, run by `store.ts`. */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
+import { isRedrivable } from '../repeated-id.ts'
 
 const fields = 'id, key, headers, body, published_at, available_at'
 const read = `partition, position, ${fields}, attempts, crashes, interrupted, redriven`
@@ -66,8 +67,8 @@ export const queueStatements = {
     on conflict do nothing`,
   deadCount: `select count(*) as n from dead where ${here}`,
   dead: 'select * from dead where topic = ?1 and name = ?2 and n > ?3 order by n limit ?4',
-  deadFirst: 'select * from dead where topic = ?1 and name = ?2 order by partition, origin limit ?3',
-  deadOne: 'select * from dead where topic = ?1 and name = ?2 and n = ?3',
+  deadFirst: `select * from dead d where topic = ?1 and name = ?2 and ${isRedrivable()} order by partition, origin limit ?3`,
+  deadOne: `select * from dead d where topic = ?1 and name = ?2 and n = ?3 and ${isRedrivable()}`,
   dropDead: 'delete from dead where topic = ?1 and name = ?2 and n = ?3',
 } as const
 

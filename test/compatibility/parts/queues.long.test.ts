@@ -25,13 +25,13 @@ interface Broker {
   readonly messages: { queue: string; body: string; properties: amqp.Options.Publish }[]
 }
 
-async function storedBroker(release: Release): Promise<string> {
+async function storedBroker(release: Release, change = (body: string) => body): Promise<string> {
   const url = await newVirtualHost()
   const { declarations, messages } = storedJson<Broker>(release, 'queues/rabbitmq.json')
   const connection = await amqp.connect(url)
   const channel = await connection.createConfirmChannel()
   for (const [method, ...given] of declarations) await channel[method](...given)
-  for (const { queue, body, properties } of messages) channel.sendToQueue(queue, Buffer.from(body), properties)
+  for (const { queue, body, properties } of messages) channel.sendToQueue(queue, Buffer.from(change(body)), properties)
   await channel.waitForConfirms()
   await connection.close()
   return url
@@ -125,6 +125,17 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
       }
     })
   })
+
+describeOn(['rabbitmq'], 'a queue of 81a1c7f on rabbitmq', () => {
+  it('goes on from epochs that its locks gave ahead of the clock, which an inbox has seen', async () => {
+    const url = await storedBroker('81a1c7f', (body) => body.replace(/"epoch":\d+/, `"epoch":${4e15}`))
+    const queue = queueOn(rabbitmqQueue({ url, timeoutMs: 60_000 }))
+    await queue.declare('orders', orders)
+    const epochs = new Map<number, number>()
+    await queue.consumer.run('orders', ({ partition, epoch }) => void epochs.set(partition, epoch), { group: 'billing' })
+    await expect.poll(() => [...epochs.values()].map((epoch) => epoch > 4e15)).toEqual([true, true, true])
+  })
+})
 
 describe('a queue file of 81a1c7f', () => {
   const release = '81a1c7f'

@@ -1,0 +1,190 @@
+/** The upgrades from 81a1c7f, with copies of what it stored in rarer states, and beside other programs. */
+import { DatabaseSync } from '@photostructure/sqlite'
+import pg from 'pg'
+import { postgres, postgresLocks, postgresQueue } from '../../../src/entries/postgres.ts'
+import { sqliteQueue } from '../../../src/entries/sqlite.ts'
+import { createLocks } from '../../../src/lock/index.ts'
+import { createQueue, type Queue, type QueueEngine } from '../../../src/queue/index.ts'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { runSql } from '../dumps.ts'
+import { closedAtEnd, describeOn, storedDatabase, storedFile } from './stored.ts'
+
+const release = '81a1c7f'
+const storedPostgres = (part: string) => storedDatabase(release, part, 'postgres')
+const queueOn = (engine: QueueEngine) => closedAtEnd(createQueue({ engine }))
+
+/** A stored queue after statements, in which `$` stands before the name of a table. */
+const changed = {
+  sqlite: async (sql: string) => {
+    const file = storedFile(release, 'queues/queue.sqlite')
+    const database = new DatabaseSync(file)
+    database.exec(sql.replaceAll('$', ''))
+    database.close()
+    return queueOn(sqliteQueue({ file }))
+  },
+  postgres: async (sql: string) => {
+    const url = await storedPostgres('queues/postgres.sql')
+    await runSql(url, sql.replaceAll('$', 'headrace_queue_'))
+    return queueOn(postgresQueue({ url }))
+  },
+}
+
+async function consume(queue: Queue, topic: string, expected: unknown[]): Promise<void> {
+  const handled: unknown[] = []
+  const consumer = await queue.consumer.run(topic, ({ value }) => void handled.push(value))
+  await expect.poll(() => handled.toSorted()).toEqual(expected)
+  await consumer.close()
+  expect((await (await queue.topic(topic)).counts()).filter(({ depth, delayed }) => depth !== 0 || delayed !== 0)).toEqual([])
+}
+
+for (const name of ['sqlite', 'postgres'] as const)
+  describeOn(name === 'sqlite' ? [] : [name], `the upgrade of a queue on ${name}`, () => {
+    it('keeps later messages of one id as dead letters, which are redriven one after the other', async () => {
+      const queue = await changed[name](`
+        update $message set only_for = 'default', redriven = 1 where topic = 2;
+        insert into $message values (2, 0, 5, '2', '2', '{}', '"again"', 1, null, 0, 5, null);
+        insert into $message values (2, 0, 6, '2', '2', '{}', '"third"', 1, null, 1, 3, 'default');
+        update $part set next = 7, delayed = 1 where topic = 2;
+        insert into $delayed (topic, partition, id, key, headers, body, published_at, available_at) values (2, 0, '4', '4', '{}', '"delayed"', 1, 2)`)
+      const topic = await queue.topic('open')
+      const reason = { code: 'id-repeated', message: expect.stringContaining('same id'), attempts: 0 }
+      expect(await topic.deadLetters()).toMatchObject(['"again"', '"third"', '"delayed"'].map((body) => ({ message: { body }, reason })))
+      expect(await topic.redrive()).toBe(0)
+      expect(await topic.redrive({ letters: (await topic.deadLetters()).map(({ letter }) => letter) })).toBe(0)
+      await consume(queue, 'open', ['2', '4'])
+      expect(await topic.redrive({ letters: (await topic.deadLetters()).map(({ letter }) => letter) })).toBe(2)
+      await consume(queue, 'open', ['again', 'delayed'])
+      expect(await topic.redrive()).toBe(1)
+      await consume(queue, 'open', ['third'])
+    })
+
+    it('gives the messages of a topic without groups to the default group', async () => {
+      const queue = await changed[name](`
+        delete from $place where topic = 2; delete from ${name === 'sqlite' ? 'consumers' : '$group'} where topic = 2;
+        insert into $delayed (topic, partition, id, key, headers, body, published_at, available_at) values (2, 0, '5', '5', '{}', '"5"', 1, 2)`)
+      await queue.declare('open', { partitions: 1 })
+      await consume(queue, 'open', ['2', '4', '5'])
+    })
+  })
+
+describe('the upgrade of a queue file', () => {
+  it('waits for another program no longer than timeoutMs', async () => {
+    const file = storedFile(release, 'queues/queue.sqlite')
+    const other = closedAtEnd(new DatabaseSync(file))
+    other.exec('pragma journal_mode = wal; begin immediate')
+    const began = performance.now()
+    expect(() => sqliteQueue({ file, timeoutMs: 100 })).toThrow(
+      expect.objectContaining({ retryable: true, message: expect.stringMatching(/upgrade.*another program/) }),
+    )
+    expect(performance.now() - began).toBeLessThan(3_000)
+    other.exec('commit')
+    expect(await closedAtEnd(sqliteQueue({ file })).topics()).toEqual(['open', 'orders'])
+  })
+})
+
+/** Runs a statement in a transaction that stays open; answers the way to end it. */
+async function hold(url: string, sql: string): Promise<() => Promise<unknown>> {
+  const client = new pg.Client(url)
+  await client.connect()
+  onTestFinished(() => client.end())
+  await client.query(`begin; ${sql}`)
+  return () => client.query('commit')
+}
+
+const waiting = async (url: string): Promise<number> =>
+  (await runSql(url, "select from pg_stat_activity where datname = current_database() and wait_event_type in ('Lock', 'Timeout')")).length
+
+describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
+  it.each([
+    ['select from headrace_queue_dead', /waited 500 ms for .*open transaction/],
+    ['select pg_advisory_xact_lock(4712061871090717)', /waited 500 ms for another process/],
+    ['lock table headrace_queue_meta', /500 ms.*Another process may be upgrading/],
+  ])('of a queue gives up after timeoutMs beside "%s", and the next call tries again', async (sql, message) => {
+    const url = await storedPostgres('queues/postgres.sql')
+    const end = await hold(url, sql)
+    const queue = queueOn(postgresQueue({ url, timeoutMs: 500 }))
+    const refusal = await Promise.race([queue.topics().catch((error) => error), new Promise((late) => setTimeout(late, 5_000, 'waits'))])
+    await end()
+    expect(refusal).toMatchObject({ retryable: true, message: expect.stringMatching(message) })
+    expect(await queue.topics()).toEqual(['open', 'orders'])
+  })
+
+  it.each([
+    ['waits', (url: string) => hold(url, 'select from headrace_queue_dead')],
+    [
+      'works',
+      (url: string) =>
+        runSql(
+          url,
+          `create function slow() returns event_trigger language plpgsql as 'begin perform pg_sleep(10); end';
+           create event trigger slow on ddl_command_end when tag in ('CREATE SEQUENCE') execute function slow()`,
+        ),
+    ],
+  ])('of a queue is ended by close() while it %s, on the server too', async (_, delay) => {
+    const url = await storedPostgres('queues/postgres.sql')
+    await delay(url)
+    const queue = createQueue({ engine: postgresQueue({ url, timeoutMs: 60_000 }) })
+    const published = queue.producer.publish('open', 1).catch(({ code }) => code)
+    await expect.poll(() => waiting(url)).toBe(1)
+    expect(await Promise.race([queue.close(), new Promise((late) => setTimeout(late, 3_000, 'waits'))])).toBeUndefined()
+    expect(await published).toBe('queue-closed')
+    await expect.poll(() => waiting(url), { timeout: 3_000 }).toBe(0)
+    expect(await runSql(url, 'select version from headrace_queue_meta')).toEqual([{ version: 2 }])
+  })
+
+  it('of a queue does not begin after close()', async () => {
+    const url = await storedPostgres('queues/postgres.sql')
+    const queue = createQueue({ engine: postgresQueue({ url }) })
+    const published = queue.producer.publish('open', 1).catch(({ code }) => code)
+    await queue.close()
+    expect(await published).toBe('queue-closed')
+  })
+
+  it('of a queue keeps the rights of an account that only reads', async () => {
+    const url = await storedPostgres('queues/postgres.sql')
+    const account = `reader_${Date.now()}`
+    await runSql(url, `create role ${account} login; grant select on all tables in schema public to ${account}`)
+    await queueOn(postgresQueue({ url })).topics()
+    const limited = Object.assign(new URL(url), { username: account }).href
+    expect(await runSql(limited, 'select from headrace_queue_message where topic = 2')).toHaveLength(2)
+    await expect(runSql(limited, 'delete from headrace_queue_message')).rejects.toMatchObject({ code: '42501' })
+  })
+
+  it('of the functions for locks leaves no session waiting for another process', async () => {
+    const url = await storedPostgres('locks/postgres.sql')
+    await hold(url, 'select pg_advisory_xact_lock(4712061871090715)')
+    expect(await closedAtEnd(createLocks(postgresLocks({ url }))).using('sku', () => 'held')).toBe('held')
+    expect(await waiting(url)).toBe(0)
+  })
+
+  it("of a coordinator's tables says what it waits for, leaves no session waiting, and is tried again", async () => {
+    const url = await storedPostgres('transactions/stock.sql')
+    const end = await hold(url, 'select pg_advisory_xact_lock(4712061871090716)')
+    const stock = closedAtEnd(await postgres('stock', { url, statementTimeoutMs: 1_000 }).connect())
+    const raise = () => stock.raiseEpochs([{ deployment: `r${release}`, partition: 0, epoch: 8 }])
+    await expect(raise()).rejects.toMatchObject({ retryable: true, message: expect.stringMatching(/upgrade.*migration/) })
+    expect(await waiting(url)).toBe(0)
+    await end()
+    await raise()
+  })
+
+  it.each(['orders', 'headrace_orders'])(
+    'is not begun, and nothing is repeated, when the table %s of the user is missing',
+    async (table) => {
+      const url = await storedPostgres('transactions/stock.sql')
+      // A sequence counts also what is rolled back.
+      const count = `nextval('runs'); perform from ${table}`
+      await runSql(
+        url,
+        `create sequence runs; create function audit() returns trigger language plpgsql as $$ begin perform ${count}; end $$;
+       create trigger audit before insert on headrace_decision for each row execute function audit()`,
+      )
+      const stock = closedAtEnd(await postgres('stock', { url, schema: `do $$ begin perform ${count}; end $$;` }).connect())
+      await expect(stock.decideAbort('gid', [])).rejects.toThrow(table)
+      await expect(stock.migrate()).rejects.toThrow(table)
+      expect(await runSql(url, "select last_value, to_regclass('headrace_home') as home from runs")).toEqual([
+        { last_value: '2', home: null },
+      ])
+    },
+  )
+})
