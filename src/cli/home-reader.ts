@@ -83,10 +83,13 @@ async function homeIn(data: string): Promise<Kept> {
   }
 }
 
-/** The journal of the first release, in a directory that has no home yet. */
+/** The journal of the first release, in a directory where no home has taken a command yet. */
 async function journalAlone(data: string): Promise<Kept | null> {
-  const [{ homesIn }, { untaken }] = await Promise.all([import('../home/sqlite/look.ts'), import('../home/journal/open.ts')])
-  const journal = statSync(data, { throwIfNoEntry: false })?.isDirectory() === true && homesIn(data).length === 0 ? untaken(data) : null
+  const [{ glanceAt, homesIn }, { untaken }] = await Promise.all([import('../home/sqlite/look.ts'), import('../home/journal/open.ts')])
+  const journal =
+    statSync(data, { throwIfNoEntry: false })?.isDirectory() === true && !homesIn(data).some((path) => glanceAt(path)?.isUsed)
+      ? untaken(data)
+      : null
   if (journal === null) return null
   return {
     deadLetters: (after, limit) => [...journal.deadLetters(after, limit)].flat(),

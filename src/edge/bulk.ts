@@ -24,6 +24,7 @@ import type { FastifyReply } from 'fastify'
 import type { Caller, Sender, Settled, Taken } from '../link/contract.ts'
 import { deferred } from '../std/deferred.ts'
 import { Deque } from '../std/deque.ts'
+import { refuseNamedTenant } from '../deprecated/edge/tenant.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { jsonText } from '../std/json.ts'
 import { logThrown } from '../std/thrown.ts'
@@ -263,6 +264,7 @@ class BulkAnswer extends Readable {
       if (this.#form !== null) this.begun.resolve()
       this.#form = null
       id = read.id
+      refuseNamedTenant(read.tenant, this.#edge.link)
       const input = jsonText(read.input)
       const line = new Line(this, this.#number, id, text.length)
       this.#lines.push(line)

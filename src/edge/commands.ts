@@ -37,7 +37,7 @@ function send(edge: Edge, request: CommandRequest, reply: FastifyReply, sender: 
   const command = request.params.name
   const preference = readPrefer(headers['prefer'], edge.limits)
   edge.refuseWhenDraining()
-  refuseNamedTenant(headers, edge.link)
+  refuseNamedTenant(headers['headrace-tenant'], edge.link)
   if (request.body instanceof LineBody) {
     const { stream } = request.body
     // One answer is better than the same problem for every line.

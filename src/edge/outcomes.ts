@@ -16,7 +16,7 @@ export function getOutcome(edge: Edge) {
     reply.header('cache-control', 'no-store').header('vary', 'accept')
     try {
       const { tenant } = await edge.senders.of(request)
-      refuseNamedTenant(headers, edge.link)
+      refuseNamedTenant(headers['headrace-tenant'], edge.link)
       const known = await edge.link.outcome({ command, tenant, id })
       if (known.state === 'unknown')
         throw new HeadraceError(

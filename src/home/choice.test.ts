@@ -39,12 +39,13 @@ async function send(dataDir: string, given: readonly (string | DatabaseHandle)[]
 
 const homes = (dataDir: string): string[] => homesIn(dataDir).map((path) => basename(path))
 
-async function mustKeep(first: Parameters<typeof send>[1], then: Parameters<typeof send>[1], home: string): Promise<void> {
+async function mustKeep(first: Parameters<typeof send>[1], then: Parameters<typeof send>[1], home: string): Promise<string> {
   const dataDir = newFolder()
   expect([await send(dataDir, first, 'one'), await send(dataDir, first, 'two')]).toEqual([1, 2])
   expect(await send(dataDir, then, 'two')).toBe(2)
   expect(await send(dataDir, then, 'three')).toBeGreaterThan(2)
   expect(homes(dataDir)).toEqual([home])
+  return dataDir
 }
 
 describe('an app that names no home', () => {
@@ -56,7 +57,9 @@ describe('an app that names no home', () => {
     [['a', 'home'], ['a', 'home', 'b'], 'home.sqlite'],
     [['a', 'b'], ['a', 'b', 'home'], 'home.sqlite'],
     [['journal'], ['a', 'journal'], 'journal.sqlite'],
-  ] as const)('begins with %j, goes on with %j, and keeps %s', ([first, then, home]) => mustKeep(first, then, home))
+  ] as const)('begins with %j, goes on with %j, and keeps %s', async ([first, then, home]) => {
+    await mustKeep(first, then, home)
+  })
 
   test.for([
     ['its home is no database of it any more', ['a'], ['a', 'b'], ['b', 'c'], /belongs to another home/],
@@ -73,6 +76,12 @@ describe('an app that names no home', () => {
     await send(dataDir, files, 'one')
     await send(dataDir, ['c'], 'two', 'other')
     expect(homes(dataDir)).toEqual(['c.sqlite', 'home.sqlite'])
+  })
+
+  test('keeps its home under another name, without databases too', async () => {
+    const dataDir = newFolder()
+    for (const id of ['one', 'two']) await send(dataDir, [], id)
+    expect(await send(dataDir, [], 'two', 'renamed')).toBe(2)
   })
 
   test('takes no other home while home.sqlite cannot be read', async () => {
@@ -117,9 +126,11 @@ describe('an app that names no home', () => {
       await expect(send(dataDir, [await server('left'), await server('right')], 'one', 'third')).rejects.toThrow('home of another app')
     })
 
-    test('keeps home.sqlite when one PostgreSQL database is left', async () => {
+    test('keeps home.sqlite when one PostgreSQL database is left, also under another name, and when that database is a new one', async () => {
       const left = await server('left')
-      await mustKeep([left, await server('right')], [left], 'home.sqlite')
+      const dataDir = await mustKeep([left, await server('right')], [left], 'home.sqlite')
+      expect(await send(dataDir, [left], 'two', 'renamed')).toBe(2)
+      expect(await send(dataDir, [await server('left')], 'two')).toBe(2)
     })
 
     test('keeps a home in PostgreSQL, which can have no other database', async () => {

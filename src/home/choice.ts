@@ -30,7 +30,7 @@ export async function homeOfData(options: HomeOptions): Promise<string | null> {
   if (own === null && existsSync(path)) examine(file, true).reader?.close()
   if (own?.isHome !== true) return options.home
   if (await isOurs(own, options)) return null
-  // An app that was renamed, or whose servers are new, is known by the names of its databases.
+  // An app that was renamed, or whose servers are new, and that has no other default, is known by the names of its databases.
   if (options.home !== null || options.databases.some(({ name }) => own.databases.includes(name))) return options.home
   throw new HeadraceError(
     'data-diverged',
@@ -39,9 +39,11 @@ export async function homeOfData(options: HomeOptions): Promise<string | null> {
   )
 }
 
-async function isOurs({ identity, databases, claims }: Glance, options: HomeOptions): Promise<boolean> {
-  // A home before the claims has none. Without databases nothing else tells whose it is.
-  const isClaimed = claims.includes(claimOf(options.app)) || claims.length + databases.length === 0
-  // Beside a home in PostgreSQL, a start with a further database has left the file when it was refused.
-  return (isClaimed && homeServerOf(options) === undefined) || (await serversBelongTo(identity, options)) === true
+async function isOurs({ identity, isUsed, databases, claims }: Glance, options: HomeOptions): Promise<boolean> {
+  // Without databases nothing but a claim tells whose it is, and a home of the second release has none.
+  const isClaimed =
+    claims.includes(claimOf(options.app)) || (databases.length === 0 && (claims.length === 0 || options.databases.length === 0))
+  if (isClaimed && homeServerOf(options) === undefined) return true
+  // A database that could be home itself says which one the app has, unless it is new or was released.
+  return (await serversBelongTo(identity, options)) ?? (claims.includes(claimOf(options.app)) && isUsed)
 }

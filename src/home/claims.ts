@@ -3,7 +3,7 @@ import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { within } from '../std/within.ts'
 import type { HomeOptions } from './contract.ts'
 import { isOnServer } from './files.ts'
-import { claimOf, deploymentOf, untilItAnswers } from './take-over.ts'
+import { claimOf, claimPrefix, claimsMax, deploymentOf, untilItAnswers } from './take-over.ts'
 
 /** Longest wait for a connection to close, in milliseconds. */
 const closeMsMax = 500
@@ -14,19 +14,24 @@ const closeMsMax = 500
  */
 export async function serversBelongTo(identity: string, options: HomeOptions): Promise<boolean | null> {
   const deadline = performance.now() + options.databaseWaitMs
+  const deployment = deploymentOf(identity)
   let answer: false | null = null
   for (const server of options.databases.filter(isOnServer)) {
-    const owner = await ownerOf(server, options, deadline)
-    if (owner === deploymentOf(identity)) return true
-    if (owner !== undefined) answer = false
+    const owners = await ownersOf(server, options, deadline)
+    if (owners.get(claimOf(options.app)) === deployment) return true
+    if (owners.has(claimOf(options.app))) answer = false
+    // The app had another name.
+    else if ([...owners.values()].includes(deployment)) return true
   }
   return answer
 }
 
-async function ownerOf(server: ParticipantHandle, { app, stopping }: HomeOptions, deadline: number): Promise<string | undefined> {
+/** The deployment of each claim. */
+async function ownersOf(server: ParticipantHandle, { stopping }: HomeOptions, deadline: number): Promise<Map<string, string | undefined>> {
   const participant = await server.connect({ branchesMax: 1 })
   try {
-    return (await untilItAnswers(() => participant.decision(claimOf(app)), deadline, stopping))?.participants[0]
+    const claims = await untilItAnswers(() => participant.decisions(claimPrefix, claimsMax), deadline, stopping)
+    return new Map(claims.map(({ gid, participants: [owner] }) => [gid, owner]))
   } finally {
     await within(participant.close(), closeMsMax)
   }

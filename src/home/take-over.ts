@@ -23,6 +23,8 @@ export function deploymentOf(identity: string): string {
 }
 
 export const claimPrefix = 'claim_'
+/** Apps whose claims are read of one database. */
+export const claimsMax = 1_000
 
 /** The name of the row that says whose a database is. It stands among the decisions, under a name that no transaction has. */
 export function claimOf(app: string): string {
@@ -31,6 +33,9 @@ export function claimOf(app: string): string {
 
 /** The name of such a row in a home that has taken the journal of this identity over. */
 export const journalNoteOf = (identity: string): string => `journal_${deploymentOf(identity)}`
+
+/** The name of the row with the `outcomesMax` that the app had then. */
+export const outcomesMaxNote = 'journal_outcomes_max'
 
 /** A row of that kind. */
 export const noteOf = (gid: string, words: readonly string[]): Decision => ({

@@ -291,7 +291,7 @@ export interface QueueEngine {
    * publish: then nothing says when it is full. Makes nothing. 'topic-unknown'.
    */
   find?(name: string, groups: readonly string[]): Promise<QueueTopic>
-  /** Before `close`, where calls can wait for an upgrade of what is stored: ends it, and begins none. Those calls get 'queue-closed'. */
+  /** Before `close`, where calls can wait for an upgrade of what is stored: gives it the time of one call, and ends it then. Those calls get 'queue-closed'. */
   endUpgrade?(): void
   /** Closes the client; calls under way may fail. Leases run out by themselves. */
   close(): Promise<void>

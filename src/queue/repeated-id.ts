@@ -11,5 +11,5 @@ export const repeatedIdReason = `'${code}', 'An earlier message with the same id
 export function isRedrivable(prefix = ''): string {
   const same = 'o.topic = d.topic and o.id = d.id and o.partition = d.partition and o.name = d.name'
   return `(d.code <> '${code}' or not exists (select 1 from ${prefix}message o where ${same})
-    and not exists (select 1 from ${prefix}dead o where ${same} and o.code = d.code and o.n < d.n))`
+    and not exists (select 1 from ${prefix}dead o where ${same} and (o.code <> d.code or o.n < d.n)))`
 }

@@ -50,8 +50,7 @@ export function addOutcomes(program: Command): void {
     .action(
       act<Options>(async ({ terminal, options, words }) => {
         const [command = '', id = ''] = words
-        // With -H the caller is known, and --tenant has no meaning.
-        if (options.data === undefined && options.header === undefined) refuseTenant(options.tenant)
+        if (options.data === undefined) refuseTenant(options.tenant)
         const outcome = options.data === undefined ? await ask(options, command, id) : await look(options.data, options, command, id)
         terminal.document(outcome)
         const style = outcome.status === 'committed' ? 'green' : outcome.status === 'failed' ? 'red' : 'yellow'

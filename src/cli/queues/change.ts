@@ -169,7 +169,9 @@ export function delay(terminal: Terminal, flags: DelayFlags, name: string): Prom
 function verdict(terminal: Terminal, done: number, ids: readonly string[], look: string): number {
   const asked = new Set(ids).size
   if (done === asked) return exitCodes.ok
-  terminal.note(`${counted(asked - done, 'name')} of ${asked} named no dead letter of this group. To see them: ${look}`)
+  terminal.note(
+    `${counted(asked - done, 'name')} of ${asked} named no dead letter of this group, or one (id-repeated) that waits for another message of its id. To see them: ${look}`,
+  )
   return exitCodes.failed
 }
 

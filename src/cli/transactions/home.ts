@@ -24,13 +24,13 @@ export interface AppHome {
 /** Null when the app has no home yet, or one that decides for no other database. */
 export async function readHome({ definition }: App, dataDir: string): Promise<AppHome | null> {
   const options = await whereHomeIs(definition, dataDir)
-  const { lookAtHome } = await import('../../home/sqlite/look.ts')
-  const home = homeServerOf(options) === undefined ? lookAtHome(homeFileOf(options).path) : null
-  if (home === null) {
-    // Until the first start of this version, the journal of the first release keeps the decisions.
-    const journal = (await import('../../home/journal/open.ts')).untaken(dataDir)
-    return journal === null ? null : toRead(journal.identity, journal.decisions, () => journal.close())
-  }
+  const { glanceAt, lookAtHome } = await import('../../home/sqlite/look.ts')
+  const path = homeServerOf(options) === undefined ? homeFileOf(options).path : null
+  // Until the first start of this version, the journal of the first release keeps the decisions.
+  const journal = path !== null && glanceAt(path)?.isUsed === true ? null : (await import('../../home/journal/open.ts')).untaken(dataDir)
+  if (journal !== null) return toRead(journal.identity, journal.decisions, () => journal.close())
+  const home = path === null ? null : lookAtHome(path)
+  if (home === null) return null
   const { decisions } = home.records
   const name = freeName(options.databases.filter(isOnServer).map((each) => each.name))
   return toRead(

@@ -9,6 +9,7 @@ import { holdEpoch, lockOf } from '../../databases/postgres/epoch-locks.ts'
 import type { Part } from '../../databases/postgres/flight.ts'
 import { decisionPart, raisedEpochs } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
+import { HeadraceError } from '../../std/errors.ts'
 import { homeServerOf } from '../files.ts'
 import { closeSoon, mustBeHome, refuseOtherHome } from '../postgres/start.ts'
 import * as sql from '../postgres/statements.ts'
@@ -41,6 +42,7 @@ export const intoPostgres: Into = async (handover) => {
       return name
     }
     refuseOtherQueue(journal.file.path, journal.queue, options.queue)
+    refuseIfFull(handover)
     const decisions = await handover.finishServers()
     // A commit whose answer was lost may have come through, also that of a start that was killed.
     await write(handover, participant, decisions).catch(async (error: unknown) => {
@@ -51,6 +53,17 @@ export const intoPostgres: Into = async (handover) => {
   } finally {
     await closeSoon(participant)
   }
+}
+
+/** Every outcome is kept for a whole retention from now on, so as many again must fit. */
+function refuseIfFull({ journal, outcomesMax }: Handover): void {
+  const { outcomes } = journal.counts
+  if (outcomes * 2 <= outcomesMax) return
+  throw new HeadraceError(
+    'option-invalid',
+    `outcomesMax is ${outcomesMax}, and ${journal.file.path} has ${outcomes} outcomes. Past outcomesMax commands are refused now: remove the option, or raise it to ${outcomes * 2} at least. Nothing was changed.`,
+    { details: { option: 'outcomesMax' } },
+  )
 }
 
 async function write(handover: Handover, participant: PostgresParticipant, decisions: readonly Decision[]): Promise<void> {

@@ -19,7 +19,7 @@ import { insertMark, type Mark, markSchema, moveMark } from '../sqlite/mark.ts'
 import { writeClaim, writePlaces } from '../sqlite/places.ts'
 import { Records, recordSchema } from '../sqlite/records.ts'
 import { finishReplacement } from '../sqlite/replacement.ts'
-import { journalNoteOf, noteOf } from '../take-over.ts'
+import { journalNoteOf, noteOf, outcomesMaxNote } from '../take-over.ts'
 import type { Handover, Into } from './handover-contract.ts'
 import { warn } from './open.ts'
 import { filesBehind, redoFiles } from './redo.ts'
@@ -76,9 +76,8 @@ async function begin(handover: Handover, home: AppFile, others: readonly AppFile
     await each(journal.deadLetters(), (page) => records.dead.insert(page))
     await each(journal.events(), (page) => records.events.insert(page))
     for (const { key, retryAt } of journal.blockedKeys()) records.commands.block(key, retryAt)
-    for (const decision of [...decisions, noteOf(journalNoteOf(identity), [String(handover.outcomesMax)])])
-      records.decisions.insert(decision)
-    writeClaim(home, options.app)
+    for (const decision of decisions) records.decisions.insert(decision)
+    writeNotes(handover, home, records)
   })
 }
 
@@ -127,12 +126,18 @@ async function merge(handover: Handover, home: AppFile, others: readonly AppFile
     await each(journal.outcomes(), remember)
     for (const parked of [false, true]) await each(journal.commands(parked), (page) => bury(page.map(letterOf)))
     await each(journal.events(), (page) => records.events.insert(page))
-    records.decisions.insert(noteOf(journalNoteOf(journal.identity), []))
+    writeNotes(handover, home, records)
     moveMark(home, { batch: mark.batch + 1, position: before + journal.position })
   })
   const twice = 'a command that was sent again meanwhile may have been applied twice'
   warn(options, `The app has run without ${path}: ${twice}. New dead letters, with those commands that still waited: ${letters}.`)
   return true
+}
+
+function writeNotes({ journal, options, outcomesMax }: Handover, home: AppFile, { decisions }: Records): void {
+  decisions.forget([outcomesMaxNote])
+  for (const note of [noteOf(journalNoteOf(journal.identity), []), noteOf(outcomesMaxNote, [String(outcomesMax)])]) decisions.insert(note)
+  writeClaim(home, options.app)
 }
 
 async function inTransaction(handover: Handover, home: AppFile, write: () => Promise<void>): Promise<void> {

@@ -112,9 +112,12 @@ export class Journal {
     if (finding !== 'ok') throw damaged(this.file, finding)
   }
 
-  /** The file must be open to write. */
-  async enter(state: JournalState): Promise<void> {
-    await this.#write(() => this.file.run("update meta set value = ? where name = 'format'").run(formats[state]))
+  /** The file must be open to write. `done`: databases that have their home, and that the journal knows no more. */
+  async enter(state: JournalState, done: readonly { readonly name: string }[] = []): Promise<void> {
+    await this.#write(() => {
+      this.file.run("update meta set value = ? where name = 'format'").run(formats[state])
+      for (const { name } of done) this.file.run('delete from file where name = ?').run(name)
+    })
     // People copy and delete the file without its log.
     this.file.empty()
   }

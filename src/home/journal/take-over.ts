@@ -49,7 +49,7 @@ async function handOver(handover: Handover): Promise<void> {
   const home = await into(handover)
   if (home === null) return
   crashPoint('journal.after-decision')
-  await journal.enter('taken')
+  await journal.enter('taken', options.databases)
   warn(
     options,
     `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/upgrading.md says what has changed since, such as the default of handlerTimeoutMs.`,

@@ -20,9 +20,9 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
   if (journal === null) return false
   try {
     const wroteOurFile = files.some(({ path }) => journalsOf(path).includes(journal.identity))
-    // Apps may have used one journal in turn: each of them needs its ids.
-    if (journal.state === 'taken') return wroteOurFile && !isMarked
     const known = journal.files
+    // Apps may have used one journal in turn: each of them needs its ids.
+    if (journal.state === 'taken') return wroteOurFile && !isMarked && files.some(({ name }) => known.has(name))
     // When the file is gone, the takeover says so.
     if (wroteOurFile || files.some(({ name, path }) => known.get(name) === basename(path))) return true
     const claimed = await serversBelongTo(journal.identity, options)

@@ -3,7 +3,7 @@ import { readdirSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
-import { claimPrefix, journalNoteOf } from '../take-over.ts'
+import { claimPrefix, claimsMax, outcomesMaxNote } from '../take-over.ts'
 import { examine } from './examine.ts'
 import { AppFile } from './file.ts'
 import { journalMarks, readMark } from './mark.ts'
@@ -12,7 +12,6 @@ import { Records } from './records.ts'
 
 /** How long a program that holds a whole file is waited for, in milliseconds. */
 const busyMs = 250
-const claimsMax = 1_000
 
 export interface SeenHome {
   readonly identity: string
@@ -42,6 +41,8 @@ export interface Glance {
   /** Of the home that the file belongs to. */
   readonly identity: string
   readonly isHome: boolean
+  /** Whether it is a home that has taken a command. A start that was refused leaves one that has not. */
+  readonly isUsed: boolean
   /** The other databases that the last start of a home had. */
   readonly databases: readonly string[]
   /** Of the apps that have started on a home. */
@@ -55,12 +56,14 @@ export function glanceAt(path: string): Glance | null {
   return briefly(path, (database) => {
     const mark = readMark(database, path)
     if (mark === null) return null
-    if (mark.position === null) return { identity: mark.home, isHome: false, databases: [], claims: [], firstOutcomesMax: null }
+    if (mark.position === null)
+      return { identity: mark.home, isHome: false, isUsed: false, databases: [], claims: [], firstOutcomesMax: null }
     const notes = new DecisionTable({ run: (text) => database.prepare(text) })
-    const [outcomesMax] = notes.find(journalNoteOf(mark.home))?.participants ?? []
+    const [outcomesMax] = notes.find(outcomesMaxNote)?.participants ?? []
     return {
       identity: mark.home,
       isHome: true,
+      isUsed: mark.position > 0,
       databases: readPlaces(database).flatMap(({ name, file }) => (file === basename(path) ? [] : [name])),
       claims: notes.list(claimPrefix, claimsMax).map(({ gid }) => gid),
       firstOutcomesMax: outcomesMax === undefined ? null : Number(outcomesMax),

@@ -106,13 +106,13 @@ export class QueueClient {
   }
 
   endUpgrade(): void {
-    this.#upgrading.abort()
+    setTimeout(() => this.#upgrading.abort(), this.#options.timeoutMs).unref()
   }
 
   async close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
-    this.endUpgrade()
+    this.#upgrading.abort()
     if (this.#retry !== null) clearTimeout(this.#retry)
     this.#wakeAll()
     destroy(this.#session)
@@ -147,7 +147,7 @@ export class QueueClient {
     const outdated = (remedy: string, cause?: unknown): HeadraceError =>
       new HeadraceError(
         'tables-outdated',
-        `The queue tables (headrace_queue_…) of PostgreSQL have version ${found}; this Headrace needs version ${queueTablesVersion}. ${remedy}`,
+        `The queue tables (headrace_queue_…) of PostgreSQL ${found === firstQueueTablesVersion ? 'were made by an earlier release' : `have version ${found}; this Headrace needs version ${queueTablesVersion}`}. ${remedy}`,
         { details: { found, needed: queueTablesVersion }, cause },
       )
     if (found !== null && found > queueTablesVersion && found !== firstQueueTablesVersion)

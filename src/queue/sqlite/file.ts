@@ -84,5 +84,16 @@ export function openQueueFile(file: string, cacheKiB: number, busyMs: number, ti
   }
 }
 
+/** Whether opening the file would upgrade it. */
+export function isOfFirstFormat(file: string): boolean {
+  const database = new DatabaseSync(file, { readOnly: true })
+  try {
+    database.exec('pragma busy_timeout = 5000')
+    return formatOf(database) === firstQueueFormat
+  } finally {
+    database.close()
+  }
+}
+
 const formatOf = (database: DatabaseSyncInstance): number =>
   (database.prepare('pragma user_version').get() as { user_version: number }).user_version

@@ -74,7 +74,7 @@ describe('load', () => {
 
 test.each([
   ['load', 'stock.put', '--input', stock],
-  ['outcomes', 'get', 'stock.put', 'fill-3'],
+  ['outcomes', 'get', 'stock.put', 'fill-3', '-H', 'X-Trace: 1'],
 ])('%s refuses to name a tenant to a node, and says what to do', async (...words) => {
   const ended = await ask(...words, '--tenant', 'acme')
   expect(ended.code).toBe(2)

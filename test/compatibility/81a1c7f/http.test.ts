@@ -16,6 +16,13 @@ test('a client that names its tenant is refused, so that ids of two tenants are 
   }
 })
 
+test('a line of a bulk request that names its tenant is refused alone', async () => {
+  const { url } = await startShop()
+  const body = ['acme', 'default'].map((tenant) => `${JSON.stringify({ id: 'k1', input: 1, tenant })}\n`).join('')
+  const { text } = await call(`${url}/commands/echo.any`, { method: 'POST', headers: { 'content-type': 'application/x-ndjson' }, body })
+  expect(text).toMatch(/^.*tenant-invalid.*\n.*"committed".*\n$/)
+})
+
 test('metrics of waiting commands have their old names too', async () => {
   const shop = await startShop()
   const unblock = await blockEcho(shop)

@@ -8,7 +8,7 @@ import { holdEpoch, lockOf } from '../../../src/databases/postgres/epoch-locks.t
 import type { PostgresParticipant } from '../../../src/databases/postgres/participant.ts'
 import { insertHome, seeHome } from '../../../src/home/postgres/statements.ts'
 import { firstTurns } from '../../../src/home/postgres/turns.ts'
-import { newFolder, rowsIn } from '../../../src/home/sqlite/files-harness.ts'
+import { newFolder, rowsIn, tamper } from '../../../src/home/sqlite/files-harness.ts'
 import { homesIn } from '../../../src/home/sqlite/look.ts'
 import { serverMissing } from '../../../src/testing/servers/binaries.ts'
 import { headrace, onlyDocument, post, startNode } from '../../cli/headrace.ts'
@@ -99,6 +99,19 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       // The release opens format 2 alone.
       expect(rowsIn(data.dataDir, 'journal', "select value from meta where name = 'format'")).not.toEqual([2])
       await mustBeWhole(elsewhere)
+    })
+
+    test('is not taken over when it would fill outcomesMax', async () => {
+      const data = await stored('81a1c7f', 'postgres')
+      const columns = 'hash, status, digest, body, position, partition, at, crc'
+      const more = 'with recursive more (i) as (select 1 union all select i + 1 from more where i < 600)'
+      tamper(
+        data.dataDir,
+        'journal',
+        `${more} insert into outcome (id, ${columns}) select id || i, ${columns} from more, outcome where n = 1`,
+      )
+      await expect(started(data, named, { outcomesMax: 1_000 })).rejects.toThrow('raise it to 1212')
+      await (await started(data, named, { outcomesMax: 1_212 })).app.stop()
     })
 
     test('cannot go on as a copy that is put back', async () => {

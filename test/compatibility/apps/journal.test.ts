@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { sqliteQueue } from 'headrace/sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { homeFile, localDeadLetters, localOutcome } from '../../../src/cli/home-reader.ts'
+import { readHome } from '../../../src/cli/transactions/home.ts'
 import { lockFile } from '../../../src/connections/sqlite-lock.ts'
 import { Journal } from '../../../src/home/journal/journal.ts'
 import { newFolder, rowsIn, tamper } from '../../../src/home/sqlite/files-harness.ts'
@@ -184,13 +185,27 @@ describe('after the takeover', () => {
     expect(formatOf(data)).toBe(2)
   })
 
-  test('a file that used the same journal, and has no home, gets its ids too', async () => {
-    const [data, backup] = await takenOver('file')
-    const other = { ...data, dataDir: newFolder() }
-    copy(backup, other.dataDir, 'shop.sqlite')
-    copyFileSync(join(data.dataDir, 'journal.sqlite'), join(other.dataDir, 'journal.sqlite'))
-    await mustBeWhole({ ...other, environment: { ...data.environment, HEADRACE_DATA_DIR: other.dataDir } })
+  test('the journal is not taken again for files that have lost their home', async () => {
+    const [data] = await takenOver('files')
+    for (const end of ['', '-wal', '-shm']) rmSync(join(data.dataDir, `home.sqlite${end}`), { force: true })
+    for (const name of ['stock', 'orders']) tamper(data.dataDir, name, 'drop table headrace_home')
+    await expect(started(data)).rejects.toThrow('drop its table headrace_partition')
   })
+})
+
+test('apps that used one journal in turn both get their ids', async () => {
+  const data = await stored('81a1c7f', 'file')
+  tamper(data.dataDir, 'journal', "insert into file values ('other', 'other.sqlite', 0)")
+  const [identity] = rowsIn(data.dataDir, 'journal', "select value from meta where name = 'deployment'")
+  tamper(
+    data.dataDir,
+    'other',
+    `create table headrace_partition (scope primary key, epoch, batch); insert into headrace_partition values ('${identity}/other', 1, 0)`,
+  )
+  await mustBeWhole(data)
+  tamper(data.dataDir, 'journal', 'delete from redo')
+  const { app, buy } = await started(data, { STOCK: 'other' }, { name: 'other' })
+  expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
 })
 
 test('another app in the same directory leaves the journal alone, also with a command of the same name', async () => {
@@ -235,9 +250,21 @@ describe('where a version has run that ignored the journal', () => {
     tamper(data.dataDir, 'journal', 'alter table hidden rename to meta')
   }
 
+  test('an outcomesMax that the ids of the journal would fill refuses nothing', async () => {
+    const data = await withManyOutcomes()
+    tamper(data.dataDir, 'journal', 'delete from redo')
+    await ignoring(data, ({ app, buy }) => app.submit(buy, inputs.refused, { id: 'other' }))
+    const { app, buy } = await started(data, {}, { outcomesMax: 9_000 })
+    expect(await app.submit(buy, inputs.refused, { id: 'new' })).toMatchObject({ status: 'rejected' })
+  })
+
   test('a home that took no command gives way', async () => {
     const data = await files()
     await ignoring(data, async () => null)
+    expect((await localDeadLetters(data.dataDir, { after: 0, limit: 9 })).deadLetters).toHaveLength(2)
+    const seen = await readHome(shop(data.environment).app, data.dataDir)
+    await seen?.close()
+    expect(seen?.log.name).toBe('journal')
     await mustBeWhole(data)
   })
 

@@ -5,6 +5,8 @@ import { postgres, postgresLocks, postgresQueue } from '../../../src/entries/pos
 import { sqliteQueue } from '../../../src/entries/sqlite.ts'
 import { createLocks } from '../../../src/lock/index.ts'
 import { createQueue, type Queue, type QueueEngine } from '../../../src/queue/index.ts'
+import { queueEngineFromUrl } from '../../../src/cli/queues/engine.ts'
+import { isOfFirstFormat } from '../../../src/queue/sqlite/file.ts'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { runSql } from '../dumps.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile } from './stored.ts'
@@ -58,6 +60,21 @@ for (const name of ['sqlite', 'postgres'] as const)
       await consume(queue, 'open', ['third'])
     })
 
+    it('redrives no later message together with a dead letter of its id', async () => {
+      const queue = await changed[name](`
+        update $message set only_for = 'default', redriven = 1 where topic = 2;
+        insert into $message values (2, 0, 5, '2', '2', '{}', '"again"', 1, null, 0, 5, null);
+        update $part set next = 6 where topic = 2`)
+      const topic = await queue.topic('open')
+      const failing = await queue.consumer.run('open', () => Promise.reject(new Error('no')), { retries: 0 })
+      await expect.poll(() => topic.deadLetters()).toHaveLength(3)
+      await failing.close()
+      expect(await topic.redrive()).toBe(2)
+      await consume(queue, 'open', ['2', '4'])
+      expect(await topic.redrive()).toBe(1)
+      await consume(queue, 'open', ['again'])
+    })
+
     it('gives the messages of a topic without groups to the default group', async () => {
       const queue = await changed[name](`
         delete from $place where topic = 2; delete from ${name === 'sqlite' ? 'consumers' : '$group'} where topic = 2;
@@ -68,6 +85,12 @@ for (const name of ['sqlite', 'postgres'] as const)
   })
 
 describe('the upgrade of a queue file', () => {
+  it('is not made by the command line, which may look beside a process of the release', async () => {
+    const file = storedFile(release, 'queues/queue.sqlite')
+    await expect(queueEngineFromUrl(file, { make: false })).rejects.toMatchObject({ code: 'tables-outdated' })
+    expect(isOfFirstFormat(file)).toBe(true)
+  })
+
   it('waits for another program no longer than timeoutMs', async () => {
     const file = storedFile(release, 'queues/queue.sqlite')
     const other = closedAtEnd(new DatabaseSync(file))
@@ -109,35 +132,27 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     expect(await queue.topics()).toEqual(['open', 'orders'])
   })
 
-  it.each([
-    ['waits', (url: string) => hold(url, 'select from headrace_queue_dead')],
-    [
-      'works',
-      (url: string) =>
-        runSql(
-          url,
-          `create function slow() returns event_trigger language plpgsql as 'begin perform pg_sleep(10); end';
-           create event trigger slow on ddl_command_end when tag in ('CREATE SEQUENCE') execute function slow()`,
-        ),
-    ],
-  ])('of a queue is ended by close() while it %s, on the server too', async (_, delay) => {
+  it('of a queue is ended timeoutMs after close(), on the server too', async () => {
     const url = await storedPostgres('queues/postgres.sql')
-    await delay(url)
-    const queue = createQueue({ engine: postgresQueue({ url, timeoutMs: 60_000 }) })
+    await runSql(
+      url,
+      `create function slow() returns event_trigger language plpgsql as 'begin perform pg_sleep(3600); end';
+       create event trigger slow on ddl_command_end when tag in ('CREATE SEQUENCE') execute function slow()`,
+    )
+    const queue = createQueue({ engine: postgresQueue({ url, timeoutMs: 3_000 }) })
     const published = queue.producer.publish('open', 1).catch(({ code }) => code)
     await expect.poll(() => waiting(url)).toBe(1)
-    expect(await Promise.race([queue.close(), new Promise((late) => setTimeout(late, 3_000, 'waits'))])).toBeUndefined()
+    await queue.close()
     expect(await published).toBe('queue-closed')
-    await expect.poll(() => waiting(url), { timeout: 3_000 }).toBe(0)
+    await expect.poll(() => waiting(url)).toBe(0)
     expect(await runSql(url, 'select version from headrace_queue_meta')).toEqual([{ version: 2 }])
   })
 
-  it('of a queue does not begin after close()', async () => {
-    const url = await storedPostgres('queues/postgres.sql')
-    const queue = createQueue({ engine: postgresQueue({ url }) })
-    const published = queue.producer.publish('open', 1).catch(({ code }) => code)
+  it('of a queue goes through for a message that is on its way at close()', async () => {
+    const queue = createQueue({ engine: postgresQueue({ url: await storedPostgres('queues/postgres.sql'), timeoutMs: 30_000 }) })
+    const published = queue.producer.publish('open', 1)
     await queue.close()
-    expect(await published).toBe('queue-closed')
+    expect(await published).toMatchObject({ duplicate: false })
   })
 
   it('of a queue keeps the rights of an account that only reads', async () => {
