@@ -197,7 +197,14 @@ async function nothingLeftBehind(dataDir: string, places: Places): Promise<strin
       if (own.epoch > mark.epoch) found.push(`4 only the owner commits: '${name}' is under epoch ${own.epoch}, home under ${mark.epoch}`)
     }
   }
-  return [...found, ...(await leftOnServers(places, mark, readRows(dataDir, home, 'select gid, verdict from headrace_decision')))]
+  return [
+    ...found,
+    ...(await leftOnServers(
+      places,
+      mark,
+      readRows(dataDir, home, "select gid, verdict from headrace_decision where gid not glob 'claim_*'"),
+    )),
+  ]
 }
 
 function onlyPoisonFails(sent: readonly Sent[], outcomes: readonly OutcomeRow[]): string[] {

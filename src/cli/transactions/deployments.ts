@@ -11,7 +11,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { type Deployment, openDeployment } from '../../transaction/deployment.ts'
 import { type Doubt, listDoubts } from '../../transaction/doubts.ts'
-import { parseGid } from '../../transaction/gid.ts'
+import { gidPrefix, parseGid } from '../../transaction/gid.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { type DatabaseFlags, type GivenDatabases, givenDatabases } from '../participants.ts'
 import { type AppHome, ownHome, readHome } from './home.ts'
@@ -67,7 +67,7 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
     const looked = await Promise.all(opened.map(look))
     const away = looked.flatMap(({ away: each }) => (each === null ? [] : [each]))
     const found = looked.flatMap(({ deployments }) => deployments)
-    if (home !== null && (await home.log.decisions('', 1)).length > 0) found.push(home.deployment)
+    if (home !== null && (await home.log.decisions(gidPrefix(home.deployment), 1)).length > 0) found.push(home.deployment)
     const databases = looked.map(({ participant }) => participant)
     const deployments = await Promise.all(
       (deployment === undefined ? [...new Set(found)].sort() : [deployment]).map((name) =>
