@@ -1,12 +1,8 @@
 /** Which homes an app has used, as its databases on servers say. */
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
-import { within } from '../std/within.ts'
 import type { HomeOptions } from './contract.ts'
 import { isOnServer } from './files.ts'
-import { claimOf, claimPrefix, claimsMax, deploymentOf, untilItAnswers } from './take-over.ts'
-
-/** Longest wait for a connection to close, in milliseconds. */
-const closeMsMax = 500
+import { claimOf, claimPrefix, claimsMax, closeSoon, deploymentOf, untilItAnswers } from './take-over.ts'
 
 /**
  * Whether the servers of the app belong to the home of this identity; null when
@@ -33,6 +29,6 @@ async function ownersOf(server: ParticipantHandle, { stopping }: HomeOptions, de
     const claims = await untilItAnswers(() => participant.decisions(claimPrefix, claimsMax), deadline, stopping)
     return new Map(claims.map(({ gid, participants: [owner] }) => [gid, owner]))
   } finally {
-    await within(participant.close(), closeMsMax)
+    await closeSoon(participant)
   }
 }

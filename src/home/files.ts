@@ -16,6 +16,10 @@ export function isOnServer(handle: DatabaseHandle): handle is ParticipantHandle 
   return 'connect' in handle && (handle as ParticipantHandle).embedded !== true
 }
 
+export function serverNamesOf({ databases }: Pick<Where, 'databases'>): string[] {
+  return databases.filter(isOnServer).map(({ name }) => name)
+}
+
 /** The database on a server that is home; undefined for a home in a file. */
 export function homeServerOf({ home, databases }: Omit<Where, 'dataDir'>): ParticipantHandle | undefined {
   return databases.filter(isOnServer).find(({ name }) => name === home)

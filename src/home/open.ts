@@ -6,7 +6,7 @@ import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { homeOfData } from './choice.ts'
 import type { DecidingHome, Home, HomeOptions, OpenHome, OpenReaders } from './contract.ts'
-import { appFilesOf, fileOf, filesOf, homeFileOf, homeServerOf, isOnServer } from './files.ts'
+import { appFilesOf, fileOf, filesOf, homeFileOf, homeServerOf, isOnServer, serverNamesOf } from './files.ts'
 import type { Life, SharedHome } from './nodes-contract.ts'
 import { glanceAt } from './sqlite/look.ts'
 import { openFileReader } from './sqlite/reader.ts'
@@ -68,7 +68,7 @@ async function reported<T extends Home>(home: T, app: string, startedAt: number)
 
 /** Home and the SQLite files of an app, without its databases on servers. */
 export function openHomeAlone(options: Omit<HomeOptions, 'databaseWaitMs' | 'statementTimeoutMs'>): Promise<DecidingHome> {
-  return openSqliteHome({ ...options, ...appFilesOf(options), servers: options.databases.filter(isOnServer).map(({ name }) => name) })
+  return openSqliteHome({ ...options, ...appFilesOf(options), servers: serverNamesOf(options) })
 }
 
 export const openReaders: OpenReaders = async ({ dataDir, databases }) => {

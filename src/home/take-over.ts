@@ -7,12 +7,15 @@ import { HeadraceError } from '../std/errors.ts'
 import type { DecidingHome, HomeOptions } from './contract.ts'
 import type { Decision, PartitionEpoch, Participant } from '../databases/participant-contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
+import { within } from '../std/within.ts'
 import type { Coordinator } from '../transaction/coordinator-contract.ts'
 import { homeTag } from '../transaction/gid.ts'
 
 /** First and longest pause before a database that is away is asked again, in milliseconds. */
 const askBaseMs = 50
 const askMaxMs = 1_000
+/** Longest wait for connections to close that have nothing to finish, in milliseconds. */
+const closeMsMax = 500
 
 /** As it stands in gids: short, and as unique as the identity of home. */
 export function deploymentOf(identity: string): string {
@@ -101,6 +104,11 @@ export async function mustBeFit(participant: Participant, app: string, again: ()
     }
     tell('headrace:notice', () => ({ app, level: 'warn', message: text }))
   }
+}
+
+/** A server that is silent is not waited for. */
+export async function closeSoon(participant: Pick<Participant, 'close'>): Promise<void> {
+  await within(participant.close(), closeMsMax)
 }
 
 /** What a database that is there has answered: to ask again changes nothing. */

@@ -9,7 +9,7 @@ import type { App } from '../../app/contract.ts'
 import type { Definition } from '../../app/definition.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { freeName, type HomeOptions } from '../../home/contract.ts'
-import { homeFileOf, homeServerOf, isOnServer } from '../../home/files.ts'
+import { homeFileOf, homeServerOf, serverNamesOf } from '../../home/files.ts'
 import { deploymentOf } from '../../home/take-over.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { CliError, exitCodes } from '../exit.ts'
@@ -32,7 +32,7 @@ export async function readHome({ definition }: App, dataDir: string): Promise<Ap
   const home = path === null ? null : lookAtHome(path)
   if (home === null) return null
   const { decisions } = home.records
-  const name = freeName(options.databases.filter(isOnServer).map((each) => each.name))
+  const name = freeName(serverNamesOf(options))
   return toRead(
     home.identity,
     { name, decision: async (gid) => decisions.find(gid), decisions: async (prefix, limit) => decisions.list(prefix, limit) },

@@ -11,11 +11,11 @@ import { decisionPart, raisedEpochs } from '../../databases/postgres/own-tables.
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { homeServerOf } from '../files.ts'
-import { closeSoon, mustBeHome, refuseOtherHome } from '../postgres/start.ts'
+import { mustBeHome, refuseOtherHome } from '../postgres/start.ts'
 import * as sql from '../postgres/statements.ts'
 import { firstTurns, withMore } from '../postgres/turns.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
-import { deploymentOf, untilItAnswers } from '../take-over.ts'
+import { closeSoon, deploymentOf, untilItAnswers } from '../take-over.ts'
 import type { Handover, Into } from './handover-contract.ts'
 
 /** Longest time for the statement of one page, in milliseconds. */

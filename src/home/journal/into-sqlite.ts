@@ -10,7 +10,7 @@ import { mkdirSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
 import type { DeadLetter, Entry, StoredOutcome } from '../contract.ts'
-import { appFilesOf, isOnServer } from '../files.ts'
+import { appFilesOf, serverNamesOf } from '../files.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
 import { examine } from '../sqlite/examine.ts'
 import { AppFile, ownError } from '../sqlite/file.ts'
@@ -63,11 +63,7 @@ async function begin(handover: Handover, home: AppFile, others: readonly AppFile
     home.database.exec(schema)
     const mark = { home: identity, name: home.name, epoch: epoch + 1, batch: 1, moved: 0, position, openMs: 0, open: 0, tried: null, queue }
     insertMark(home, mark)
-    writePlaces(
-      home,
-      others,
-      options.databases.filter(isOnServer).map(({ name }) => name),
-    )
+    writePlaces(home, others, serverNamesOf(options))
     const records = new Records(home, mark)
     const each = pagesIn(handover, home)
     await each(journal.outcomes(), (page) => records.outcomes.insert(page, 0))

@@ -1,15 +1,14 @@
 /** Opens a journal: to read beside anybody, or to write, under the lock that nodes of the first release take. */
 import { join } from 'node:path'
+import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { lockFile } from '../../connections/sqlite-lock.ts'
-import { pause } from '../../std/backoff.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { HomeOptions } from '../contract.ts'
 import { Journal } from './journal.ts'
 
-/** A node that was killed needs a moment to be gone: longest wait for its lock, and the pause between tries, in milliseconds. */
+/** A node that was killed needs a moment to be gone: longest wait for its lock, in milliseconds. */
 const lockWaitMsMax = 1_000
-const lockPauseMs = 50
 
 /** The journal of a data directory, to read, unless home has it. */
 export function untaken(dataDir: string): Journal | null {
@@ -44,17 +43,15 @@ export function warn({ app }: HomeOptions, message: string): void {
 }
 
 async function lock(dataDir: string): Promise<() => void> {
-  for (const deadline = performance.now() + lockWaitMsMax; ; await pause(lockPauseMs)) {
-    try {
-      return lockFile(join(dataDir, 'owner.lock'))
-    } catch (error) {
-      if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
-      if (performance.now() < deadline) continue
-      throw new HeadraceError(
-        'data-in-use',
-        `The journal in ${dataDir} is in use, by a node of an earlier version or by a start that takes it over. Stop that process first.`,
-        { details: { dataDir } },
-      )
-    }
+  const path = join(dataDir, 'owner.lock')
+  try {
+    return await retryWhileBusy(path, performance.now() + lockWaitMsMax, () => lockFile(path))
+  } catch (error) {
+    if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
+    throw new HeadraceError(
+      'data-in-use',
+      `The journal in ${dataDir} is in use, by a node of an earlier version or by a start that takes it over. Stop that process first.`,
+      { details: { dataDir } },
+    )
   }
 }

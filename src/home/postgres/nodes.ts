@@ -15,11 +15,11 @@ import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Home, HomeOptions } from '../contract.ts'
 import type { Census, Life, NodeAbout, NodeRow, SeenBatch, SharedHome, Stale } from '../nodes-contract.ts'
-import { untilItAnswers } from '../take-over.ts'
+import { closeSoon, untilItAnswers } from '../take-over.ts'
 import { wentBack } from './hold.ts'
 import type { PostgresHome } from './home.ts'
 import * as sql from './node-statements.ts'
-import { closeSoon, mustBeHome, openPostgresHome, refuseOtherHome, type Taker } from './start.ts'
+import { mustBeHome, openPostgresHome, refuseOtherHome, type Taker } from './start.ts'
 
 /** One for signs of life, the others for what is asked meanwhile. */
 const connectionsMax = 2

@@ -12,10 +12,9 @@ import { decisionPart } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { within } from '../../std/within.ts'
 import type { HomeOptions } from '../contract.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
-import { claimOf, deploymentOf, mustBeFit, untilItAnswers } from '../take-over.ts'
+import { claimOf, closeSoon, deploymentOf, mustBeFit, untilItAnswers } from '../take-over.ts'
 import { countWaiting, Hold } from './hold.ts'
 import { type Found, PostgresHome } from './home.ts'
 import { holdSigns } from './node-statements.ts'
@@ -28,8 +27,6 @@ const connectionsMax = 4
 const stillMsMax = 1_000
 /** Who has home for longer is no node that takes it, or has taken it by then, in milliseconds. */
 const lockTimeoutMs = 1_500
-/** Longest wait for connections to close that were not used, in milliseconds. */
-const closeMsMax = 500
 
 /** Who takes home. */
 export interface Taker {
@@ -64,11 +61,6 @@ export async function openPostgresHome(options: HomeOptions, handle: Participant
     await closeSoon(participant)
     throw error
   }
-}
-
-/** A server that is silent is not waited for. */
-export async function closeSoon(participant: Pick<PostgresParticipant, 'close'>): Promise<void> {
-  await within(participant.close(), closeMsMax)
 }
 
 /** Throws 'database-unfit' where home cannot be in this database. */
