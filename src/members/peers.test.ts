@@ -1,28 +1,77 @@
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import tls from 'node:tls'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../test/support/apps.ts'
-import { connectToPeer } from './peers.ts'
+import type { Link } from '../link/contract.ts'
+import { connectToPeer, listenForPeers } from './peers.ts'
 
-it('a node speaks to nobody without the key, whatever certificate is shown instead', async () => {
+const secret = Buffer.alloc(32, 1).toString('base64url')
+const host = '127.0.0.1'
+
+/** A certificate for a name of the stranger's own, as if an authority that this machine trusts had signed it. */
+function trustedCertificate(): { readonly key: Buffer; readonly cert: Buffer } {
   const folder = temporaryFolder()
   const [certificate, key] = [join(folder, 'stranger.crt'), join(folder, 'stranger.key')]
   const made = ['-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-subj', '/CN=stranger.test']
   execFileSync('openssl', ['req', ...made, '-out', certificate, '-keyout', key], { stdio: 'ignore' })
   const cert = readFileSync(certificate)
-  const stranger = tls.createServer({ key: readFileSync(key), cert }, (socket) => socket.on('error', () => {}))
-  onTestFinished(() => void stranger.close())
-  stranger.listen(0, '127.0.0.1')
-  await once(stranger, 'listening')
-  // As if an authority that this machine trusts had signed it.
   const { createSecureContext } = tls
   vi.spyOn(tls, 'createSecureContext').mockImplementation((options) => createSecureContext({ ...options, ca: cert }))
   onTestFinished(() => void vi.restoreAllMocks())
-  const socket = connectToPeer({ host: '127.0.0.1', port: (stranger.address() as AddressInfo).port }, 'a key')
-  onTestFinished(() => void socket.destroy())
-  await expect(once(socket, 'secureConnect')).rejects.toMatchObject({ code: 'link-broken' })
+  return { key: readFileSync(key), cert }
+}
+
+const closed = (socket: Socket): Promise<void> => new Promise((resolve) => socket.on('error', () => {}).once('close', () => resolve()))
+
+it.each(['1', '0'])(
+  'a node speaks to nobody without the key, whatever certificate is shown instead (NODE_TLS_REJECT_UNAUTHORIZED=%s)',
+  async (rejects) => {
+    vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', rejects)
+    onTestFinished(() => void vi.unstubAllEnvs())
+    let heard = ''
+    const stranger = tls.createServer(trustedCertificate(), (socket) => {
+      socket.on('error', () => {}).on('data', (data) => (heard += String(data)))
+      socket.write('welcome')
+    })
+    onTestFinished(() => void stranger.close())
+    await once(stranger.listen(0, host), 'listening')
+    const socket = connectToPeer({ host, port: (stranger.address() as AddressInfo).port }, secret)
+    onTestFinished(() => void socket.destroy())
+    socket.on('data', (data) => (heard += String(data))).write('an order')
+    await expect(once(socket, 'secureConnect')).rejects.toMatchObject({ code: 'link-broken' })
+    await once(stranger.close(), 'close')
+    expect(heard).toBe('')
+  },
+)
+
+describe('a node that listens for others', () => {
+  async function listening() {
+    const isOpen = vi.fn(() => false)
+    const link = { describe: async () => ({}) } as Link
+    const peers = await listenForPeers(link, { host, port: 0 }, { isOpen, secret: () => secret })
+    onTestFinished(() => peers.close())
+    return { port: peers.port, isOpen }
+  }
+
+  it('takes whoever has the key, and nobody with another key or a certificate', async () => {
+    const { port, isOpen } = await listening()
+    await closed(connectToPeer({ host, port }, Buffer.alloc(32, 2).toString('base64url')))
+    await closed(connectToPeer({ host, port }, ''))
+    const shown = trustedCertificate()
+    for (const maxVersion of ['TLSv1.3', 'TLSv1.2'] as const)
+      await closed(tls.connect({ host, port, ...shown, maxVersion, rejectUnauthorized: false }))
+    expect(isOpen).not.toHaveBeenCalled()
+    await closed(connectToPeer({ host, port }, secret).resume())
+    expect(isOpen).toHaveBeenCalledOnce()
+  })
+
+  it('ends the connection of a stranger who says nothing', { timeout: 30_000 }, async () => {
+    const { port, isOpen } = await listening()
+    await closed(connect(port, host).resume())
+    expect(isOpen).not.toHaveBeenCalled()
+  })
 })

@@ -42,7 +42,8 @@ export async function listenForPeers(
           socket.setNoDelay(true)
           if (isOpen()) accept(socket)
           else socket.destroy()
-        }),
+          // Node.js only tells of a handshake that is late.
+        }).on('tlsClientError', (_error, socket) => socket.destroy()),
     })
   try {
     return await listen({ host, port }).catch((error: NodeJS.ErrnoException) => {
@@ -66,6 +67,8 @@ export function connectToPeer({ host, port }: Address, secret: string): Socket {
     ciphers,
     minVersion,
     pskCallback: () => ({ psk: keyOf(secret), identity: 'headrace' }),
+    // Whatever NODE_TLS_REJECT_UNAUTHORIZED says.
+    rejectUnauthorized: true,
     // Asked only when the other side has shown a certificate in place of the key.
     checkServerIdentity: () => new HeadraceError('link-broken', `Whoever answers at ${host}:${port} does not have the key of home.`),
   })
