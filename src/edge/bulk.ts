@@ -14,9 +14,10 @@
  * stops while too many lines or bytes are in flight, and while the client does
  * not read its answers: the limits are the back-pressure.
  *
- * When the request is given up (too large, too slow, the node stops), the
- * answer ends with a problem for the first line that was not taken; lines
- * after it were not taken either, and all before it have their answers.
+ * When the request is given up (too large, too slow, the node stops, another
+ * tenant gets its place), the answer ends with a problem for the first line that
+ * was not taken; lines after it were not taken either, and all before it have
+ * their answers.
  */
 import type { IncomingMessage } from 'node:http'
 import { Readable } from 'node:stream'
@@ -60,7 +61,6 @@ const writeBytes = 64 * 1024
 
 /** Starts a bulk answer, and resolves at its first line. Rejects with 'streams-full', 'body-too-large' and 'body-not-json'. */
 export async function answerBulk(edge: Edge, body: IncomingMessage, reply: FastifyReply, order: BulkOrder): Promise<Readable> {
-  if (edge.bulkRequests.size >= edge.limits.bulkRequestsMax) throw new HeadraceError('streams-full')
   if (Number(body.headers['content-length']) > edge.limits.bulkBytesMax) {
     reply.header('connection', 'close')
     throw new HeadraceError(
@@ -68,11 +68,11 @@ export async function answerBulk(edge: Edge, body: IncomingMessage, reply: Fasti
       `A bulk request may have ${edge.limits.bulkBytesMax} bytes. Send several, or raise bulkBytesMax.`,
     )
   }
+  const answer = edge.bulkRequests.take(order.sender.tenant, () => new BulkAnswer(edge, body, order))
   reply.raw.once('finish', () => {
     // The answer is complete and the request is not: nobody will read the rest of it.
     if (!body.complete) body.socket.destroySoon()
   })
-  const answer = new BulkAnswer(edge, body, order)
   await answer.begun.promise
   reply.header('content-type', lineMediaType)
   if (order.preference.applied !== undefined) reply.header('preference-applied', order.preference.applied)
@@ -150,15 +150,14 @@ class BulkAnswer extends Readable {
     this.#tickMs = Math.max(5, Math.min(250, edge.limits.bulkIdleMs / 4))
     // In the turn after the timer, what came while the process stood still has been read.
     this.#ticker = setInterval(() => setImmediate(() => this.#tick()), this.#tickMs)
-    edge.bulkRequests.add(this)
     edge.bulkSockets.add(body.socket)
     for (const event of ['readable', 'end', 'close', 'error']) body.on(event, () => this.#wake?.())
     void this.#pump()
   }
 
-  /** The node stops: no line is read any more, and the taken ones get their answers. */
-  drain(): void {
-    this.#stop(new HeadraceError('stopping'))
+  /** No line is read any more, and the taken ones get their answers. */
+  drain(reason: HeadraceError): void {
+    this.#stop(reason)
   }
 
   override _read(): void {
@@ -169,7 +168,7 @@ class BulkAnswer extends Readable {
 
   override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
     clearInterval(this.#ticker)
-    this.#edge.bulkRequests.delete(this)
+    this.#edge.bulkRequests.leave(this)
     if (this.#body.complete) this.#edge.bulkSockets.delete(this.#body.socket)
     this.#over.abort()
     this.#wake?.()

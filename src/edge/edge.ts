@@ -5,16 +5,13 @@ import { AggregatorRegistry, collectDefaultMetrics, Counter, Gauge, Registry } f
 import type { AppDescription, Link, OwnerStatus } from '../link/contract.ts'
 import { countBusyTime } from '../observe/busy.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { nearest } from '../std/nearest.ts'
 import type { EdgeLimits } from './options.ts'
 import type { Served } from './contract.ts'
 import { Senders } from './senders.ts'
+import { Streams } from './streams.ts'
 import { Throttle } from './throttle.ts'
 import { late, within } from '../std/within.ts'
-
-/** A long answer that can be asked to come to its end. */
-export interface Stream {
-  drain(): void
-}
 
 export class Edge {
   readonly link: Link
@@ -24,8 +21,8 @@ export class Edge {
   readonly prefix: string
   readonly senders: Senders
   readonly throttle: Throttle
-  readonly bulkRequests = new Set<Stream>()
-  readonly eventStreams = new Set<Stream>()
+  readonly bulkRequests: Streams
+  readonly eventStreams: Streams
   /** Connections that a bulk request is read from: the time limit of a whole request is not for them. */
   readonly bulkSockets: WeakSet<Socket>
   /** Requests of callers so far. */
@@ -48,6 +45,8 @@ export class Edge {
     this.log = parts.log
     this.prefix = parts.prefix
     this.bulkSockets = parts.bulkSockets
+    this.bulkRequests = new Streams(parts.limits.bulkRequestsMax)
+    this.eventStreams = new Streams(parts.limits.eventStreamsMax)
     const { bulkRequests, eventStreams } = this
     this.throttle = new Throttle(this.#registry)
     const registers = [this.#registry]
@@ -107,7 +106,7 @@ export class Edge {
     if (this.#draining) return
     this.#leaving = true
     this.#draining = true
-    for (const stream of [...this.bulkRequests, ...this.eventStreams]) stream.drain()
+    for (const streams of [this.bulkRequests, this.eventStreams]) streams.drain(new HeadraceError('stopping'))
   }
 
   refuseWhenDraining(): void {
@@ -137,12 +136,13 @@ export class Edge {
 
   /** Throws 'command-unknown' and 'not-ready'. */
   async checkCommand(name: string): Promise<void> {
-    const description = await this.describe()
-    if (!description.commands.includes(name))
-      throw new HeadraceError(
-        'command-unknown',
-        `There is no command ${JSON.stringify(name.slice(0, 64))}. See ${this.prefix}/openapi.json.`,
-      )
+    const { commands } = await this.describe()
+    if (commands.includes(name)) return
+    const proposal = nearest(name.slice(0, 64), commands)
+    throw new HeadraceError(
+      'command-unknown',
+      `There is no command ${JSON.stringify(name.slice(0, 64))}${proposal === null ? '.' : `; did you mean '${proposal}'?`}`,
+    )
   }
 
   /** What this process counts, as a JSON list, for an edge that is asked for the metrics of the node. */

@@ -2,7 +2,8 @@
  * Waiting for an outcome by server-sent events (HTML Living Standard, 9.2).
  *
  *   open ── comment every heartbeatMs ──> event `outcome`, data the stored document ──> end
- *                                     └─> event `pending` after eventStreamMsMax, or when the node stops ──> end
+ *                                     └─> event `pending` after eventStreamMsMax, when the node stops,
+ *                                         or when another tenant gets the place ──> end
  *
  * A browser opens an ended stream again by itself. With the last event's id
  * `outcome` it has what it came for, and is told to stop by 204; any other
@@ -10,7 +11,6 @@
  */
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
-import { HeadraceError } from '../std/errors.ts'
 import { singleValue } from '../std/repeated-field.ts'
 import type { CommandAddress, OutcomeState } from '../link/contract.ts'
 import { pendingDocument } from './answers.ts'
@@ -30,12 +30,12 @@ export function lastEventWasOutcome(header: string | readonly string[] | undefin
 /** Starts an event stream. Throws 'streams-full' and 'stopping'. */
 export function outcomeEvents(edge: Edge, reply: FastifyReply, which: CommandAddress, known: OutcomeState): Readable {
   edge.refuseWhenDraining()
-  if (edge.eventStreams.size >= edge.limits.eventStreamsMax) throw new HeadraceError('streams-full')
+  const events = edge.eventStreams.take(which.tenant, () => new OutcomeEvents(edge, which, known))
   reply
     .header('content-type', 'text/event-stream; charset=utf-8')
     .header('cache-control', 'no-cache, no-transform')
     .header('x-accel-buffering', 'no')
-  return new OutcomeEvents(edge, which, known)
+  return events
 }
 
 class OutcomeEvents extends Readable {
@@ -52,7 +52,6 @@ class OutcomeEvents extends Readable {
     this.#which = which
     this.#heartbeat = setInterval(() => this.push(': waiting\n\n'), edge.limits.heartbeatMs)
     this.#deadline = setTimeout(() => this.#stillPending(), edge.limits.eventStreamMsMax)
-    edge.eventStreams.add(this)
     this.push(`retry: 1000\n: outcome of ${which.command}\n\n`)
     if (known.state === 'done') this.#finish('outcome', known.body)
     else void this.#wait()
@@ -67,7 +66,7 @@ class OutcomeEvents extends Readable {
   override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
     clearInterval(this.#heartbeat)
     clearTimeout(this.#deadline)
-    this.#edge.eventStreams.delete(this)
+    this.#edge.eventStreams.leave(this)
     this.#gone.abort()
     callback(error)
   }
