@@ -21,8 +21,9 @@ const mayImport = {
   link: ['app'],
   members: ['app', 'home', 'link', 'owner'],
   client: [],
-  edge: ['app', 'link', 'node', 'observe', 'deprecated/edge'],
-  balance: ['connections'],
+  admin: [],
+  edge: ['admin', 'app', 'link', 'node', 'observe', 'deprecated/edge'],
+  balance: ['admin', 'connections'],
   node: ['app', 'home', 'link', 'members', 'observe', 'owner', 'cli/queues', 'deprecated/node'],
   entries: ['connections', 'lock', 'cache', 'queue', 'databases', 'transaction', 'testing', 'observe', 'deprecated/testing'],
   // The old names of each folder. No part reaches another through them.

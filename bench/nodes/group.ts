@@ -14,6 +14,9 @@ interface ListedNode {
   readonly owner: boolean
 }
 
+const token = randomUUID()
+const headers = { authorization: `Bearer ${token}` }
+
 export class Group {
   readonly #nodes = new Map<string, Node>()
   readonly #directory: string
@@ -31,13 +34,13 @@ export class Group {
   }
 
   async startNode(name: string): Promise<void> {
-    const environment = { BENCH_URL: this.#server.url, HEADRACE_NODE_NAME: name }
+    const environment = { BENCH_URL: this.#server.url, HEADRACE_NODE_NAME: name, HEADRACE_ADMIN_TOKEN: token }
     this.#nodes.set(name, await startNode(join(this.#directory, name), environment))
   }
 
   async #list(): Promise<readonly ListedNode[]> {
     for (const { url } of this.#nodes.values()) {
-      const answer = await fetch(`${url}/admin/nodes`).catch(() => null)
+      const answer = await fetch(`${url}/admin/nodes`, { headers }).catch(() => null)
       if (answer?.ok === true) return ((await answer.json()) as { nodes: ListedNode[] }).nodes
     }
     return []
@@ -71,7 +74,7 @@ export class Group {
   async drain(name: string): Promise<void> {
     const { url } = this.node(name)
     for (const verb of ['drain', 'resume']) {
-      await fetch(`${url}/admin/nodes/${name}/${verb}`, { method: 'POST' })
+      await fetch(`${url}/admin/nodes/${name}/${verb}`, { method: 'POST', headers })
       await pause(2_000)
     }
   }

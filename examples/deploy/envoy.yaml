@@ -10,7 +10,7 @@ static_resources:
               typed_config:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: headrace
-                # Sends X-Forwarded-For, so that /admin stays closed to strangers.
+                # Tells the nodes who is calling, in X-Forwarded-For.
                 use_remote_address: true
                 # Bulk requests and event streams go on for long.
                 stream_idle_timeout: 130s

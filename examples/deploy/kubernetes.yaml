@@ -26,21 +26,25 @@ spec:
           env: &env
             - name: DATABASE_URL
               valueFrom: { secretKeyRef: { name: shop, key: url } }
+            # Probes, metrics and /admin are not on the port of the Service.
+            - { name: HEADRACE_OPERATIONS_PORT, value: "9090" }
+            - { name: HEADRACE_OPERATIONS_HOST, value: 0.0.0.0 }
       containers:
         - name: shop
           image: registry.example.com/shop:1
           env: *env
           ports:
             - { name: http, containerPort: 8080 }
+            - { name: operations, containerPort: 9090 }
           # Takes the node out of the Service while it cannot take commands, and when it leaves.
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz, port: operations }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 1
           # Starts the container anew when its process hangs. It never asks for the database.
           livenessProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: operations }
             periodSeconds: 10
             timeoutSeconds: 5
 ---

@@ -173,8 +173,11 @@ export type AnyCommand = Command<string, any, any, any, any>
 
 const namePattern = /^[a-z][a-z0-9]*(?:[._-][a-z0-9]+)*$/
 
+/** Whether a command, a query or an app can be called so. */
+export const isName = (name: string): boolean => name.length <= 64 && namePattern.test(name)
+
 export function checkName(what: string, name: string): void {
-  if (typeof name !== 'string' || name.length > 64 || !namePattern.test(name)) {
+  if (typeof name !== 'string' || !isName(name)) {
     throw new HeadraceError(
       'app-invalid',
       `The ${what} name ${JSON.stringify(name)} is not valid: use up to 64 lower-case letters and digits, with dots, dashes or underscores between them.`,

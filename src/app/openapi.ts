@@ -219,6 +219,13 @@ const plainRoutes = {
   },
 }
 
+/** The text of a description, for a server whose probes and metrics are on another port. */
+export function withoutHealth(text: string): string {
+  const document = JSON.parse(text) as { readonly paths: object }
+  const paths = Object.entries(document.paths).filter(([path]) => !Object.hasOwn(plainRoutes, path))
+  return JSON.stringify({ ...document, paths: Object.fromEntries(paths) })
+}
+
 export interface DescribedApp {
   readonly name: string
   readonly commands: ReadonlyMap<string, AnyCommand>

@@ -5,7 +5,7 @@ export interface Target {
   /** An IP address. */
   readonly host: string
   readonly port: number
-  /** Where it answers GET /readyz, when that is another port: inside the server of a user. */
+  /** Where it answers GET /readyz, when that is another port. */
   readonly check?: Place | undefined
   /** False when it answers what it has, and gets nothing new: it leaves, or gives no sign of life. */
   readonly open: boolean

@@ -8,6 +8,7 @@
  */
 import { lookup } from 'node:dns/promises'
 import { networkInterfaces } from 'node:os'
+import { askAdmin } from '../admin/ask.ts'
 import type { NodeStatus } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isLoopback } from '../std/loopback.ts'
@@ -21,7 +22,7 @@ const answerTimeoutMs = 1_000
 export interface ListedNode extends Place {
   readonly name: string
   readonly url: string
-  /** Inside the server of a user: where it answers /readyz. */
+  /** Where it answers /readyz, when that is another port. */
   readonly check?: Place
   readonly state: NodeStatus['state']
 }
@@ -33,11 +34,11 @@ export interface Listing {
   readonly trouble: HeadraceError | null
 }
 
-type Urls = Pick<NodeStatus, 'operationsUrl'> & { readonly url: string }
+type Urls = Pick<NodeStatus, 'operationsUrl' | 'ownServer'> & { readonly url: string }
 
 /** What `GET /admin/nodes` answers, as far as it is read here. */
 interface NodesDocument {
-  readonly nodes: readonly Pick<NodeStatus, 'name' | 'url' | 'operationsUrl' | 'state'>[]
+  readonly nodes: readonly Pick<NodeStatus, 'name' | 'url' | 'operationsUrl' | 'ownServer' | 'state'>[]
   /** Told by a node inside the server of a user. */
   readonly pluginPrefix?: string
 }
@@ -82,11 +83,12 @@ export class Nodes {
 
   /** The node, or why a balancer cannot use it. `routes` is the path of the plugin in the node that was asked; null for a server of our own. */
   async #locate(
-    { name, state, url, operationsUrl }: NodesDocument['nodes'][number] & Urls,
+    { name, state, url, operationsUrl, ownServer }: NodesDocument['nodes'][number] & Urls,
     routes: string | null,
   ): Promise<ListedNode | string> {
     const { protocol, pathname } = new URL(url)
-    if ((operationsUrl === undefined ? null : pathname) !== routes) return `its server has other routes than ${this.#source}`
+    if ((operationsUrl === undefined || ownServer === true ? null : pathname) !== routes)
+      return `its server has other routes than ${this.#source}`
     if (protocol !== 'http:') return 'the balancer speaks HTTP without TLS to nodes'
     const place = await this.#placeOf(url)
     if (place === null) return 'its host is not known'
@@ -94,7 +96,7 @@ export class Nodes {
     const check = operationsUrl === null ? null : await this.#placeOf(operationsUrl)
     // The loopback address of another machine would lead to this one.
     if (check === null || (isLoopback(check.host) && !isOwn(place.host)))
-      return 'it cannot be checked from here. Give its plugin operations: { port, host, token }'
+      return `it cannot be checked from here. Give ${ownServer === true ? 'it --operations-host and --admin-token' : 'its plugin operations: { port, host, token }'}`
     if (isLoopback(place.host) && !isOwn(check.host)) return "only its own machine reaches it. Let its server listen with host: '0.0.0.0'"
     return { name, url, state, ...place, check }
   }
@@ -134,10 +136,7 @@ export class Nodes {
     let status = 0
     let document: unknown
     try {
-      const response = await fetch(`${url}/admin/nodes`, {
-        headers: this.#token === undefined ? {} : { authorization: `Bearer ${this.#token}` },
-        signal: AbortSignal.timeout(answerTimeoutMs),
-      })
+      const response = await askAdmin(`${url}/admin/nodes`, { token: this.#token, signal: AbortSignal.timeout(answerTimeoutMs) })
       status = response.status
       document = await response.json().catch(() => null)
     } catch (error) {
@@ -149,12 +148,12 @@ export class Nodes {
     if (status === 403)
       throw new HeadraceError(
         'admin-refused',
-        `${url} does not tell its nodes to strangers. Start the nodes with --admin-token (inside Fastify: the token of operations), and give the same here.`,
+        `${url} does not tell its nodes to strangers. Run this on its machine as its user, or start the nodes with --admin-token (inside Fastify: the token of operations), and give the same here.`,
       )
     if (!isList(document))
       throw new HeadraceError(
         'nodes-unreachable',
-        `${url}/admin/nodes answers ${status}, and no list of nodes. Is it a node of Headrace? Inside Fastify, name its port for operations.`,
+        `${url}/admin/nodes answers ${status}, and no list of nodes. Is it a node of Headrace? Name its port for operators, if it has one.`,
       )
     this.#source = url
     return document

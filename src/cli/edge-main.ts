@@ -10,6 +10,8 @@ export interface EdgeOrder {
   readonly flags: ServerFlags
   /** How many edges share the limits of the node. */
   readonly edges: number
+  /** Of the admin routes: any edge may be asked. */
+  readonly key: string
 }
 
 /** Limits that count what is open at once: each edge has its share. */
@@ -19,7 +21,7 @@ const shared = {
   connectionsMax: serverTable.connectionsMax,
 }
 
-obey<EdgeOrder>(async ({ places, flags, edges }) => {
+obey<EdgeOrder>(async ({ places, flags, edges, key }) => {
   const shares = Object.entries(shared).map(([name, { default: value }]) => [name, Math.ceil(Number(flags[name] ?? value) / edges)])
   const link = linkTo(places)
   const { limits } = await link.describe()
@@ -41,6 +43,7 @@ obey<EdgeOrder>(async ({ places, flags, edges }) => {
     },
     { ...flags, ...Object.fromEntries(shares) },
     logOf(flags),
+    key,
   )
-  return { url: server.url, stop: () => server.close() }
+  return { url: server.url, operationsUrl: server.operationsUrl, stop: () => server.close() }
 })

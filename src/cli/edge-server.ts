@@ -4,7 +4,8 @@ import { pino } from 'pino'
 import { adminRoutes } from '../edge/admin.ts'
 import type { Served } from '../edge/contract.ts'
 import { edgeTable, serverTable } from '../edge/options.ts'
-import { type RunningServer, serve } from '../edge/serve.ts'
+import { type RunningServer, type ServeOptions, serveWithKey } from '../edge/serve.ts'
+import { CliError, exitCodes } from './exit.ts'
 import { givenLimits } from './flags.ts'
 import { createLog, type LogLevel, logLevels } from './log.ts'
 import { createTerminal } from './terminal.ts'
@@ -16,6 +17,8 @@ export interface ServerFlags extends Readonly<Record<string, unknown>> {
   readonly port?: number
   readonly logLevel?: LogLevel
   readonly adminToken?: string
+  readonly operationsPort?: number
+  readonly operationsHost?: string
 }
 
 const { port: _port, ...serverLimits } = serverTable
@@ -25,15 +28,33 @@ export function logOf({ json = false, logLevel }: ServerFlags): FastifyBaseLogge
   return json ? pino({ level }) : createLog(createTerminal(json), level)
 }
 
-export function serveEdge(served: Served, flags: ServerFlags, logger: FastifyBaseLogger): Promise<RunningServer> {
-  const { host, port, adminToken } = flags
-  return serve(served, {
+/** Throws 'usage'. */
+export function checkServerFlags({ operationsPort, operationsHost }: ServerFlags): void {
+  if (operationsHost && operationsPort === undefined)
+    throw new CliError(exitCodes.usage, 'usage', '--operations-host needs a port.', 'Give --operations-port too, such as 9090.')
+}
+
+/** `key` is that of the admin routes, where several edges share it. */
+export function serveEdge(served: Served, flags: ServerFlags, logger: FastifyBaseLogger, key?: string): Promise<RunningServer> {
+  const { host, port, adminToken: token, operationsPort, operationsHost } = flags
+  const operators: ServeOptions =
+    operationsPort === undefined
+      ? { register: (fastify, link) => void fastify.register(adminRoutes, { link, token, key, prefix: '/admin' }) }
+      : {
+          operations: {
+            port: operationsPort,
+            exclusive: true,
+            ...(operationsHost ? { host: operationsHost } : {}),
+            ...(token === undefined ? {} : { token }),
+          },
+        }
+  const options = {
     ...givenLimits(flags, edgeTable),
     ...givenLimits(flags, serverLimits),
     ...(host === undefined ? {} : { host }),
     ...(port === undefined ? {} : { port }),
+    ...operators,
     logger,
-    register: (fastify, link) =>
-      void fastify.register(adminRoutes, { link, prefix: '/admin', ...(adminToken === undefined ? {} : { token: adminToken }) }),
-  })
+  }
+  return serveWithKey(served, options, key)
 }

@@ -11,6 +11,7 @@ export function invitation(
   { commands: [command], queries: [query], identity }: AppDescription,
   openapi: InputSchemas,
   url: string,
+  operationsUrl: string = url,
 ): string[] {
   const sample = (name: string): unknown => sampleOf(openapi.components.schemas[`${name}.input`])
   const lines: string[] = []
@@ -24,7 +25,7 @@ export function invitation(
     const search = new URLSearchParams(parameters).toString()
     lines.push(`curl ${shellQuoted(`${url}/queries/${query}${search === '' ? '' : `?${search}`}`)}${who}`)
   }
-  lines.push(`curl ${url}/openapi.json`)
+  lines.push(`curl ${operationsUrl}/openapi.json`)
   return lines
 }
 

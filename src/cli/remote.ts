@@ -1,4 +1,5 @@
 /** Asks a running node over HTTP, for commands of the command line that look and repair. */
+import { askAdmin } from '../admin/ask.ts'
 import { errorMessage, fieldOf, textFieldOf } from '../std/thrown.ts'
 import { CliError, exitCodes } from './exit.ts'
 
@@ -25,11 +26,10 @@ export async function askNode(
   headers: Readonly<Record<string, string>> = {},
 ): Promise<RemoteReply> {
   try {
-    const response = await fetch(options.url + path, {
-      method,
-      headers: { ...headers, ...(options.adminToken === undefined ? {} : { authorization: `Bearer ${options.adminToken}` }) },
-      signal: AbortSignal.timeout(replyTimeoutMs),
-    })
+    const signal = AbortSignal.timeout(replyTimeoutMs)
+    const response = path.startsWith('/admin/')
+      ? await askAdmin(options.url + path, { method, token: options.adminToken, signal })
+      : await fetch(options.url + path, { method, headers, signal })
     return { status: response.status, text: await response.text() }
   } catch (error) {
     throw new CliError(
@@ -75,9 +75,9 @@ function problemError(options: RemoteOptions, path: string, status: number, docu
   const name = typeof code === 'string' ? code : `http-${status}`
   const hint =
     name === 'admin-refused'
-      ? 'Run it on the machine of the node, or give --admin-token.'
+      ? 'Run it on the machine of the node, as the user who runs the node. Or set HEADRACE_ADMIN_TOKEN.'
       : status === 404 && path.startsWith('/admin/') && name !== 'dead-letter-unknown'
-        ? 'An app inside a server of your own answers operators on the port that the plugin is given: operations: { port: 9090 }. Then --url :9090.'
+        ? 'Name the port for operators, such as --url :9090: that of --operations-port, or inside a server of your own that of the plugin, operations: { port: 9090 }.'
         : undefined
   return new CliError(
     exitCodes.failed,

@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FastifyBaseLogger } from 'fastify'
+import { newAdminKey } from '../admin/key.ts'
 import { environmentName, limitTable } from '../app/options.ts'
 import { withoutOldFlags } from '../deprecated/cli/flags.ts'
 import { resolveServerOptions } from '../edge/options.ts'
@@ -11,7 +12,7 @@ import { Child } from '../node/child.ts'
 import { Node } from '../node/node.ts'
 import { withoutPasswords } from './action.ts'
 import type { EdgeOrder } from './edge-main.ts'
-import { logOf, serveEdge, type ServerFlags } from './edge-server.ts'
+import { checkServerFlags, logOf, serveEdge, type ServerFlags } from './edge-server.ts'
 import { endOfLife } from './end-of-life.ts'
 import { exitCodes } from './exit.ts'
 import { givenLimits } from './flags.ts'
@@ -31,12 +32,14 @@ export interface StartOptions extends ServerFlags {
 /** What callers reach, and the way to close it. */
 interface Door {
   readonly url: string
+  readonly operationsUrl?: string | undefined
   close(): Promise<void>
 }
 
 /** Resolves with the exit code, when the node has stopped. */
 export async function start(terminal: Terminal, flags: StartOptions, file: string): Promise<number> {
   const options = withoutOldFlags(flags, process.env)
+  checkServerFlags(options)
   const end = endOfLife()
   const { data, queue, edges = 1 } = options
   const limits = givenLimits(options, limitTable)
@@ -54,7 +57,7 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
   const opened = await Promise.race([edges === 1 ? serveEdge(node, options, log) : openEdges(node, options, edges, log), end.first])
   const door = typeof opened === 'string' ? { close: () => node.stop() } : opened
   if (typeof opened !== 'string')
-    await announce(terminal, node, opened.url, queue === undefined || queue === 'none' ? null : withoutPasswords(queue))
+    await announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : withoutPasswords(queue))
 
   const reason = await Promise.race([end.first, node.failure])
   terminal.document({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
@@ -80,6 +83,7 @@ async function openEdges(
   cluster.schedulingPolicy = cluster.SCHED_NONE
   cluster.setupPrimary({ exec: join(dirname(fileURLToPath(import.meta.url)), 'edge-main.js'), args: [] })
   const flags = { json, host, port, logLevel, adminToken, ...rest } as ServerFlags
+  const key = newAdminKey()
   const children = Array.from(
     { length: edges },
     (_, index) =>
@@ -88,7 +92,7 @@ async function openEdges(
         fork: () => cluster.fork().process,
         signs: [],
         log,
-        order: () => ({ places: node.places, flags, edges }),
+        order: () => ({ places: node.places, flags, edges, key }),
         cannotStart: () => {},
         failed: () => {},
       }),
@@ -98,17 +102,19 @@ async function openEdges(
     await node.stop()
   }
   try {
-    const [url = ''] = await Promise.all(children.map(({ ready }) => ready))
+    const [{ url = '', operationsUrl } = {}] = await Promise.all(children.map(({ ready }) => ready))
     const given = resolveServerOptions(host === undefined ? {} : { host }, process.env).host
-    node.listens(given === '0.0.0.0' || given === '::' ? url.replace(/\/\/.*:/, '//0.0.0.0:') : url)
-    return { url, close }
+    const told = given === '0.0.0.0' || given === '::' ? url.replace(/\/\/.*:/, '//0.0.0.0:') : url
+    if (operationsUrl === undefined) node.listens(told)
+    else node.listens(told, operationsUrl, true)
+    return { url, operationsUrl, close }
   } catch (error) {
     await close()
     throw error
   }
 }
 
-async function announce(terminal: Terminal, { link }: Node, url: string, queue: string | null): Promise<void> {
+async function announce(terminal: Terminal, { link }: Node, { url, operationsUrl }: Door, queue: string | null): Promise<void> {
   const description = await link.describe()
   const { name, commands, queries, dataDir, recovered } = description
   // The monotonic clock starts with the process.
@@ -117,6 +123,7 @@ async function announce(terminal: Terminal, { link }: Node, url: string, queue: 
     event: 'ready',
     app: name,
     url,
+    operationsUrl,
     pid: process.pid,
     dataDir,
     ...(queue === null ? {} : { queue }),
@@ -136,6 +143,7 @@ async function announce(terminal: Terminal, { link }: Node, url: string, queue: 
   terminal.print()
   const rows = [
     ['listening', terminal.style('cyan', url)],
+    ...(operationsUrl === undefined ? [] : [['operators', terminal.style('cyan', operationsUrl)]]),
     // With home in PostgreSQL there is none.
     ...(existsSync(dataDir) ? [['data', dataDir]] : []),
     ...(queue === null ? [] : [['queue', queue]]),
@@ -151,7 +159,7 @@ async function announce(terminal: Terminal, { link }: Node, url: string, queue: 
   const openapi = await link.operations.openapi('').catch(() => null)
   if (openapi !== null) {
     terminal.print('Try:')
-    for (const line of invitation(description, JSON.parse(openapi) as InputSchemas, url)) terminal.print(`  ${line}`)
+    for (const line of invitation(description, JSON.parse(openapi) as InputSchemas, url, operationsUrl)) terminal.print(`  ${line}`)
     terminal.print()
   }
   terminal.print(dim(watched === null ? 'Ctrl-C stops it.' : 'A change of its files starts it again. Ctrl-C stops it.'))

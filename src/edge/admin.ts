@@ -13,42 +13,28 @@
  *   POST /admin/nodes/:name/drain
  *   POST /admin/nodes/:name/resume
  *
- * Without a token only callers of the same machine are let in: the peer is a
- * loopback address, no proxy has passed the request on, and no web page sent
- * it. With a token, whoever sends it as `Authorization: Bearer …` is let in,
- * and nobody else.
+ * `admin/guard.ts` says who is let in.
  */
-import { createHash, timingSafeEqual } from 'node:crypto'
-import type { FastifyPluginAsync, FastifyRequest } from 'fastify'
+import type { FastifyPluginAsync } from 'fastify'
+import { guard, type GuardOptions } from '../admin/guard.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { isLoopback } from '../std/loopback.ts'
 import type { DeadLetter } from '../home/contract.ts'
 import type { Link } from '../link/contract.ts'
 import { asHeadraceError, reported, sendProblem } from './problem.ts'
 
-export interface AdminOptions {
+export interface AdminOptions extends GuardOptions {
   readonly link: Link
-  /** What callers must send as a bearer token. Default: none, and only this machine is let in. */
-  readonly token?: string
   /** Inside the server of a user: the prefix of the app's routes there. By it a balancer knows which nodes serve the same. */
   readonly pluginPrefix?: string
 }
 
 /** Dead letters in one answer. */
 const listMax = 1_000
-/** Characters of a token; a shorter one could be guessed. */
-const tokenLengthMin = 16
 
 /** Throws 'option-invalid' for a token that is too short. */
-export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, token, pluginPrefix }) => {
-  if (token !== undefined && token.length < tokenLengthMin)
-    throw new HeadraceError('option-invalid', `The admin token must have at least ${tokenLengthMin} characters.`)
-  const expected = token === undefined ? null : digest(`Bearer ${token}`)
-
-  fastify.addHook('onRequest', async (request, reply) => {
-    reply.header('cache-control', 'no-store')
-    if (expected !== null ? !hasToken(request, expected) : !isFromHere(request)) throw new HeadraceError('admin-refused')
-  })
+export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, token, key }) => {
+  fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
+  guard(fastify, { token, key })
   fastify.setErrorHandler((error, _request, reply) =>
     sendProblem(reply, reported(asHeadraceError(error), fastify.log, 'an admin request failed')),
   )
@@ -116,20 +102,4 @@ function wholeNumber(name: string, text: unknown, max: number): number {
   const value = typeof text === 'string' && /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
   if (!(value <= max)) throw new HeadraceError('parameter-invalid', `${name} must be a whole number up to ${max}.`)
   return value
-}
-
-function digest(text: string): Buffer {
-  return createHash('sha256').update(text).digest()
-}
-
-function hasToken(request: FastifyRequest, expected: Buffer): boolean {
-  return timingSafeEqual(digest(request.headers.authorization ?? ''), expected)
-}
-
-/** A proxy on this machine has a loopback address too, and so has the browser: both are told by their headers. */
-function isFromHere(request: FastifyRequest): boolean {
-  const { headers } = request
-  const passedOn = headers['forwarded'] ?? headers['x-forwarded-for'] ?? headers['x-real-ip'] ?? headers['via']
-  const fromPage = headers['origin'] ?? headers['sec-fetch-site']
-  return passedOn === undefined && fromPage === undefined && isLoopback(request.socket.remoteAddress ?? '')
 }

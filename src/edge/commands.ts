@@ -9,7 +9,7 @@
  * This is the way of every write, so it is bare: one object that the owner calls
  * back, and no promise.
  */
-import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyReply } from 'fastify'
 import { refuseNamedTenant } from '../deprecated/edge/tenant.ts'
 import type { Caller, CommandAddress, Sender, Settled, Taken } from '../link/contract.ts'
 import { answerLimit } from '../std/answer-limit.ts'
@@ -18,19 +18,14 @@ import { traceparentIn } from '../std/traceparent.ts'
 import { outcomePath, outcomeReply, pendingReply } from './answers.ts'
 import { answerBulk, LineBody } from './bulk.ts'
 import { bodyText } from './body.ts'
+import { behindDoor, type CommandRequest } from './door.ts'
 import type { Edge } from './edge.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
 import { reported, sendProblem } from './problem.ts'
 
 export function postCommand(edge: Edge) {
-  return (request: CommandRequest, reply: FastifyReply): void => {
-    const sender = edge.senders.of(request)
-    if (sender instanceof Promise) sender.then((known) => send(edge, request, reply, known)).catch((error: unknown) => reply.send(error))
-    else send(edge, request, reply, sender)
-  }
+  return behindDoor(edge, (request, reply, sender) => send(edge, request, reply, sender))
 }
-
-type CommandRequest = FastifyRequest<{ Params: { name: string } }>
 
 function send(edge: Edge, request: CommandRequest, reply: FastifyReply, sender: Sender): void {
   const { headers } = request.raw

@@ -3,5 +3,5 @@ export { edgeTable, type EdgeLimits, type EdgeOptions, type LogLevel, type Serve
 export type { OperationsOptions } from './operations.ts'
 export { headrace, type HeadraceOptions } from './plugin.ts'
 export type { Problem } from './problem.ts'
-export { createServer, type CreateServerOptions, type RunningServer, serve } from './serve.ts'
+export { createServer, type CreateServerOptions, type RunningServer, serve, type ServeOptions } from './serve.ts'
 export { closeOnSignals } from './signals.ts'

@@ -28,7 +28,7 @@ import { logThrown } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { onListening } from './address.ts'
 import type { Served } from './contract.ts'
-import { openOperations, type OperationsOptions } from './operations.ts'
+import { checkOperations, openOperations, type OperationsOptions } from './operations.ts'
 import { type EdgeOptions, resolveEdgeOptions } from './options.ts'
 import { registerRoutes } from './routes.ts'
 import { servedBy } from './served.ts'
@@ -38,17 +38,19 @@ export interface HeadraceOptions extends EdgeOptions {
   readonly app: App | string
   /** The path that the routes lie under, such as '/hr'. Default: none. */
   readonly prefix?: string
-  /** Answers operators on a port of their own, beside your server: /livez, /readyz, /metrics, and /admin for `headrace dlq` and `headrace balance`. Default: nowhere. */
+  /** Answers operators on a port of their own, beside your server: /livez, /readyz, /metrics, /openapi.json, and /admin for `headrace dlq` and `headrace balance`. Default: nowhere. */
   readonly operations?: OperationsOptions
 }
 
 const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, prefix, operations, ...given }) => {
   const limits = resolveEdgeOptions(given, process.env)
+  if (operations !== undefined) checkOperations(operations)
+  const callersOnly = operations?.exclusive === true
   const ours = prefix !== undefined && prefix !== '' && prefix !== '/'
   const served = servedBy(app, fastify.log)
   fastify.addHook('onClose', () => served.release())
   if (served.apart) await loadedInTime(served, fastify)
-  const edge = registerRoutes(fastify, { served, limits, bulkSockets: new WeakSet(), index: ours, notFound: ours })
+  const edge = registerRoutes(fastify, { served, limits, bulkSockets: new WeakSet(), index: ours, callersOnly, notFound: ours })
   if (served.apart) {
     // Recovery may take longer than Fastify gives a plugin: until then the routes answer 503, and /readyz says why.
     served.start().then(
@@ -58,7 +60,7 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
       (error: unknown) => logThrown(error, (err) => fastify.log.error({ err }, 'the app cannot start')),
     )
   }
-  const port = operations === undefined ? null : await openOperations(edge, fastify.log, operations)
+  const port = operations === undefined ? null : await openOperations(edge, operations, { pluginPrefix: edge.prefix })
   if (port !== null) fastify.addHook('onClose', () => port.close())
   onListening(fastify.server, (url) => served.listens(url + edge.prefix, port?.url ?? null))
 }

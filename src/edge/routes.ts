@@ -4,6 +4,7 @@
  */
 import type { Socket } from 'node:net'
 import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods, RouteHandlerMethod } from 'fastify'
+import { withoutHealth } from '../app/openapi.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage, fieldOf } from '../std/thrown.ts'
 import { jsonMediaType } from './answers.ts'
@@ -24,37 +25,54 @@ export interface RouteParts {
   readonly bulkSockets: WeakSet<Socket>
   /** Whether the root of the prefix is ours, and tells what there is. */
   readonly index: boolean
+  /** Whether only callers are answered here, since operators have a port of their own. */
+  readonly callersOnly: boolean
   /** Whether unknown paths under the prefix are ours to answer. */
   readonly notFound: boolean
 }
 
 /** Registers all routes on an instance of their own. */
-export function registerRoutes(fastify: FastifyInstance, { served, limits, bulkSockets, index, notFound }: RouteParts): Edge {
+export function registerRoutes(fastify: FastifyInstance, { served, limits, bulkSockets, index, callersOnly, notFound }: RouteParts): Edge {
   const edge = new Edge({ served, limits, log: fastify.log, prefix: fastify.prefix.replace(/\/$/, ''), bulkSockets })
   served.counts(() => edge.figures())
   fastify.addHook('preClose', async () => edge.drain())
   parseBodies(fastify, edge)
   fastify.setErrorHandler(answerKnownErrors)
-  if (notFound) fastify.setNotFoundHandler(answerNotFound)
+  if (notFound) refuseUnknownRoutes(fastify)
 
-  const routes: readonly (readonly [string, 'GET' | 'POST', unknown])[] = [
-    ['/commands/:name', 'POST', counted(edge, postCommand(edge))],
-    ['/outcomes/:command/*', 'GET', counted(edge, getOutcome(edge))],
-    ['/queries/:name', 'GET', counted(edge, getQuery(edge))],
-    ['/livez', 'GET', getLivez()],
-    ['/readyz', 'GET', getReadyz(edge)],
-    ['/metrics', 'GET', getMetrics(edge)],
-    ['/openapi.json', 'GET', getDescription(edge)],
-    ...(index ? ([['/', 'GET', getIndex(edge)]] as const) : []),
-  ]
-  for (const [url, method, handler] of routes) {
-    fastify.route({ method, url, handler: handler as RouteHandlerMethod, ...(method === 'GET' ? { exposeHeadRoute: true } : {}) })
-    refuseOtherMethods(fastify, url, method === 'GET' ? ['GET', 'HEAD'] : ['POST'])
-  }
+  const { handler, ...door } = postCommand(edge)
+  fastify.post('/commands/:name', door, handler as RouteHandlerMethod)
+  refuseOtherMethods(fastify, '/commands/:name', ['POST'])
+  get(fastify, '/outcomes/:command/*', counted(edge, getOutcome(edge)))
+  get(fastify, '/queries/:name', counted(edge, getQuery(edge)))
+  if (callersOnly) return edge
+  registerOperatorRoutes(fastify, edge, false)
+  if (index) get(fastify, '/', getIndex(edge))
   return edge
 }
 
-/** The requests of callers are counted; those of operators and balancers are not. */
+/** Probes, metrics and the description. `apart` says that callers have none of these beside their routes. */
+export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, apart: boolean): void {
+  get(fastify, '/livez', getLivez())
+  get(fastify, '/readyz', getReadyz(edge))
+  get(fastify, '/metrics', getMetrics(edge))
+  get(fastify, '/openapi.json', getDescription(edge, apart))
+}
+
+function get(fastify: FastifyInstance, url: string, handler: unknown): void {
+  fastify.get(url, { exposeHeadRoute: true }, handler as RouteHandlerMethod)
+  refuseOtherMethods(fastify, url, ['GET', 'HEAD'])
+}
+
+/** 404, where no parser is: Fastify would read the body of a request for an unknown path, whoever sends it. */
+export function refuseUnknownRoutes(fastify: FastifyInstance): void {
+  fastify.register(async (scope) => {
+    scope.removeAllContentTypeParsers()
+    scope.setNotFoundHandler(answerNotFound)
+  })
+}
+
+/** The requests of callers are counted, commands at their door; those of operators and balancers are not. */
 function counted(edge: Edge, handler: (request: never, reply: FastifyReply) => unknown) {
   return (request: never, reply: FastifyReply): unknown => {
     edge.requests += 1
@@ -111,13 +129,13 @@ export function answerAllErrors(error: unknown, request: FastifyRequest, reply: 
   answerKnownErrors(knownError(error) ?? new HeadraceError('internal', undefined, { cause: error }), request, reply)
 }
 
-export function answerNotFound(request: FastifyRequest, reply: FastifyReply): void {
+function answerNotFound(request: FastifyRequest, reply: FastifyReply): void {
   sendProblem(
     reply,
     problemOf(
       new HeadraceError(
         'route-unknown',
-        `There is no route ${request.method} ${JSON.stringify(pathOf(request.url).slice(0, 128))}. See /openapi.json for the routes of this app.`,
+        `There is no route ${request.method} ${JSON.stringify(pathOf(request.url).slice(0, 128))}. The OpenAPI document of the app has its routes.`,
       ),
     ),
   )
@@ -143,11 +161,11 @@ function refuseOtherMethods(fastify: FastifyInstance, url: string, allowed: read
   })
 }
 
-function getDescription(edge: Edge) {
+function getDescription(edge: Edge, apart: boolean) {
   return async (_request: FastifyRequest, reply: FastifyReply): Promise<string> => {
     const text = await edge.link.operations.openapi(edge.prefix)
     reply.header('content-type', jsonMediaType)
-    return text
+    return apart ? withoutHealth(text) : text
   }
 }
 

@@ -20,9 +20,10 @@ import { onListening } from './address.ts'
 import { clientErrorHandler } from './client-error.ts'
 import type { Edge } from './edge.ts'
 import { listen } from './listen.ts'
+import { checkOperations, type OperationsOptions, type OperationsPort, openOperations } from './operations.ts'
 import { type ResolvedServerOptions, resolveServerOptions, type ServerOptions } from './options.ts'
 import { withoutRequestLog } from './request-log.ts'
-import { answerAllErrors, answerNotFound, registerRoutes } from './routes.ts'
+import { answerAllErrors, refuseUnknownRoutes, registerRoutes } from './routes.ts'
 import type { Served } from './contract.ts'
 import { type Servable, servedBy } from './served.ts'
 import { late, within } from '../std/within.ts'
@@ -34,9 +35,16 @@ export interface CreateServerOptions extends ServerOptions {
   readonly register?: (fastify: FastifyInstance, link: Link) => void
 }
 
+export interface ServeOptions extends CreateServerOptions {
+  /** Answers operators on a port of their own: /livez, /readyz, /metrics, /openapi.json and /admin. Default: no such port. */
+  readonly operations?: OperationsOptions
+}
+
 export interface RunningServer {
   /** Such as http://127.0.0.1:8080 */
   readonly url: string
+  /** Of the port for operators, where there is one. */
+  readonly operationsUrl?: string
   readonly fastify: FastifyInstance
   /** Closes gracefully; repeated calls share one closing. */
   close(): Promise<void>
@@ -57,12 +65,13 @@ const stopSlackMs = 1_000
 
 /** A Fastify instance with the routes of the app, which does not listen yet. It neither starts nor stops the app. */
 export function createServer(app: App, options: CreateServerOptions = {}): FastifyInstance {
-  const { fastify, served } = build(app, options)
+  const { fastify, served } = build(app, options, false)
+  onListening(fastify.server, (url) => served.listens(url))
   fastify.addHook('onClose', () => served.release())
   return fastify
 }
 
-function build(app: Servable, { logger, register, ...given }: CreateServerOptions): Built {
+function build(app: Servable, { logger, register, ...given }: CreateServerOptions, callersOnly: boolean): Built {
   const options = resolveServerOptions(given, process.env)
   const bulkSockets = new WeakSet<Socket>()
   const fastify = createFastify({
@@ -93,13 +102,12 @@ function build(app: Servable, { logger, register, ...given }: CreateServerOption
     socket.on('close', () => sockets.delete(socket))
   })
   fastify.setErrorHandler(answerAllErrors)
-  fastify.setNotFoundHandler(answerNotFound)
+  refuseUnknownRoutes(fastify)
   const served = servedBy(app, fastify.log)
-  onListening(fastify.server, (url) => served.listens(url))
   register?.(fastify, served.link)
   const edge = deferred<Edge>()
   fastify.register(async (scope) => {
-    edge.resolve(registerRoutes(scope, { served, limits: options, bulkSockets, index: true, notFound: false }))
+    edge.resolve(registerRoutes(scope, { served, limits: options, bulkSockets, index: true, callersOnly, notFound: false }))
   })
   return { served, sockets, fastify, options, edge: edge.promise }
 }
@@ -109,23 +117,33 @@ function build(app: Servable, { logger, register, ...given }: CreateServerOption
  * takes commands. Throws 'option-unknown', 'option-invalid', 'listen-failed',
  * and whatever the start of the app throws.
  */
-export async function serve(app: Servable, given: CreateServerOptions = {}): Promise<RunningServer> {
-  const built = build(app, given)
+export function serve(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
+  return serveWithKey(app, options, undefined)
+}
+
+/** As `serve`, in one of several processes that share their ports, and so the key of the admin routes. */
+export async function serveWithKey(app: Servable, { operations, ...given }: ServeOptions, key: string | undefined): Promise<RunningServer> {
+  if (operations !== undefined) checkOperations(operations)
+  const built = build(app, given, operations?.exclusive === true)
   const { fastify, served, options } = built
+  let port: OperationsPort | undefined
   try {
     await fastify.ready()
     await served.load()
+    if (operations !== undefined) port = await openOperations(await built.edge, operations, { key })
+    onListening(fastify.server, (url) => (port === undefined ? served.listens(url) : served.listens(url, port.url, true)))
     const url = await listen(fastify, { host: options.host, port: options.port, text: 'Listening on' })
     await served.start()
     ;(await built.edge).started = true
     let closing: Promise<void> | undefined
     const close = (): Promise<void> => {
-      closing ??= shutDown(built)
+      closing ??= shutDown(built, port)
       return closing
     }
-    return { url, fastify, close }
+    return { url, ...(port === undefined ? {} : { operationsUrl: port.url }), fastify, close }
   } catch (error) {
     await fastify.close()
+    await port?.close()
     await served.release()
     throw error
   }
@@ -143,7 +161,7 @@ function closeResting(server: Server, sockets: ReadonlySet<Socket>): void {
   }
 }
 
-async function shutDown({ served, sockets, fastify, options, edge }: Built): Promise<void> {
+async function shutDown({ served, sockets, fastify, options, edge }: Built, port: OperationsPort | undefined): Promise<void> {
   const { log, server } = fastify
   const halfMs = served.limits.stopTimeoutMs / 2
   const routes = await edge
@@ -160,6 +178,8 @@ async function shutDown({ served, sockets, fastify, options, edge }: Built): Pro
     clearInterval(sweeper)
     server.closeAllConnections()
     await closed
+    // Probes are answered to the end.
+    await port?.close()
     await served.release()
   }
 }

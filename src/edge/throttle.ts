@@ -117,5 +117,5 @@ export class Throttle {
   }
 }
 
-/** Of the credit of a command, and of that of its tenant. No tenant has a slash. */
+/** Of the credit of a command, and of that of its tenant. Neither name has a slash: `door.ts` has checked that of the command. */
 const namesOf = (command: string, tenant: string): [string, string] => [command, `${tenant}/${command}`]

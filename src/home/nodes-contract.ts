@@ -23,8 +23,9 @@ export interface NodeAbout {
   readonly port: number
   /** Where clients reach it; null while it does not listen for any. */
   readonly url: string | null
-  /** Only of a node inside the server of a user: its port for operators, or null when it has none. */
+  /** As in its status. */
   readonly operationsUrl?: string | null
+  readonly ownServer?: true
   /** Of Headrace. */
   readonly version: string
   /** The commands of its app. */

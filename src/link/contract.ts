@@ -124,15 +124,17 @@ export interface OwnerStatus {
 }
 
 /** The urls of a node, as in its status. The host 0.0.0.0 stands for every address of its machine. */
-export type NodeAddress = readonly [url: string, operationsUrl?: string | null]
+export type NodeAddress = readonly [url: string, operationsUrl?: string | null, ownServer?: true]
 
 /** A node, as operators and balancers are told of it. */
 export interface NodeStatus {
   readonly name: string
   /** Where clients reach it, with the prefix of its routes; null while it listens for none. */
   readonly url: string | null
-  /** Only of a node inside the server of a user: its port for /readyz and /admin, or null when it has none. */
+  /** Its port for /readyz and /admin, where that is another one. Null inside the server of a user that has none. */
   readonly operationsUrl?: string | null
+  /** Beside `operationsUrl`: the server is that of Headrace, and not that of a user. */
+  readonly ownServer?: true
   /** 'draining': it wants no new requests, and answers those that come. 'gone': it gives no sign of life. */
   readonly state: 'ready' | 'draining' | 'gone'
   /** Whether it applies the commands. */

@@ -301,12 +301,13 @@ export class Member implements Link, Holder {
           throw new HeadraceError('node-unknown', `There is no node '${node}'. List them: headrace nodes.`)
         this.#tenure.beats.look()
       },
-      reached: async (url, operationsUrl) => {
+      reached: async (url, operationsUrl, ownServer) => {
         // A server that listens everywhere is reached where other nodes reach this one.
         const here = (given: string): string => given.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
         this.#tenure.urls = {
           url: here(url),
           ...(operationsUrl === undefined ? {} : { operationsUrl: operationsUrl && here(operationsUrl) }),
+          ...(ownServer && { ownServer }),
         }
         this.#tenure.beats.look()
       },
@@ -336,13 +337,14 @@ function mayBeDone(error: unknown): never {
 }
 
 function nodesOf({ census: { ownership, batch, nodes }, signs }: Beats): NodeStatus[] {
-  return nodes.map(({ name, draining, about: { url, operationsUrl, version, seen } }) => {
+  return nodes.map(({ name, draining, about: { url, operationsUrl, ownServer, version, seen } }) => {
     const silentMs = Math.round(signs.silentMs(name))
     const owner = ownership?.node === name && !ownership.closed
     return {
       name,
       url,
       ...(operationsUrl === undefined ? {} : { operationsUrl }),
+      ...(ownServer && { ownServer }),
       state: silentMs > silentMsMax ? 'gone' : draining ? 'draining' : 'ready',
       owner,
       epoch: owner ? ownership.epoch : null,

@@ -97,15 +97,15 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
 
 /** What a node answers about nodes when it can only be one. */
 function alone(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
-  let urls: Pick<NodeStatus, 'url' | 'operationsUrl'> = { url: null }
+  let urls: Pick<NodeStatus, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
   const self = (): NodeStatus => ({ name, ...urls, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })
   return {
     nodes: async () => [self()],
     drain: async (node) => {
       throw new HeadraceError(node === name ? 'node-alone' : 'node-unknown')
     },
-    reached: async (url, operationsUrl) => {
-      urls = { url, ...(operationsUrl === undefined ? {} : { operationsUrl }) }
+    reached: async (url, operationsUrl, ownServer) => {
+      urls = { url, ...(operationsUrl === undefined ? {} : { operationsUrl }), ...(ownServer && { ownServer }) }
     },
   }
 }

@@ -69,7 +69,7 @@ export class Tenure {
   role: 'standby' | 'changing' | 'owner' | 'ended' = 'changing'
   owner: Owner | null = null
   /** Where clients and operators reach this node. */
-  urls: Pick<NodeAbout, 'url' | 'operationsUrl'> = { url: null }
+  urls: Pick<NodeAbout, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
   /** Resolves when the change that is under way has ended. */
   change: Promise<void> = Promise.resolve()
   readonly #parts: TenureParts

@@ -112,7 +112,9 @@ export class HeadraceApp implements App {
   #tellAddress(): void {
     const all = [...this.#addresses]
     const address =
-      all.find(([, operationsUrl]) => operationsUrl === undefined) ?? all.find(([, operationsUrl]) => operationsUrl !== null) ?? all[0]
+      all.find(([, operationsUrl, own]) => operationsUrl === undefined || own) ??
+      all.find(([, operationsUrl]) => operationsUrl !== null) ??
+      all[0]
     if (address !== undefined) void this.#running?.owner.operations.reached(...address).catch(() => undefined)
   }
 

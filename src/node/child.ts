@@ -54,9 +54,15 @@ export type ToParent =
   /** It listens: what is sent before is lost in a process of `node:cluster`. */
   | { readonly kind: 'here' }
   | { readonly kind: 'loaded'; readonly reads: boolean }
-  | { readonly kind: 'ready'; readonly url: string }
+  | { readonly kind: 'ready'; readonly listening: Listening }
   | { readonly kind: 'failed'; readonly error: string }
   | { readonly kind: 'log'; readonly level: 'debug' | 'info' | 'warn' | 'error'; readonly fields: object; readonly message: string }
+
+/** Where a child listens for callers and for operators, if it does. */
+export interface Listening {
+  readonly url?: string | undefined
+  readonly operationsUrl?: string | undefined
+}
 
 export type ToChild<Order> = { readonly kind: 'start'; readonly order: Order } | { readonly kind: 'stop' }
 
@@ -86,11 +92,11 @@ export class Child<Order> {
   /** Resolves when the first process has read the app, with whether it needs a reader; rejects with why it cannot start. */
   readonly loaded: Promise<boolean>
   /** Resolves when it runs for the first time, with the url where it listens if it does; rejects with why it cannot start. */
-  readonly ready: Promise<string>
+  readonly ready: Promise<Listening>
   readonly #options: ChildOptions<Order>
   readonly #signs: readonly SignReader[]
   readonly #loaded: Deferred<boolean> = deferred()
-  readonly #ready: Deferred<string> = deferred()
+  readonly #ready: Deferred<Listening> = deferred()
   readonly #over = new AbortController()
   readonly #running: Promise<void>
   #process: ChildProcess | null = null
@@ -164,7 +170,7 @@ export class Child<Order> {
       } else if (message.kind === 'ready') {
         this.#hasRead = true
         ran = true
-        this.#ready.resolve(message.url)
+        this.#ready.resolve(message.listening)
       } else if (message.kind === 'failed') error = errorOf(message.error)
       else log[message.level](message.fields, message.message)
     })

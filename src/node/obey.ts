@@ -5,7 +5,7 @@ import { errorText } from '../link/protocol.ts'
 import { logEvents, type Logger } from '../observe/log.ts'
 import { tell as publish } from '../std/diagnostics.ts'
 import { errorMessage, isError } from '../std/thrown.ts'
-import type { ToChild, ToParent } from './child.ts'
+import type { Listening, ToChild, ToParent } from './child.ts'
 import type { Places } from './places.ts'
 
 export interface Superior {
@@ -28,9 +28,7 @@ const orphanGuard = `
     if (process.ppid !== ppid) process.kill(process.pid, 'SIGKILL')
   }, 250)`
 
-export interface Started {
-  /** Where it listens for callers, if it does. */
-  readonly url?: string
+export interface Started extends Listening {
   stop(): Promise<void>
 }
 
@@ -54,8 +52,8 @@ export function obey<Order extends { readonly places: Places }>(start: (order: O
         process.exit(1)
       })
       started = start(message.order, superior)
-      started.then(({ url = '' }) => {
-        tell({ kind: 'ready', url })
+      started.then(({ url, operationsUrl }) => {
+        tell({ kind: 'ready', listening: { url, operationsUrl } })
         new Worker(orphanGuard, { eval: true }).unref()
       }, failed)
       return

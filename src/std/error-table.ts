@@ -389,7 +389,7 @@ export const errorTable = Object.freeze({
     403,
     false,
     'Administration is not open to this caller',
-    'Call from the machine of the node, or start it with an admin token and send that.',
+    'Send the admin token, or on the machine of a node without one the key that the message names.',
   ),
   'dead-letter-unknown': entry(404, false, 'There is no such dead letter', 'List them: headrace dlq ls.'),
   'link-broken': entry(500, true, 'The link to the owner carried garbage', 'Let nothing but Headrace connect to it, in one version.'),

@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Agent } from 'undici'
+import { askAdmin } from '../../src/admin/ask.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { pause } from '../../src/std/backoff.ts'
 import { freePort } from '../../src/testing/servers/index.ts'
@@ -56,7 +57,7 @@ export class Fleet {
   /** Sends new requests elsewhere, and then stops the node. */
   async leave({ name, node }: Member): Promise<void> {
     // It is refused while the others seem to be gone, as on a busy machine.
-    await until(async () => (await fetch(`${node.url}/admin/nodes/${name}/drain`, { method: 'POST' })).ok || undefined)
+    await until(async () => (await askAdmin(`${node.url}/admin/nodes/${name}/drain`, { method: 'POST' })).ok || undefined)
     await this.#taken(name, 'draining')
     const { code, stderr } = await node.stop()
     if (code !== 0) throw new Error(`${name} ended with ${code}:\n${stderr}`)

@@ -80,7 +80,7 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
         for (const [tenant, before] of found) expect([before, fourth.address]).toContain(await nodeOf(tenant))
       })
 
-      it('tells nodes who is calling, so that /admin stays closed to strangers', async () => {
+      it('tells nodes who is calling', async () => {
         const nodes = await Answerers.start(1)
         const { url } = await balanced({ program, nodes: urls(nodes) })
         await answersOf(url, 1)

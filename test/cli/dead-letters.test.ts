@@ -3,12 +3,10 @@ import { join } from 'node:path'
 import { fastify } from 'fastify'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { adminRoutes } from '../../src/edge/admin.ts'
 import { headrace as plugin } from '../../src/edge/index.ts'
 import { commitOf, deadOf, entryOf } from '../../src/home/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 import { accept, command, defineApp } from '../../src/index.ts'
-import type { Link } from '../../src/link/contract.ts'
 import { freePort } from '../../src/testing/servers/index.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { breakingApp, type Letter, lettersAt } from './breaking-app.ts'
@@ -177,36 +175,5 @@ describe('headrace outcomes get', () => {
     const dropped = await headrace(['outcomes', 'get', 'log.write', 'bad-2', '--url', node.url])
     expect(dropped.code).toBe(1)
     expect(dropped.stdout).toMatch(/status +failed/)
-  })
-})
-
-describe('the routes for operators', () => {
-  /** A link of which only the dead letters are asked. */
-  const asked = { operations: { deadLetters: () => Promise.resolve([]) } } as unknown as Link
-
-  async function ask(options: { token?: string }, headers: Record<string, string>, remoteAddress: string): Promise<number> {
-    const server = fastify()
-    await server.register(adminRoutes, { link: asked, prefix: '/admin', ...options })
-    const { statusCode } = await server.inject({ method: 'GET', url: '/admin/dead-letters', headers, remoteAddress })
-    await server.close()
-    return statusCode
-  }
-
-  it('let in this machine, and nobody who comes from elsewhere, through a proxy, or from a web page', async () => {
-    expect(await ask({}, {}, '127.0.0.1')).toBe(200)
-    expect(await ask({}, {}, '::1')).toBe(200)
-    expect(await ask({}, {}, '::ffff:127.0.0.1')).toBe(200)
-    for (const address of ['10.0.0.1', '192.168.1.2', '::2', 'fe80::1', '::ffff:10.0.0.1'])
-      expect(await ask({}, {}, address), address).toBe(403)
-    for (const header of ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via', 'origin', 'sec-fetch-site'])
-      expect(await ask({}, { [header]: 'x' }, '127.0.0.1'), header).toBe(403)
-  })
-
-  it('let in whoever has the token once there is one, and nobody else', async () => {
-    const token = 'a-token-of-some-length'
-    expect(await ask({ token }, { authorization: `Bearer ${token}` }, '10.0.0.1')).toBe(200)
-    expect(await ask({ token }, { authorization: `Bearer ${token}x` }, '10.0.0.1')).toBe(403)
-    expect(await ask({ token }, {}, '127.0.0.1')).toBe(403)
-    await expect(ask({ token: 'short' }, {}, '127.0.0.1')).rejects.toThrow('at least 16')
   })
 })

@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { askAdmin } from '../../src/admin/ask.ts'
 
 export const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 export const flashSale = fileURLToPath(new URL('../../examples/flash-sale/app.ts', import.meta.url))
@@ -156,6 +157,6 @@ export async function post(
 }
 
 export async function get(url: string): Promise<{ readonly status: number; readonly body: Record<string, unknown> }> {
-  const response = await fetch(url)
+  const response = await (url.includes('/admin/') ? askAdmin(url) : fetch(url))
   return { status: response.status, body: (await response.json()) as Record<string, unknown> }
 }

@@ -43,9 +43,10 @@ describe('kubernetes.yaml', () => {
     expect([deployment.spec.selector, budget.spec.selector]).toEqual([{ matchLabels: labels }, { matchLabels: labels }])
     expect(pod.containers).toMatchObject([
       {
-        ports: [{ containerPort: port }],
-        readinessProbe: { httpGet: { path: '/readyz' } },
-        livenessProbe: { httpGet: { path: '/livez' } },
+        ports: [{ containerPort: port }, { name: 'operations', containerPort: 9090 }],
+        env: expect.arrayContaining([{ name: 'HEADRACE_OPERATIONS_PORT', value: '9090' }]),
+        readinessProbe: { httpGet: { path: '/readyz', port: 'operations' } },
+        livenessProbe: { httpGet: { path: '/livez', port: 'operations' } },
       },
     ])
   })

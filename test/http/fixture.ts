@@ -1,14 +1,14 @@
 /** A real app on real SQLite files in a temporary folder, served on a free port of the loopback address. */
 import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
-import { type App, type AppOptions, accept, command, defineApp, query, type Rates, reject } from '../../src/index.ts'
+import { type App, type AppOptions, accept, command, defineApp, type IdentifyOptions, query, type Rates, reject } from '../../src/index.ts'
 import { type CreateServerOptions, type RunningServer, serve } from '../../src/edge/index.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 
 const stockSchema = `create table if not exists stock (sku text primary key, left integer not null check (left >= 0));
 create table if not exists sale (sku text not null, id text not null, number integer not null, primary key (sku, id));`
 
-type ShopOptions = AppOptions & { readonly gates?: Gates; readonly rates?: Rates }
+type ShopOptions = AppOptions & { readonly gates?: Gates; readonly rates?: Rates; readonly identify?: IdentifyOptions }
 
 export function shop(options: ShopOptions): App {
   const { gates = new Gates(), ...limits } = options

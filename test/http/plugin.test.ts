@@ -1,6 +1,7 @@
 /** The app inside a server that the user already has. */
 import { fastify as createFastify, type FastifyInstance } from 'fastify'
 import { describe, expect, test } from 'vitest'
+import { askAdmin } from '../../src/admin/ask.ts'
 import type { AnyCommand, App } from '../../src/index.ts'
 import { headrace, type HeadraceOptions } from '../../src/edge/index.ts'
 import { freePort } from '../../src/testing/servers/index.ts'
@@ -133,7 +134,9 @@ describe('a port for operators', () => {
     expect((await call(`${operators}/metrics`)).text).toContain('headrace_ready 1')
     const boom = app.definition.commands.get('boom.now') as AnyCommand
     const { position } = await app.submit(boom, { secret: 's' } as never)
-    expect((await call(`${operators}/admin/dead-letters`)).json).toMatchObject({ deadLetters: [{ position, message: 'the s is out' }] })
+    expect(await (await askAdmin(`${operators}/admin/dead-letters`)).json()).toMatchObject({
+      deadLetters: [{ position, message: 'the s is out' }],
+    })
     expect((await call(`${operators}/commands/echo.any`, { method: 'POST' })).json).toMatchObject({ code: 'route-unknown' })
     await server.close()
     await expect(call(`${operators}/livez`)).rejects.toThrow()

@@ -7,6 +7,7 @@
  */
 import { fileURLToPath } from 'node:url'
 import pg from 'pg'
+import { askAdmin } from '../../src/admin/ask.ts'
 import type { NodeStatus } from '../../src/link/contract.ts'
 import { startPostgres, type Server } from '../../src/testing/servers/index.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
@@ -89,7 +90,7 @@ export class Group {
 
   async nodes(): Promise<NodeStatus[]> {
     for (const { node } of this.members) {
-      const answer = await fetch(`${node.url}/admin/nodes`, { signal: AbortSignal.timeout(1_000) }).catch(() => null)
+      const answer = await askAdmin(`${node.url}/admin/nodes`, { signal: AbortSignal.timeout(1_000) }).catch(() => null)
       if (answer?.ok === true) return ((await answer.json()) as { nodes: NodeStatus[] }).nodes
     }
     return []
@@ -100,7 +101,7 @@ export class Group {
     const path = `/admin/nodes/${name}/${draining ? 'drain' : 'resume'}`
     for (;;) {
       for (const { node } of this.members) {
-        const answer = await fetch(node.url + path, { method: 'POST', signal: AbortSignal.timeout(2_000) }).catch(() => null)
+        const answer = await askAdmin(node.url + path, { method: 'POST', signal: AbortSignal.timeout(2_000) }).catch(() => null)
         if (answer?.ok === true) return
       }
       await pause(20)

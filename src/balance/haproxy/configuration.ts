@@ -52,7 +52,7 @@ backend ${name}
   timeout check 1500ms
 ${balanceOf(algorithm)}
   http-reuse always
-  # /admin lets in who calls from the machine of the node: it must see who is calling.
+  # Who is calling, for the nodes.
   option forwardfor
   # A request without an answer goes to another node. An id is applied once, whichever node it comes to.
   option redispatch 1

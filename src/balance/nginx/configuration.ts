@@ -55,7 +55,7 @@ export function server({ name }: Shape, place: Place, include: string | null): s
   proxy_http_version 1.1;
   proxy_set_header Connection "";
   proxy_set_header Host $http_host;
-  # /admin lets in who calls from the machine of the node: it must see who is calling.
+  # Who is calling, for the nodes.
   proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
   proxy_buffering off;
   proxy_connect_timeout 1s;

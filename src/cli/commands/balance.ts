@@ -24,7 +24,8 @@ interface Flags {
 
 const help = `
 Name one node or more: any of them tells the others, and later nodes are found by
-themselves. Nodes on other machines ask for the --admin-token that they have.
+themselves. Nodes on other machines, or of another user, ask for the
+--admin-token that they have.
 
 It starts the program and ends with it. Or it follows one that runs: HAProxy by
 its runtime socket, which needs 'level admin'; nginx by a file that its http

@@ -26,6 +26,7 @@ Examples:
   headrace start app.ts
   headrace start app.ts --watch --log-level debug
   headrace start app.ts --port 3000 --data /var/lib/shop
+  headrace start app.ts --host 0.0.0.0 --operations-port 9090
   headrace start app.ts --json --log-level warn >node.log
   headrace start app.ts --batch-commands-max 1024
   headrace start app.ts --queue amqp://queue.internal
@@ -45,6 +46,12 @@ export function addStart(program: Command): void {
     .argument('<app>', 'the file of the app, such as app.ts')
     .option('--host <address>', 'where to listen; 0.0.0.0 for all addresses (127.0.0.1)')
     .option('--port <n>', `${portLimit.about} (${portLimit.default})`, wholeNumber(portLimit.min, portLimit.max))
+    .addOption(
+      new Option('--operations-port <n>', 'moves /admin, /metrics, /openapi.json and the probes to this port')
+        .env('HEADRACE_OPERATIONS_PORT')
+        .argParser(wholeNumber(portLimit.min, portLimit.max)),
+    )
+    .addOption(new Option('--operations-host <address>', 'where that port listens (127.0.0.1)').env('HEADRACE_OPERATIONS_HOST'))
     .option('--data <folder>', 'where the SQLite databases live (./data)')
     .addOption(
       new Option(
@@ -58,7 +65,9 @@ export function addStart(program: Command): void {
       ),
     )
     .addOption(
-      new Option('--admin-token <token>', 'lets callers from other machines use /admin, with this token').env('HEADRACE_ADMIN_TOKEN'),
+      new Option('--admin-token <token>', 'opens /admin to whoever sends this token; without one it is for this user alone').env(
+        'HEADRACE_ADMIN_TOKEN',
+      ),
     )
     .option('--edges <n>', 'processes that speak HTTP, for machines with more cores (1)', wholeNumber(1, edgesMax))
     .option('--watch', 'start again when the app, or a file that it imports, has changed')

@@ -111,7 +111,7 @@ export function printInvitation(terminal: Terminal, { nodes, balancer, state, pl
     ['what is left', [`curl '${url}/queries/stock.left?sku=${item}'`]],
     ['what became of it', [`curl ${url}/outcomes/order.buy/mine-1`]],
     ['all there is', [`curl ${url}/openapi.json`]],
-    ...(nodes.all.length === 1 ? [] : ([['who applies the orders', [`curl ${url}/admin/nodes`]]] as const)),
+    ...(nodes.all.length === 1 ? [] : ([['who applies the orders', [`npx headrace nodes --url ${nodes.urls[0]}`]]] as const)),
   ]
   for (const [about, lines] of tries) {
     terminal.print()

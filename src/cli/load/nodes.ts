@@ -11,6 +11,7 @@ import { askNode, askNodeJson, type RemoteOptions } from '../remote.ts'
 interface Member {
   readonly name: string
   readonly url: string | null
+  readonly operationsUrl?: string | null
   readonly state: 'ready' | 'draining' | 'gone'
   readonly owner: boolean
 }
@@ -99,14 +100,15 @@ export class NodesWatch {
   async end(run: PlacedRun): Promise<NodesFigures | null> {
     const ms = performance.now() - this.#startedAt
     const nodes = await Promise.all(
-      this.#nodes.map(async ({ member: { name, url, owner }, first }) => ({ name, owner, first, last: await lookAt({ url }) })),
+      this.#nodes.map(async ({ member, first }) => ({ name: member.name, owner: member.owner, first, last: await lookAt(member) })),
     )
     const seen = nodes.filter((node): node is WatchedNode => node.last?.process === node.first.process)
     return seen.length === 0 || seen.length < nodes.length ? null : nodesFigures(seen, ms, run)
   }
 }
 
-async function lookAt({ url }: Pick<Member, 'url'>): Promise<NodeCounts | null> {
+async function lookAt(member: Member): Promise<NodeCounts | null> {
+  const url = member.operationsUrl ?? member.url
   if (url === null) return null
   const reply = await askNode({ url }, 'GET', '/metrics').catch(() => null)
   return reply?.status === 200 ? countsIn(reply.text) : null

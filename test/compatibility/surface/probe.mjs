@@ -7,7 +7,7 @@
  */
 import { execFileSync } from 'node:child_process'
 import { subscribe } from 'node:diagnostics_channel'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -23,6 +23,7 @@ const { Registry } = require('prom-client')
 const main = join(folder, 'dist/cli/main.js')
 const waitMsMax = 60_000
 const facts = {}
+process.env.XDG_STATE_HOME = join(process.cwd(), 'state')
 
 writeFileSync(
   'app.mjs',
@@ -158,7 +159,11 @@ async function addMetrics() {
 function ask(url, request) {
   const [method, path] = request.split(' ')
   const command = { headers: { 'content-type': 'application/json', 'idempotency-key': 'first' }, body: '{"id":"a"}' }
-  return fetch(url + path, { method, ...(method === 'POST' ? command : {}), signal: AbortSignal.timeout(waitMsMax) })
+  // A build that guards its admin routes by a key has written it here.
+  const keyFile = join(process.env.XDG_STATE_HOME, 'headrace', `admin-${new URL(url).port}.key`)
+  const headers =
+    path.startsWith('/admin/') && existsSync(keyFile) ? { authorization: `Bearer ${readFileSync(keyFile, 'utf8').trim()}` } : {}
+  return fetch(url + path, { method, ...(method === 'POST' ? command : { headers }), signal: AbortSignal.timeout(waitMsMax) })
 }
 
 /** The routes of `headrace start`, the parameters that it describes, and the fields of its answers. */

@@ -1,0 +1,70 @@
+/** The ways of operators to a node that `headrace start` runs, and that they are closed to everybody else. */
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { Nodes } from '../../src/balance/nodes.ts'
+import { serverMissing, startBalancerProgram } from '../../src/testing/servers/index.ts'
+import { because } from '../crash/disk.ts'
+import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { headrace, type Node, social, startNode } from './headrace.ts'
+
+async function started(more: readonly string[] = []): Promise<Node> {
+  const node = await startNode(social, temporaryFolder(), more)
+  afterTest(async () => void (await node.stop()))
+  return node
+}
+
+const keyFileOf = (url: string): string => join(process.env['XDG_STATE_HOME'] ?? '', 'headrace', `admin-${new URL(url).port}.key`)
+const statusOf = async (url: string, headers = {}): Promise<number> => (await fetch(url, { headers })).status
+
+const missing = serverMissing('nginx') ?? serverMissing('haproxy')
+
+describe.skipIf(missing !== null)(`behind a proxy on its machine that adds no header${because(missing)}`, () => {
+  it('a node refuses strangers and other users, and `headrace dlq` of its own user goes on working', async () => {
+    const { url } = await started()
+    const proxies = await Promise.all([
+      startBalancerProgram('nginx', (_folder, port) => `server { listen 127.0.0.1:${port}; location / { proxy_pass ${url}; } }`),
+      startBalancerProgram(
+        'haproxy',
+        (_folder, port) =>
+          `listen shop\n mode http\n bind 127.0.0.1:${port}\n timeout connect 10s\n timeout client 30s\n timeout server 30s\n server a ${new URL(url).host}\n`,
+      ),
+    ])
+    for (const proxy of proxies) afterTest(() => proxy.stop())
+    for (const each of [url, ...proxies.map((proxy) => proxy.url)]) {
+      expect(await statusOf(`${each}/livez`)).toBe(200)
+      const answer = await fetch(`${each}/admin/dead-letters`)
+      expect([answer.status, await answer.json()]).toMatchObject([403, { code: 'admin-refused', detail: expect.stringContaining('.key') }])
+    }
+    const [own, other] = await Promise.all([
+      headrace(['dlq', 'ls', '--url', url]),
+      headrace(['dlq', 'ls', '--url', url], { environment: { XDG_STATE_HOME: temporaryFolder() } }),
+    ])
+    expect([own.code, other.code]).toEqual([0, 1])
+    expect(other.stderr).toContain('as the user who runs the node')
+  })
+})
+
+it.each(['1', '2'])('--operations-port takes all but the routes of callers off the public port (--edges %s)', async (edges) => {
+  const node = await started(['--operations-port', '0', '--edges', edges])
+  const operators = String(node.ready['operationsUrl'])
+  const key = { authorization: `Bearer ${readFileSync(keyFileOf(operators), 'utf8').trim()}` }
+  for (const path of ['/livez', '/readyz', '/metrics', '/openapi.json', '/admin/status'])
+    expect([await statusOf(node.url + path, key), await statusOf(operators + path, key)], path).toEqual([404, 200])
+  // Each edge knows the key.
+  const pids = new Set<unknown>()
+  while (pids.size < Number(edges)) {
+    const answers = await Promise.all(
+      Array.from({ length: 8 }, () => fetch(`${operators}/admin/status`, { headers: { ...key, connection: 'close' } })),
+    )
+    expect(answers.filter(({ ok }) => !ok)).toEqual([])
+    for (const answer of answers) pids.add(((await answer.json()) as { pid: number }).pid)
+  }
+  // A balancer sends requests to the one port, and checks the other.
+  const placeOf = (url: string) => ({ host: '127.0.0.1', port: Number(new URL(url).port) })
+  await expect
+    .poll(() => new Nodes([operators], undefined).list())
+    .toMatchObject({ nodes: [{ ...placeOf(node.url), check: placeOf(operators) }], trouble: null })
+  expect((await node.stop()).code).toBe(0)
+  expect(existsSync(keyFileOf(operators))).toBe(false)
+})
