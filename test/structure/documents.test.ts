@@ -8,7 +8,14 @@ import { edgeTable, serverTable } from '../../src/edge/options.ts'
 import { filesOf, packageJson, root, sources } from './tree.ts'
 
 const read = (file: string): string => readFileSync(path.join(root, file), 'utf8')
-const documents = ['README.md', 'ARCHITECTURE.md', 'CHANGELOG.md', 'CONTRIBUTING.md', ...filesOf('docs').map(({ name }) => name)]
+const documents = [
+  'README.md',
+  'ARCHITECTURE.md',
+  'CHANGELOG.md',
+  'CONTRIBUTING.md',
+  'SECURITY.md',
+  ...filesOf('docs').map(({ name }) => name),
+]
 
 describe('the pages that the code writes', () => {
   test.each(pages())('$file is up to date (npm run docs)', ({ file, text }) => {
@@ -43,6 +50,15 @@ test('each promise names tests that exist', () => {
   expect(rows.length).toBeGreaterThan(20)
   const testsOf = (row: string): string[] => [...(row.split(' | ').at(-1) ?? '').matchAll(/`([^`]+)`/g)].map(([, name = '']) => name)
   expect(rows.filter((row) => testsOf(row).length === 0 || !testsOf(row).every((name) => existsSync(path.join(root, name))))).toEqual([])
+})
+
+test('each statement of docs/security.md links to the test or the code that holds it', () => {
+  const statements = read('docs/security.md')
+    .replace(/^\|.*\n\|---.*\n/gm, '')
+    .split('\n')
+    .filter((line) => /^(?:\||-|\d+\.) /.test(line))
+  expect(statements.length).toBeGreaterThan(30)
+  expect(statements.filter((line) => !/\]\(\.\.\/(?:src|test)\//.test(line))).toEqual([])
 })
 
 test('CHANGELOG.md says what the version of package.json brings', () => {
