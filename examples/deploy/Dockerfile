@@ -8,7 +8,7 @@ COPY package.json package-lock.json *.tgz ./
 RUN npm ci
 COPY . .
 # Where SQLite databases live. With PostgreSQL as home nothing is kept here.
-RUN mkdir -p data && chown node data
+RUN mkdir -p data && chown node data && chmod 700 data
 USER node
 # From outside, and with time for balancers to notice a node that leaves.
 ENV HEADRACE_HOST=0.0.0.0 HEADRACE_DRAIN_DELAY_MS=10000

@@ -8,11 +8,12 @@
  * loopback address meanwhile, is told nothing that opens a node.
  */
 import { randomBytes } from 'node:crypto'
-import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { readFileSync, renameSync, rmSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { homedir } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { isLoopback } from '../std/loopback.ts'
+import { makeFolder, tighten, writeFile } from '../std/private-files.ts'
 
 export type Listener = Pick<AddressInfo, 'address' | 'port'>
 
@@ -35,11 +36,12 @@ export function keyFileInWords(listener: Listener): string {
 
 /** Replaces what an earlier node has left. Throws what the file system does. */
 export function writeAdminKey(listener: Listener, key: string): void {
-  mkdirSync(folder(), { recursive: true, mode: 0o700 })
+  makeFolder(folder())
+  tighten(folder())
   // A new file has nothing of the old one: neither its mode, nor its owner, nor a link.
   const fresh = `${fileOf(listener)}.${randomBytes(6).toString('hex')}`
   try {
-    writeFileSync(fresh, `${key}\n`, { flag: 'wx', mode: 0o600 })
+    writeFile(fresh, `${key}\n`)
     renameSync(fresh, fileOf(listener))
   } finally {
     rmSync(fresh, { force: true })

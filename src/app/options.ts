@@ -58,6 +58,8 @@ export interface AppOptions extends Partial<Limits>, Partial<OldLimits> {
   readonly linkHost?: string | undefined
 }
 
+export const defaultDataDir = 'data'
+
 export interface ResolvedOptions extends Limits {
   readonly dataDir: string
   readonly nodeName: string | undefined
@@ -117,7 +119,7 @@ export function resolveOptions(options: AppOptions, environment: Environment): R
   const limits = resolveNumbers(limitTable, given, renamed('in the environment', environment, oldVariables))
   checkOrder(limits, 'batchCommandsMax', 'memoryCommandsMax')
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
-  const dataDir = given.dataDir ?? environment['HEADRACE_DATA_DIR'] ?? 'data'
+  const dataDir = given.dataDir ?? environment['HEADRACE_DATA_DIR'] ?? defaultDataDir
   if (typeof dataDir !== 'string' || dataDir === '' || dataDir.includes('\0')) {
     throw new HeadraceError('option-invalid', 'dataDir must be the path of a directory.')
   }

@@ -5,6 +5,7 @@ import type { DeadLetter, StoredOutcome } from '../home/contract.ts'
 import type { SeenHome } from '../home/sqlite/look.ts'
 import { scopedId } from '../owner/outcome.ts'
 import { CliError, exitCodes } from './exit.ts'
+import { requireReadable, requireReadableData } from './rights.ts'
 
 interface Kept {
   deadLetters(after: number, limit: number): DeadLetter[]
@@ -35,6 +36,7 @@ export async function localOutcome(dataDir: string, command: string, tenant: str
 
 /** The file that is home, in a data directory or named itself. Throws 'data-missing' and 'data-ambiguous'. */
 export async function homeFile(data: string): Promise<string> {
+  requireReadable(data)
   const { homesIn } = await import('../home/sqlite/look.ts')
   const [home, ...others] = homesIn(data)
   if (home !== undefined && others.length === 0) return home
@@ -45,6 +47,7 @@ export async function homeFile(data: string): Promise<string> {
       `${data} has the data of several apps: ${[home, ...others].join(', ')}.`,
       'Name the file of one of them instead of the folder.',
     )
+  requireReadableData(data)
   const journal = await journalAlone(data)
   journal?.close()
   if (journal !== null)
@@ -63,6 +66,7 @@ export async function homeFile(data: string): Promise<string> {
 }
 
 async function read<Result>(data: string, look: (kept: Kept) => Result): Promise<Result> {
+  requireReadable(data)
   const kept = (await journalAlone(data)) ?? (await homeIn(data))
   try {
     return look(kept)

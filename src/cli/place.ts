@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { errorMessage } from '../std/thrown.ts'
 import { CliError, exitCodes } from './exit.ts'
+import { requireReadable } from './rights.ts'
 
 const schemes = {
   redis: 'redis',
@@ -61,6 +62,7 @@ export async function requireTables(file: string, names: readonly string[], what
     `There is no file of ${what} '${file}'.`,
     `Give the file that ${maker} was given.`,
   )
+  requireReadable(file)
   if (!existsSync(file)) throw missing
   const { DatabaseSync } = await import('@photostructure/sqlite')
   try {

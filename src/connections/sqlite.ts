@@ -6,6 +6,8 @@
  * takes from them. A file that a coordinator uses commits with FULL.
  */
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { warnOfOpenFiles } from '../std/open-files.ts'
+import { makeDatabaseFile } from '../std/private-files.ts'
 import { sqliteError } from './sqlite-errors.ts'
 
 export interface OpenOptions {
@@ -21,13 +23,20 @@ export interface OpenOptions {
 
 const schemaBusyMs = 5_000
 
+/** A connection without settings. A file that is missing is made private. */
+export function openToWrite(path: string): DatabaseSyncInstance {
+  makeDatabaseFile(path)
+  return new DatabaseSync(path)
+}
+
 export function openDatabase(name: string, path: string, options: OpenOptions): DatabaseSyncInstance {
   const { busyTimeoutMs = 250, cacheKiB = 2_000, schema } = options
   let database: DatabaseSyncInstance | null = null
   try {
-    database = new DatabaseSync(path, { readOnly: options.readOnly === true })
+    database = options.readOnly === true ? new DatabaseSync(path, { readOnly: true }) : openToWrite(path)
     database.exec(`pragma busy_timeout = ${schema === undefined ? busyTimeoutMs : schemaBusyMs}`)
     if (options.readOnly !== true) {
+      warnOfOpenFiles([path])
       database.exec('pragma journal_mode = wal')
       database.exec(`pragma synchronous = ${options.synchronous}`)
       database.exec('pragma foreign_keys = on')

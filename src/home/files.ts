@@ -10,7 +10,7 @@ import type { FileOptions } from './sqlite/examine.ts'
 type Where = Pick<HomeOptions, 'home' | 'databases' | 'dataDir'>
 
 /** Home of an app when none of its databases is. */
-const ownFile = 'home.sqlite'
+export const ownFile = 'home.sqlite'
 
 export function isOnServer(handle: DatabaseHandle): handle is ParticipantHandle {
   return 'connect' in handle && (handle as ParticipantHandle).embedded !== true

@@ -10,6 +10,7 @@
  */
 import { createServer, type ListenOptions, type Server, type Socket } from 'node:net'
 import { Connection, type ConnectionParts } from './connection.ts'
+import { followFile } from '../std/private-files.ts'
 import { within } from '../std/within.ts'
 import type { Link } from './contract.ts'
 
@@ -32,6 +33,7 @@ export class LinkServer {
   static async open(link: Link, options: LinkServerOptions): Promise<LinkServer> {
     const server = new LinkServer({ ...options, link, description: JSON.stringify(await link.describe()) })
     await new Promise<void>((resolve, reject) => server.#server.once('error', reject).listen(options.at, resolve))
+    if (options.at.path !== undefined) followFile(options.at.path)
     return server
   }
 

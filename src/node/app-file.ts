@@ -1,10 +1,12 @@
 /** Loads the file of an app, TypeScript or JavaScript, and finds the app in it. */
 import { existsSync } from 'node:fs'
-import { resolve } from 'node:path'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
 import type { JitiOptions } from 'jiti'
 import type { App } from '../app/contract.ts'
 import { entryFiles } from './package.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { claimFolder } from '../std/private-files.ts'
 import { errorMessage, isError, textFieldOf } from '../std/thrown.ts'
 
 /** The whole path of a file. Throws 'file-missing'. */
@@ -18,8 +20,15 @@ export function existing(file: string): string {
 async function imported(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
   // A third of the time of a command that loads no file, if it were imported above.
   const { createJiti } = await import('jiti')
-  const jiti = createJiti(import.meta.url, { alias: entryFiles(), interopDefault: false, ...options })
+  const jiti = createJiti(import.meta.url, { alias: entryFiles(), fsCache: cacheFolder(), interopDefault: false, ...options })
   return jiti.import<Record<string, unknown>>(path)
+}
+
+/** Where compiled code is kept. The folder that jiti would choose is shared by all users: they could read the app, and plant code in it. */
+function cacheFolder(): string | false {
+  if (/^(?:false|0)$/.test(process.env['JITI_FS_CACHE'] ?? process.env['JITI_CACHE'] ?? '')) return false
+  const folder = join(tmpdir(), `headrace-compiled-${process.geteuid?.() ?? 0}`)
+  return claimFolder(folder) && folder
 }
 
 /**

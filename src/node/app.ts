@@ -5,11 +5,13 @@ import type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions
 import { checkedQueue, type Definition } from '../app/definition.ts'
 import { callerText, identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
 import { inputText } from '../app/input.ts'
+import { defaultDataDir } from '../app/options.ts'
 import type { Query } from '../app/query.ts'
 import type { AppStatus, Gateway, Receipt } from '../deprecated/app/contract.ts'
 import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/node/app.ts'
 import { noCounts, type OpenHome, type Readers } from '../home/contract.ts'
 import { openReaders } from '../home/open.ts'
+import { keepDataPrivate } from '../home/privacy.ts'
 import type { CommandMessage, Link, NodeAddress, Sender, Settled, Taken } from '../link/contract.ts'
 import { traced } from '../link/traced.ts'
 import { abortable } from '../owner/abortable.ts'
@@ -123,6 +125,7 @@ export class HeadraceApp implements App {
     const { databases, options } = definition
     const { now, seen } = this.#parts
     this.#dataDir = dataDir
+    keepDataPrivate({ ...definition, dataDir }, dataDir === defaultDataDir)
     let readers: Readers | null = null
     try {
       const owner = await openApp({

@@ -1,9 +1,9 @@
 /** The app that the processes of a node are told to load. */
-import { mkdirSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Definition } from '../app/definition.ts'
 import { flagName, type Limits } from '../app/options.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { makeFolder } from '../std/private-files.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { loadApp } from './app-file.ts'
 
@@ -46,7 +46,7 @@ const partitionPrefetch = 1_000
 
 async function queueFrom(url: string, dataDir: string): Promise<Definition['queue']> {
   // A file of the queue may be meant to live there.
-  mkdirSync(dataDir, { recursive: true })
+  makeFolder(dataDir)
   const { queueEngineFromUrl } = await import('../cli/queues/engine.ts')
   try {
     return await queueEngineFromUrl(url, { make: true, prefetch: partitionPrefetch })

@@ -1,8 +1,10 @@
 /** The process of the owner: loads the app, opens its home, and serves the link until its parent ends it. */
 import { rmSync } from 'node:fs'
 import { describeApp } from '../app/openapi.ts'
+import { defaultDataDir } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { Life } from '../home/nodes-contract.ts'
+import { keepDataPrivate } from '../home/privacy.ts'
 import type { NodeAddress, PastOwner } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
 import { createMetrics } from '../observe/metrics.ts'
@@ -12,6 +14,7 @@ import { pause } from '../std/backoff.ts'
 import { warnDeprecated } from '../std/deprecation.ts'
 import { listen } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { leaveWarningsOfOpenFiles } from '../std/open-files.ts'
 import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
 import { OwnerWatch, type PastSent, pastMessages } from './owner-watch.ts'
@@ -31,8 +34,10 @@ export interface OwnerOrder extends AppOrder {
 
 obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const { places, past, life, address, logCommands } = order
+  if (past !== null) leaveWarningsOfOpenFiles()
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
   if (past === null) definition.deprecations.forEach(warnDeprecated)
+  keepDataPrivate({ ...definition, dataDir }, (order.dataDir ?? definition.options.dataDir) === defaultDataDir)
   loaded(definition.queries.size > 0 || definition.identify !== null)
   logFrom(definition.name, logCommands)
   // Before the first batch: it may have waited in home.

@@ -1,7 +1,8 @@
 /** Where the processes of a node meet: a private folder, gone with the node. */
-import { accessSync, constants, mkdtempSync } from 'node:fs'
+import { accessSync, constants } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
+import { makeTemporaryFolder } from '../std/private-files.ts'
 
 export interface Places {
   readonly folder: string
@@ -16,7 +17,7 @@ export interface Places {
 }
 
 export function makePlaces(): Places {
-  const folder = mkdtempSync(join(memoryFolder(), 'headrace-'))
+  const folder = makeTemporaryFolder(join(memoryFolder(), 'headrace-'))
   const meeting = (name: string): string => (process.platform === 'win32' ? `\\\\.\\pipe\\${basename(folder)}-${name}` : join(folder, name))
   return {
     folder,

@@ -1,5 +1,6 @@
 /** The process of the reader: queries and the check of who is calling run where no command waits for either. */
 import { rmSync } from 'node:fs'
+import { leaveWarningsOfOpenFiles } from '../std/open-files.ts'
 import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
 import type { Places } from './places.ts'
@@ -11,6 +12,7 @@ export interface ReaderOrder extends AppOrder {
 }
 
 obey<ReaderOrder>(async (order, { logFrom }) => {
+  leaveWarningsOfOpenFiles()
   const { places, queue: _, ...app } = order
   const { definition, dataDir } = await loadOrdered(app)
   logFrom(definition.name)

@@ -10,6 +10,7 @@
  * the watching process would cost that process, which speaks HTTP, 5% of its time.
  */
 import { closeSync, openSync, readSync, writeSync } from 'node:fs'
+import { createFile } from '../std/private-files.ts'
 
 export const phases = {
   /** Waits for work. */
@@ -83,7 +84,7 @@ export class SignReader {
 
   /** Makes the file. */
   constructor(path: string) {
-    this.#file = openSync(path, 'w+', 0o600)
+    this.#file = createFile(path)
     this.reset()
   }
 

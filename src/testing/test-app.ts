@@ -2,7 +2,7 @@
  * An app in a test of its author: the real one, on SQLite files in a temporary
  * folder, which goes with it. One definition makes as many as there are tests.
  */
-import { mkdtempSync, rmSync } from 'node:fs'
+import { rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { App, Outcome } from '../app/contract.ts'
@@ -17,6 +17,7 @@ import { whenFree } from '../home/sqlite/file.ts'
 import { HeadraceApp } from '../node/app.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { makeTemporaryFolder } from '../std/private-files.ts'
 
 /** An event that a command has emitted. */
 export interface TestEvent {
@@ -54,7 +55,7 @@ const retryMs = 1
  */
 export async function createTestApp(app: App, { onSqlite = false, ...options }: TestAppOptions = {}): Promise<TestApp> {
   if (!onSqlite) refuseServers(app.definition)
-  const folder = mkdtempSync(join(tmpdir(), 'headrace-test-'))
+  const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-test-'))
   const test = new AppInTest(inFolder(app.definition, folder), folder, options)
   try {
     await test.start({ dataDir: folder })

@@ -7,11 +7,12 @@
  * long as it is listed. A node that only stopped answering is found by the
  * checks of HAProxy, which go on while it drains, and send its requests elsewhere.
  */
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { HeadraceError } from '../../std/errors.ts'
 import { hash32 } from '../../std/hash.ts'
+import { makeTemporaryFolder, writeFile } from '../../std/private-files.ts'
 import { addressOf, type Balancer, type Place, type Shape, type Target } from '../contract.ts'
 import { ask, findProgram, RunningProgram } from '../program.ts'
 import { configuration } from './configuration.ts'
@@ -26,10 +27,10 @@ export function adoptHaproxy(socket: string, name: string): Balancer {
 /** Starts HAProxy in front of these nodes. Throws 'balancer-missing' and 'balancer-refused'. */
 export async function startHaproxy(shape: Shape, place: Place, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('haproxy')
-  const folder = await mkdtemp(join(tmpdir(), 'headrace-balance-'))
+  const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'))
   try {
     const [file, socket] = [join(folder, 'haproxy.cfg'), join(folder, 'admin.sock')]
-    await writeFile(file, configuration(shape, place, socket, []))
+    writeFile(file, configuration(shape, place, socket, []))
     await ask(path, ['-c', '-q', '-f', file], 'HAProxy refuses the configuration')
     const program = new RunningProgram(path, 'haproxy', ['-db', '-f', file])
     const runtime = new Runtime(socket, shape.name)

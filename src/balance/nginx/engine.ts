@@ -5,13 +5,14 @@
  *
  * written → tested → clients told to open new connections → loaded
  */
-import { statSync } from 'node:fs'
-import { chmod, mkdtemp, readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { renameSync, statSync } from 'node:fs'
+import { readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { lockFile } from '../../connections/sqlite-lock.ts'
 import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { makeTemporaryFolder, publishFile, writeFile } from '../../std/private-files.ts'
 import type { Balancer, Place, Shape, Target } from '../contract.ts'
 import { ask, findProgram, RunningProgram } from '../program.ts'
 import { configuration, leavingMark, upstream } from './configuration.ts'
@@ -22,6 +23,8 @@ const leaveMs = 1_000
 
 /** What differs between an nginx that runs and one that is started here. */
 interface Control {
+  /** Writes the include at once, so that nobody reads half of it. */
+  write(text: string): void
   /** Resolves with the configuration that nginx would load. Throws 'balancer-refused'. */
   test(): Promise<string>
   load(): Promise<void>
@@ -34,6 +37,7 @@ export function adoptNginx(include: string, shape: Shape, config: string | undef
   const file = resolve(include)
   const release = holdInclude(file)
   const control: Control = {
+    write: (text) => publishFile(file, text),
     test: () => ask(path, ['-T', ...which], 'nginx refuses its configuration'),
     load: async () => void (await ask(path, ['-s', 'reload', ...which], 'nginx does not load its configuration')),
   }
@@ -48,24 +52,29 @@ export function adoptNginx(include: string, shape: Shape, config: string | undef
 /** Starts nginx in front of these nodes. Throws 'balancer-missing' and 'balancer-refused'. */
 export async function startNginx(shape: Shape, place: Place, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('nginx')
-  const folder = await mkdtemp(join(tmpdir(), 'headrace-balance-'))
+  // The workers of root's nginx are another user: they look for the mark, and keep large bodies in folders of their own here.
+  const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'), { passable: process.geteuid?.() === 0 })
   const drop = (): Promise<void> => rm(folder, { recursive: true, force: true })
   try {
-    // Its workers may be another user, and look for the mark.
-    await chmod(folder, 0o755)
     const [file, include] = [join(folder, 'nginx.conf'), join(folder, 'nodes.conf')]
     const first = upstream(
       shape,
       targets.filter(({ open }) => open),
     )
-    await writeFile(include, first)
-    await writeFile(file, configuration(shape, place, include, folder))
+    writeFile(include, first)
+    writeFile(file, configuration(shape, place, include, folder))
+    // nginx would make it readable to all.
+    writeFile(join(folder, 'nginx.pid'), '')
     const which = ['-p', folder, '-c', file]
     await ask(path, ['-t', ...which], 'nginx refuses the configuration')
     const program = new RunningProgram(path, 'nginx', which)
     // It writes its number there when it listens; a test leaves the file empty.
     await program.ready(() => (statSync(join(folder, 'nginx.pid'), { throwIfNoEntry: false })?.size ?? 0) > 0)
     const control: Control = {
+      write: (text) => {
+        writeFile(`${include}.new`, text)
+        renameSync(`${include}.new`, include)
+      },
       test: () => ask(path, ['-T', ...which], 'nginx refuses the configuration'),
       load: async () => program.signal('SIGHUP'),
     }
@@ -87,7 +96,7 @@ export async function startNginx(shape: Shape, place: Place, targets: readonly T
 /** One program writes an include. Throws 'balancer-taken', and 'balancer-refused' where it may not write. */
 function holdInclude(file: string): () => void {
   try {
-    return lockFile(`${file}.lock`)
+    return lockFile(`${file}.lock`, file)
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
     if (error.code === 'sql-busy')
@@ -119,7 +128,7 @@ class Include {
     if (text === this.#loaded) return
     const before = await readFile(this.#file, 'utf8').catch(() => null)
     try {
-      await this.#write(text)
+      this.#control.write(text)
       const whole = await this.#control.test()
       if (!whole.includes(text)) {
         throw new HeadraceError('balancer-refused', `nginx does not read ${this.#file}. Add to http { … }:  include ${this.#file};`)
@@ -128,14 +137,14 @@ class Include {
       this.#loaded = text
     } catch (error) {
       if (before === null) await rm(this.#file, { force: true })
-      else await this.#write(before)
+      else this.#control.write(before)
       throw error
     }
   }
 
   async #load(): Promise<void> {
     const mark = leavingMark(this.#file)
-    await writeFile(mark, '')
+    writeFile(mark, '')
     try {
       await pause(leaveMs)
       await this.#control.load()
@@ -143,11 +152,5 @@ class Include {
     } finally {
       await rm(mark, { force: true })
     }
-  }
-
-  /** At once, so that nobody reads half of it. */
-  async #write(text: string): Promise<void> {
-    await writeFile(`${this.#file}.new`, text)
-    await rename(`${this.#file}.new`, this.#file)
   }
 }

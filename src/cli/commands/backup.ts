@@ -12,8 +12,8 @@ Copies all SQLite files of the app as they fit together, home among them, into a
 new folder, and checks the copy. The app may run: no command waits for it, but
 its disk has more to do, and its logs grow until the copy is made.
 
-Run it as the user that the app runs as. A backup that was killed leaves a folder
-FOLDER.unfinished-…, which you can delete.
+Run it as the user that the app runs as; only that user can read the copy. A
+backup that was killed leaves a folder FOLDER.unfinished-…, which you can delete.
 
 Examples:
   headrace backup backups/monday

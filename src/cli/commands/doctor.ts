@@ -3,10 +3,11 @@ import type { Command } from 'commander'
 import { act } from '../action.ts'
 import { checkFileSystem, checkFolder, checkSpace, existingFolder, judgeSync, measureSync } from '../doctor/disk.ts'
 import type { Finding, Level } from '../doctor/finding.ts'
-import { checkDatabases, checkOwner, contentsOf } from '../doctor/databases.ts'
+import { checkDatabases, checkOwner, checkPrivacy, contentsOf } from '../doctor/databases.ts'
 import { checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite, readClock } from '../doctor/machine.ts'
 import { exitCodes, exitCodesHelp } from '../exit.ts'
 import { dataOption } from '../flags.ts'
+import { requireReadableData } from '../rights.ts'
 import { counted, table, type Terminal } from '../terminal.ts'
 
 interface Options {
@@ -50,6 +51,7 @@ async function doctor(terminal: Terminal, dataDir: string): Promise<number> {
 }
 
 async function examine(dataDir: string): Promise<Finding[]> {
+  requireReadableData(dataDir)
   const before = readClock()
   const contents = contentsOf(dataDir)
   const folder = checkFolder(dataDir)
@@ -57,7 +59,7 @@ async function examine(dataDir: string): Promise<Finding[]> {
   const sync = judgeSync(writable ? measureSync(existingFolder(dataDir)) : null)
   const sqlite = await checkSqlite()
   const machine = [checkNode(), sqlite, checkMemory(), checkOpenFiles(), checkClock(before, readClock(), contents.newest)]
-  const disk = [folder, checkSpace(dataDir), checkFileSystem(dataDir), sync]
+  const disk = [folder, checkPrivacy(dataDir, contents), checkSpace(dataDir), checkFileSystem(dataDir), sync]
   if (sqlite.level === 'error') return [...machine, ...disk]
   const owner = await checkOwner(dataDir)
   return [...machine, ...disk, owner, ...(await checkDatabases(dataDir, contents, owner.level !== 'ok'))]

@@ -4,6 +4,7 @@ import type { Command } from 'commander'
 import { act } from '../action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { dataOption } from '../flags.ts'
+import { requireReadable, requireReadableData } from '../rights.ts'
 import { counted, table, type Terminal } from '../terminal.ts'
 
 interface Options {
@@ -39,6 +40,8 @@ export function addRestore(program: Command): void {
 
 async function restore(terminal: Terminal, { data, replace }: Options, folder: string): Promise<number> {
   const { filesOfCopy, restoreApp } = await import('../../home/sqlite/restore.ts')
+  requireReadableData(folder)
+  requireReadable(data)
   const files = filesOfCopy(folder, data)
   const taken = files.filter(({ path }) => existsSync(path) || existsSync(`${path}-wal`)).map(({ path }) => path)
   if (taken.length > 0 && replace !== true)

@@ -1,6 +1,6 @@
 /** Runs the flash sale and shows it: what `headrace demo flash-sale` does. */
 import { randomBytes } from 'node:crypto'
-import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { existsSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { CliError, exitCodes } from '../exit.ts'
@@ -9,6 +9,7 @@ import { count, counted, duration, type Terminal } from '../terminal.ts'
 import { type FlashSaleOptions, type FlashSaleResult, type FlashSaleSteps, runFlashSale } from './flash-sale.ts'
 import { type NodeLines, showNodes } from './node-lines.ts'
 import { printInvitation, printVerdict, processesOf, summaryOf } from './report.ts'
+import { makeTemporaryFolder } from '../../std/private-files.ts'
 
 export interface FlashSaleFlags {
   readonly orders: number
@@ -83,7 +84,7 @@ async function stayUp(terminal: Terminal, result: FlashSaleResult, signal: Abort
 }
 
 function dataFolder(given: string | undefined): { readonly path: string; readonly temporary: boolean } {
-  if (given === undefined) return { path: mkdtempSync(join(tmpdir(), 'headrace-flash-sale-')), temporary: true }
+  if (given === undefined) return { path: makeTemporaryFolder(join(tmpdir(), 'headrace-flash-sale-')), temporary: true }
   const path = resolve(given)
   if (existsSync(path) && readdirSync(path).length > 0)
     throw new CliError(

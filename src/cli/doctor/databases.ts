@@ -1,7 +1,9 @@
 /** Checks of a data directory with data in it: does a node use it, are its databases whole. */
 import { existsSync, readdirSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { bytes, count, counted } from '../terminal.ts'
+import { closingAdvice } from '../../std/open-files.ts'
+import { isOpenToAll } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { type Finding, finding } from './finding.ts'
 
@@ -17,6 +19,14 @@ export function contentsOf(dataDir: string): Contents {
   const names = readdirSync(dataDir)
   const times = names.map((name) => statSync(join(dataDir, name), { throwIfNoEntry: false })?.mtimeMs ?? 0)
   return { files: names.filter((name) => name.endsWith('.sqlite')).sort(), newest: times.length === 0 ? null : Math.max(...times) }
+}
+
+/** Whether users of the machine can use the directory or its databases. */
+export function checkPrivacy(dataDir: string, { files }: Contents): Finding {
+  if (process.platform === 'win32') return finding('privacy', 'info', 'not known on Windows: files have the rights of their folder')
+  const open = ['', ...files].map((name) => resolve(dataDir, name)).filter(isOpenToAll)
+  if (open.length === 0) return finding('privacy', 'ok', 'nothing is open to every user')
+  return finding('privacy', 'warn', `open to every user of this machine: ${open.join(', ')}`, closingAdvice(open), { open })
 }
 
 /** Whether a node uses the directory: it holds a lock on a file beside home, which the kernel drops with the process. */

@@ -1,6 +1,7 @@
 /** Checks of the disk under a data directory: can it be written, is there room, what file system, how long is an fsync. */
-import { closeSync, constants, existsSync, fdatasyncSync, accessSync, openSync, rmSync, statfsSync, statSync, writeSync } from 'node:fs'
+import { closeSync, constants, existsSync, fdatasyncSync, accessSync, rmSync, statfsSync, statSync, writeSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import { createFile } from '../../std/private-files.ts'
 import { bytes, count, duration } from '../terminal.ts'
 import { type Finding, finding } from './finding.ts'
 
@@ -18,7 +19,7 @@ export function checkFolder(dataDir: string): Finding {
   try {
     accessSync(folder, constants.R_OK | constants.W_OK | constants.X_OK)
     const probe = join(folder, `.headrace-doctor-${process.pid}`)
-    closeSync(openSync(probe, 'wx'))
+    closeSync(createFile(probe))
     rmSync(probe)
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
@@ -101,7 +102,7 @@ export interface SyncTimes {
 /** Appends blocks to a file and syncs each of them, as a database does. */
 export function measureSync(folder: string): SyncTimes {
   const path = join(folder, `.headrace-doctor-${process.pid}`)
-  const file = openSync(path, 'wx')
+  const file = createFile(path)
   const block = Buffer.alloc(blockBytes, 1)
   const times: number[] = []
   try {

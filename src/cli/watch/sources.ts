@@ -40,7 +40,7 @@ interface Source {
 
 export class Sources {
   readonly #roots: readonly string[]
-  readonly #jiti = createJiti(process.cwd())
+  readonly #jiti = createJiti(process.cwd(), { fsCache: false })
   readonly #ours = entryFiles()
   #known: ReadonlyMap<string, Source> = new Map()
 

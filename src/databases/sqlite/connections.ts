@@ -14,10 +14,11 @@
  * - after a commit whose fsync failed nothing is written or answered here any
  *   more: the next process to open the file finds out what is true.
  */
-import { mkdirSync, realpathSync } from 'node:fs'
+import { realpathSync } from 'node:fs'
 import { dirname } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors.ts'
+import { makeFolder } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
@@ -179,7 +180,7 @@ export class Connections {
     const { name, path } = this.#options
     const deadline = performance.now() + openWaitMs
     try {
-      mkdirSync(dirname(path), { recursive: true })
+      makeFolder(dirname(path))
     } catch (error) {
       const why = errorMessage(error)
       throw new HeadraceError('data-unreadable', `The folder of SQLite '${name}' cannot be used: ${why}.`, { cause: error })

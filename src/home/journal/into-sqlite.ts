@@ -6,9 +6,9 @@
  * not know of it, gets the ids that it lacks. What waited in the journal becomes
  * dead letters there: it is out of its order by now, and may have been sent again.
  */
-import { mkdirSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
+import { makeFolder } from '../../std/private-files.ts'
 import type { DeadLetter, Entry, StoredOutcome } from '../contract.ts'
 import { appFilesOf, serverNamesOf } from '../files.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
@@ -26,7 +26,7 @@ import { filesBehind, redoFiles } from './redo.ts'
 
 export const intoSqlite: Into = async (handover) => {
   const { home, others } = appFilesOf(handover.options)
-  for (const { path } of [home, ...others]) mkdirSync(dirname(path), { recursive: true })
+  for (const { path } of [home, ...others]) makeFolder(dirname(path))
   const release = lockHome(home.path)
   const opened: AppFile[] = []
   try {

@@ -45,7 +45,7 @@ export function warn({ app }: HomeOptions, message: string): void {
 async function lock(dataDir: string): Promise<() => void> {
   const path = join(dataDir, 'owner.lock')
   try {
-    return await retryWhileBusy(path, performance.now() + lockWaitMsMax, () => lockFile(path))
+    return await retryWhileBusy(path, performance.now() + lockWaitMsMax, () => lockFile(path, join(dataDir, 'journal.sqlite')))
   } catch (error) {
     if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
     throw new HeadraceError(

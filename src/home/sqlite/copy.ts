@@ -11,14 +11,16 @@
  * Nobody is locked out, and no batch waits.
  */
 import { createHash } from 'node:crypto'
-import { chmodSync, createReadStream, mkdirSync, mkdtempSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { createReadStream, renameSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { backup, DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToWrite } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { makeDatabaseFile, makeFolder, makeTemporaryFolder, writeFile } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { HomeCounts } from '../contract.ts'
 import { examine, type FileOptions } from './examine.ts'
@@ -65,8 +67,8 @@ export function placesOf(home: string): Place[] {
 /** Copies the app whose home this file is. `folder` is new, or empty. Throws what a start would refuse the files with. */
 export async function copyApp(home: string, folder: string): Promise<Copied> {
   const parent = dirname(resolve(folder))
-  mkdirSync(parent, { recursive: true })
-  const unfinished = mkdtempSync(join(parent, `${basename(folder)}.unfinished-`))
+  makeFolder(parent)
+  const unfinished = makeTemporaryFolder(join(parent, `${basename(folder)}.unfinished-`))
   try {
     const { seen, runs } = await look(resolve(home))
     const copies = seen.map(({ name }) => ({ name, path: join(unfinished, `${name}.sqlite`), schema: null }))
@@ -74,8 +76,8 @@ export async function copyApp(home: string, folder: string): Promise<Copied> {
       // Home first: all that the app does is in its log, which grows as long as somebody reads.
       for (const [index, { path, reader }] of [...seen.entries()].reverse()) {
         const copy = (copies[index] as FileOptions).path
+        makeDatabaseFile(copy)
         await backup(reader, copy, { rate: pagesPerStep })
-        chmodSync(copy, statSync(path).mode)
         leave(path, reader, runs)
         crashPoint('backup.between-files')
       }
@@ -85,7 +87,7 @@ export async function copyApp(home: string, folder: string): Promise<Copied> {
     const counts = await complete(copies)
     for (const copy of copies) checkPages(copy)
     const sums = await Promise.all(copies.map(async ({ path }) => `${await sumOf(path)}  ${basename(path)}\n`))
-    writeFileSync(join(unfinished, sumsFile), sums.join(''))
+    writeFile(join(unfinished, sumsFile), sums.join(''))
     sync(join(unfinished, sumsFile))
     sync(unfinished)
     crashPoint('backup.before-end')
@@ -138,7 +140,7 @@ export async function sumOf(path: string): Promise<string> {
 
 /** Reads no more. The log has grown meanwhile: this process moves it into the file, where the app would hold its commands for it. */
 function leave(path: string, reader: DatabaseSyncInstance, runs: boolean): void {
-  const mover = runs ? new DatabaseSync(path) : null
+  const mover = runs ? openToWrite(path) : null
   end(reader)
   mover?.prepare('pragma wal_checkpoint(passive)').get()
   mover?.close()

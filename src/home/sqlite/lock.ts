@@ -6,7 +6,7 @@ import { openAsItIs } from './mark.ts'
 /** Returns the way to give the lock back. Throws 'data-in-use'. */
 export function lockHome(path: string): () => void {
   try {
-    return lockFile(`${path}.lock`)
+    return lockFile(`${path}.lock`, path)
   } catch (error) {
     if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
     throw new HeadraceError(

@@ -7,10 +7,11 @@
  *
  * Who has home's lock next finishes step 3, so that no start sees a part of it.
  */
-import { closeSync, existsSync, fsyncSync, openSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, fsyncSync, openSync, readFileSync, renameSync, rmSync } from 'node:fs'
 import { dirname, relative, resolve } from 'node:path'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { writeFile } from '../../std/private-files.ts'
 
 export interface Replacement {
   /** In the folder of `path`. */
@@ -28,7 +29,9 @@ export function replaceFiles(home: string, replacements: readonly Replacement[])
   const list = listOf(home)
   // Seen from the folder of home: the next start may know it under another name, as in a container.
   const short = (path: string): string => relative(dirname(home), path)
-  writeFileSync(`${list}.new`, JSON.stringify(replacements.map(({ fresh, path }) => ({ fresh: short(fresh), path: short(path) }))))
+  const text = JSON.stringify(replacements.map(({ fresh, path }) => ({ fresh: short(fresh), path: short(path) })))
+  // The user of the new files may have to finish this.
+  writeFile(`${list}.new`, text, replacements.at(-1)?.fresh)
   sync(`${list}.new`)
   for (const folder of foldersOf(replacements)) sync(folder)
   crashPoint('restore.before-decision')

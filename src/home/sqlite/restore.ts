@@ -2,9 +2,10 @@
  * Puts a copy that copy.ts made in the place of an app: all of its files, or none.
  * The app must not run; home's lock is held meanwhile.
  */
-import { constants, copyFileSync, existsSync, mkdirSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors.ts'
+import { copyFile, followFile, makeFolder } from '../../std/private-files.ts'
 import type { HomeCounts } from '../contract.ts'
 import { complete, copyError, sumOf, sumsFile } from './copy.ts'
 import { lockHome } from './lock.ts'
@@ -43,7 +44,7 @@ export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
 /** Throws 'data-in-use' while a node runs on the files that are there, and what a start would refuse the copy with. */
 export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCounts> {
   const home = files.at(-1) as RestoredFile
-  for (const { path } of files) mkdirSync(dirname(path), { recursive: true })
+  for (const { path } of files) makeFolder(dirname(path))
   const release = lockHome(home.path)
   const fresh = files.map(({ name, path }) => ({ name, path: `${path}.restored`, schema: null }))
   const clear = (): void => {
@@ -52,9 +53,10 @@ export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCo
   const copied = async (): Promise<HomeCounts> => {
     try {
       clear()
-      for (const [index, { copy, sum }] of files.entries()) {
+      for (const [index, { copy, sum, path: place }] of files.entries()) {
         const path = fresh[index]?.path as string
-        copyFileSync(copy, path, constants.COPYFILE_FICLONE)
+        // Root restores for the user of the app.
+        await copyFile(copy, path, existsSync(place) ? place : dirname(place))
         if ((await sumOf(path)) !== sum) throw damaged(dirname(copy), `${copy} is not what was written`)
       }
       return await complete(fresh)
@@ -66,6 +68,7 @@ export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCo
   try {
     finishReplacement(home.path)
     const counts = await copied()
+    followFile(`${home.path}.lock`, `${home.path}.restored`)
     replaceFiles(
       home.path,
       files.map(({ path }) => ({ fresh: `${path}.restored`, path })),

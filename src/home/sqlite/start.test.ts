@@ -1,5 +1,5 @@
 /** A start finds out what is wrong with its files, says so, and then leaves every byte as it was. */
-import { chmodSync, copyFileSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { chmodSync, copyFileSync, readdirSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, test } from 'vitest'
@@ -202,6 +202,7 @@ describe('a start is refused, and changes nothing,', () => {
     const dataDir = newFolder()
     await (await openOn(dataDir, one)).close()
     rmSync(join(dataDir, 'left.sqlite.lock'))
+    for (const name of readdirSync(dataDir)) chmodSync(join(dataDir, name), 0o644)
     chmodSync(dataDir, 0o555)
     // Nothing is forbidden to root.
     if (process.getuid?.() === 0) {

@@ -11,11 +11,12 @@
  * - ahead of home: home has lost commits: refused.
  */
 import { randomInt, randomUUID } from 'node:crypto'
-import { mkdirSync, statfsSync } from 'node:fs'
+import { statfsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { freeName, type HomeOptions } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { crashPoint } from '../../std/crash-point.ts'
+import { makeFolder } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
 import { examine, type FileOptions } from './examine.ts'
@@ -50,7 +51,7 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
 
 /** Throws 'data-unreadable', 'data-in-use', 'data-corrupt', 'data-diverged', 'data-version', 'queue-differs', 'table-without-key', 'schema-differs', 'disk-full', 'sql-failed'. */
 export async function openSqliteHome(options: SqliteHomeOptions): Promise<SqliteHome> {
-  for (const { path } of [options.home, ...options.others]) makeFolder(dirname(path))
+  for (const { path } of [options.home, ...options.others]) prepareFolder(dirname(path))
   const release = lock(options.home.path)
   const opened: AppFile[] = []
   const open = (file: FileOptions): AppFile => {
@@ -252,9 +253,9 @@ function refuseWithoutJournal(file: AppFile, dataDir: string | undefined): void 
   )
 }
 
-function makeFolder(folder: string): void {
+function prepareFolder(folder: string): void {
   try {
-    mkdirSync(folder, { recursive: true })
+    makeFolder(folder)
   } catch (error) {
     const why = errorMessage(error)
     throw new HeadraceError(

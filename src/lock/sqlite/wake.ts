@@ -10,12 +10,14 @@
  */
 import { createHash } from 'node:crypto'
 import { realpathSync } from 'node:fs'
-import { mkdir, unlink } from 'node:fs/promises'
+import { unlink } from 'node:fs/promises'
 import { createServer, connect, type Server, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
-import { basename, dirname, join } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { once } from 'node:events'
 import { type Deferred, deferred } from '../../std/deferred.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { followFile, makeFolderFor } from '../../std/private-files.ts'
 
 /** A socket path must fit in 104 bytes (macOS; Linux has 108). */
 const pathBytesMax = 100
@@ -32,6 +34,7 @@ interface Peer {
 }
 
 export class SocketWake {
+  readonly #file: string
   readonly #directory: string
   readonly #path: string
   readonly #hear: (line: string) => void
@@ -41,6 +44,7 @@ export class SocketWake {
   #listening: Promise<void> | null = null
 
   constructor(file: string, client: string, hear: (line: string) => void) {
+    this.#file = resolve(file)
     this.#directory = wakeDirectory(file)
     this.#path = this.#pathOf(client)
     this.#hear = hear
@@ -76,7 +80,11 @@ export class SocketWake {
   }
 
   async #listen(): Promise<void> {
-    await mkdir(this.#directory, { recursive: true })
+    if (!makeFolderFor(this.#directory, this.#file))
+      throw new HeadraceError(
+        'data-unreadable',
+        `The folder ${this.#directory} belongs to a user who may not write ${this.#file}. Remove the folder.`,
+      )
     const server = createServer((socket) => {
       this.#sockets.add(socket)
       socket.unref()
@@ -89,6 +97,7 @@ export class SocketWake {
     })
     server.listen(this.#path)
     await once(server, 'listening')
+    followFile(this.#path, this.#file)
     // Each waiter keeps the process alive by its own timer.
     server.unref()
     this.#server = server

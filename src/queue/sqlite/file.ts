@@ -1,7 +1,9 @@
 /** Opens a queue file, and makes or upgrades its tables in one transaction. */
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToWrite } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { warnOfOpenFiles } from '../../std/open-files.ts'
 import { standardGroup } from '../contract.ts'
 import { withoutKey } from '../partition.ts'
 import { repeatedIdReason } from '../repeated-id.ts'
@@ -57,7 +59,8 @@ export function openQueueFile(file: string, cacheKiB: number, busyMs: number, ti
   let format = 0
   let database: DatabaseSyncInstance | null = null
   try {
-    database = new DatabaseSync(file)
+    database = openToWrite(file)
+    warnOfOpenFiles([file])
     // Setting up waits longer: several processes may begin at once.
     database.exec('pragma busy_timeout = 5000')
     format = formatOf(database)

@@ -1,0 +1,28 @@
+/** Tells the operator of folders and files that the user has named, and that every user of the machine can use. Their modes stay. */
+import { resolve } from 'node:path'
+import { isOpenToAll } from './private-files.ts'
+
+const told = new Set<string>()
+let isToldElsewhere = false
+
+/** One warning, and each path once in a process. A warning of Node reaches a program that has no logger. */
+export function warnOfOpenFiles(paths: readonly string[]): void {
+  const open = paths
+    .filter(isOpenToAll)
+    .map((path) => resolve(path))
+    .filter((path) => !told.has(path))
+  if (open.length === 0 || isToldElsewhere) return
+  for (const path of open) told.add(path)
+  process.emitWarning(`Data of Headrace is open to every user of this machine. ${closingAdvice(open)}`, { code: 'HEADRACE_OPEN_FILES' })
+}
+
+/** For the processes of a node that open the files that its first owner has warned of. */
+export function leaveWarningsOfOpenFiles(): void {
+  isToldElsewhere = true
+}
+
+/** Ends with the command, so that it can be copied. */
+export function closingAdvice(paths: readonly string[]): string {
+  const words = paths.map((path) => (/^[\w./-]+$/.test(path) ? path : `'${path.replaceAll("'", String.raw`'\''`)}'`))
+  return `Close it (with o= in place of go=, if a group shares it): chmod go= ${words.join(' ')}`
+}

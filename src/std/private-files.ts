@@ -1,0 +1,234 @@
+/**
+ * The only way in which Headrace makes a file, a folder or a socket.
+ *
+ * What must hold:
+ * - Each is private from its first moment, under any umask: folders 0700, files
+ *   0600. The umask stays as it is: it belongs to the program of the user.
+ * - No descriptor of a database file is opened here. A process that closes one
+ *   loses all locks that SQLite holds for it on that file.
+ * - A mode or an owner that cannot be changed stops nothing: the file may be
+ *   another user's, or on a file system without modes. Windows has none of these.
+ * - What a symbolic link leads to is the user's, and keeps its mode.
+ */
+import {
+  chmodSync,
+  chownSync,
+  closeSync,
+  constants,
+  createReadStream,
+  createWriteStream,
+  existsSync,
+  fchmodSync,
+  fchownSync,
+  fstatSync,
+  lchmodSync,
+  lchownSync,
+  linkSync,
+  lstatSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readlinkSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  type Stats,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { fileURLToPath, pathToFileURL } from 'node:url'
+
+const hasModes = process.platform !== 'win32'
+const [folderMode, fileMode] = [0o700, 0o600]
+const [setgid, sticky] = [0o2000, 0o1000]
+/** As many as Linux follows. */
+const linksMax = 40
+/** O_PATH of Linux: names a file without opening it, so that closing it drops no lock. */
+const pathOnly = 0o10000000
+const copyChunkBytes = 1024 ** 2
+
+/** With the folders above it that are missing. A folder that exists keeps its mode. */
+export function makeFolder(path: string): void {
+  mkdirSync(path, { recursive: true, mode: folderMode })
+}
+
+/** A new folder whose name begins with `prefix`. With `passable` others reach a name in it that they know, and no content. */
+export function makeTemporaryFolder(prefix: string, { passable = false } = {}): string {
+  const folder = mkdtempSync(prefix)
+  if (passable) chmodSync(folder, 0o711)
+  return folder
+}
+
+/** For a name that others can guess and take first, as in /tmp. False unless the folder is now private to this user. */
+export function claimFolder(path: string): boolean {
+  attempt(() => makeFolder(path))
+  const found = attempt(() => lstatSync(path))
+  return found?.isDirectory() === true && (!hasModes || (isOwn(found) && (found.mode & 0o077) === 0))
+}
+
+/** Opens a new file to read and write. Throws EEXIST, also for a link. Root gives the file to the owner of `ownerOf`. */
+export function createFile(path: string, ownerOf?: string): number {
+  const file = openSync(path, 'wx+', fileMode)
+  const owner = ownerOf === undefined ? undefined : statOf(ownerOf)
+  if (owner !== undefined && isRoot()) attempt(() => fchownSync(file, owner.uid, owner.gid))
+  return file
+}
+
+/** A file that is there is removed first: its mode may be any. */
+export function writeFile(path: string, text: string, ownerOf?: string): void {
+  rmSync(path, { force: true })
+  fill(createFile(path, ownerOf), text)
+}
+
+/** Not by copyFile of Node, which gives the copy the mode of the original. */
+export async function copyFile(from: string, to: string, ownerOf?: string): Promise<void> {
+  const copy = createWriteStream(to, { fd: createFile(to, ownerOf) })
+  await pipeline(createReadStream(from, { highWaterMark: copyChunkBytes }), copy)
+}
+
+/** Replaces at once a file without secrets that another program reads. It keeps its mode and owner; a new one is 0644. */
+export function publishFile(path: string, text: string): void {
+  const [fresh, old] = [`${path}.new`, statOf(path)]
+  rmSync(fresh, { force: true })
+  const file = createFile(fresh)
+  const hasOwner = old !== undefined && succeeds(() => fchownSync(file, old.uid, old.gid))
+  // Under another owner, the old mode might shut its reader out.
+  attempt(() => fchmodSync(file, ((old?.mode ?? 0) & 0o777) | (hasOwner ? 0 : 0o644)))
+  fill(file, text)
+  renameSync(fresh, path)
+}
+
+/**
+ * Before SQLite opens a file to write: it would make a missing one 0644. What it
+ * makes beside a file gets the mode of that file, and what it made earlier follows
+ * here. Never throws: SQLite says what is wrong with a path.
+ */
+export function makeDatabaseFile(path: string): void {
+  const file = path.startsWith('file:') ? attempt(() => fileOfUri(path)) : path
+  if (!hasModes || file === undefined || file === '' || path.includes(':memory:')) return
+  const real = behindLinks(file)
+  if (existsSync(real)) narrowLogs(real)
+  else if (!succeeds(() => linkEmptyFile(real))) attempt(() => closeSync(createFile(real)))
+}
+
+/** SQLite takes a URI for a path. Undefined where it would make no file. */
+function fileOfUri(uri: string): string | undefined {
+  const url = new URL(uri, pathToFileURL('./'))
+  return (url.searchParams.get('mode') ?? 'rwc') === 'rwc' && !url.searchParams.has('vfs') ? fileURLToPath(url) : undefined
+}
+
+/** The file is closed before it has its name: another thread may open and lock it from then on. */
+function linkEmptyFile(path: string): void {
+  const folder = makeTemporaryFolder(join(dirname(path), '.headrace-'))
+  try {
+    closeSync(createFile(join(folder, 'empty')))
+    linkSync(join(folder, 'empty'), path)
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+function narrowLogs(database: string): void {
+  const allowed = statOf(database)?.mode ?? 0o777
+  for (const end of ['-wal', '-shm', '-journal']) narrow(database + end, allowed)
+}
+
+/** Where a path leads, also when nothing is there yet. */
+function behindLinks(path: string): string {
+  let real = path
+  for (let links = 0; links < linksMax; links++) {
+    const next = attempt(() => resolve(realpathSync(dirname(real)), readlinkSync(real)))
+    if (next === undefined) break
+    real = next
+  }
+  return real
+}
+
+/**
+ * Opens a lock file, a socket or their folder to exactly those who may write
+ * `main`: users share a file by its mode, and root works on the files of others.
+ * Without `main` it is private.
+ */
+export function followFile(path: string, main?: string): void {
+  const found = attempt(() => lstatSync(path))
+  if (!hasModes || found === undefined || !isOwn(found)) return
+  const { uid, gid, mode } = (main === undefined ? undefined : statOf(main)) ?? { uid: found.uid, gid: found.gid, mode: 0 }
+  const writers = (0o700 | (mode & 0o020 ? 0o070 : 0) | (mode & 0o002 ? 0o007 : 0)) & (found.isDirectory() ? 0o777 : 0o666)
+  const user = isRoot() ? uid : found.uid
+  if ((found.mode & 0o777) === writers && found.uid === user && found.gid === gid) return
+  attempt(() => changeItself(path, user, gid, writers))
+}
+
+/** Whoever may write the folder can put a link in the place of `path` at any moment. */
+function changeItself(path: string, uid: number, gid: number, mode: number): void {
+  const file = process.platform === 'linux' ? openSync(path, pathOnly | constants.O_NOFOLLOW) : null
+  try {
+    const found = file === null ? lstatSync(path) : fstatSync(file)
+    if (found.isSymbolicLink() || !isOwn(found) || (!found.isDirectory() && found.nlink > 1)) return
+    const [name, chown, chmod] = file === null ? [path, lchownSync, lchmodSync] : [`/proc/self/fd/${file}`, chownSync, chmodSync]
+    // The rights of a group are for that group alone.
+    chmod(name, succeeds(() => chown(name, uid, gid)) || mode & 0o007 ? mode : mode & 0o700)
+  } finally {
+    if (file !== null) closeSync(file)
+  }
+}
+
+/** Makes a folder that follows `main`. False when it is that of a user who has no right to `main`. */
+export function makeFolderFor(path: string, main: string): boolean {
+  makeFolder(path)
+  const [{ uid }, owner] = [lstatSync(path), statOf(main)]
+  if (owner !== undefined && (owner.mode & 0o022) === 0 && ![0, owner.uid, process.geteuid?.() ?? 0].includes(uid)) return false
+  followFile(path, main)
+  return true
+}
+
+/** Closes what Headrace alone uses, where every user could use it. A folder that hands down its group (setgid) is a volume of that group. */
+export function tighten(path: string): void {
+  if (!isOpenToAll(path)) return
+  const folder = statOf(path)?.isDirectory() === true ? path : dirname(path)
+  narrow(path, (statOf(folder)?.mode ?? 0) & setgid ? 0o7770 : 0o700)
+  if (folder !== path) narrowLogs(path)
+}
+
+/** Access for a group is somebody's decision, and so is a folder for all, such as /tmp. */
+export function isOpenToAll(path: string): boolean {
+  const mode = statOf(path)?.mode ?? 0
+  return hasModes && (mode & 0o006) !== 0 && (mode & sticky) === 0
+}
+
+function narrow(path: string, allowed: number): void {
+  const found = attempt(() => lstatSync(path))
+  if (found === undefined || found.isSymbolicLink() || !isOwn(found) || (found.mode & 0o077 & ~allowed) === 0) return
+  attempt(() => chmodSync(path, found.mode & (allowed | 0o700) & 0o7777))
+}
+
+function fill(file: number, text: string): void {
+  try {
+    writeFileSync(file, text)
+  } finally {
+    closeSync(file)
+  }
+}
+
+const isRoot = (): boolean => process.geteuid?.() === 0
+const isOwn = ({ uid }: Stats): boolean => uid === process.geteuid?.()
+const statOf = (path: string): Stats | undefined => attempt(() => statSync(path))
+
+function succeeds(action: () => void): boolean {
+  try {
+    action()
+    return true
+  } catch {
+    return false
+  }
+}
+
+function attempt<T>(action: () => T): T | undefined {
+  try {
+    return action()
+  } catch {
+    return undefined
+  }
+}

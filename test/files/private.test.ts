@@ -1,0 +1,239 @@
+import { execFileSync, execSync } from 'node:child_process'
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { checkPrivacy, contentsOf } from '../../src/cli/doctor/databases.ts'
+import { lockFile } from '../../src/connections/sqlite-lock.ts'
+import { sqlite, sqliteLocks, sqliteQueue } from '../../src/entries/sqlite.ts'
+import { copyApp } from '../../src/home/sqlite/copy.ts'
+import { filesOfCopy, restoreApp } from '../../src/home/sqlite/restore.ts'
+import { accept, type App, command, defineApp } from '../../src/index.ts'
+import { createLocks } from '../../src/lock/index.ts'
+import { claimFolder, publishFile } from '../../src/std/private-files.ts'
+import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { asRoot, asUser, hearWarnings, isRoot, modeOf, modesIn, nobody, notPrivateIn, useUmask } from './modes.ts'
+
+function shop(): App {
+  const databases = { stock: sqlite('stock'), orders: sqlite('orders') }
+  return defineApp({
+    name: 'shop',
+    commands: [command('buy', { input: z.object({}), key: () => 'k', databases, run: async () => accept() })],
+  })
+}
+
+async function run(dataDir?: string): Promise<void> {
+  const app = shop()
+  await app.start(dataDir === undefined ? {} : { dataDir })
+  await app.stop()
+}
+
+/** A data directory with the modes that an earlier version gave it under umask 022. */
+async function leftOpen(data = join(temporaryFolder(), 'data')): Promise<string> {
+  await run(data)
+  chmodSync(data, 0o755)
+  for (const name of readdirSync(data)) chmodSync(join(data, name), 0o644)
+  return data
+}
+
+function inNewFolder(): string {
+  const before = process.cwd()
+  process.chdir(temporaryFolder())
+  afterTest(() => process.chdir(before))
+  return process.cwd()
+}
+
+/** A folder that another user can reach, and has. */
+function folderOf(user: number): string {
+  const folder = temporaryFolder()
+  chownSync(folder, user, user)
+  return folder
+}
+
+/** Locks whose client listens for its turn. */
+async function waiting(file: string): Promise<void> {
+  const locks = createLocks(sqliteLocks({ file }))
+  afterTest(() => locks.close())
+  await locks.acquire(`key-${Math.random()}`, { waitMs: 1_000 })
+}
+
+describe('a start on what an earlier version left open', () => {
+  it('closes the default data directory with its files, and says nothing', async () => {
+    const folder = inNewFolder()
+    await leftOpen(join(folder, 'data'))
+    const warnings = hearWarnings()
+    await run()
+    expect(notPrivateIn(folder)).toEqual([])
+    expect(await warnings()).toEqual([])
+  })
+
+  it.each([
+    ['holds something else', (data: string) => writeFileSync(join(data, 'logo.png'), '')],
+    ['holds a file that is shared', (data: string) => chmodSync(join(data, 'stock.sqlite'), 0o664)],
+  ])('leaves the mode of a default data directory that %s', async (_, change) => {
+    const data = await leftOpen(join(inNewFolder(), 'data'))
+    change(data)
+    const warnings = hearWarnings()
+    await run()
+    expect([modeOf(data), modeOf(join(data, 'home.sqlite'))]).toEqual(['755', '600'])
+    expect(await warnings()).toEqual([expect.stringContaining(`chmod go= ${data} `)])
+  })
+
+  it('closes its own files, leaves what the user named, and warns once with a chmod that works', async () => {
+    const data = await leftOpen(join(temporaryFolder(), "the shop's data"))
+    const warnings = hearWarnings()
+    await run(data)
+    await run(data)
+    expect(modeOf(data)).toBe('755')
+    expect(modesIn(data)).toMatchObject({ 'home.sqlite': '600', 'home.sqlite.lock': '600', 'stock.sqlite': '644', 'orders.sqlite': '644' })
+    const [warning = '', ...more] = await warnings()
+    expect(more).toEqual([])
+    expect(checkPrivacy(data, contentsOf(data))).toMatchObject({ level: 'warn', remedy: expect.stringContaining(`chmod go= '`) })
+    execSync(warning.slice(warning.indexOf('chmod')))
+    await run(data)
+    expect(notPrivateIn(join(data, '..'))).toEqual([])
+    expect(checkPrivacy(data, contentsOf(data)).level).toBe('ok')
+  })
+
+  it('keeps the rights of the group on a volume of that group', async () => {
+    const data = await leftOpen()
+    chmodSync(data, 0o2770)
+    for (const name of readdirSync(data)) chmodSync(join(data, name), name.startsWith('home') ? 0o664 : 0o660)
+    const warnings = hearWarnings()
+    await run(data)
+    expect(new Set(Object.values(modesIn(data)))).toEqual(new Set(['660']))
+    expect(await warnings()).toEqual([])
+  })
+
+  it('changes nothing behind a symbolic link', async () => {
+    const [data, folder] = [await leftOpen(), inNewFolder()]
+    const other = join(folder, 'other')
+    writeFileSync(other, '')
+    chmodSync(other, 0o644)
+    rmSync(join(data, 'home.sqlite.lock'))
+    symlinkSync(other, join(data, 'home.sqlite.lock'))
+    symlinkSync(data, 'data')
+    await run()
+    expect([modeOf(data), modeOf(other)]).toEqual(['755', '644'])
+  })
+
+  it.runIf(isRoot)(asRoot('starts on files of another owner, whose modes it cannot change'), async () => {
+    const folder = folderOf(nobody)
+    const data = await leftOpen(join(folder, 'data'))
+    chmodSync(data, 0o777)
+    for (const name of readdirSync(data)) chmodSync(join(data, name), 0o666)
+    const warnings = hearWarnings()
+    await asUser(nobody, nobody, () => run(data))
+    expect(await warnings()).toEqual([expect.stringContaining(join(data, 'home.sqlite'))])
+  })
+})
+
+describe('a file that a part is given', () => {
+  it('is private when it is new, also behind a symbolic link and as a URI', async () => {
+    useUmask(0)
+    const [folder, links] = [temporaryFolder(), temporaryFolder()]
+    symlinkSync(join(folder, 'linked'), join(links, 'queue'))
+    for (const file of [join(links, 'queue'), `file:${folder}/by%20uri?cache=private`]) await sqliteQueue({ file }).close()
+    expect(modesIn(folder)).toMatchObject({ linked: '600', 'by uri': '600' })
+    expect(notPrivateIn(folder)).toEqual([])
+  })
+
+  it('keeps its mode with one warning, and its logs follow when it is closed', async () => {
+    const folder = temporaryFolder()
+    const file = join(folder, 'queue')
+    writeFileSync(file, '')
+    chmodSync(file, 0o644)
+    const warnings = hearWarnings()
+    const open = (): void => {
+      const engine = sqliteQueue({ file })
+      afterTest(() => engine.close())
+    }
+    open()
+    open()
+    expect(modesIn(folder)).toEqual({ queue: '644', 'queue-wal': '644', 'queue-shm': '644' })
+    expect(await warnings()).toEqual([expect.stringContaining(`chmod go= ${file}`)])
+    chmodSync(file, 0o600)
+    open()
+    expect(notPrivateIn(folder)).toEqual([])
+  })
+
+  it.each([
+    ['660', '770', '660'],
+    ['644', '700', '600'],
+  ])('of mode %s has a folder of mode %s for sockets of mode %s', async (mode, folderMode, socketMode) => {
+    useUmask(0o022)
+    const file = join(temporaryFolder(), 'locks')
+    writeFileSync(file, '')
+    chmodSync(file, mode)
+    mkdirSync(`${file}-wake`)
+    await waiting(file)
+    expect([modeOf(`${file}-wake`), ...Object.values(modesIn(`${file}-wake`))]).toEqual([folderMode, socketMode])
+  })
+
+  it('stays locked for other processes when this one opens it again and changes its mode', () => {
+    const path = join(temporaryFolder(), 'held.lock')
+    afterTest(lockFile(path))
+    chmodSync(path, 0o644)
+    expect(() => lockFile(path)).toThrow('locked')
+    expect(modeOf(path)).toBe('600')
+    const read = `new (require('@photostructure/sqlite').DatabaseSync)(process.argv[1]).exec('begin exclusive')`
+    expect(() => execFileSync(process.execPath, ['--eval', read, path], { stdio: 'pipe' })).toThrow('database is locked')
+  })
+})
+
+describe.runIf(isRoot)(asRoot('beside other users'), () => {
+  const ownersIn = (folder: string): number[] => [...new Set(Object.keys(modesIn(folder)).map((name) => statSync(join(folder, name)).uid))]
+
+  it('root backs up and restores the data of a user, who starts on it', async () => {
+    const [data, empty, backup] = [folderOf(nobody), folderOf(nobody), join(temporaryFolder(), 'backup')]
+    await asUser(nobody, nobody, () => run(data))
+    rmSync(join(data, 'home.sqlite.lock'))
+    await copyApp(join(data, 'home.sqlite'), backup)
+    expect([ownersIn(data), ownersIn(backup)]).toEqual([[nobody], [0]])
+    for (const folder of [data, empty]) {
+      await restoreApp(filesOfCopy(backup, folder))
+      expect([ownersIn(folder), notPrivateIn(folder)]).toEqual([[nobody], []])
+      await asUser(nobody, nobody, () => run(folder))
+    }
+  })
+
+  it('root waits for a lock in the file of a user, who can wake it', async () => {
+    const folder = folderOf(nobody)
+    await asUser(nobody, nobody, () => sqliteLocks({ file: join(folder, 'locks') }).close())
+    await waiting(join(folder, 'locks'))
+    expect([ownersIn(folder), notPrivateIn(folder)]).toEqual([[nobody], []])
+  })
+
+  it('nothing is put into a folder whose name a stranger has taken', async () => {
+    const file = join(temporaryFolder(), 'locks')
+    mkdirSync(`${file}-wake`, { mode: 0o700 })
+    chownSync(`${file}-wake`, nobody, nobody)
+    await expect(waiting(file)).rejects.toMatchObject({ code: 'data-unreadable' })
+    expect([claimFolder(`${file}-wake`), claimFolder(`${file}-new`)]).toEqual([false, true])
+  })
+
+  it('a file for another program stays readable to it', async () => {
+    useUmask(0o077)
+    const file = join(folderOf(nobody), 'nodes.conf')
+    publishFile(file, 'first')
+    expect(modeOf(file)).toBe('644')
+    chownSync(file, 0, 33)
+    chmodSync(file, 0o640)
+    publishFile(file, 'second')
+    expect([modeOf(file), statSync(file).gid]).toEqual(['640', 33])
+    // This user cannot give it to that group.
+    await asUser(nobody, nobody, () => publishFile(file, 'third'))
+    expect([modeOf(file), readFileSync(file, 'utf8'), existsSync(`${file}.new`)]).toEqual(['644', 'third', false])
+  })
+})
