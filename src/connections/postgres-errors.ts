@@ -8,6 +8,7 @@
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage, textFieldOf } from '../std/thrown.ts'
+import { tlsTrouble } from './tls.ts'
 
 /** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
 export type Doing = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
@@ -86,7 +87,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       cause: error,
     })
 
-  const refusal = refusalBeforeServer(code, said)
+  const refusal = connectionLost(error) ? refusalBeforeServer(said) : null
   if (refusal !== null) return make('engine-refused', refusal)
   if (connectionLost(error)) {
     if (doing === 'commit')
@@ -167,14 +168,10 @@ export function lostInCommit(name: string, error: unknown): unknown {
 }
 
 /** What no second try mends, though no server has said it: the client gives up while it connects. */
-function refusalBeforeServer(code: string, said: string): string | null {
-  if (/^(ERR_TLS_CERT|CERT_|DEPTH_ZERO|SELF_SIGNED|UNABLE_TO_(GET|VERIFY))/.test(code))
-    return `has a certificate that is not trusted here: ${said}. Name the file of the authority that signed it, by sslmode=verify-full&sslrootcert=FILE in its url.`
-  if (said === 'The server does not support SSL connections')
-    return 'takes no encrypted connections. Set ssl = on there, or leave sslmode out of its url.'
+function refusalBeforeServer(said: string): string | null {
   if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
     return 'asks for a password, and there is none in its url.'
-  return null
+  return tlsTrouble(said)
 }
 
 const ownTable = (message: string): boolean => message.includes('headrace_')

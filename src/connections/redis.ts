@@ -20,6 +20,8 @@ import { checkWhole } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { backoffMs } from '../std/backoff.ts'
 import { errorMessage, fieldOf } from '../std/thrown.ts'
+import { serverName, tlsOptions, tlsTrouble } from './tls.ts'
+import { readUrl } from './url.ts'
 
 export type RedisClient = Redis | Cluster
 
@@ -47,6 +49,15 @@ export interface RedisScript {
 
 export function redisScript(text: string): RedisScript {
   return { text, sha: createHash('sha1').update(text).digest('hex') }
+}
+
+const dialect = {
+  parameters:
+    `autoResendUnfulfilledCommands autoResubscribe blockingTimeout blockingTimeoutGrace clientInfoTag commandTimeout connectTimeout
+    connectionName db disableClientInfo disconnectTimeout enableAutoPipelining enableOfflineQueue enableReadyCheck family host keepAlive
+    keyPrefix lazyConnect maxLoadingRetryTime maxRetriesPerRequest noDelay password path port protocol readOnly replyMapping
+    showFriendlyErrorStack socketTimeout stringNumbers username`.split(/\s+/),
+  profiles: ['RedisCloudFixed', 'RedisCloudFlexible'],
 }
 
 const reconnectBaseMs = 50
@@ -85,6 +96,7 @@ export class RedisConnection {
       const target = parseUrl(url ?? 'redis://127.0.0.1:6379')
       this.address = target.address
       this.client = new Redis(target.url, {
+        ...target.options,
         lazyConnect: true,
         connectTimeout: connectTimeoutMs,
         connectionName,
@@ -98,6 +110,7 @@ export class RedisConnection {
     }
     this.cluster = this.client.isCluster
     this.client.on('error', this.#rememberError)
+    this.client.on('ready', this.#forgetError)
   }
 
   /** Runs a call on the client within the bound. `what` names it in messages: 'taking a lock'. */
@@ -211,7 +224,10 @@ export class RedisConnection {
     if (fieldOf(error, 'name') === 'ReplyError')
       return new HeadraceError('engine-failed', `${where} answered ${what} with an error: ${clean(message)}`)
     if (message === 'Command timed out') return this.#timedOut(what)
-    return new HeadraceError('engine-unavailable', `${where} cannot be reached for ${what}: ${this.#reason(message)}`)
+    const reason = this.#reason(message)
+    const trouble = tlsTrouble(reason)
+    if (trouble !== null) return new HeadraceError('engine-refused', `${where} ${trouble}`)
+    return new HeadraceError('engine-unavailable', `${where} cannot be reached for ${what}: ${reason}`)
   }
 
   /** Closes the subscribers, and the client when it was made here. Calls in flight are answered 'engine-unavailable'. */
@@ -223,6 +239,7 @@ export class RedisConnection {
     this.#pending.clear()
     for (const subscriber of this.#subscribers) subscriber.disconnect()
     this.client.off('error', this.#rememberError)
+    this.client.off('ready', this.#forgetError)
     this.client.on('error', () => {})
     if (this.#owned) this.client.disconnect()
     return Promise.resolve()
@@ -253,6 +270,11 @@ export class RedisConnection {
 
   #rememberError = (error: Error): void => {
     this.#lastError = error
+  }
+
+  /** A certificate that was refused once is not why a later connection is lost. */
+  #forgetError = (): void => {
+    this.#lastError = null
   }
 
   #begin(what: string, reject: (error: HeadraceError) => void): Pending {
@@ -286,10 +308,10 @@ function clean(message: string): string {
   return /[.!?]$/.test(line) ? line : `${line}.`
 }
 
-function parseUrl(url: string): { readonly url: string; readonly address: string } {
+function parseUrl(given: string): { readonly url: string; readonly address: string; readonly options: Pick<RedisOptions, 'tls'> } {
   let parsed: URL
   try {
-    parsed = new URL(url)
+    parsed = new URL(given)
   } catch {
     throw new HeadraceError('option-invalid', 'The url of Redis is not a URL: write redis://user:password@host:port/database.')
   }
@@ -297,8 +319,11 @@ function parseUrl(url: string): { readonly url: string; readonly address: string
     throw new HeadraceError('option-invalid', `The url of Redis must start with redis:// or rediss://, not ${parsed.protocol}//.`)
   }
   const port = parsed.port === '' ? '6379' : parsed.port
+  const { url, tls } = readUrl('Redis', given, dialect)
+  const host = parsed.hostname.replace(/^\[|\]$/g, '')
   return {
     url,
+    options: tls ? { tls: tlsOptions('Redis', tls, { ...serverName(host), profile: tls.profile }) } : {},
     address: `${parsed.hostname === '' ? '127.0.0.1' : parsed.hostname}:${port}${parsed.pathname === '/' ? '' : parsed.pathname}`,
   }
 }

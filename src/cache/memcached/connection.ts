@@ -10,13 +10,15 @@
  */
 import { createHash } from 'node:crypto'
 import { MemcacheClient } from 'memcache-client'
+import { serverName, tlsOptions, tlsTrouble } from '../../connections/tls.ts'
+import { readUrl } from '../../connections/url.ts'
 import { type OldMemcachedOptions, withoutServer } from '../../deprecated/cache/memcached.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
 
 export interface MemcachedOptions extends OldMemcachedOptions {
-  /** Default: memcached://127.0.0.1:11211 */
+  /** With `?sslmode=require` for TLS. Default: memcached://127.0.0.1:11211 */
   readonly url?: string | undefined
   /** Starts every key: 1 to 32 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:' */
   readonly prefix?: string
@@ -51,8 +53,9 @@ export class MemcachedConnection {
     const options = withoutServer(given)
     checkNames('memcachedCache', options, ['url', 'prefix', 'timeoutMs', 'connectionsMax', 'itemBytesMax'])
     const { url = 'memcached://127.0.0.1:11211', prefix = 'headrace:', timeoutMs = 1_000, connectionsMax = 2 } = options
-    const server = /^memcached:\/\/([A-Za-z0-9._-]+:\d{1,5})$/.exec(url)?.[1]
+    const server = /^memcached:\/\/([A-Za-z0-9._-]+:\d{1,5})(\?|$)/.exec(url)?.[1]
     if (server === undefined) throw new HeadraceError('option-invalid', 'The url of Memcached must be memcached://host:port.')
+    const { tls } = readUrl('Memcached', url, { parameters: [] })
     if (!/^[A-Za-z0-9:_.-]{1,32}$/.test(prefix))
       throw new HeadraceError('option-invalid', 'prefix must be 1 to 32 letters, digits, colons, dots, dashes or underscores.')
     checkWhole('timeoutMs', timeoutMs, 10, 60_000)
@@ -63,6 +66,7 @@ export class MemcachedConnection {
     const silent = (): void => {}
     this.#client = new MemcacheClient({
       server: { server, maxConnections: connectionsMax },
+      ...(tls ? { tls: tlsOptions('Memcached', tls, serverName(server.replace(/:\d+$/, ''))) } : {}),
       cmdTimeout: timeoutMs,
       connectTimeout: timeoutMs,
       noDelay: true,
@@ -128,6 +132,8 @@ export class MemcachedConnection {
   #explain(what: string, message: string): HeadraceError {
     const where = `Memcached at ${this.address}`
     const details = { details: { answer: message } }
+    const trouble = tlsTrouble(message)
+    if (trouble !== null) return new HeadraceError('engine-refused', `${where} ${trouble}`, details)
     if (/timeout/i.test(message))
       return new HeadraceError('engine-timeout', `${where} did not answer ${what} within ${this.#timeoutMs} ms.`, details)
     if (/^(NOT_STORED|EXISTS|NOT_FOUND)/.test(message))

@@ -2,6 +2,9 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
+import { postgresSettings } from '../../connections/postgres-url.ts'
+import { loadDriver } from '../../databases/mysql/driver.ts'
+import { mysqlTarget } from '../../databases/mysql/url.ts'
 
 export interface OrderRow {
   /** In what order the rows were written. */
@@ -58,7 +61,7 @@ export function readFile<Row>(dataDir: string, name: SaleDatabase, text: string)
 export async function readServer<Row>(url: string, text: string): Promise<Row[]> {
   if (url.startsWith('postgres')) {
     const { default: pg } = await import('pg')
-    const client = new pg.Client({ connectionString: url, connectionTimeoutMillis: busyTimeoutMs })
+    const client = new pg.Client({ ...postgresSettings('PostgreSQL', url)(), connectionTimeoutMillis: busyTimeoutMs })
     await client.connect()
     try {
       return numbersIn((await client.query(text)).rows as Record<string, unknown>[]) as Row[]
@@ -66,8 +69,8 @@ export async function readServer<Row>(url: string, text: string): Promise<Row[]>
       await client.end()
     }
   }
-  const { createConnection } = await import('mysql2/promise')
-  const client = await createConnection({ uri: url, connectTimeout: busyTimeoutMs })
+  const driver = await loadDriver()
+  const client = await driver.createConnection({ ...mysqlTarget('MySQL', url).options(driver), connectTimeout: busyTimeoutMs })
   try {
     return numbersIn((await client.query(text))[0] as Record<string, unknown>[]) as Row[]
   } finally {

@@ -189,6 +189,13 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
     expect(inspect(error, { depth: 9, showHidden: true }) + JSON.stringify(finding) + inspect(one, { depth: 4 })).not.toContain(secret)
   })
 
+  it('a url that asks for TLS, which it does not speak', async () => {
+    for (const query of ['ssl-mode=REQUIRED', 'sslmode=prefer']) {
+      const error = await refusal(begin(await open('root', { database: `test?${query}` })))
+      expect(error).toMatchObject({ code: 'engine-refused', message: expect.stringContaining('takes no encrypted connections') })
+    }
+  })
+
   it('a database that there is not, for every kind of account', async () => {
     for (const user of ['root', `shop:${secret}`]) {
       const error = await refusal((await open(user, { database: 'nosuch' })).marker(newGid()))

@@ -6,6 +6,7 @@ import type { ConnectOptions, Participant, ParticipantHandle } from '../particip
 import { checkHandle } from '../sql/handle.ts'
 import { loadDriver } from './driver.ts'
 import { MysqlParticipant } from './participant.ts'
+import { mysqlTarget } from './url.ts'
 
 export interface MysqlOptions {
   /** `mysql://user:password@host:port/database`; `mariadb://` is the same. Give this or `pool`. */
@@ -43,7 +44,7 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
   checkWhole(`poolMax of MySQL '${name}'`, poolMax, 1, 1_000)
   checkWhole(`statementTimeoutMs of MySQL '${name}'`, statementTimeoutMs, 10, 3_600_000)
   checkWhole(`connectTimeoutMs of MySQL '${name}'`, connectTimeoutMs, 10, 600_000)
-  const target = url === undefined ? null : parseUrl(name, url)
+  const target = url === undefined ? null : mysqlTarget(`MySQL '${name}'`, url)
   if (pool !== undefined) checkPool(name, pool)
   const address = target?.address ?? addressOf(pool as Pool)
   const shown: Record<string, unknown> = {
@@ -77,7 +78,7 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
         })
       }
       const max = branchesMax ?? poolMax
-      const base = poolOptions(target?.url ?? '', connectTimeoutMs)
+      const base = { ...target?.options(driver), ...poolOptions(connectTimeoutMs) }
       const branches = driver.createPool({ ...base, connectionLimit: max, maxIdle: Math.max(1, max - 1) })
       const aside = driver.createPool({ ...base, connectionLimit: asideMax, maxIdle: asideMax - 1 })
       return new MysqlParticipant({
@@ -91,9 +92,8 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
   })
 }
 
-function poolOptions(uri: string, connectTimeout: number): PoolOptions {
+function poolOptions(connectTimeout: number): PoolOptions {
   return {
-    uri,
     connectTimeout,
     idleTimeout: idleMs,
     // The statements of Headrace's own at the ends of a branch go in one call; a statement of the app is looked at first.
@@ -105,26 +105,6 @@ function poolOptions(uri: string, connectTimeout: number): PoolOptions {
     trace: false,
     enableKeepAlive: true,
   } as PoolOptions
-}
-
-function parseUrl(name: string, url: string): { readonly url: string; readonly address: string } {
-  const refuse = (why: string): HeadraceError =>
-    new HeadraceError('option-invalid', `The url of MySQL '${name}' ${why}: write mysql://user:password@host:port/database.`)
-  if (typeof url !== 'string') throw refuse('is not a text')
-  let parsed: URL
-  try {
-    parsed = new URL(url)
-  } catch {
-    throw refuse('is not a URL')
-  }
-  if (parsed.protocol !== 'mysql:' && parsed.protocol !== 'mariadb:')
-    throw refuse(`must start with mysql:// or mariadb://, not ${parsed.protocol}//`)
-  if (parsed.hostname === '') throw refuse('names no host')
-  if (parsed.pathname.length < 2) throw refuse('names no database')
-  return {
-    url: url.replace(/^mariadb:/, 'mysql:'),
-    address: `${parsed.hostname}:${parsed.port === '' ? '3306' : parsed.port}${parsed.pathname}`,
-  }
 }
 
 interface PoolConfig {

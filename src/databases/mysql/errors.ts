@@ -5,6 +5,7 @@
  * The client's own errors carry the text of the statement with its values, so
  * none of them leaves this folder, not even as a cause. Passwords are in none.
  */
+import { tlsTrouble } from '../../connections/tls.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage, isError } from '../../std/thrown.ts'
@@ -53,20 +54,24 @@ const codes: ReadonlyMap<number, ErrorCode> = new Map([
   [errno.readOnlyTransaction, 'statement-refused'],
   [1021, 'disk-full'],
   [1114, 'disk-full'],
-  ...[1044, 1045, 1049, 1129, 1130, 1142, 1143, 1227, 1251, 1290, 1370, 1698, 1820, 1836, 1837, 1862].map(
+  ...[1044, 1045, 1049, 1129, 1130, 1142, 1143, 1227, 1251, 1290, 1370, 1698, 1820, 1836, 1837, 1862, 3159].map(
     (number) => [number, 'engine-refused'] as const,
   ),
 ])
 
 const refusals: ReadonlyMap<number, string> = new Map([
   [1044, 'Grant the account SELECT, INSERT, UPDATE and DELETE on the database, or correct the name of the database in the url.'],
-  [1045, 'Correct the user or the password in the url.'],
+  [
+    1045,
+    'Correct the user or the password in the url. An account that requires TLS needs sslmode=require there, and maybe sslcert and sslkey.',
+  ],
   [1049, 'Correct the name of the database in the url, or create it.'],
   [1142, 'Grant the account the right that the message names.'],
   [1143, 'Grant the account the right that the message names.'],
   [1227, 'Grant the account the right that the message names.'],
   [1290, 'Connect to the primary, or end its read-only mode.'],
   [1836, 'Connect to the primary, or end its read-only mode.'],
+  [3159, 'Encrypt the connection, by sslmode=require in the url.'],
 ])
 
 /** Whether the connection is gone, so that nothing is known of what was under way on it. */
@@ -100,6 +105,8 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
     ...(number === 0 ? {} : { errno: number }),
     ...(client.sqlState === undefined ? {} : { sqlState: client.sqlState }),
   }
+  const trouble = number === 0 ? tlsTrouble(errorMessage(error)) : null
+  if (trouble !== null) return new HeadraceError('engine-refused', `MySQL '${name}' at ${address} ${trouble}`, { details })
   if (context.own === true && number === errno.noSuchTable)
     return new HeadraceError('tables-missing', `MySQL '${name}': ${said} Run headrace migrate with an account that may create tables.`, {
       details,

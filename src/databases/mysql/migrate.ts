@@ -60,8 +60,18 @@ async function versionOf(connection: Connection, layout: Layout): Promise<number
 /** The pool's own way to connect, and several statements in one call: a schema is a text of many. */
 function settingsOf(pool: Pool, connectTimeout: number): ConnectionOptions {
   const { config } = pool.pool as unknown as { config: { connectionConfig: ConnectionOptions } }
-  const { host, port, user, password, database, socketPath, ssl, localAddress } = config.connectionConfig
-  const given = { host, port, user, password, database, socketPath, ssl, localAddress }
+  const { host, port, user, password, database, socketPath, ssl, localAddress, stream } = config.connectionConfig
+  const given = {
+    host,
+    port,
+    user,
+    password,
+    database,
+    socketPath,
+    ssl,
+    localAddress,
+    stream: typeof stream === 'function' ? stream : null,
+  }
   return {
     ...(Object.fromEntries(Object.entries(given).filter(([, value]) => Boolean(value))) as ConnectionOptions),
     connectTimeout,

@@ -8,11 +8,11 @@
  * States: taken → (queries) → released or destroyed. A connection that breaks,
  * or answers too late, is lost: it takes no query any more.
  */
-import { connect as connectSocket } from 'node:net'
 import type { PoolClient } from 'pg'
 import { answerLimit } from '../../std/answer-limit.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { connectionLost, type Doing, isPlanTrouble, postgresError, sqlState } from '../../connections/postgres-errors.ts'
+import { requestCancel } from './cancel.ts'
 import { flightClassOf, fly, type Part, type Result } from './flight.ts'
 import type { Plans, PreparedStatements } from './prepared-statements.ts'
 import { columnTypes } from './values.ts'
@@ -184,24 +184,11 @@ export class Connection {
    * Asks the server to end the statement under way. The request goes another
    * way and may come late, so the connection is not used by anybody afterwards;
    * when nothing ends within a second, it is destroyed.
-   * https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-CANCELING-REQUESTS
    */
   cancel(): void {
     if (this.#done || this.#lost !== null || this.#tainted) return
     this.#tainted = true
-    const { host, port, processID, secretKey } = this.client as unknown as CancelAddress
-    if (typeof processID === 'number' && typeof secretKey === 'number') {
-      const request = Buffer.alloc(16)
-      request.writeInt32BE(16, 0)
-      request.writeInt32BE(80877102, 4)
-      request.writeInt32BE(processID, 8)
-      request.writeInt32BE(secretKey, 12)
-      const socket = host.startsWith('/') ? connectSocket(`${host}/.s.PGSQL.${port}`) : connectSocket(port, host)
-      socket.setTimeout(cancelTimeoutMs, () => socket.destroy())
-      socket.on('error', () => socket.destroy())
-      socket.end(request)
-      socket.resume()
-    }
+    requestCancel(this.client, cancelTimeoutMs)
     const timer = setTimeout(() => this.#lose(late(this.#name)), cancelTimeoutMs)
     void this.settled().then(() => clearTimeout(timer))
   }
@@ -252,13 +239,6 @@ export class Connection {
     this.client.off('end', this.#broke)
     this.#over(this)
   }
-}
-
-interface CancelAddress {
-  readonly host: string
-  readonly port: number
-  readonly processID?: number
-  readonly secretKey?: number
 }
 
 const cancelled = (name: string): HeadraceError =>

@@ -23,12 +23,12 @@ export function postgres<const Name extends string>(name: Name, options: Postgre
 }
 
 async function connect(name: string, options: KnownOptions, { branchesMax }: ConnectOptions): Promise<Participant> {
-  const { url, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
+  const { settings, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
   const bounds = { connectTimeoutMs, plans: new Plans(options.preparedStatementsMax) }
   if (pool !== undefined) return new PostgresParticipant(name, options, new Connections(name, pool, false, bounds), null)
   const { Pool } = await driver()
   const config = (what: string): PoolConfig => ({
-    ...(url === undefined ? {} : { connectionString: url }),
+    ...settings?.(),
     application_name: `headrace:${name}:${what}`,
     pipeline,
   })

@@ -1,5 +1,7 @@
 /** The options of `postgres(name, …)`: checked when the handle is made. */
-import type { Pool } from 'pg'
+import type { ClientConfig, Pool } from 'pg'
+import { postgresSettings } from '../../connections/postgres-url.ts'
+import { isSecret } from '../../connections/url.ts'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { checkHandle } from '../sql/handle.ts'
@@ -49,7 +51,8 @@ type Bounds = { readonly [Name in keyof typeof bounds]: number }
 
 /** Every option, checked, with its default. */
 export interface KnownOptions extends Bounds {
-  readonly url: string | undefined
+  /** What the url says. */
+  readonly settings: (() => ClientConfig) | undefined
   readonly pool: Pool | undefined
   readonly schema: string | undefined
   readonly isolation: string
@@ -81,7 +84,8 @@ export function knownOptions(name: string, options: PostgresOptions): KnownOptio
     checkWhole(`The option '${option}' ${of}`, value, min, max)
     return [option, value]
   })
-  return { ...(Object.fromEntries(numbers) as Bounds), url, pool, schema, isolation, pipeline }
+  const settings = url === undefined ? undefined : postgresSettings(`PostgreSQL '${name}'`, url)
+  return { ...(Object.fromEntries(numbers) as Bounds), settings, pool, schema, isolation, pipeline }
 }
 
 function isUrl(url: unknown): boolean {
@@ -100,6 +104,6 @@ export function shownOptions(options: PostgresOptions): Readonly<Record<string, 
   if (url === undefined) return Object.freeze(others)
   const shown = new URL(url)
   if (shown.password !== '') shown.password = '***'
-  if (shown.searchParams.has('password')) shown.searchParams.set('password', '***')
+  for (const [name, value] of new URLSearchParams(shown.search)) if (isSecret({ name, value })) shown.searchParams.set(name, '***')
   return Object.freeze({ url: shown.href, ...others })
 }

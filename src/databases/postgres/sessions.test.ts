@@ -56,10 +56,9 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
     }
   })
 
-  it('that lacks the file of its certificate ends no process when its database closes', async () => {
-    await using({ url: `${server.url}?sslmode=verify-full&sslrootcert=/nowhere/ca.pem` }, async (participant) => {
-      expect(await codeOf(participant.marker('none'))).toBe('engine-unavailable')
-    })
+  it('that lacks the file of its certificate is refused by the name of the file', async () => {
+    const handle = postgres('stock', { url: `${server.url}?sslmode=verify-full&sslrootcert=/nowhere/ca.pem` })
+    await expect(handle.connect()).rejects.toMatchObject({ code: 'engine-refused', message: expect.stringContaining('/nowhere/ca.pem') })
   })
 
   it('that is refused since it is not encrypted is not refused for its password', async () => {

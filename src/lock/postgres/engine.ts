@@ -7,7 +7,10 @@
  */
 import { createHash } from 'node:crypto'
 import { Client, Pool, type QueryConfig } from 'pg'
+import { connectionLost } from '../../connections/postgres-errors.ts'
 import { hearClients } from '../../connections/postgres-pool.ts'
+import { postgresSettings } from '../../connections/postgres-url.ts'
+import { tlsTrouble } from '../../connections/tls.ts'
 import { answerLimit } from '../../std/answer-limit.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -123,7 +126,7 @@ class PostgresLockEngine implements LockEngine {
     this.#tokenMemoryMs = tokenMemoryMs
     this.#setsUp = setUp
     const config = {
-      connectionString: url,
+      ...(url === undefined ? {} : postgresSettings('postgresLocks', url)()),
       application_name: `headrace-lock:${this.client.slice(this.client.lastIndexOf(':') + 1)}`,
       connectionTimeoutMillis: timeoutMs,
       keepAlive: true,
@@ -333,6 +336,10 @@ function explained(what: string, error: unknown): HeadraceError {
   if (error instanceof HeadraceError) return error
   const code = textFieldOf(error, 'code')
   const said = errorMessage(error, 200).split('\n')[0] ?? ''
+  const trouble = connectionLost(error) ? tlsTrouble(said) : null
+  if (trouble !== null) return new HeadraceError('engine-refused', `PostgreSQL ${trouble}`)
+  if (code === '28000' && said.endsWith('no encryption'))
+    return new HeadraceError('engine-refused', `PostgreSQL refuses the connection: ${said}. Encrypt it, by sslmode=verify-full in its url.`)
   if (code.startsWith('28'))
     return new HeadraceError('engine-refused', `PostgreSQL refused the user or password while ${what}. Correct them in its url.`)
   if (code === '3D000') return new HeadraceError('engine-refused', `PostgreSQL: ${said}. Correct the database in its url.`)

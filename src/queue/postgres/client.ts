@@ -7,7 +7,7 @@
  * when the session that listens is lost, all who wait are woken,
  * because notifications may have been missed, and another one is opened.
  */
-import type { Client, Pool, PoolClient, PoolConfig } from 'pg'
+import type { Client, ClientConfig, Pool, PoolClient, PoolConfig } from 'pg'
 import { HeadraceError } from '../../std/errors.ts'
 import { backoffMs } from '../../std/backoff.ts'
 import { clientName } from '../../std/client-name.ts'
@@ -21,7 +21,8 @@ import { firstQueueTablesVersion, queueTablesVersion } from './tables.ts'
 import { queueSetUpLocks, setUpBlocked } from './upgrade.ts'
 
 export interface QueueClientOptions {
-  readonly url: string
+  /** What the url says. */
+  readonly settings: () => ClientConfig
   readonly schema: string
   readonly setUp: boolean
   readonly timeoutMs: number
@@ -240,9 +241,9 @@ export class QueueClient {
   }
 
   #config(what: string): PoolConfig {
-    const { url, timeoutMs } = this.#options
+    const { settings, timeoutMs } = this.#options
     return {
-      connectionString: url,
+      ...settings(),
       application_name: `headrace-queue:${what}:${clientName().slice(-12)}`,
       connectionTimeoutMillis: timeoutMs,
       statement_timeout: timeoutMs,

@@ -5,6 +5,7 @@
  * `synchronous_commit=on`. It needs one session of its own to listen with: not
  * through a pooler in transaction mode.
  */
+import { postgresSettings } from '../../connections/postgres-url.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import {
@@ -68,7 +69,8 @@ export function postgresQueue(options: PostgresQueueOptions): QueueEngine {
   if (typeof setUp !== 'boolean') throw new HeadraceError('option-invalid', 'setUp must be true or false.')
   checkWhole('timeoutMs', timeoutMs, 10, 600_000)
   checkWhole('connectionsMax', connectionsMax, 2, 1_000)
-  return new PostgresQueueEngine(new QueueClient({ url, schema, setUp, timeoutMs, connectionsMax }))
+  const settings = postgresSettings('postgresQueue', url)
+  return new PostgresQueueEngine(new QueueClient({ settings, schema, setUp, timeoutMs, connectionsMax }))
 }
 
 class PostgresQueueEngine implements QueueEngine {

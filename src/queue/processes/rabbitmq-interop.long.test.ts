@@ -152,7 +152,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
         'http://127.0.0.1',
         `amqp://u:${secret}@:x`,
         'amqp://127.0.0.1/a/b',
-        'amqp://127.0.0.1?heartbeat=1',
+        'amqp://127.0.0.1?heartbeat=never',
       ]) {
         const { code, message } = await refusal((async () => rabbitmqQueue({ url: bad }))())
         expect(code).toBe('option-invalid')

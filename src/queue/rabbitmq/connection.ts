@@ -144,6 +144,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
       // The client decodes the virtual host.
       { protocol, hostname, port, username, password, vhost: encodeURIComponent(vhost), heartbeat: heartbeatSeconds },
       {
+        ...target.tlsOptions(),
         ...tls,
         noDelay: true,
         timeout: connectTimeoutMs,

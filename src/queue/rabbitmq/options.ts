@@ -1,6 +1,8 @@
 /** The options of `rabbitmqQueue(…)`: checked when the engine is made, and where the broker is, without a password in it. */
 import type { ConnectionOptions } from 'node:tls'
 import { inspect } from 'node:util'
+import { type Tls, tlsOptions } from '../../connections/tls.ts'
+import { readUrl } from '../../connections/url.ts'
 import { checkBounds, checkNames } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { WindowBounds } from './window.ts'
@@ -8,7 +10,7 @@ import type { WindowBounds } from './window.ts'
 export interface RabbitmqQueueOptions {
   /** `amqp://user:password@host:port/vhost`, or `amqps://` for TLS. Default: amqp://guest:guest@127.0.0.1:5672 */
   readonly url?: string | undefined
-  /** Certificates and the like for `amqps://`, as `tls.connect` takes them. */
+  /** Certificates and the like for `amqps://`, as `tls.connect` takes them. They go before what the url says. */
   readonly tls?: ConnectionOptions
   /** Longest time for one call, reconnection included, in milliseconds. Default: 10000. */
   readonly timeoutMs?: number
@@ -53,7 +55,10 @@ export class Target {
   readonly port: number
   readonly username: string
   readonly vhost: string
+  /** `?heartbeat=` of the url, in seconds. */
+  readonly heartbeatSeconds: number | undefined
   readonly #password: string
+  readonly #tls: Tls | false | undefined
 
   constructor(url: string) {
     let parsed: URL
@@ -64,14 +69,13 @@ export class Target {
     }
     if (parsed.protocol !== 'amqp:' && parsed.protocol !== 'amqps:')
       throw new HeadraceError('option-invalid', `The url of RabbitMQ must start with amqp:// or amqps://, not ${parsed.protocol}//.`)
-    if (parsed.search !== '' || parsed.hash !== '')
-      throw new HeadraceError(
-        'option-invalid',
-        'The url of RabbitMQ must end after the vhost: set heartbeats and bounds by the options of rabbitmqQueue.',
-      )
+    if (parsed.hash !== '') throw new HeadraceError('option-invalid', "A '#' in the url of RabbitMQ is written %23.")
+    const { parameters, tls } = readUrl('RabbitMQ', url, { parameters: ['heartbeat'] })
+    this.#tls = tls
+    this.heartbeatSeconds = parameters.has('heartbeat') ? Number(parameters.get('heartbeat')) : undefined
     const path = parsed.pathname.replace(/^\//, '')
     if (path.includes('/')) throw new HeadraceError('option-invalid', "A '/' in the vhost of RabbitMQ is written %2F in its url.")
-    this.protocol = parsed.protocol === 'amqps:' ? 'amqps' : 'amqp'
+    this.protocol = tls ? 'amqps' : 'amqp'
     this.hostname = parsed.hostname === '' ? '127.0.0.1' : parsed.hostname.replace(/^\[|\]$/g, '')
     this.port = parsed.port === '' ? (this.protocol === 'amqps' ? 5671 : 5672) : Number(parsed.port)
     const named = parsed.username !== '' || parsed.password !== ''
@@ -83,6 +87,16 @@ export class Target {
   /** Only for the client of AMQP. */
   get password(): string {
     return this.#password
+  }
+
+  /** Whether the url neither asks for TLS nor forbids it. */
+  get leavesTlsOpen(): boolean {
+    return this.#tls === undefined
+  }
+
+  /** What the url says of TLS, with its certificates as they are now. Throws 'engine-refused'. */
+  tlsOptions(): ConnectionOptions {
+    return this.#tls ? tlsOptions('RabbitMQ', this.#tls, {}) : {}
   }
 
   /** For messages: host, port and vhost. */
@@ -120,14 +134,21 @@ const known = ['url', 'tls', 'confirmWindow', ...Object.keys(numbers)]
 /** Throws 'option-invalid' and 'option-unknown'. */
 export function knownOptions(options: RabbitmqQueueOptions): KnownOptions {
   checkNames('rabbitmqQueue', options, known)
-  const { confirmWindowMax, ...checked } = checkBounds(numbers, options)
+  const { url = 'amqp://guest:guest@127.0.0.1:5672', tls = {} } = options
+  if (typeof url !== 'string') throw new HeadraceError('option-invalid', 'The url of RabbitMQ must be a text.')
+  const target = new Target(url)
+  if (target.leavesTlsOpen && Object.values(tls ?? {}).some((value) => value !== undefined))
+    throw new HeadraceError(
+      'option-invalid',
+      'rabbitmqQueue has the option tls, but its url asks for no TLS: begin it with amqps://, or end it with ?sslmode=disable for plain text.',
+    )
+  const heartbeatSeconds = options.heartbeatSeconds ?? target.heartbeatSeconds
+  const { confirmWindowMax, ...checked } = checkBounds(numbers, { ...options, heartbeatSeconds })
   const { confirmWindow: fixed } = options
   if (fixed !== undefined) checkBounds({ confirmWindow: numbers.confirmWindowMax }, { confirmWindow: fixed })
   const confirmWindow =
     fixed === undefined ? { min: Math.min(confirmWindowMin, confirmWindowMax), max: confirmWindowMax } : { min: fixed, max: fixed }
-  const { url = 'amqp://guest:guest@127.0.0.1:5672', tls = {} } = options
-  if (typeof url !== 'string') throw new HeadraceError('option-invalid', 'The url of RabbitMQ must be a text.')
-  return Object.freeze({ ...checked, confirmWindow, target: new Target(url), tls })
+  return Object.freeze({ ...checked, confirmWindow, target, tls })
 }
 
 function decoded(text: string): string {

@@ -12,7 +12,7 @@ interface Program {
   readonly debianPackage: string
 }
 
-const table: Readonly<Record<ServerKind | 'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx', Program>> = {
+const table: Readonly<Record<ServerKind | 'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx' | 'openssl', Program>> = {
   redis: { programs: ['redis-server'], debianPackage: 'redis-server' },
   postgres: { programs: ['postgres', 'initdb'], debianPackage: 'postgresql' },
   mariadb: { programs: ['mariadbd', 'mariadb-install-db'], debianPackage: 'mariadb-server' },
@@ -22,6 +22,7 @@ const table: Readonly<Record<ServerKind | 'pgbouncer' | 'amqp-publish' | 'haprox
   'haproxy': { programs: ['haproxy'], debianPackage: 'haproxy' },
   'nginx': { programs: ['nginx'], debianPackage: 'nginx' },
   'amqp-publish': { programs: ['amqp-publish'], debianPackage: 'amqp-tools' },
+  'openssl': { programs: ['openssl'], debianPackage: 'openssl' },
 }
 
 /**

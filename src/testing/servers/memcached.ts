@@ -44,6 +44,8 @@ function answers(port: number): Promise<boolean> {
       socket.destroy()
       resolve(true)
     })
-    socket.once('error', () => resolve(false))
+    // With TLS it hangs up instead.
+    socket.once('close', () => resolve(socket.bytesWritten > 0))
+    socket.once('error', () => {})
   })
 }

@@ -1,0 +1,287 @@
+import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
+import { chmodSync, chownSync, copyFileSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createConnection } from 'mysql2/promise'
+import pg from 'pg'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { MemcachedConnection } from '../cache/memcached/connection.ts'
+import { readServer } from '../cli/demo/databases.ts'
+import { mysql } from '../databases/mysql/database.ts'
+import type { ParticipantHandle } from '../databases/participant-contract.ts'
+import { Connections } from '../databases/postgres/connections.ts'
+import { postgres } from '../databases/postgres/database.ts'
+import { Plans } from '../databases/postgres/prepared-statements.ts'
+import { postgresLocks } from '../lock/postgres/engine.ts'
+import { postgresQueue } from '../queue/postgres/engine.ts'
+import { rabbitmqQueue } from '../queue/rabbitmq/engine.ts'
+import type { HeadraceError } from '../std/errors.ts'
+import {
+  freePort,
+  type Server,
+  serverMissing,
+  startMariadb,
+  startMemcached,
+  startPostgres,
+  startRabbitmq,
+  startRedis,
+} from '../testing/servers/index.ts'
+import { postgresSettings } from './postgres-url.ts'
+import { RedisConnection } from './redis.ts'
+
+const missing = (['postgres', 'mariadb', 'redis', 'memcached', 'rabbitmq', 'openssl'] as const).map(serverMissing).find(Boolean) ?? null
+const timeoutMs = 20_000
+const servers: Server[] = []
+/** Of each server, where it speaks TLS. */
+const urls = { postgres: '', mysql: '', redis: '', memcached: '', rabbitmq: '' }
+let folder = ''
+let admin: pg.Client
+
+const file = (name: string): string => join(folder, name)
+const trusted = (): string => `sslrootcert=${file('authority.crt')}`
+
+function certify(name: string, ...more: string[]): void {
+  const made = ['-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-subj', `/CN=${name}`]
+  execFileSync('openssl', ['req', ...made, '-out', file(`${name}.crt`), '-keyout', file(`${name}.key`), ...more], { stdio: 'ignore' })
+}
+
+async function started<Started extends Server>(starting: Promise<Started>): Promise<Started> {
+  const server = await starting
+  servers.push(server)
+  return server
+}
+
+async function startAll(): Promise<void> {
+  const [authority, certificate, key] = [file('authority.crt'), file('server.crt'), file('server.key')]
+  const [redisPort, rabbitmqPort] = [await freePort(), await freePort()]
+  const redisFiles = ['--tls-cert-file', certificate, '--tls-key-file', key, '--tls-auth-clients', 'no']
+  const [database, mariadb, memcached] = await Promise.all([
+    started(startPostgres()),
+    started(startMariadb({ settings: { ssl_ca: authority, ssl_cert: certificate, ssl_key: key } })),
+    started(startMemcached({ args: ['-Z', '-o', `ssl_chain_cert=${certificate},ssl_key=${key}`] })),
+    started(startRedis({ args: ['--tls-port', String(redisPort), ...redisFiles] })),
+    started(
+      startRabbitmq({
+        settings: { 'listeners.ssl.1': `127.0.0.1:${rabbitmqPort}`, 'ssl_options.certfile': certificate, 'ssl_options.keyfile': key },
+      }),
+    ),
+  ])
+  Object.assign(urls, {
+    postgres: database.url,
+    mysql: mariadb.url,
+    memcached: memcached.url,
+    redis: `redis://127.0.0.1:${redisPort}`,
+    rabbitmq: `amqp://127.0.0.1:${rabbitmqPort}`,
+  })
+  const { uid, gid } = statSync(database.directory)
+  for (const name of ['server.crt', 'server.key']) {
+    copyFileSync(file(name), join(database.directory, name))
+    chownSync(join(database.directory, name), uid, gid)
+    chmodSync(join(database.directory, name), 0o600)
+  }
+  const rules = join(database.directory, 'pg_hba.conf')
+  const own = 'host all bound 127.0.0.1/32 scram-sha-256\nhostnossl all only_tls 127.0.0.1/32 reject\n'
+  writeFileSync(rules, own + readFileSync(rules, 'utf8'))
+  admin = new pg.Client(database.url)
+  await admin.connect()
+  await admin.query(`create role only_tls superuser login; create role bound login password 'bound'`)
+  await admin.query('alter system set ssl = on')
+  await admin.query('select pg_reload_conf()')
+  await vi.waitUntil(async () => (await admin.query('show ssl')).rows[0].ssl === 'on', timeoutMs)
+}
+
+/** The same server at 127.0.0.2, for which its certificate is not. `firsts` are the first bytes of each connection. */
+async function elsewhere(url: string): Promise<{ readonly url: string; readonly firsts: Buffer[] }> {
+  const { host, port } = new URL(url)
+  const firsts: Buffer[] = []
+  const sockets: Socket[] = []
+  const relay = createServer((near) => {
+    const far = connect(Number(port), '127.0.0.1')
+    sockets.push(near, far)
+    for (const socket of [near, far]) socket.on('error', () => {})
+    near.once('data', (first) => firsts.push(first))
+    near.pipe(far).pipe(near)
+  }).listen(0, '127.0.0.2')
+  onTestFinished(() => {
+    relay.close()
+    for (const socket of sockets) socket.destroy()
+  })
+  await once(relay, 'listening')
+  return { url: url.replace(host, `127.0.0.2:${(relay.address() as AddressInfo).port}`), firsts }
+}
+
+async function using<Open extends { close(): Promise<void> }, T>(open: Open, work: (open: Open) => Promise<T>): Promise<T> {
+  try {
+    return await work(open)
+  } finally {
+    await open.close()
+  }
+}
+
+const cipherOnMysql = "select variable_value <> '' as yes from information_schema.session_status where variable_name = 'ssl_cipher'"
+const cipherOnPostgres = 'select ssl as yes from pg_stat_ssl where pid = pg_backend_pid()'
+const isYes = (rows: unknown): boolean => Number((rows as { yes: unknown }[])[0]?.yes) === 1
+
+const ask = async (handle: ParticipantHandle, text: string): Promise<boolean> =>
+  using(await handle.connect(), async ({ reader }) => isYes(await reader.sql(Object.assign([text], { raw: [text] }))))
+
+/** For a port, or an account, that takes nothing but TLS. */
+const answered = (call: Promise<unknown>): Promise<boolean> => call.then(() => true)
+const onlyTls = (url: string): string => url.replace('postgres@', 'only_tls@')
+const topic = { name: 'orders', partitions: 1, groups: ['main'], messagesMax: 10 }
+
+/** Whatever takes a url: each makes a call, and tells whether the server says that it was encrypted. */
+const places = {
+  'a MySQL database': ['mysql', (url) => ask(mysql('wallet', { url, connectTimeoutMs: timeoutMs }), cipherOnMysql)],
+  'a PostgreSQL database': ['postgres', (url) => ask(postgres('stock', { url, connectTimeoutMs: timeoutMs }), cipherOnPostgres)],
+  'locks on PostgreSQL': [
+    'postgres',
+    (url) => using(postgresLocks({ url: onlyTls(url), timeoutMs }), (locks) => answered(locks.release('key', 'id'))),
+  ],
+  'a queue on PostgreSQL': [
+    'postgres',
+    (url) => using(postgresQueue({ url: onlyTls(url), timeoutMs }), (queue) => answered(queue.topics())),
+  ],
+  'Redis': [
+    'redis',
+    (url) =>
+      using(new RedisConnection({ url, timeoutMs, connectTimeoutMs: timeoutMs }), (redis) =>
+        answered(redis.call('a ping', (client) => client.ping())),
+      ),
+  ],
+  'Memcached': ['memcached', (url) => using(new MemcachedConnection({ url, timeoutMs }), (memcached) => answered(memcached.get('key')))],
+  'RabbitMQ': ['rabbitmq', (url) => using(rabbitmqQueue({ url, timeoutMs }), (queue) => answered(queue.declare(topic)))],
+} satisfies Record<string, [keyof typeof urls, (url: string) => Promise<boolean>]>
+
+const [, onMysql] = places['a MySQL database']
+const [, onPostgres] = places['a PostgreSQL database']
+
+async function refusal(call: Promise<unknown>): Promise<string> {
+  const error = (await call.then(
+    (encrypted) => ({ message: `It connects; encrypted: ${encrypted}.` }),
+    (thrown: unknown) => thrown,
+  )) as HeadraceError
+  expect(error.code, error.message).toBe('engine-refused')
+  return error.message
+}
+
+describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${missing})`}`, () => {
+  beforeAll(async () => {
+    folder = mkdtempSync(join(tmpdir(), 'headrace-tls-'))
+    certify('authority')
+    certify('stranger')
+    const signed = ['-CA', file('authority.crt'), '-CAkey', file('authority.key'), '-addext', 'basicConstraints=CA:false']
+    // Clients that are given no name for an address compare with 'localhost'.
+    certify('server', ...signed, '-addext', 'subjectAltName=IP:127.0.0.1,DNS:localhost')
+    certify('client', ...signed)
+    await startAll()
+  })
+
+  afterAll(async () => {
+    await admin?.end()
+    await Promise.all(servers.map((server) => server.stop()))
+    rmSync(folder, { recursive: true, force: true })
+  })
+
+  describe.each(Object.entries(places))('of %s', (_, [server, isEncrypted]) => {
+    it('encrypts, however the url asks for it', async () => {
+      const authority = file('authority.crt')
+      for (const query of [
+        `sslmode=require&${trusted()}`,
+        `ssl-mode=REQUIRED&ssl-ca=${authority}`,
+        `sslaccept=strict&sslcert=${authority}`,
+        `ssl=${encodeURIComponent(JSON.stringify({ ca: readFileSync(authority, 'utf8') }))}`,
+        'sslmode=no-verify',
+      ])
+        expect(await isEncrypted(`${urls[server]}?${query}`), query).toBe(true)
+    })
+
+    it('refuses a certificate that no trusted authority has signed, and says what to do', async () => {
+      for (const query of ['sslmode=require', 'ssl=true', 'sslrootcert=system', `sslrootcert=${file('stranger.crt')}`])
+        expect(await refusal(isEncrypted(`${urls[server]}?${query}`))).toMatch(/not trusted.*sslrootcert=FILE/)
+    })
+
+    it('refuses a certificate for another address, unless the url says verify-ca', async () => {
+      const { url } = await elsewhere(urls[server])
+      expect(await refusal(isEncrypted(`${url}?sslmode=require&${trusted()}`))).toMatch(/another host.*127\.0\.0\.2.*verify-ca/)
+      expect(await isEncrypted(`${url}?sslmode=verify-ca&${trusted()}`)).toBe(true)
+    })
+  })
+
+  it('is not used where the url does not ask for it', async () => {
+    for (const query of ['', '?sslmode=disable', '?useSSL=false&connection_limit=5']) {
+      expect(await onMysql(urls.mysql + query)).toBe(false)
+      expect(await onPostgres(urls.postgres + query)).toBe(false)
+    }
+  })
+
+  it('is asked for by rediss: and amqps:, in upper case too', async () => {
+    const [redis, rabbitmq] = [urls.redis.replace('redis:', 'REDISS:'), urls.rabbitmq.replace('amqp:', 'AMQPS:')]
+    expect(await refusal(places.Redis[1](redis))).toContain('not trusted')
+    expect(await refusal(places.RabbitMQ[1](rabbitmq))).toContain('not trusted')
+    const own = rabbitmqQueue({ url: rabbitmq, tls: { ca: readFileSync(file('authority.crt')) } })
+    expect(await using(own, (queue) => answered(queue.declare(topic)))).toBe(true)
+  })
+
+  it('is asked for by PGSSLMODE where the url says nothing', async () => {
+    onTestFinished(() => void vi.unstubAllEnvs())
+    vi.stubEnv('PGSSLMODE', 'REQUIRE')
+    expect(await refusal(onPostgres(urls.postgres))).toContain('not trusted')
+    expect(await onPostgres(`${urls.postgres}?sslmode=disable`)).toBe(false)
+  })
+
+  it('logs in to PostgreSQL with channel binding', async () => {
+    const url = `${urls.postgres.replace('postgres@', 'bound:bound@')}?channel_binding=require&${trusted()}`
+    const client = new pg.Client(postgresSettings('it', url)())
+    // The server tells nobody how a session has logged in.
+    const mechanism = once(client.connection, 'authenticationSASLContinue').then(() => Reflect.get(client, 'saslSession').mechanism)
+    await client.connect()
+    await client.end()
+    expect(await mechanism).toBe('SCRAM-SHA-256-PLUS')
+  })
+
+  it('trusts only the authorities of a profile of mysql2', async () => {
+    expect(await refusal(onMysql(`${urls.mysql}?ssl=Amazon%20RDS`))).toContain('not trusted')
+  })
+
+  it('shows the certificate of the client, also for a migration and to the demo', async () => {
+    const root = await createConnection(urls.mysql)
+    await root.query("grant all on test.* to 'certified'@'127.0.0.1' identified by 'secret' require x509")
+    await root.end()
+    const without = `${urls.mysql.replace('root@', 'certified:secret@')}?${trusted()}`
+    const url = `${without}&sslcert=${file('client.crt')}&sslkey=${file('client.key')}`
+    expect(await refusal(onMysql(without))).toContain('sslcert')
+    expect(await onMysql(url)).toBe(true)
+    await using(await mysql('wallet', { url }).connect(), (wallet) => wallet.migrate())
+    expect(isYes(await readServer(url, cipherOnMysql))).toBe(true)
+    const other = await mysql('wallet', { url: (await elsewhere(url)).url }).connect()
+    expect(await refusal(using(other, (wallet) => wallet.migrate()))).toContain('another host')
+  })
+
+  it('reads a file that was renewed for the next connection, and keeps what it had while the file is gone', async () => {
+    const renewed = file('renewed.crt')
+    copyFileSync(file('stranger.crt'), renewed)
+    await using(await postgres('stock', { url: `${urls.postgres}?sslrootcert=${renewed}` }).connect(), async ({ reader }) => {
+      rmSync(renewed)
+      expect(await refusal(reader.sql`select 1`)).toContain('not trusted')
+      copyFileSync(file('authority.crt'), renewed)
+      expect(await reader.sql`select 1 as one`).toEqual([{ one: 1 }])
+    })
+  })
+
+  it('encrypts the request that cancels a statement of PostgreSQL', async () => {
+    const { url, firsts } = await elsewhere(urls.postgres)
+    const config = { connectionString: url, ssl: { ca: readFileSync(file('authority.crt')), checkServerIdentity: () => undefined } }
+    await using(Connections.open('stock', pg.Pool, config, { connectTimeoutMs: timeoutMs, plans: new Plans(0) }), async (connections) => {
+      const connection = await connections.take()
+      const sleep = connection.client.query('select pg_sleep(60)').catch((error: unknown) => error)
+      await expect.poll(async () => (await admin.query("select from pg_stat_activity where wait_event = 'PgSleep'")).rowCount).toBe(1)
+      connection.cancel()
+      expect(await sleep).toMatchObject({ code: '57014' })
+      const sslRequest = '0000000804d2162f'
+      expect(firsts.map((first) => first.toString('hex'))).toEqual([sslRequest, sslRequest])
+    })
+  })
+})

@@ -1,0 +1,119 @@
+/** TLS to a server: the options of `tls.connect` for what its url says, and words for a handshake that failed. */
+import { readFileSync } from 'node:fs'
+import { isIP } from 'node:net'
+import { type ConnectionOptions, createSecureContext } from 'node:tls'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
+
+/** What is checked of the certificate of the server: nothing, who signed it, or also whether it is for the host. */
+export type TlsCheck = 'none' | 'authority' | 'name'
+
+/** Paths of PEM files: the authority, and the certificate and key of the client. */
+export interface TlsFiles {
+  readonly ca?: string
+  readonly cert?: string
+  readonly key?: string
+}
+
+export interface Tls {
+  readonly check: TlsCheck
+  readonly files: TlsFiles
+  /** Options that stand in the url itself. */
+  readonly inline: ConnectionOptions
+  /** The name of authorities that the client brings along. */
+  readonly profile: string | undefined
+  /** On PostgreSQL: the login is bound to the certificate, where the server offers that. */
+  readonly channelBinding: boolean
+  /** On PostgreSQL: the handshake begins without asking the server. */
+  readonly direct: boolean
+}
+
+/**
+ * The options for a client, with `more` of its own. The files are read again for
+ * each connection, since certificates are renewed while a process runs: do not copy
+ * the answer. Throws 'engine-refused' when they are of no use now.
+ */
+export function tlsOptions<More extends object>(of: string, tls: Tls, more: More): ConnectionOptions & More {
+  let read = readFiles(of, tls)
+  const options = {
+    ...tls.inline,
+    // Always given, so that NODE_TLS_REJECT_UNAUTHORIZED has no say.
+    rejectUnauthorized: tls.check !== 'none',
+    ...(tls.check === 'authority' ? { checkServerIdentity: () => undefined } : {}),
+    ...more,
+  }
+  for (const name of Object.keys(tls.files) as (keyof TlsFiles)[]) {
+    const get = (): string | undefined => {
+      try {
+        read = readFiles(of, tls)
+      } catch {
+        // They are being replaced. Clients ask in the listener of a socket, where an error would end the process.
+      }
+      return read[name]
+    }
+    Object.defineProperty(options, name, { get, enumerable: true, configurable: true })
+  }
+  return options
+}
+
+/** The name for the handshake, by which hosters choose the certificate. An IP address is not sent (RFC 6066, section 3). */
+export const serverName = (host: string): { readonly servername?: string } => (host === '' || isIP(host) !== 0 ? {} : { servername: host })
+
+function readFiles(of: string, { files, inline }: Tls): { readonly [Name in keyof TlsFiles]: string } {
+  try {
+    const read: Record<string, string> = {}
+    for (const [name, path] of Object.entries(files) as [string, string][]) {
+      read[name] = readFileSync(path, 'utf8')
+      // With an empty list of authorities, Node.js trusts its own.
+      if (!read[name].includes('-----BEGIN ')) throw new Error(`${path} is not in PEM format`)
+    }
+    createSecureContext({ ...inline, ...read, ca: [] })
+    return read
+  } catch (error) {
+    throw new HeadraceError(
+      'engine-refused',
+      `The certificates in the url of ${of} cannot be used: ${errorMessage(error, 300)}. Correct sslrootcert, or sslcert, sslkey and sslpassword.`,
+    )
+  }
+}
+
+/** By the text, which is all that some clients hand on: what the server has, and the remedy. */
+const troubles: readonly (readonly [RegExp, string, string])[] = [
+  [
+    /Hostname\/IP does not match certificate's altnames/,
+    'has a certificate for another host',
+    'Connect by a name that it has; or check only its authority, by sslmode=verify-ca&sslrootcert=FILE in its url.',
+  ],
+  [
+    /certificate (has expired|is not yet valid)/,
+    'has a certificate that is not valid at this time',
+    'Renew it, or the file of its authority; or correct the clock of this machine.',
+  ],
+  [
+    /self.signed certificate|unable to (get (local )?issuer|verify the first) certificate|certificate signature failure|invalid CA certificate|unsu\w+ certificate purpose/,
+    'has a certificate that is not trusted here',
+    'Name the file of the authority that signed it, by sslmode=verify-full&sslrootcert=FILE in its url.',
+  ],
+  [
+    /alert (certificate \w+|bad certificate|unknown ca|handshake failure)/,
+    'refuses the TLS handshake',
+    'If it asks for a certificate of the client, name one that it trusts, by sslcert=FILE&sslkey=FILE in its url.',
+  ],
+  [
+    /erver does not support (SSL|secure) connection|wrong version number|packet length too long/,
+    'takes no encrypted connections at this port',
+    'Turn TLS on there (on PostgreSQL: ssl = on), or correct the port; for plain text, ask for no TLS in its url.',
+  ],
+]
+
+/** What follows the name of a server in a message, when its client has `said` that TLS failed in a way that no second try mends; else null. */
+export function tlsTrouble(said: string): string | null {
+  for (const [pattern, what, remedy] of troubles) {
+    const found = pattern.exec(said)
+    if (found === null) continue
+    // OpenSSL puts its codes and the path of its source around the cause.
+    const reason = said.includes('SSL routines') ? found[0] : (said.slice(0, 300).split('\n')[0] ?? '').replace(/[.:\s]+$/, '')
+    return `${what}: ${reason}. ${remedy}`
+  }
+  return null
+}

@@ -1,0 +1,135 @@
+import { inspect } from 'node:util'
+import { describe, expect, it } from 'vitest'
+import { memcachedCache } from '../cache/memcached/store.ts'
+import { mysql } from '../databases/mysql/database.ts'
+import { postgres } from '../databases/postgres/database.ts'
+import { postgresLocks } from '../lock/postgres/engine.ts'
+import { postgresQueue } from '../queue/postgres/engine.ts'
+import { knownOptions } from '../queue/rabbitmq/options.ts'
+import type { HeadraceError } from '../std/errors.ts'
+import { postgresSettings } from './postgres-url.ts'
+import { RedisConnection } from './redis.ts'
+import { readUrl } from './url.ts'
+
+const secret = 'hunter2'
+const read = (query: string, scheme = 'db') => readUrl('it', `${scheme}://user:${secret}@host/name?${query}`, { parameters: ['password'] })
+
+function refusal(make: () => unknown): HeadraceError {
+  try {
+    make()
+  } catch (error) {
+    expect(inspect(error)).not.toContain(secret)
+    return error as HeadraceError
+  }
+  throw new Error('It is not refused.')
+}
+
+describe('the parameters of a url', () => {
+  it.each([
+    'sslmode=require',
+    'sslmode=prefer',
+    'ssl-mode=REQUIRED',
+    'sslMode=VERIFY_IDENTITY',
+    'SSL_MODE=Verify-Full',
+    'ssl=true',
+    'tls=1',
+    'ssl={"rejectUnauthorized":true}',
+    'sslaccept=strict',
+    'useSSL=true&requireSSL=false',
+    'sslrootcert=system',
+    'sslrootcert=ca.pem',
+    'sslmode=verify-ca',
+    'sslnegotiation=direct',
+    'sslmode=require&channel_binding=require',
+    'uselibpqcompat=true&sslmode=require&channel_binding=require',
+    'uselibpqcompat=true&ssl=true',
+    'uselibpqcompat=true&sslrootcert=ca.pem',
+  ])('ask for TLS with the certificate and its name checked: %s', (query) => {
+    expect(read(query)).toMatchObject({ url: `db://user:${secret}@host/name`, tls: { check: 'name' } })
+  })
+
+  it.each([
+    ['sslmode=verify-ca&sslrootcert=ca.pem', 'authority'],
+    ['ssl-mode=VERIFY_CA&ssl-ca=ca.pem', 'authority'],
+    ['uselibpqcompat=true&sslmode=require&sslrootcert=ca.pem', 'authority'],
+    ['uselibpqcompat=true&sslmode=require', 'none'],
+    ['sslmode=no-verify', 'none'],
+    ['sslmode=require&sslaccept=accept_invalid_certs', 'none'],
+    ['ssl={"rejectUnauthorized":false}', 'none'],
+    ['useSSL=true&verifyServerCertificate=false', 'none'],
+    ['ssl_cert_reqs=CERT_NONE', 'none'],
+  ])('check less where they say so: %s', (query, check) => {
+    expect(read(query).tls).toMatchObject({ check })
+  })
+
+  it('forbid TLS, or say nothing of it', () => {
+    for (const query of ['sslmode=disable&sslrootcert=ca.pem', 'ssl-mode=DISABLED', 'ssl=false', 'useSSL=false'])
+      expect(read(query).tls).toBe(false)
+    for (const query of ['', 'channel_binding=prefer', 'sslrootcert=', 'uselibpqcompat=true']) expect(read(query).tls).toBeUndefined()
+  })
+
+  it.each([
+    ['sslmode=requir', /value of sslmode.*verify-full/],
+    ['sslmode=', /value of sslmode/],
+    [`ssl={"passphrase":${secret}}`, /must be JSON/],
+    ['ssl={"rejectUnauthorised":true}', /must be JSON/],
+    ['sslmode=require&ssl=false', /by sslmode, and forbids it by ssl/],
+    ['sslmode=verify-full&sslaccept=accept_invalid_certs', /by sslmode, and forbids it by sslaccept/],
+    ['sslmode=no-verify&channel_binding=require', /by channel_binding, and forbids it by sslmode/],
+    ['gssencmode=require', /GSSAPI/],
+    ['schema=public?sslmode=require', /put & between/],
+    [`password=${secret}#1&sslmode=require`, /put & between/],
+  ])('are refused where TLS would be in doubt: %s', (query, message) => {
+    expect(refusal(() => read(query))).toMatchObject({ code: 'option-invalid', message: expect.stringMatching(message) })
+  })
+
+  it('cannot forbid what the scheme asks for', () => {
+    expect(refusal(() => read('ssl=false', 'rediss')).message).toContain('by its scheme')
+  })
+
+  it('are not named where they may be the rest of a password', () => {
+    for (const url of [`db://user:1?${secret}=x@host/name`, `db://host/name?password=a&${secret}`])
+      expect(refusal(() => readUrl('it', url, { parameters: ['password'] })).message).toContain('%26')
+  })
+
+  it('reach the client as they were written, without those of other programs', () => {
+    const own = 'options=-c%20search_path%3Dshop&application_name=a+b&host=/run/postgresql'
+    const others = 'schema=public&connection_limit=1&pgbouncer=true&supa=base-pooler.x&connect_timeout=15'
+    expect(postgresSettings('it', `postgres://user@/name?${others}&${own}&sslmode=disable`)()).toEqual({
+      connectionString: `postgres://user@/name?${own}`,
+      ssl: false,
+    })
+    expect(mysql('wallet', { url: 'mysql://host/name?charset=utf8mb4&reconnect=true&connection_limit=5' }).name).toBe('wallet')
+    expect(knownOptions({ url: 'amqp://host?heartbeat=7' }).heartbeatSeconds).toBe(7)
+  })
+
+  it.each<[string, (query: string) => unknown]>([
+    ['mysql', (query) => mysql('wallet', { url: `mysql://user:${secret}@host/name?${query}` })],
+    ['postgres', (query) => postgres('stock', { url: `postgres://user:${secret}@host/name?${query}` })],
+    ['postgresLocks', (query) => postgresLocks({ url: `postgres://user:${secret}@host/name?${query}` })],
+    ['postgresQueue', (query) => postgresQueue({ url: `postgres://user:${secret}@host/name?${query}` })],
+    ['Redis', (query) => new RedisConnection({ url: `redis://user:${secret}@host?${query}` })],
+    ['RabbitMQ', (query) => knownOptions({ url: `amqp://user:${secret}@host?${query}` })],
+    ['Memcached', (query) => memcachedCache({ url: `memcached://host:11211?${query}` })],
+  ])('are refused by name where nobody knows them: %s', (_, make) => {
+    expect(refusal(() => make('sslmod=require'))).toMatchObject({
+      code: 'option-unknown',
+      message: expect.stringMatching(/'sslmod'.*Did you mean 'sslmode'/),
+    })
+  })
+
+  it('must say whether the option tls of RabbitMQ is used', () => {
+    const tls = { servername: 'broker' }
+    expect(refusal(() => knownOptions({ url: 'amqp://host', tls })).message).toContain('amqps://')
+    expect(knownOptions({ url: 'amqp://host?sslmode=disable', tls }).target.protocol).toBe('amqp')
+  })
+
+  it('show no secret in a handle that is printed', () => {
+    const query = `password=${secret}&sslpassword=${secret}&ssl={"passphrase":"${secret}"}`
+    for (const handle of [
+      postgres('stock', { url: `postgres://host/name?${query}` }),
+      mysql('wallet', { url: `mysql://host/name?${query}` }),
+    ])
+      expect(inspect(handle, { depth: null })).not.toContain(secret)
+  })
+})
