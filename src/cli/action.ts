@@ -45,8 +45,11 @@ export function report(terminal: Terminal, error: unknown): number {
 }
 
 /** A text without the passwords of the urls in it: messages of the parser repeat words of the command line. */
-export function withoutPasswords(text: string): string {
-  return text.replace(/(\w:\/\/[^\s:/@]*:)[^\s]*@/g, '$1***@').replace(/([?&]password=)[^&\s'"]*/gi, '$1***')
+export function withoutPasswords(text: string, mark = '***'): string {
+  return text
+    .replace(/(\w:\/\/[^\s:/]*:)[^\s]*@/g, `$1${mark}@`)
+    .replace(/(password\w*=)[^&\s'"]*/gi, `$1${mark}`)
+    .replace(/([?&](?:ssl|tls)=)[^&]*(?:key|passphrase)[^&]*/gi, `$1${mark}`)
 }
 
 /** The command line, or the file that it names, is not right. */

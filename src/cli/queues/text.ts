@@ -1,4 +1,5 @@
 /** Texts on a terminal: keys, ids and bodies come from whoever publishes. */
+import { withoutPasswords } from '../action.ts'
 import type { QueueFlags } from './engine.ts'
 
 /** Characters that move the cursor, change colours, or turn the direction of writing; and line breaks. */
@@ -17,7 +18,7 @@ export function shown(text: string, max: number): string {
 
 /** A command that works as it is shown: on the same queues, for the same group. Only a password is left out. */
 export function command({ url = '', schema }: QueueFlags, group: string, words: string): string {
-  const place = url === process.env['HEADRACE_QUEUE_URL'] ? '' : ` --url ${quoted(url.replace(/(:\/\/[^/@]*:)[^/@]*@/, '$1…@'))}`
+  const place = url === process.env['HEADRACE_QUEUE_URL'] ? '' : ` --url ${quoted(withoutPasswords(url, '…'))}`
   return `headrace queue ${words} --group ${group}${place}${schema === undefined ? '' : ` --schema ${schema}`}`
 }
 
