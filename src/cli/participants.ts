@@ -34,7 +34,7 @@ export interface GivenDatabases {
 export function urlOption(): Option {
   return new Option(
     '--url <name=url>',
-    "a database by its name, such as stock=postgres://…; goes before the app's own of that name",
+    "a database by its name, such as stock=postgres://… or stock=env:VARIABLE; goes before the app's own of that name",
   ).argParser(gathered)
 }
 
@@ -120,7 +120,24 @@ function splitUrl(given: string): { readonly name: string; readonly url: string 
       '--url needs the name of the database in front.',
       'Give it as the app does: --url stock=postgres://user:password@host:port/database',
     )
-  return { name, url: given.slice(place + 1) }
+  return { name, url: fromEnvironment(name, given.slice(place + 1)) }
+}
+
+/** Other users of the machine can read a command line, but not the environment. */
+function fromEnvironment(name: string, given: string): string {
+  const variable = /^env:(\w+)$/.exec(given)?.[1]
+  const url = variable === undefined ? given : (process.env[variable] ?? '')
+  if (variable === undefined || url !== '') return url
+  throw new CliError(exitCodes.usage, 'usage', `The variable ${variable} is not set.`, `Set it to the url of '${name}'.`)
+}
+
+/** `pg` reads PGPASSWORD by itself; `mysql2` does not read MYSQL_PWD, as the programs of MySQL do. */
+function withMysqlPassword(given: string): string {
+  const url = new URL(given)
+  const password = process.env['MYSQL_PWD'] ?? ''
+  if (url.password !== '' || password === '') return given
+  url.password = encodeURIComponent(password)
+  return url.href
 }
 
 async function handleOf(name: string, url: string, schema: string | undefined): Promise<ParticipantHandle> {
@@ -132,7 +149,7 @@ async function handleOf(name: string, url: string, schema: string | undefined): 
       `The url of '${name}' is none of a database on a server.`,
       'It begins with postgres:// or mysql:// (mariadb:// is the same).',
     )
-  const options = { url, ...(schema === undefined ? {} : { schema }) }
+  const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...(schema === undefined ? {} : { schema }) }
   if (engine === 'mysql') return (await loaded('mysql2', () => import('../entries/mysql.ts'))).mysql(name, options)
   return (await loaded('pg', () => import('../entries/postgres.ts'))).postgres(name, options)
 }

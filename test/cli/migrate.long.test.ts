@@ -59,6 +59,19 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect((await headrace(['tx', url])).stderr).not.toContain(secret)
   })
 
+  it('takes passwords, or whole urls, from the environment', async () => {
+    await onPostgres(stage.databaseUrl, roleWithPassword('migrate_env', secret))
+    await onMysql(stage.maria.url, `create user from_env@'%' identified by '${secret}'`, `grant select on *.* to from_env@'%'`)
+    const [stock, wallet] = [as(stage.databaseUrl, 'migrate_env', ''), as(stage.maria.url, 'from_env', '')]
+    const urls = [`stock=${stock}`, `wallet=${wallet}`, 'orders=env:ADMIN_URL'].flatMap((url) => ['--url', url])
+    const environment = { PGPASSWORD: secret, MYSQL_PWD: secret, ADMIN_URL: as(wallet, 'from_env', secret) }
+    const checked = await headrace(['migrate', '--check', '--json', ...urls], { environment })
+    expect(onlyDocument<Migration>(checked).databases.map(({ reached }) => reached)).toEqual([true, true, true])
+    expect(checked.stdout + checked.stderr).not.toContain(secret)
+    const unset = await headrace(['migrate', '--url', 'stock=env:NOT_SET'])
+    expect(unset).toMatchObject({ code: 2, stderr: expect.stringContaining('NOT_SET') })
+  })
+
   it('lets an account with the documented rights do all but migrate', async () => {
     const owner = await newDatabase('postgres')
     await onMysql(stage.maria.url, 'create database shop')

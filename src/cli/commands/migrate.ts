@@ -16,13 +16,15 @@ It needs an account that may create tables; the app itself needs much less
 (docs/postgres.md and docs/mysql.md list the rights). Migrate with the one, then
 look with the other: --check changes nothing.
 
-A password on a command line can be seen by others on the machine; one that the
-app file reads from the environment cannot.
+A password on a command line can be seen by others on the machine; one in the
+environment cannot. --url stock=env:ADMIN_URL takes the url from that variable.
+A url of --url without a password gets that of PGPASSWORD or MYSQL_PWD.
 
 Examples:
   headrace migrate app.ts
   STOCK_URL=postgres://admin@db/shop headrace migrate app.ts
   headrace migrate app.ts --url stock=postgres://admin@db/shop
+  headrace migrate app.ts --url stock=env:ADMIN_URL
   headrace migrate app.ts --check          as the account of the app
   headrace migrate app.ts --print --only stock >stock.sql
   headrace migrate --url stock=postgres://db/shop --url wallet=mysql://db/wallet

@@ -24,6 +24,9 @@ The databases are those of an app file, or are given by name: a branch carries
 the name that its database has in the app. What an app commits is decided in its
 home, a SQLite file, which is read beside a node that runs.
 
+--url stock=env:STOCK_URL takes a url from that variable, where others on the
+machine cannot see its password. PGPASSWORD and MYSQL_PWD work, too.
+
 Examples:
   headrace tx ls app.ts
   headrace tx ls --url stock=postgres://db/shop --url wallet=mysql://db/wallet
