@@ -4,9 +4,10 @@
  * these stories are for, planted into a copy of the build.
  */
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { beforeAll, describe, expect, test } from 'vitest'
 import { type CrashPointName, type QueueCrashPointName, queueCrashPointNames } from '../../src/std/crash-point.ts'
-import { type Server, serverMissing, startPostgres, startRabbitmq } from '../../src/testing/servers/index.ts'
+import { serverMissing } from '../../src/testing/servers/index.ts'
+import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import type { LoadShape } from './load.ts'
 import { planted, type Replacement } from './planted.ts'
 import type { CrashPlace } from './process.ts'
@@ -61,14 +62,13 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
     },
   )
 
-  for (const [kind, start] of Object.entries({ postgres: startPostgres, rabbitmq: startRabbitmq })) {
+  for (const [kind, newUrl] of Object.entries({ postgres: () => newDatabase('postgres'), rabbitmq: newVirtualHost })) {
     const missing = serverMissing(kind as 'postgres' | 'rabbitmq')
     describe.skipIf(missing !== null)(`in ${kind}${missing === null ? '' : ` (${missing})`}`, () => {
-      let server: Server
+      let url: string
       beforeAll(async () => {
-        server = await start()
+        url = await newUrl()
       })
-      afterAll(() => server.stop())
 
       test.for(['queue.delivered', 'queue.before-acknowledge', 'commit.after-decision'] as const)(
         '%s',
@@ -78,7 +78,7 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
             { name, visit: 1 },
             { name, visit: 2 },
           ]
-          const queue = { url: server.url, app: `crash-${stories}` }
+          const queue = { url, app: `crash-${stories}` }
           mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), queue, ...story('enqueued', deaths) }))
         },
       )

@@ -6,8 +6,9 @@ import { postgresQueue } from '../../src/queue/postgres/engine.ts'
 import { rabbitmqQueue } from '../../src/entries/rabbitmq.ts'
 import { sqliteQueue } from '../../src/queue/sqlite/engine.ts'
 import { partitionOf } from '../../src/queue/index.ts'
-import { type Server, serverMissing, startPostgres, startRabbitmq } from '../../src/testing/servers/index.ts'
+import { type Server, serverMissing, startPostgres } from '../../src/testing/servers/index.ts'
 import { afterTest, awaited, codeOf, heard, type Notes, type NotesOptions, notes, stateOf, temporaryFolder } from '../support/apps.ts'
+import { newVirtualHost } from '../support/shared-servers.ts'
 
 const partitions = 4
 const topic = 'notes.commands'
@@ -39,9 +40,8 @@ const places: Record<string, { readonly missing: string | null; readonly open: (
   rabbitmq: {
     missing: serverMissing('rabbitmq'),
     open: async () => {
-      const server = await startRabbitmq()
-      servers.push(server)
-      return () => ({ engine: () => rabbitmqQueue({ url: server.url }) })
+      const url = await newVirtualHost()
+      return () => ({ engine: () => rabbitmqQueue({ url }) })
     },
   },
 }
