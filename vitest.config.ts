@@ -10,7 +10,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { configDefaults, defineConfig } from 'vitest/config'
-import { parseCLI } from 'vitest/node'
+import { BaseSequencer, parseCLI, type TestSpecification } from 'vitest/node'
 
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 
@@ -33,6 +33,14 @@ const alias = Object.entries(entries).flatMap(([subpath, target]) =>
 const { filter, options } = parseCLI(['vitest', ...process.argv.slice(2)], { allowUnknownOptions: true })
 const namesTests = filter.length > 0 || options.testNamePattern !== undefined
 
+/** Without times of an earlier run, small files come last. This one is small and takes minutes, while the other workers would idle. */
+class InstallFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const rank = ({ moduleId }: TestSpecification): number => (moduleId.endsWith('/from-git.long.test.ts') ? 0 : 1)
+    return (await super.sort(files)).toSorted((a, b) => rank(a) - rank(b))
+  }
+}
+
 export default defineConfig({
   resolve: { alias },
   test: {
@@ -43,6 +51,7 @@ export default defineConfig({
     // Modules are loaded once for all files of a worker: half of the time of short tests is loading.
     isolate: false,
     maxWorkers: 4,
+    sequence: { sequencer: InstallFirst },
     // The first test that needs RabbitMQ waits for its start.
     testTimeout: 200_000,
     hookTimeout: 200_000,
