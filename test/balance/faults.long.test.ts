@@ -2,12 +2,13 @@
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because } from '../crash/disk.ts'
+import { rounds } from '../support/sample.ts'
 import { Fleet, Load, timeoutMs } from './fleet.ts'
 
 describe.each([
-  { program: 'haproxy', restarts: 20 },
+  { program: 'haproxy', restarts: rounds({ some: 4, all: 20 }) },
   // Each change takes it seconds.
-  { program: 'nginx', restarts: 5 },
+  { program: 'nginx', restarts: rounds({ some: 2, all: 5 }) },
 ] as const)('behind $program', ({ program, restarts }) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 

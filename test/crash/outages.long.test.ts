@@ -8,6 +8,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { pause } from '../../src/std/backoff.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
+import { sampled } from '../support/sample.ts'
 import type { Load, LoadShape } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'
 import {
@@ -115,7 +116,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       }
     }
 
-  for (const trouble of troubleNames) {
+  for (const trouble of sampled(troubleNames, 2, 'test/crash/outages.long')) {
     test(`${trouble}: nothing is lost, doubled or half written, and nothing stays in doubt`, async ({ onTestFinished }) => {
       const seed = troubleNames.indexOf(trouble) + 1
       const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
@@ -128,7 +129,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
   }
 
-  for (const trouble of troubleNames) {
+  for (const trouble of sampled(troubleNames, 2, 'test/crash/outages.long')) {
     test(`which is home, ${trouble}: nothing is lost, doubled or half written`, async ({ onTestFinished }) => {
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
       const blows: Blow[] = [20, 60].map((after) => ({ after, engine: 'postgres', trouble }))
@@ -250,10 +251,10 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
 
   const givenSeed = process.env['HEADRACE_CRASH_SEED']
   const firstSeed = givenSeed === undefined ? Date.now() % 1_000_000_000 : Number(givenSeed)
-  for (const [nth, [title, set]] of Object.entries(sets).entries()) {
+  for (const [nth, [title, set]] of sampled(Object.entries(sets), 1, 'test/crash/outages.long').entries()) {
     const seed = firstSeed + (givenSeed === undefined ? nth : 0)
     test(`in trouble at random times: ${title}`, async ({ onTestFinished }) => {
-      const again = `HEADRACE_CRASH_SEED=${seed} npm test -- test/crash/outages.long.test.ts -t '${title}'`
+      const again = `HEADRACE_CASES=all HEADRACE_CRASH_SEED=${seed} npm test -- test/crash/outages.long.test.ts -t '${title}'`
       console.info(`seed ${seed}; to tell this story again: ${again}`)
       const random = createRandom(seed)
       const places = await newPlaces(servers, set)

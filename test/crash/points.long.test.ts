@@ -5,6 +5,7 @@
 import { describe, expect, test } from 'vitest'
 import type { CrashPointName } from '../../src/std/crash-point.ts'
 import { crashPointNames } from '../../src/std/crash-point.ts'
+import { sampled } from '../support/sample.ts'
 import type { LoadShape } from './load.ts'
 import { type Life, mustHold, tell } from './story.ts'
 import { temporaryFolder } from './world.ts'
@@ -63,8 +64,17 @@ test('every crash point has its place here', () => {
   for (const name of crashPointNames) expect(cases.filter((each) => each.name === name).length, name).toBeGreaterThan(0)
 })
 
+/** No point is left out of a run. */
+const tried = crashPointNames.flatMap((point) =>
+  sampled(
+    cases.filter(({ name }) => name === point),
+    2,
+    'test/crash/points.long',
+  ),
+)
+
 describe.concurrent('a process killed at a crash point loses, doubles and halves nothing', () => {
-  test.for(cases)('$name, visit $visit, $mode', async ({ name, visit, mode }, { onTestFinished }) => {
+  test.for(tried)('$name, visit $visit, $mode', async ({ name, visit, mode }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     mustHold(await tell({ dataDir, seed: visit, ...modes[mode], lives: livesTo(name, visit) }))
   })

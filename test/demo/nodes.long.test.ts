@@ -34,7 +34,7 @@ describe.skipIf(missing !== null)(
 
     const balancers = ['haproxy', 'nginx'].filter((program) => serverMissing(program as 'haproxy') === null)
     // Balancers by themselves: test/balance/faults.long.test.ts
-    it.each(sampled(['', ...balancers], 2, 'test/demo/nodes.long'))(
+    it.each(sampled(['', ...balancers], 1, 'test/demo/nodes.long'))(
       'fails no request while each node is restarted (balancer: %s)',
       async (balancer) => {
         const ended = await sell('--kill', '0', '--rolling-restart', ...(balancer === '' ? [] : ['--balancer', balancer]))

@@ -2,6 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { headrace, onlyDocument } from '../cli/headrace.ts'
+import { sampled } from '../support/sample.ts'
 
 interface Sale {
   readonly ok: boolean
@@ -15,11 +16,12 @@ const sell = (...more: string[]) =>
   headrace(['demo', 'flash-sale', '--orders', '1500', '--buyers', '100', '--seed', '12', '--once', '--json', ...more])
 
 describe('headrace demo flash-sale --queue', () => {
-  for (const [queue, kills, queueKills, missing] of [
+  const cases = [
     ['sqlite', '2', '0', null],
     ['postgres', '1', '2', serverMissing('postgres')],
     ['rabbitmq', '1', '2', serverMissing('rabbitmq')],
-  ] as const) {
+  ] as const
+  for (const [queue, kills, queueKills, missing] of sampled(cases, 1, 'test/demo/queue.long')) {
     it.skipIf(missing !== null)(
       `adds up through ${queue} while the node is killed ${kills} times and the queue ${queueKills} times${missing === null ? '' : ` (${missing})`}`,
       // A broker that is killed takes its time to start, beside those of other tests.

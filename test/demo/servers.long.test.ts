@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type Server, serverMissing, startPostgres } from '../../src/testing/servers/index.ts'
 import { headrace, onlyDocument } from '../cli/headrace.ts'
+import { sampled } from '../support/sample.ts'
 
 interface Sale {
   readonly ok: boolean
@@ -17,20 +18,24 @@ const sell = (...more: string[]) =>
   headrace(['demo', 'flash-sale', '--orders', '1500', '--buyers', '100', '--seed', '11', '--once', '--json', ...more])
 
 describe.skipIf(missing !== null)(`headrace demo flash-sale --databases${missing === null ? '' : ` (${missing})`}`, () => {
-  it.each([
+  const cases = [
     ['postgres,mariadb', '2', '3'],
     ['postgres,sqlite', '2', '1'],
     ['mariadb', '1', '1'],
     ['sqlite,postgres,mariadb', '1', '2'],
-  ])('adds up over %s while the node is killed %s times and the databases %s times', async (databases, kills, databaseKills) => {
-    const ended = await sell('--databases', databases, '--kill', kills, '--kill-databases', databaseKills)
-    const sale = onlyDocument<Sale>(ended)
-    expect(sale.checks.filter((check) => !check.ok)).toEqual([])
-    expect(sale.checks.map(({ name }) => name)).toContain('nothing left in doubt')
-    expect(sale).toMatchObject({ ok: true, kills: Number(kills), databaseKills: Number(databaseKills) })
-    expect(sale.accepted).toBeGreaterThan(0)
-    expect(ended.code).toBe(0)
-  })
+  ] as const
+  it.each(sampled(cases, 1, 'test/demo/servers.long'))(
+    'adds up over %s while the node is killed %s times and the databases %s times',
+    async (databases, kills, databaseKills) => {
+      const ended = await sell('--databases', databases, '--kill', kills, '--kill-databases', databaseKills)
+      const sale = onlyDocument<Sale>(ended)
+      expect(sale.checks.filter((check) => !check.ok)).toEqual([])
+      expect(sale.checks.map(({ name }) => name)).toContain('nothing left in doubt')
+      expect(sale).toMatchObject({ ok: true, kills: Number(kills), databaseKills: Number(databaseKills) })
+      expect(sale.accepted).toBeGreaterThan(0)
+      expect(ended.code).toBe(0)
+    },
+  )
 
   describe('at a url', () => {
     let server: Server

@@ -1,10 +1,11 @@
 /** What may happen to the nodes on one home while callers write and read through all of them. */
 import { once } from 'node:events'
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../src/testing/servers/index.ts'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because } from '../crash/disk.ts'
 import { partsOf } from '../node/processes.ts'
 import { sampled } from '../support/sample.ts'
+import { newVirtualHost } from '../support/shared-servers.ts'
 import { Group, type GroupOptions } from './group.ts'
 
 const missing = serverMissing('postgres')
@@ -77,9 +78,9 @@ const wrongs: Readonly<Record<string, (of: Group) => Promise<unknown>>> = {
 
 describe.skipIf(missing !== null)(
   `three nodes lose and double nothing, and show nothing old, when${because(missing)}`,
-  { timeout: 180_000 },
+  { timeout: 300_000 },
   () => {
-    for (const [what, wrong] of Object.entries(wrongs)) {
+    for (const [what, wrong] of sampled(Object.entries(wrongs), 3, 'test/nodes/faults.long')) {
       it(what, async () => {
         const nodes = await group()
         const written = await nodes.write(() => wrong(nodes))
@@ -89,16 +90,9 @@ describe.skipIf(missing !== null)(
 
     const noBroker = serverMissing('rabbitmq')
     describe.skipIf(noBroker !== null)(`their commands come through RabbitMQ, and${because(noBroker)}`, () => {
-      let server: RabbitmqServer
-      beforeAll(async () => {
-        server = await startRabbitmq({ virtualHosts: Object.keys(wrongs).map((_, place) => `nodes-${place}`) })
-      })
-      afterAll(() => server.stop())
-
-      const all = Object.entries(wrongs).map(([what, wrong], place) => ({ what, wrong, place }))
-      for (const { what, wrong, place } of sampled(all, 4, 'test/nodes/faults.long')) {
+      for (const [what, wrong] of sampled(Object.entries(wrongs), 1, 'test/nodes/faults.long')) {
         it(what, async () => {
-          const nodes = await group({ queue: `${server.url}/nodes-${place}` })
+          const nodes = await group({ queue: await newVirtualHost() })
           const written = await nodes.write(() => wrong(nodes))
           expect(await nodes.faults(written)).toEqual([])
         })

@@ -2,6 +2,7 @@
 import { execFile } from 'node:child_process'
 import path from 'node:path'
 import { beforeAll, expect, test } from 'vitest'
+import { rounds, sampled } from '../support/sample.ts'
 import { findPlanted } from './planted.ts'
 
 const root = path.join(import.meta.dirname, '../..')
@@ -26,25 +27,27 @@ test('a seed gives the same history in another process', async () => {
   expect(second).toBe(first)
 })
 
+const histories = rounds({ some: 60, all: 120 })
+
 // Under a minute where the machine has nothing else to do.
-test('every promise holds in each of 120 histories', { timeout: 600_000 }, async () => {
-  const output = await simulate('--seeds', '120', '--seconds', '20')
-  expect(output).toContain('Histories: 120, with a violation: 0.')
+test(`every promise holds in each of ${histories} histories`, { timeout: 600_000 }, async () => {
+  const output = await simulate('--seeds', String(histories), '--seconds', '20')
+  expect(output).toContain(`Histories: ${histories}, with a violation: 0.`)
 })
 
 // A sample: `npm run simulate -- planted` looks for all.
-test.each(['once', 'all-or-none', 'no-surprise'])("a fault that breaks the rule '%s' is found", async (rule) => {
+const rules = ['once', 'all-or-none', 'no-surprise']
+const beyondOneDatabase = ['redo@two-files', 'vote@two-servers', 'told+events', 'undo+sagas']
+
+test.each(sampled(rules, 1, 'test/simulation/simulation.long'))("a fault that breaks the rule '%s' is found", async (rule) => {
   const { violation, output } = await findPlanted(root, rule, ['--seeds', '20', '--seconds', '20'])
   expect(violation, output).toContain(`violates '${rule}'`)
 })
 
-test.each(['redo@two-files', 'vote@two-servers', 'told+events', 'undo+sagas'])(
-  "a fault beyond one database is found: '%s'",
-  async (name) => {
-    const { violation, output } = await findPlanted(root, name, ['--seeds', '20', '--seconds', '20'])
-    expect(violation, output).not.toBeNull()
-  },
-)
+test.each(sampled(beyondOneDatabase, 1, 'test/simulation/simulation.long'))("a fault beyond one database is found: '%s'", async (name) => {
+  const { violation, output } = await findPlanted(root, name, ['--seeds', '20', '--seconds', '20'])
+  expect(violation, output).not.toBeNull()
+})
 
 test('a violation is shrunk to the few faults and requests that it needs', async () => {
   const { output } = await findPlanted(root, 'one-owner', ['--seeds', '20', '--seconds', '20', '--tries', '25'])

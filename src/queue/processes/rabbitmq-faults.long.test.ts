@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { sampled } from '../../../test/support/sample.ts'
 import { pause } from '../../std/backoff.ts'
 import { listen } from '../../std/diagnostics.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
@@ -186,10 +187,11 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(firsts(await takenUpTo(await granted(topic), 25))).toEqual(upTo(25))
   }, 60_000)
 
-  it.for([
+  const alarms = [
     { what: 'memory', raise: ['set_vm_memory_high_watermark', '0.0000001'], clear: ['set_vm_memory_high_watermark', 'absolute', '1GB'] },
     { what: 'disk', raise: ['set_disk_free_limit', '1000000GB'], clear: ['set_disk_free_limit', '50MB'] },
-  ])(
+  ]
+  it.for(sampled(alarms, 1, 'src/queue/processes/rabbitmq-faults.long'))(
     'shows a $what alarm, bounds publishing while it lasts, lets consumers go on, and then goes on by itself',
     async ({ what, raise, clear }) => {
       const { engine } = await newClient(server, { timeoutMs: 100_000 })
@@ -254,10 +256,11 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(again).toEqual(upTo(20).slice(again[0]))
   })
 
-  for (const [how, hard] of [
+  const ends = [
     ['stopped gently', false],
     ['killed with SIGKILL', true],
-  ] as const) {
+  ] as const
+  for (const [how, hard] of sampled(ends, 1, 'src/queue/processes/rabbitmq-faults.long')) {
     it(`keeps what was confirmed, in order, when the broker is ${how} under load`, async () => {
       const { engine } = await newClient(server, { timeoutMs: 5_000 })
       const topic = await declare(engine, newTopic())

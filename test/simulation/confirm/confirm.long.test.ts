@@ -9,6 +9,7 @@ import { expect, test } from 'vitest'
 import { migrationSql } from '../../../src/databases/postgres/own-tables.ts'
 import { postgresQueueSql } from '../../../src/queue/postgres/sql.ts'
 import { serverMissing, startPostgres } from '../../../src/testing/servers/index.ts'
+import { sampled } from '../../support/sample.ts'
 import { clock, inHistory, Replay } from './replay.ts'
 
 const root = path.join(import.meta.dirname, '../../..')
@@ -45,26 +46,31 @@ async function databases(admin: pg.Client, url: string): Promise<Record<string, 
   return urls
 }
 
-test.skipIf(serverMissing('postgres') !== null).each([
+const histories = [
   ['one-server', 'none', 1],
   ['two-servers', 'none', 2],
   ['file-and-server', 'none', 3],
   ['one-server', 'queue', 30],
   ['one-server', 'events', 32],
-])('a real PostgreSQL answers as the simulated one: %s, beside it %s, seed %i', async (layout, beside, seed) => {
-  const { heard, violations } = await recorded(String(seed), layout, beside)
-  expect(violations).toEqual([])
-  // Without a look for circles: time is that of the history.
-  const server = await startPostgres({ args: ['-c', 'deadlock_timeout=10min'], maxConnections: 300 })
-  const admin = new pg.Client({ connectionString: server.url })
-  await admin.connect()
-  try {
-    const replay = new Replay(await databases(admin, server.url), admin)
-    await replay.run(heard)
-    expect(replay.differences.slice(0, 5).join('\n\n')).toBe('')
-    expect(replay.answers).toBeGreaterThan(100)
-  } finally {
-    await admin.end()
-    await server.stop()
-  }
-})
+] as const
+
+test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 2, 'test/simulation/confirm'))(
+  'a real PostgreSQL answers as the simulated one: %s, beside it %s, seed %i',
+  async (layout, beside, seed) => {
+    const { heard, violations } = await recorded(String(seed), layout, beside)
+    expect(violations).toEqual([])
+    // Without a look for circles: time is that of the history.
+    const server = await startPostgres({ args: ['-c', 'deadlock_timeout=10min'], maxConnections: 300 })
+    const admin = new pg.Client({ connectionString: server.url })
+    await admin.connect()
+    try {
+      const replay = new Replay(await databases(admin, server.url), admin)
+      await replay.run(heard)
+      expect(replay.differences.slice(0, 5).join('\n\n')).toBe('')
+      expect(replay.answers).toBeGreaterThan(100)
+    } finally {
+      await admin.end()
+      await server.stop()
+    }
+  },
+)
