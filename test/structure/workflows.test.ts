@@ -1,0 +1,57 @@
+import { describe, expect, test } from 'vitest'
+import { parse } from 'yaml'
+import { filesOf } from './tree.ts'
+
+interface Step {
+  readonly uses?: string
+  readonly run?: string
+  readonly with?: Readonly<Record<string, unknown>>
+}
+
+interface Job {
+  readonly needs?: string | readonly string[]
+  readonly permissions?: unknown
+  readonly steps?: readonly Step[]
+}
+
+const workflows = filesOf('.github/workflows').map(({ name, text }) => ({
+  name,
+  text,
+  ...(parse(text) as { readonly permissions?: unknown; readonly jobs: Readonly<Record<string, Job>> }),
+}))
+const jobs = workflows.flatMap((workflow) => Object.entries(workflow.jobs).map(([name, job]) => ({ name, ...job })))
+
+describe.each(workflows)('$name', ({ text, permissions, jobs: own }) => {
+  test('pins each action by its commit, with the version beside it', () => {
+    const actions = [...text.matchAll(/\buses: *(?!\.\/)(\S.*)/g)].map(([, action]) => action ?? '')
+    expect(actions).not.toEqual([])
+    expect(actions.filter((action) => !/^[\w/-]+@[0-9a-f]{40} # v\d+\.\d+\.\d+$/.test(action))).toEqual([])
+  })
+
+  test('lets its jobs only read, and leaves no credentials in a checkout', () => {
+    expect(permissions).toEqual({ contents: 'read' })
+    expect(text).not.toMatch(/\bsecrets\b/)
+    const checkouts = Object.values(own).flatMap(({ steps = [] }) => steps.filter(({ uses }) => uses?.startsWith('actions/checkout@')))
+    expect(checkouts.map((step) => step.with?.['persist-credentials'])).toEqual(checkouts.map(() => false))
+  })
+})
+
+describe('the job that publishes', () => {
+  const { steps = [], needs } = jobs.find(({ name }) => name === 'publish') ?? {}
+
+  test('is the only one with a right of its own, and comes after the tests', () => {
+    const entitled = jobs.flatMap(({ name, permissions }) => (permissions === undefined ? [] : [[name, permissions]]))
+    expect(entitled).toEqual([['publish', { 'id-token': 'write' }]])
+    expect(needs).toEqual(['test', 'pack'])
+  })
+
+  test('checks nothing out, installs nothing, and runs no script', () => {
+    expect(steps.map(({ uses, run }) => uses?.split('@')[0] ?? run)).toEqual([
+      'actions/setup-node',
+      'actions/download-artifact',
+      expect.stringMatching(/^npm publish "\.\/packed\/\S+\.tgz" --provenance --ignore-scripts --registry https:\/\/registry\.npmjs\.org$/),
+    ])
+    expect(steps[0]?.with).toMatchObject({ 'package-manager-cache': false })
+    expect(steps[1]?.with).toMatchObject({ path: 'packed' })
+  })
+})
