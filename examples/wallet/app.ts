@@ -2,7 +2,8 @@
  * A wallet for everybody. Who is calling decides whose money moves: no input
  * names the sender, so nobody can spend for somebody else.
  *
- *   SECRET=… npx headrace start examples/wallet/app.ts
+ *   export SECRET=$(openssl rand -hex 32)
+ *   npx headrace start examples/wallet/app.ts
  *
  * Amounts are whole cents.
  */
@@ -11,7 +12,9 @@ import { accept, command, defineApp, type IdentifyOptions, query, reject } from 
 import { sqlite } from 'headrace/sqlite'
 import { z } from 'zod'
 
-const secret = process.env['SECRET'] ?? 'only for trying it'
+// Whoever knows the secret can be the bank, so it has no default.
+const secret = process.env['SECRET'] ?? ''
+if (secret.length < 32) throw new Error('SECRET must have at least 32 characters: export SECRET=$(openssl rand -hex 32)')
 
 /** A token is a name with a signature that only this app can make. Yours may be a JSON Web Token, or the cookie of a session. */
 export const tokenFor = (user: string): string => `${user}.${createHmac('sha256', secret).update(user).digest('base64url')}`

@@ -1,14 +1,25 @@
 /** The example in which who is calling decides whose money moves, served as its README says. */
+import { execFileSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { tokenFor } from '../../examples/wallet/app.ts'
 import { headrace, type Node, post, startNode, temporaryFolder, wallet } from '../cli/headrace.ts'
 
 const folder = temporaryFolder()
+const readme = readFileSync(join(wallet, '../README.md'), 'utf8').split('\n')
 let node: Node
 
+/** Runs the lines of the README that match, and then a line of ours. */
+const shell = (lines: RegExp, last: string): string =>
+  execFileSync('sh', ['-ec', [...readme.filter((line) => lines.test(line)), last].join('\n')], {
+    cwd: folder.path,
+    encoding: 'utf8',
+  }).trim()
+const tokenFor = (user: string): string => shell(/^\. |^token\(\)/, `token ${user}`)
+
 beforeAll(async () => {
-  node = await startNode(wallet, join(folder.path, 'data'))
+  const environment = { SECRET: shell(/\.env\.wallet/, 'printenv SECRET') }
+  node = await startNode(wallet, join(folder.path, 'data'), [], { environment })
 })
 afterAll(async () => {
   await node.stop()
@@ -29,6 +40,12 @@ it('lets everybody spend their own money, and nobody that of others', async () =
   ])
   expect(sent.map(({ body }) => body['code'] ?? body['result'])).toEqual(['no-such-wallet', 'id-reused', { left: 450 }])
   expect(await Promise.all([left('ann'), left('bob')])).toEqual([{ cents: 550 }, { cents: 450 }])
+})
+
+it.each(['', 'short'])('does not start with the secret %j, and says how to make one', async (secret) => {
+  const words = ['start', wallet, '--port', '0', '--data', join(folder.path, 'unused')]
+  const ended = await headrace(words, { environment: { SECRET: secret }, timeoutMs: 20_000 })
+  expect(ended).toMatchObject({ code: 2, stderr: expect.stringContaining('openssl rand') })
 })
 
 it('refuses whoever has no token, a forged one, or no right', async () => {
