@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { withoutPasswords } from './action.ts'
-import { command } from './queues/text.ts'
+import { command } from './queues/command.ts'
 
 it.each([
   'postgres://app:hunter2@db/shop',
@@ -12,7 +12,7 @@ it.each([
   'host=db password=hunter2',
 ])('no message and no proposed command shows the password of %s', (url) => {
   expect(withoutPasswords(`unknown option '--ulr=${url}'`)).not.toContain('hunter2')
-  expect(command({ url }, 'mail', 'redrive')).not.toContain('hunter2')
+  expect(command({ url }, 'mail', ['redrive'])).not.toContain('hunter2')
 })
 
 it('a url without a password is shown whole', () => {

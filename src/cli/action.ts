@@ -1,9 +1,11 @@
 /** Runs the action of a command: gives it a terminal, turns what it throws into a message and an exit code. */
 import type { Command } from 'commander'
+import { showCrashes } from '../node/crash.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage, isInstance, textFieldOf } from '../std/thrown.ts'
+import { shownLines } from '../std/shown.ts'
 import { CliError, exitCodes } from './exit.ts'
-import { createTerminal, type Terminal } from './terminal.ts'
+import { createTerminal, noteTrouble, type Terminal } from './terminal.ts'
 
 export interface Invocation<Options> {
   readonly terminal: Terminal
@@ -18,6 +20,7 @@ export type Action<Options> = (invocation: Invocation<Options>) => Promise<numbe
 /** Makes an action of commander from one of ours. The process ends with the exit code, whatever handles are still open. */
 export function act<Options>(action: Action<Options>): (...given: unknown[]) => Promise<void> {
   return async (...given) => {
+    showCrashes()
     const command = given.at(-1) as Command
     const options = command.optsWithGlobals() as Options & { json?: boolean }
     const terminal = createTerminal(options.json === true)
@@ -39,8 +42,8 @@ export function report(terminal: Terminal, error: unknown): number {
   const message = withoutPasswords(shownMessage)
   const hint = shownHint === undefined ? undefined : withoutPasswords(shownHint)
   terminal.document({ error: { code, message, ...(hint === undefined ? {} : { hint }) } })
-  terminal.note(`${terminal.style('red', 'error')}: ${message}`)
-  if (hint !== undefined) terminal.note(hint)
+  noteTrouble(terminal, 'error', message)
+  for (const line of hint === undefined ? [] : shownLines(hint)) terminal.note(line)
   return exitCode
 }
 

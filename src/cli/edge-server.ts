@@ -6,6 +6,7 @@ import type { Served } from '../edge/contract.ts'
 import { edgeTable, serverTable } from '../edge/options.ts'
 import { type RunningServer, type ServeOptions, serveWithKey } from '../edge/serve.ts'
 import { CliError, exitCodes } from './exit.ts'
+import { shownLogHooks } from '../std/shown.ts'
 import { givenLimits } from './flags.ts'
 import { createLog, type LogLevel, logLevels } from './log.ts'
 import { createTerminal } from './terminal.ts'
@@ -25,7 +26,7 @@ const { port: _port, ...serverLimits } = serverTable
 
 export function logOf({ json = false, logLevel }: ServerFlags): FastifyBaseLogger {
   const level = logLevel ?? logLevels.find((known) => known === process.env['HEADRACE_LOG_LEVEL']) ?? (json ? 'info' : 'warn')
-  return json ? pino({ level }) : createLog(createTerminal(json), level)
+  return json ? pino({ level, hooks: shownLogHooks }) : createLog(createTerminal(json), level)
 }
 
 /** Throws 'usage'. */

@@ -1,5 +1,6 @@
 /** What to try on a node that has just started: lines that can be copied into a shell. */
 import type { AppDescription } from '../link/contract.ts'
+import { shellWord } from '../std/shell.ts'
 import { sampleOf } from './sample.ts'
 
 /** The part of an OpenAPI description that is read here. */
@@ -23,7 +24,7 @@ export function invitation(
   if (query !== undefined) {
     const parameters = Object.entries(sample(query) ?? {}).map(([name, value]): [string, string] => [name, String(value)])
     const search = new URLSearchParams(parameters).toString()
-    lines.push(`curl ${shellQuoted(`${url}/queries/${query}${search === '' ? '' : `?${search}`}`)}${who}`)
+    lines.push(`curl ${shellWord(`${url}/queries/${query}${search === '' ? '' : `?${search}`}`)}${who}`)
   }
   lines.push(`curl ${operationsUrl}/openapi.json`)
   return lines
@@ -35,10 +36,6 @@ export function sending(url: string, command: string, id: string, input: string,
     `curl ${url}/commands/${command} \\`,
     `  -H 'Idempotency-Key: ${id}' -H 'Content-Type: application/json' \\`,
     ...(who === '' ? [] : [` ${who} \\`]),
-    `  -d ${shellQuoted(input)}`,
+    `  -d ${shellWord(input)}`,
   ]
-}
-
-export function shellQuoted(text: string): string {
-  return `'${text.replaceAll("'", `'\\''`)}'`
 }

@@ -1,7 +1,7 @@
 /** The log of `start` for people: a line per event on standard error, in the interface that Fastify asks of a logger. */
 import type { FastifyBaseLogger } from 'fastify'
 import { errorMessage, isError } from '../std/thrown.ts'
-import type { Terminal } from './terminal.ts'
+import { shortened, type Terminal } from './terminal.ts'
 
 export const logLevels = ['fatal', 'error', 'warn', 'info', 'debug', 'trace', 'silent'] as const
 export type LogLevel = (typeof logLevels)[number]
@@ -48,7 +48,5 @@ function fieldsText(fields: object): string {
 
 function fieldText(value: unknown): string {
   const text = isError(value) ? errorMessage(value) : typeof value === 'string' ? value : JSON.stringify(value)
-  const short = text === undefined || text.length <= fieldLengthMax ? String(text) : `${text.slice(0, fieldLengthMax)}…`
-  // Keys and ids are chosen by callers: they begin no line of their own, and give the terminal no orders.
-  return short.replace(/\p{Cc}/gu, (control) => `\\x${control.charCodeAt(0).toString(16).padStart(2, '0')}`)
+  return shortened(String(text), fieldLengthMax)
 }

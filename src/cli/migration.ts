@@ -99,7 +99,7 @@ async function print(
   terminal.document({ databases, skipped })
   for (const { name, engine, sql } of terminal.json ? [] : databases) {
     terminal.print(`-- ${name} (${engine})`)
-    terminal.print(sql)
+    terminal.verbatim(sql)
   }
   for (const { name, engine } of skipped) terminal.note(`${name}  ${skippedWords(engine)}`)
   return exitCodes.ok

@@ -1,5 +1,5 @@
 /** A line that shows how far a run is: drawn in place on a terminal, now and then a new one elsewhere. Always on standard error. */
-import { count, duration, type Terminal, widthOf } from './terminal.ts'
+import { count, duration, rendered, type Terminal, widthOf } from './terminal.ts'
 
 export interface ProgressState {
   readonly done: number
@@ -47,7 +47,7 @@ export function showProgress(terminal: Terminal, label: string, total: number | 
     const state = read()
     if (!terminal.live) return terminal.note(line(state))
     const { lines = [] } = state
-    process.stderr.write(`${[line(state), ...lines].map((each) => again + each).join('\n')}${wrapped}${up(lines.length)}`)
+    process.stderr.write(`${[line(state), ...lines].map((each) => again + rendered(each)).join('\n')}${wrapped}${up(lines.length)}`)
   }
   const timer = setInterval(draw, terminal.live ? drawMs : lineMs)
   return {

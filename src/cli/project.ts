@@ -8,8 +8,8 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { basename, join, relative, resolve } from 'node:path'
 import { packageRoot, version } from '../node/package.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { shellWord } from '../std/shell.ts'
 import { CliError, exitCodes } from './exit.ts'
-import { shellQuoted } from './invitation.ts'
 import { table, type Terminal } from './terminal.ts'
 
 export interface ProjectFlags {
@@ -59,10 +59,11 @@ export function make(terminal: Terminal, { database, install }: ProjectFlags, gi
   }
 
   terminal.document({ name, folder, database, installed: install, files: [...files.keys(), ...(packed === null ? [] : [packed])].sort() })
-  terminal.print(`${terminal.style('bold', name)} is made. Next:\n`)
+  terminal.print(`${terminal.style('bold', name)} is made. Next:`)
+  terminal.print()
   const way = relative('.', folder)
   const steps = [
-    ...(way === '' ? [] : [[`cd ${/^[\w./][\w./-]*$/.test(way) ? way : shellQuoted(folder)}`]]),
+    ...(way === '' ? [] : [[`cd ${/^[\w./][\w./-]*$/.test(way) ? way : shellWord(folder)}`]]),
     ...(install ? [] : [['npm install']]),
     ['npm test'],
     ...(database === 'postgres' ? [[`export DATABASE_URL=postgres://user:password@localhost/${name}`]] : []),

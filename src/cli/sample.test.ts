@@ -1,7 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { inputSchema } from '../app/openapi.ts'
-import { shellQuoted } from './invitation.ts'
 import { sampleOf } from './sample.ts'
 
 describe('a sample input', () => {
@@ -37,11 +36,5 @@ describe('a sample input', () => {
     tree['properties'] = { child: tree }
     expect(JSON.stringify(sampleOf(tree))).toContain('null')
     expect(sampleOf(undefined)).toBe(null)
-  })
-})
-
-describe('text for a shell', () => {
-  it('is one word, whatever it holds', () => {
-    expect(shellQuoted(`it's "x" $y`)).toBe(`'it'\\''s "x" $y'`)
   })
 })

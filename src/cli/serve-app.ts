@@ -18,7 +18,7 @@ import { exitCodes } from './exit.ts'
 import { givenLimits } from './flags.ts'
 import { type InputSchemas, invitation } from './invitation.ts'
 import { version } from '../node/package.ts'
-import { counted, duration, table, type Terminal } from './terminal.ts'
+import { counted, duration, noteTrouble, table, type Terminal } from './terminal.ts'
 import { watched } from './watch/watched.ts'
 
 export interface StartOptions extends ServerFlags {
@@ -61,7 +61,7 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
 
   const reason = await Promise.race([end.first, node.failure])
   terminal.document({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
-  if (typeof reason !== 'string') terminal.note(`${terminal.style('red', 'error')}: ${reason.message}`)
+  if (typeof reason !== 'string') noteTrouble(terminal, 'error', reason.message)
   else if (watched === null) terminal.note(terminal.style('dim', `${reason}: finishing what is in flight; a second signal stops at once`))
   const stopped = await Promise.race([door.close().then(() => true), end.second.then(() => false)])
   terminal.document({ event: 'stopped', graceful: stopped })

@@ -1,5 +1,17 @@
 import { describe, expect, it } from 'vitest'
-import { amount, bytes, count, counted, createTerminal, duration, percent, table, type TerminalStreams, widthOf } from './terminal.ts'
+import {
+  amount,
+  bytes,
+  count,
+  counted,
+  createTerminal,
+  duration,
+  percent,
+  shortened,
+  table,
+  type TerminalStreams,
+  widthOf,
+} from './terminal.ts'
 
 function streams(isTTY: boolean, environment: Record<string, string> = {}): TerminalStreams & { out: string; err: string } {
   const written = { out: '', err: '' }
@@ -18,11 +30,37 @@ function streams(isTTY: boolean, environment: Record<string, string> = {}): Term
 
 describe('the terminal', () => {
   it('shows colours on a terminal only, and never with NO_COLOR or TERM=dumb', () => {
-    expect(createTerminal(false, streams(true)).style('red', 'x')).toBe('\u001b[31mx\u001b[39m')
-    expect(createTerminal(false, streams(false)).style('red', 'x')).toBe('x')
-    expect(createTerminal(false, streams(true, { NO_COLOR: '1' })).style('red', 'x')).toBe('x')
-    expect(createTerminal(false, streams(true, { NO_COLOR: '' })).style('red', 'x')).toBe('\u001b[31mx\u001b[39m')
-    expect(createTerminal(false, streams(true, { TERM: 'dumb' })).style('red', 'x')).toBe('x')
+    const red = (written: ReturnType<typeof streams>): string => {
+      const terminal = createTerminal(false, written)
+      terminal.print(terminal.style('red', 'x'))
+      return written.out
+    }
+    expect(red(streams(true))).toBe('\u001b[31mx\u001b[39m\n')
+    expect(red(streams(false))).toBe('x\n')
+    expect(red(streams(true, { NO_COLOR: '1' }))).toBe('x\n')
+    expect(red(streams(true, { NO_COLOR: '' }))).toBe('\u001b[31mx\u001b[39m\n')
+    expect(red(streams(true, { TERM: 'dumb' }))).toBe('x\n')
+  })
+
+  it('takes no colour and no line from a text, though it has colours itself', () => {
+    const written = streams(true)
+    const terminal = createTerminal(false, written)
+    terminal.print(terminal.style('red', 'a\u001b[39m\n'))
+    terminal.note('\u001b[32mb\r')
+    expect(written.out).toBe('\u001b[31ma\\u001b[39m\\n\u001b[39m\n')
+    expect(written.err).toBe('\\u001b[32mb\\r\n')
+  })
+
+  it('aligns columns with escapes, accents and wide letters in them', () => {
+    const lines = table(['a\n', 'e\u0301', '東京', '🙂', 'abcde'].map((cell) => [cell, '|']))
+    expect(lines).toEqual(['  a\\n    |', '  e\u0301      |', '  東京   |', '  🙂     |', '  abcde  |'])
+  })
+
+  it('cuts a long text, and says so', () => {
+    expect(shortened('x'.repeat(50), 10)).toBe(`${'x'.repeat(9)}…`)
+    expect(shortened('x'.repeat(10), 10)).toBe('x'.repeat(10))
+    expect(shortened('🙂'.repeat(50), 4)).toBe('🙂🙂🙂…')
+    expect([...shortened('\u0000'.repeat(5_000_000), 10)]).toHaveLength(10)
   })
 
   it('keeps standard output for JSON with --json, and for results without it', () => {

@@ -5,18 +5,31 @@
  * goes to standard error. Without it, results go to standard output and what
  * passes by (progress, notices) to standard error. Colours appear only on a
  * terminal, never with NO_COLOR (https://no-color.org) or TERM=dumb.
+ *
+ * Every line is taken for foreign text (`std/shown.ts`), so no command has to
+ * think of it. Until it is written, a colour is a mark that only this process knows.
  */
-import { stripVTControlCharacters } from 'node:util'
+import { randomUUID } from 'node:crypto'
+import { shown, shownLines } from '../std/shown.ts'
 
 export type Style = 'bold' | 'dim' | 'red' | 'green' | 'yellow' | 'cyan'
 
-const sequences: Readonly<Record<Style, readonly [string, string]>> = {
-  bold: ['\u001b[1m', '\u001b[22m'],
-  dim: ['\u001b[2m', '\u001b[22m'],
-  red: ['\u001b[31m', '\u001b[39m'],
-  green: ['\u001b[32m', '\u001b[39m'],
-  yellow: ['\u001b[33m', '\u001b[39m'],
-  cyan: ['\u001b[36m', '\u001b[39m'],
+/** The numbers by which a terminal begins and ends each style. */
+const codes: Readonly<Record<Style, readonly [number, number]>> = {
+  bold: [1, 22],
+  dim: [2, 22],
+  red: [31, 39],
+  green: [32, 39],
+  yellow: [33, 39],
+  cyan: [36, 39],
+}
+
+const markName = randomUUID()
+const marks = new RegExp(`<${markName}:(\\d+)>`, 'g')
+
+/** A line as it is written: with its colours, and with no other order to the terminal. */
+export function rendered(line: string): string {
+  return shown(line).replace(marks, '\u001b[$1m')
 }
 
 export interface Terminal {
@@ -28,8 +41,11 @@ export interface Terminal {
   print(line?: string): void
   /** A line that passes by: progress, notices. */
   note(line: string): void
+  /** Text for another program, such as SQL, byte for byte. Nothing in it may come from callers. */
+  verbatim(text: string): void
   /** One JSON document on a line of standard output; only with --json. */
   document(value: unknown): void
+  /** Only for `print`, `note` and `table`. */
   style(style: Style, text: string): string
 }
 
@@ -50,18 +66,39 @@ export function createTerminal(
     json,
     live: stderr.isTTY === true,
     columns: results.columns ?? 100,
-    print: (line = '') => void results.write(`${line}\n`),
-    note: (line) => void stderr.write(`${line}\n`),
+    print: (line = '') => void results.write(`${rendered(line)}\n`),
+    note: (line) => void stderr.write(`${rendered(line)}\n`),
+    verbatim: (text) => void results.write(`${text}\n`),
     document(value) {
-      if (json) stdout.write(`${JSON.stringify(value)}\n`)
+      if (json) stdout.write(`${shown(JSON.stringify(value))}\n`)
     },
-    style: (style, text) => (coloured ? sequences[style].join(text) : text),
+    style: (style, text) => (coloured ? codes[style].map((code) => `<${markName}:${code}>`).join(text) : text),
   }
 }
 
-/** How many columns a text takes; colours take none. */
+/** Notes an error or a warning, whose message may have lines: a stack, or what another program said. */
+export function noteTrouble(terminal: Terminal, kind: 'error' | 'warning', message: string): void {
+  const [first, ...more] = shownLines(message)
+  terminal.note(`${terminal.style(kind === 'error' ? 'red' : 'yellow', kind)}: ${first}`)
+  for (const line of more) terminal.note(line)
+}
+
+/** Accents and joiners take no column; East Asian letters and emoji take two. */
+const widthless = /[\p{Mn}\p{Me}\p{Cf}]/gu
+const wide = /[\u3000-\u9fff\uac00-\ud7a3\uff01-\uff60\p{Ideographic}]|(?!\p{Regional_Indicator})\p{Emoji_Presentation}/gu
+
+/** How many columns a text takes as it is written; colours take none. */
 export function widthOf(text: string): number {
-  return [...stripVTControlCharacters(text)].length
+  return [...shown(text).replace(marks, '').replace(widthless, '').replace(wide, '  ')].length
+}
+
+/** A text without colours as it is written, cut to `max` characters. */
+export function shortened(text: string, max: number): string {
+  // Cut first: a body may have megabytes.
+  const start = text.slice(0, max * 2)
+  const characters = [...shown(start)]
+  const isWhole = characters.length <= max && start.length === text.length
+  return isWhole ? characters.join('') : `${characters.slice(0, Math.max(0, max - 1)).join('')}…`
 }
 
 export type Align = 'left' | 'right'
@@ -77,7 +114,7 @@ export function table(rows: readonly (readonly string[])[], align: readonly Alig
   return rows.map((row) => {
     const cells = row.map((cell, column) => {
       const gap = ' '.repeat((widths[column] ?? 0) - widthOf(cell))
-      return align[column] === 'right' ? gap + cell : cell + gap
+      return align[column] === 'right' ? gap + shown(cell) : shown(cell) + gap
     })
     return `  ${cells.join('  ')}`.trimEnd()
   })

@@ -26,6 +26,7 @@ import type { App } from '../app/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { logThrown } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
+import { shown } from '../std/shown.ts'
 import { onListening } from './address.ts'
 import type { Served } from './contract.ts'
 import { checkOperations, openOperations, type OperationsOptions } from './operations.ts'
@@ -80,7 +81,7 @@ async function loadedInTime(served: Served, fastify: FastifyInstance): Promise<v
   fastify.addHook('onReady', async () => void (await Promise.race([loaded, Promise.resolve()])))
   const close = (error: unknown): Promise<void> => {
     // The server may have no logger, and its process would end without a word.
-    if (HeadraceError.is(error)) process.emitWarning(`The server closes: ${error.message}`, { code: error.code })
+    if (HeadraceError.is(error)) process.emitWarning(`The server closes: ${shown(error.message)}`, { code: error.code })
     return fastify.close()
   }
   fastify.addHook('onListen', async () => void loaded.catch(close).catch(() => {}))

@@ -16,6 +16,7 @@ import type { App } from '../app/contract.ts'
 import type { Link } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
+import { shownLogHooks } from '../std/shown.ts'
 import { onListening } from './address.ts'
 import { clientErrorHandler } from './client-error.ts'
 import type { Edge } from './edge.ts'
@@ -88,7 +89,7 @@ function build(app: Servable, { logger, register, ...given }: CreateServerOption
     bodyLimit: options.bodyBytesMax,
     return503OnClosing: false,
     forceCloseConnections: 'idle',
-    ...(logger === undefined ? { logger: { level: options.logLevel } } : { loggerInstance: logger }),
+    ...(logger === undefined ? { logger: { level: options.logLevel, hooks: shownLogHooks } } : { loggerInstance: logger }),
     // One logger for all requests: a child for each would cost more than the rest of a small request.
     childLoggerFactory: (parent) => parent,
     ...withoutRequestLog(),

@@ -6,6 +6,7 @@ import { logEvents, type Logger } from '../observe/log.ts'
 import { tell as publish } from '../std/diagnostics.ts'
 import { errorMessage, isError } from '../std/thrown.ts'
 import type { Listening, ToChild, ToParent } from './child.ts'
+import { showCrashes } from './crash.ts'
 import type { Places } from './places.ts'
 
 export interface Superior {
@@ -34,6 +35,7 @@ export interface Started extends Listening {
 
 /** Does what the parent says: starts, and stops with what `start` returned. */
 export function obey<Order extends { readonly places: Places }>(start: (order: Order, superior: Superior) => Promise<Started>): void {
+  showCrashes()
   // Signals are meant for the node, and Ctrl-C reaches all of its processes: the parent says when to stop.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})
   const tell = (message: ToParent, then?: () => void): void => void process.send?.(message, undefined, undefined, then)

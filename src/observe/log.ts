@@ -11,6 +11,7 @@ import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import { logThrown } from '../std/thrown.ts'
 import { errorTable } from '../std/error-table.ts'
 import { isSameInput } from '../std/json-digest.ts'
+import { shellOperand } from '../std/shell.ts'
 import type { AppEventName } from './app-events.ts'
 
 /** The part of a pino logger that is used. */
@@ -89,7 +90,7 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
     on('headrace:saga-parked', ({ kind, name, id, branch, operation, code, message }, leftOut) =>
       logger.error(
         { kind, name, id, branch, operation, code, ...leftOut },
-        `The ${kind} '${name}' is parked and waits for you (headrace saga show ${id}): ${message}`,
+        `The ${kind} '${name}' is parked and waits for you (headrace saga show ${shellOperand(id)}): ${message}`,
       ),
     ),
     on('headrace:recovery', ({ queued, redone, ms }, leftOut) =>

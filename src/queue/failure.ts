@@ -1,5 +1,6 @@
 /** How code of the user fails, and what is kept of it. */
 import { HeadraceError } from '../std/errors.ts'
+import { shown } from '../std/shown.ts'
 import { errorMessage, isInstance } from '../std/thrown.ts'
 import { type DeathReason, reasonCharactersMax } from './contract.ts'
 
@@ -18,9 +19,9 @@ export function reasonOf(error: unknown, attempts: number): DeathReason {
 
 /** Tells `onError` of the user, or else by a process warning. It may throw: no message waits for a log. */
 export function tellError(onError: ((error: HeadraceError) => void) | undefined, error: HeadraceError): void {
-  const warn = (thrown: unknown): void => process.emitWarning(`onError of a queue failed: ${errorMessage(thrown)}`)
+  const warn = (thrown: unknown): void => process.emitWarning(`onError of a queue failed: ${shown(errorMessage(thrown))}`)
   try {
-    if (onError === undefined) process.emitWarning(error.message, { code: error.code })
+    if (onError === undefined) process.emitWarning(shown(error.message), { code: error.code })
     // It may be an async function.
     else Promise.resolve(onError(error)).catch(warn)
   } catch (thrown) {

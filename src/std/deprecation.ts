@@ -1,5 +1,6 @@
 /** How old names keep working: options are renamed at the door and named in a warning, fields are added beside today's. The names are in `src/deprecated`. */
 import { HeadraceError } from './errors.ts'
+import { shown } from './shown.ts'
 
 /** `now` takes the value of the old option. `idle` says why the option does nothing any more. */
 export type OldOption = { readonly now: string; readonly idle?: string } | { readonly now?: undefined; readonly idle: string }
@@ -11,7 +12,7 @@ const warned = new Set<string>()
 export function warnDeprecated(line: string): void {
   if (warned.has(line)) return
   warned.add(line)
-  process.emitWarning(line, { type: 'DeprecationWarning', code: 'HEADRACE_DEPRECATED' })
+  process.emitWarning(shown(line), { type: 'DeprecationWarning', code: 'HEADRACE_DEPRECATED' })
 }
 
 /** A line for each old option that is given. `owner` ends the subject: 'of createQueue'. */

@@ -1,6 +1,8 @@
 /** Tells the operator of folders and files that the user has named, and that every user of the machine can use. Their modes stay. */
 import { resolve } from 'node:path'
 import { isOpenToAll } from './private-files.ts'
+import { shellWord } from './shell.ts'
+import { shown } from './shown.ts'
 
 const told = new Set<string>()
 let isToldElsewhere = false
@@ -13,7 +15,8 @@ export function warnOfOpenFiles(paths: readonly string[]): void {
     .filter((path) => !told.has(path))
   if (open.length === 0 || isToldElsewhere) return
   for (const path of open) told.add(path)
-  process.emitWarning(`Data of Headrace is open to every user of this machine. ${closingAdvice(open)}`, { code: 'HEADRACE_OPEN_FILES' })
+  const message = `Data of Headrace is open to every user of this machine. ${closingAdvice(open)}`
+  process.emitWarning(shown(message), { code: 'HEADRACE_OPEN_FILES' })
 }
 
 /** For the processes of a node that open the files that its first owner has warned of. */
@@ -23,6 +26,5 @@ export function leaveWarningsOfOpenFiles(): void {
 
 /** Ends with the command, so that it can be copied. */
 export function closingAdvice(paths: readonly string[]): string {
-  const words = paths.map((path) => (/^[\w./-]+$/.test(path) ? path : `'${path.replaceAll("'", String.raw`'\''`)}'`))
-  return `Close it (with o= in place of go=, if a group shares it): chmod go= ${words.join(' ')}`
+  return `Close it (with o= in place of go=, if a group shares it): chmod go= ${paths.map(shellWord).join(' ')}`
 }

@@ -49,5 +49,5 @@ test('a key begins no line of its own, and gives a terminal no orders', () => {
     { key: 'a\nb\u001b[2J' },
     'committed',
   )
-  expect(written.join('')).toMatch(/^ +[\d:.]+ {2}debug {2}committed {2}key=a\\x0ab\\x1b\[2J\n$/)
+  expect(written.join('')).toMatch(/^ +[\d:.]+ {2}debug {2}committed {2}key=a\\nb\\u001b\[2J\n$/)
 })

@@ -6,6 +6,7 @@ import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { dataOption } from '../flags.ts'
 import { homeFile } from '../home-reader.ts'
 import { bytes, counted, table, type Terminal } from '../terminal.ts'
+import { shellOperand } from '../../std/shell.ts'
 
 const help = `
 Copies all SQLite files of the app as they fit together, home among them, into a
@@ -53,6 +54,6 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
     `${terminal.style('green', 'Copied and checked')}: ${counted(outcomes, 'outcome')}, ${counted(waiting, 'waiting command')}, ${counted(dead, 'dead letter')}.`,
   )
   if (queue !== null) terminal.note(`Commands that wait in the queue (${queue}) are not in it.`)
-  terminal.print(`Put it back with: headrace restore ${folder}`)
+  terminal.print(`Put it back with: headrace restore ${shellOperand(folder)}`)
   return exitCodes.ok
 }

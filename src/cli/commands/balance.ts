@@ -5,7 +5,7 @@ import type { BalanceOptions } from '../../balance/start.ts'
 import { act } from '../action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { address, wholeNumber } from '../flags.ts'
-import { table, type Terminal } from '../terminal.ts'
+import { noteTrouble, table, type Terminal } from '../terminal.ts'
 
 interface Flags {
   readonly with: BalanceOptions['program']
@@ -74,7 +74,7 @@ async function balance(terminal: Terminal, flags: Flags): Promise<number> {
   if (flags.print === true) {
     const text = await configurationOf(options, place)
     terminal.document({ configuration: text })
-    if (!terminal.json) terminal.print(text.trimEnd())
+    if (!terminal.json) terminal.verbatim(text.trimEnd())
     return exitCodes.ok
   }
   const { endOfLife } = await import('../end-of-life.ts')
@@ -86,7 +86,7 @@ async function balance(terminal: Terminal, flags: Flags): Promise<number> {
   )
   terminal.print(terminal.style('dim', 'Ctrl-C stops it.'))
   const reason = await Promise.race([end.first, running.failure])
-  if (typeof reason !== 'string') terminal.note(`${terminal.style('red', 'error')}: ${reason.message}`)
+  if (typeof reason !== 'string') noteTrouble(terminal, 'error', reason.message)
   const stopped = await Promise.race([running.close().then(() => true), end.second.then(() => false)])
   terminal.document({ event: 'stopped', graceful: stopped })
   return typeof reason !== 'string' ? exitCodes.failed : stopped ? exitCodes.ok : exitCodes.interrupted
@@ -113,7 +113,8 @@ function optionsOf(terminal: Terminal, flags: Flags): BalanceOptions {
     onTrouble: (trouble) => {
       const { code, message } = (trouble ?? {}) as { code?: string; message?: string }
       terminal.document({ event: trouble === null ? 'well' : 'trouble', ...(trouble === null ? {} : { code, message }) })
-      terminal.note(trouble === null ? 'All is well again.' : `${terminal.style('yellow', 'warning')}: ${message}`)
+      if (trouble === null) terminal.note('All is well again.')
+      else noteTrouble(terminal, 'warning', String(message))
     },
   }
 }

@@ -4,7 +4,7 @@ import { confirmed } from '../confirm.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { count, counted, type Terminal } from '../terminal.ts'
 import { openGroup, type QueueFlags, withQueues } from './engine.ts'
-import { command } from './text.ts'
+import { command } from './command.ts'
 
 export interface ChangeFlags extends QueueFlags {
   readonly group?: string
@@ -68,7 +68,7 @@ export function purge(terminal: Terminal, flags: PurgeFlags, name: string): Prom
   if (ids !== undefined && dead !== true) throw new CliError(exitCodes.usage, 'usage', '--id names dead letters: it goes with --dead.')
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
-    if (dead === true) return dropLetters(terminal, topic, group, ids, yes, command(flags, group, `peek ${name} --dead`))
+    if (dead === true) return dropLetters(terminal, topic, group, ids, yes, command(flags, group, ['peek', name, '--dead']))
     const { depth } = await totals(topic, group)
     if (depth === 0) return nothing(terminal, { topic: name, group, purged: 0 }, `Nothing waits for ${group} of ${name}.`)
     const what = `Purge ${counted(depth, 'message')} that ${depth === 1 ? 'waits' : 'wait'} for ${group} of ${name}`
@@ -136,7 +136,7 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
         ? `${where} has no dead letters.`
         : `Redriven: ${counted(redriven, 'dead letter')} of ${where}, in the order of their first publication.${dead === 0 ? '' : ` ${count(dead)} left.`}`,
     )
-    return ids === undefined ? exitCodes.ok : verdict(terminal, redriven, ids, command(flags, group, `peek ${name} --dead`))
+    return ids === undefined ? exitCodes.ok : verdict(terminal, redriven, ids, command(flags, group, ['peek', name, '--dead']))
   })
 }
 

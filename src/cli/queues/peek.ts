@@ -1,11 +1,12 @@
 /** What `headrace queue peek` shows: what comes next, or what died. Nothing is taken. */
 import { HeadraceError } from '../../std/errors.ts'
+import { shellWord } from '../../std/shell.ts'
 import { type DeadMessage, partitionName, type QueueMessage, type QueueTopic } from '../../queue/contract.ts'
 import { allPartitions } from '../../queue/partition.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { type Align, counted, duration, table, type Terminal, widthOf } from '../terminal.ts'
+import { type Align, counted, duration, shortened, table, type Terminal, widthOf } from '../terminal.ts'
+import { command } from './command.ts'
 import { openGroup, type QueueFlags, withQueues } from './engine.ts'
-import { command, shown } from './text.ts'
 
 export interface PeekFlags extends QueueFlags {
   readonly group?: string
@@ -61,8 +62,8 @@ async function messages(
   const rows = next.map((message) => [
     partitionName(message.partition),
     delayed ? duration(Math.max(0, (message.availableAt ?? 0) - Date.now())) : String(message.position),
-    shown(message.key, keyCharacters),
-    shown(message.id, idCharacters),
+    shortened(message.key, keyCharacters),
+    shortened(message.id, idCharacters),
     age(message.publishedAt),
     ...(again ? [message.redriven === 0 ? '' : counted(message.redriven, 'time')] : []),
   ])
@@ -131,9 +132,9 @@ async function deadLetters(
   }
   const rows = letters.map(({ letter, message, reason, diedAt }) => [
     letter,
-    shown(message.key, keyCharacters),
-    shown(message.id, idCharacters),
-    terminal.style('red', shown(reason.code, idCharacters)),
+    shortened(message.key, keyCharacters),
+    shortened(message.id, idCharacters),
+    terminal.style('red', shortened(reason.code, idCharacters)),
     String(reason.attempts),
     age(diedAt),
   ])
@@ -147,11 +148,11 @@ async function deadLetters(
     reasons,
   )
   terminal.print()
-  terminal.print(
-    found.length > limit
-      ? `The first ${limit}; go on with --after ${found[limit - 1]?.letter}.`
-      : `${counted(letters.length, 'dead letter')} of ${topic.name} for ${group}. \nTo put one back: ${command(flags, group, `redrive ${topic.name} --id ${letters[0]?.letter}`)}`,
-  )
+  if (found.length > limit) terminal.print(`The first ${limit}; go on with --after ${shellWord(found[limit - 1]?.letter ?? '')}.`)
+  else {
+    terminal.print(`${counted(letters.length, 'dead letter')} of ${topic.name} for ${group}.`)
+    terminal.print(`To put one back: ${command(flags, group, ['redrive', topic.name, '--id', letters[0]?.letter ?? ''])}`)
+  }
   return exitCodes.ok
 }
 
@@ -168,7 +169,7 @@ function print(
   const room = Math.max(bodyCharactersMin, terminal.columns - taken - 3)
   const whole = [
     [...headings, last].map((name) => terminal.style('dim', name)),
-    ...rows.map((row, index) => [...row, shown(texts[index] ?? '', room)]),
+    ...rows.map((row, index) => [...row, shortened(texts[index] ?? '', room)]),
   ]
   for (const line of table(whole, align)) terminal.print(line)
 }

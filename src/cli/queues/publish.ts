@@ -7,9 +7,8 @@ import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { parseJson } from '../../std/json-input.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import type { Terminal } from '../terminal.ts'
+import { shortened, type Terminal } from '../terminal.ts'
 import { openGroup, type QueueFlags, withQueues } from './engine.ts'
-import { shown } from './text.ts'
 
 export interface PublishFlags extends QueueFlags {
   readonly group?: string
@@ -56,7 +55,7 @@ export function status(terminal: Terminal, flags: StatusFlags, name: string): Pr
 }
 
 async function follow(terminal: Terminal, topic: QueueTopic, group: string, id: string, waitMs: number): Promise<number> {
-  const show = (value: unknown): string => shown(JSON.stringify(value), valueCharacters)
+  const show = (value: unknown): string => shortened(JSON.stringify(value), valueCharacters)
   const { state, progress, result, reason } = await statusOf(topic, group, id, {
     waitMs,
     onProgress: (value) => terminal.note(`${id}: ${show(value)}`),
@@ -64,7 +63,11 @@ async function follow(terminal: Terminal, topic: QueueTopic, group: string, id: 
   terminal.document({ topic: topic.name, group, id, state, progress, result, reason })
   const open = `${id} is not done, as far as is known. It has a status when it was published with track, or with --wait.`
   terminal.print(
-    state === 'open' ? open : state === 'dead' ? `${id} is a dead letter: ${shown(reason?.message ?? '', valueCharacters)}` : show(result),
+    state === 'open'
+      ? open
+      : state === 'dead'
+        ? `${id} is a dead letter: ${shortened(reason?.message ?? '', valueCharacters)}`
+        : show(result),
   )
   return state === 'done' ? exitCodes.ok : exitCodes.failed
 }

@@ -6,7 +6,8 @@ import { listRuns, redriveRun, type RunListing, showRun } from '../../transactio
 import type { SagaLog } from '../../transaction/orchestrator/log-contract.ts'
 import { confirmed } from '../confirm.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { count, counted, type Terminal } from '../terminal.ts'
+import { count, counted, noteTrouble, type Terminal } from '../terminal.ts'
+import { shellWord } from '../../std/shell.ts'
 import { type SagaFlags, withLog } from './open.ts'
 import { printRun, printRuns, summaryOf } from './show.ts'
 
@@ -61,7 +62,7 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
     printRuns(terminal, runs)
     terminal.print()
     const more = found.length > runs.length
-    const next = status === undefined ? 'raise --limit, or give --status' : `go on with --after ${runs.at(-1)?.id}`
+    const next = status === undefined ? 'raise --limit, or give --status' : `go on with --after ${shellWord(runs.at(-1)?.id ?? '')}`
     terminal.print(`${summaryOf(runs)}${more ? `, and more: ${next}.` : '. headrace saga show <id> tells more.'}`)
     return runs.some((run) => run.status === 'parked') ? exitCodes.failed : exitCodes.ok
   })
@@ -154,7 +155,7 @@ async function refuse(terminal: Terminal, log: SagaLog, id: string): Promise<voi
       ? { code: 'saga-unknown', message: `There is no run '${id}'.` }
       : { code: 'saga-not-parked', message: `The run '${id}' is ${run.status}, not parked.` }
   terminal.document({ id, redriven: false, error })
-  terminal.note(`${terminal.style('red', 'error')}: ${error.message}`)
+  noteTrouble(terminal, 'error', error.message)
 }
 
 async function parkedIds(log: SagaLog, name: string | undefined): Promise<string[]> {

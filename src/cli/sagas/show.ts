@@ -1,6 +1,7 @@
 /** How runs look to a person. */
 import type { RunListing, RunStory } from '../../transaction/orchestrator/inspect.ts'
-import { counted, duration, type Style, table, type Terminal } from '../terminal.ts'
+import { counted, duration, shortened, type Style, table, type Terminal } from '../terminal.ts'
+import { shellOperand } from '../../std/shell.ts'
 import { type JournalLine, journalLines } from './journal.ts'
 
 const statusStyles: Readonly<Record<RunListing['status'], Style>> = { running: 'cyan', completed: 'green', undone: 'yellow', parked: 'red' }
@@ -29,7 +30,7 @@ export function printRuns(terminal: Terminal, runs: readonly RunListing[]): void
     ageOf(changedAt),
     at.map(({ branch, operation }) => `${operation} ${branch}`).join(', ') || '–',
     at.map(({ attempts }) => String(attempts)).join(', ') || '–',
-    error === null ? '' : shortened(`${error.code}  ${error.message}`),
+    error === null ? '' : cut(`${error.code}  ${error.message}`),
   ])
   for (const line of table([heading, ...rows], ['left', 'left', 'left', 'right', 'right', 'left', 'right'])) terminal.print(line)
 }
@@ -60,7 +61,7 @@ export function printRun(terminal: Terminal, run: RunStory): void {
   if (status !== 'parked') return
   terminal.print()
   terminal.print('  When what stopped it is repaired:')
-  terminal.print(`    headrace saga redrive ${id}`)
+  terminal.print(`    headrace saga redrive ${shellOperand(id)}`)
 }
 
 function printJournal(terminal: Terminal, { records, status }: RunStory): void {
@@ -84,17 +85,17 @@ function printJournal(terminal: Terminal, { records, status }: RunStory): void {
 function wordsOf(line: JournalLine, status: RunStory['status']): string {
   switch (line.end) {
     case 'done':
-      return line.result === undefined ? '' : shortened(JSON.stringify(line.result))
+      return line.result === undefined ? '' : cut(JSON.stringify(line.result))
     case 'open':
       return status === 'running' ? 'is under way, or its answer was lost' : 'its answer was lost'
     case 'forward':
       return 'decided: from here on it only goes forward'
     case 'back':
-      return `decided: what was done is undone${line.error === undefined ? '' : shortened(`, for ${line.error.code}  ${line.error.message}`)}`
+      return `decided: what was done is undone${line.error === undefined ? '' : cut(`, for ${line.error.code}  ${line.error.message}`)}`
     case 'redriven':
       return line.at === undefined ? 'by hand' : `by hand, at ${at(line.at)}`
     default:
-      return line.error === undefined ? '' : shortened(`${line.error.code}  ${line.error.message}`)
+      return line.error === undefined ? '' : cut(`${line.error.code}  ${line.error.message}`)
   }
 }
 
@@ -111,4 +112,4 @@ export function summaryOf(runs: readonly RunListing[]): string {
 const kindName = (kind: string, name: string): string => (kind === 'saga' ? name : `${name} (${kind})`)
 const at = (ms: number): string => new Date(ms).toISOString()
 const ageOf = (since: number): string => duration(Math.max(0, Date.now() - since))
-const shortened = (text: string): string => (text.length > textMax ? `${text.slice(0, textMax - 1)}…` : text)
+const cut = (text: string): string => shortened(text, textMax)

@@ -2,6 +2,7 @@
 import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transaction/doubts.ts'
 import { parseGid } from '../../transaction/gid.ts'
 import { duration, type Style, table, type Terminal } from '../terminal.ts'
+import { shellWord } from '../../std/shell.ts'
 import type { Away } from './deployments.ts'
 
 const stateStyles: Readonly<Record<DoubtState, Style>> = {
@@ -72,7 +73,7 @@ export function printDoubt(terminal: Terminal, doubt: Doubt): void {
   if (state !== 'heuristic' && state !== 'away') terminal.print(`  ${remedy(doubt) ?? ''}`)
   if (first === undefined) return
   terminal.print(first === 'forget' ? '  When the databases are right:' : '  By hand, where nobody else will:')
-  for (const verdict of [first, ...more]) terminal.print(`    headrace tx resolve ${gid} ${verdict}`)
+  for (const verdict of [first, ...more]) terminal.print(`    headrace tx resolve ${shellWord(gid)} ${verdict}`)
 }
 
 export function printBranches(terminal: Terminal, branches: readonly DoubtBranch[]): void {
@@ -96,7 +97,7 @@ function remedy({ state, gid }: Doubt): string | null {
     case 'unfinished':
       return 'A node of its deployment does that within seconds; start one if none runs.'
     case 'heuristic':
-      return `When they are right: headrace tx resolve ${gid} forget`
+      return `When they are right: headrace tx resolve ${shellWord(gid)} forget`
     case 'home-unknown':
       return 'It may be in the home of an app: give the app file, and --data where its data directory is another.'
     default:
