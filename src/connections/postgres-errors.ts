@@ -8,7 +8,7 @@
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage, textFieldOf } from '../std/thrown.ts'
-import { tlsTrouble } from './tls.ts'
+import { tlsFailure } from './tls.ts'
 
 /** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
 export type Doing = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
@@ -89,6 +89,8 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
 
   const refusal = connectionLost(error) ? refusalBeforeServer(said) : null
   if (refusal !== null) return make('engine-refused', refusal)
+  const failure = connectionLost(error) && doing !== 'commit' ? tlsFailure(`PostgreSQL '${name}'`, said, { database: name }) : null
+  if (failure !== null) return failure
   if (connectionLost(error)) {
     if (doing === 'commit')
       return make('transaction-unknown', `was lost during COMMIT: ${said}. Whether it is committed, its marker tells.`)
@@ -171,7 +173,7 @@ export function lostInCommit(name: string, error: unknown): unknown {
 function refusalBeforeServer(said: string): string | null {
   if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
     return 'asks for a password, and there is none in its url.'
-  return tlsTrouble(said)
+  return null
 }
 
 const ownTable = (message: string): boolean => message.includes('headrace_')

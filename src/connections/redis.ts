@@ -20,7 +20,7 @@ import { checkWhole } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { backoffMs } from '../std/backoff.ts'
 import { errorMessage, fieldOf } from '../std/thrown.ts'
-import { serverName, tlsOptions, tlsTrouble } from './tls.ts'
+import { serverName, tlsOptions, tlsFailure } from './tls.ts'
 import { readUrl } from './url.ts'
 
 export type RedisClient = Redis | Cluster
@@ -225,8 +225,8 @@ export class RedisConnection {
       return new HeadraceError('engine-failed', `${where} answered ${what} with an error: ${clean(message)}`)
     if (message === 'Command timed out') return this.#timedOut(what)
     const reason = this.#reason(message)
-    const trouble = tlsTrouble(reason)
-    if (trouble !== null) return new HeadraceError('engine-refused', `${where} ${trouble}`)
+    const failure = tlsFailure(where, reason)
+    if (failure !== null) return failure
     return new HeadraceError('engine-unavailable', `${where} cannot be reached for ${what}: ${reason}`)
   }
 

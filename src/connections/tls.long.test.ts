@@ -7,6 +7,8 @@ import { join } from 'node:path'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { z } from 'zod'
+import { temporaryFolder } from '../../test/support/apps.ts'
 import { MemcachedConnection } from '../cache/memcached/connection.ts'
 import { readServer } from '../cli/demo/databases.ts'
 import { mysql } from '../databases/mysql/database.ts'
@@ -14,6 +16,7 @@ import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { Connections } from '../databases/postgres/connections.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { Plans } from '../databases/postgres/prepared-statements.ts'
+import { accept, command, defineApp } from '../index.ts'
 import { postgresLocks } from '../lock/postgres/engine.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
 import { rabbitmqQueue } from '../queue/rabbitmq/engine.ts'
@@ -93,7 +96,7 @@ async function startAll(): Promise<void> {
 }
 
 /** The same server at 127.0.0.2, for which its certificate is not. `firsts` are the first bytes of each connection. */
-async function elsewhere(url: string): Promise<{ readonly url: string; readonly firsts: Buffer[] }> {
+async function elsewhere(url: string): Promise<{ readonly url: string; readonly firsts: Buffer[]; cut(): void }> {
   const { host, port } = new URL(url)
   const firsts: Buffer[] = []
   const sockets: Socket[] = []
@@ -104,12 +107,15 @@ async function elsewhere(url: string): Promise<{ readonly url: string; readonly 
     near.once('data', (first) => firsts.push(first))
     near.pipe(far).pipe(near)
   }).listen(0, '127.0.0.2')
+  const cut = (): void => {
+    for (const socket of sockets) socket.destroy()
+  }
   onTestFinished(() => {
     relay.close()
-    for (const socket of sockets) socket.destroy()
+    cut()
   })
   await once(relay, 'listening')
-  return { url: url.replace(host, `127.0.0.2:${(relay.address() as AddressInfo).port}`), firsts }
+  return { url: url.replace(host, `127.0.0.2:${(relay.address() as AddressInfo).port}`), firsts, cut }
 }
 
 async function using<Open extends { close(): Promise<void> }, T>(open: Open, work: (open: Open) => Promise<T>): Promise<T> {
@@ -158,12 +164,12 @@ const places = {
 const [, onMysql] = places['a MySQL database']
 const [, onPostgres] = places['a PostgreSQL database']
 
-async function refusal(call: Promise<unknown>): Promise<string> {
+async function refusal(call: Promise<unknown>, code = 'engine-unavailable'): Promise<string> {
   const error = (await call.then(
     (encrypted) => ({ message: `It connects; encrypted: ${encrypted}.` }),
     (thrown: unknown) => thrown,
   )) as HeadraceError
-  expect(error.code, error.message).toBe('engine-refused')
+  expect(error.code, error.message).toBe(code)
   return error.message
 }
 
@@ -252,7 +258,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     await root.end()
     const without = `${urls.mysql.replace('root@', 'certified:secret@')}?${trusted()}`
     const url = `${without}&sslcert=${file('client.crt')}&sslkey=${file('client.key')}`
-    expect(await refusal(onMysql(without))).toContain('sslcert')
+    expect(await refusal(onMysql(without), 'engine-refused')).toContain('sslcert')
     expect(await onMysql(url)).toBe(true)
     await using(await mysql('wallet', { url }).connect(), (wallet) => wallet.migrate())
     expect(isYes(await readServer(url, cipherOnMysql))).toBe(true)
@@ -269,6 +275,40 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
       copyFileSync(file('authority.crt'), renewed)
       expect(await reader.sql`select 1 as one`).toEqual([{ one: 1 }])
     })
+  })
+
+  it.each([
+    ['mysql', mysql],
+    ['postgres', postgres],
+  ] as const)('ends a start at once, and blames no command for a certificate that fails later: %s', async (server, database) => {
+    const authority = file(`${server}-authority.crt`)
+    const { url, firsts, cut } = await elsewhere(urls[server])
+    const store = database('store', { url: `${url}?sslmode=verify-ca&sslrootcert=${authority}` })
+    const ping = command('ping', {
+      input: z.null(),
+      key: () => 'k',
+      databases: { store },
+      retries: 0,
+      run: async ({ databases }) => accept((await databases.store.sql`select 1 as one`).length),
+    })
+    const dataDir = temporaryFolder()
+    const newApp = () => defineApp({ name: 'renewed', commands: [ping], dataDir, databaseWaitMs: 3_600_000 })
+    copyFileSync(file('stranger.crt'), authority)
+    expect(await refusal(newApp().start())).toContain('not trusted')
+    copyFileSync(file('authority.crt'), authority)
+    await using(await store.connect(), (participant) => participant.migrate())
+    const app = newApp()
+    await app.start()
+    onTestFinished(() => app.stop())
+    copyFileSync(file('stranger.crt'), authority)
+    cut()
+    const before = firsts.length
+    const sent = app.submit(ping, null, { id: 'a' }).catch(() => null)
+    await vi.waitUntil(() => firsts.length > before + 3, timeoutMs)
+    copyFileSync(file('authority.crt'), authority)
+    await sent
+    await expect.poll(() => app.submit(ping, null, { id: 'a' }).catch(() => null)).not.toBeNull()
+    expect(await app.submit(ping, null, { id: 'a' })).toMatchObject({ status: 'committed' })
   })
 
   it('encrypts the request that cancels a statement of PostgreSQL', async () => {

@@ -106,14 +106,18 @@ const troubles: readonly (readonly [RegExp, string, string])[] = [
   ],
 ]
 
-/** What follows the name of a server in a message, when its client has `said` that TLS failed in a way that no second try mends; else null. */
-export function tlsTrouble(said: string): string | null {
+/**
+ * The error when the client of the server `where` has `said` that TLS failed; else null.
+ * Such a server counts as away, since a certificate may be renewed, or be that of somebody
+ * in between: what was accepted waits, and is not blamed. `details.tls` tells a start not to wait.
+ */
+export function tlsFailure(where: string, said: string, details: object = {}): HeadraceError | null {
   for (const [pattern, what, remedy] of troubles) {
     const found = pattern.exec(said)
     if (found === null) continue
     // OpenSSL puts its codes and the path of its source around the cause.
     const reason = said.includes('SSL routines') ? found[0] : (said.slice(0, 300).split('\n')[0] ?? '').replace(/[.:\s]+$/, '')
-    return `${what}: ${reason}. ${remedy}`
+    return new HeadraceError('engine-unavailable', `${where} ${what}: ${reason}. ${remedy}`, { details: { ...details, tls: true } })
   }
   return null
 }

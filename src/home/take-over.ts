@@ -120,7 +120,7 @@ export async function untilItAnswers<T>(call: () => Promise<T>, deadline: number
     try {
       return await unlessAborted(call(), given)
     } catch (error) {
-      const hopeless = !HeadraceError.is(error) || !error.retryable || answers.has(error.code)
+      const hopeless = !HeadraceError.is(error) || !error.retryable || answers.has(error.code) || error.details?.['tls'] === true
       if (hopeless || performance.now() >= deadline) throw error
       await pause(backoffMs(attempt, askBaseMs, askMaxMs), given)
       if (given?.aborted === true) throw error

@@ -10,7 +10,7 @@
  */
 import { createHash } from 'node:crypto'
 import { MemcacheClient } from 'memcache-client'
-import { serverName, tlsOptions, tlsTrouble } from '../../connections/tls.ts'
+import { serverName, tlsOptions, tlsFailure } from '../../connections/tls.ts'
 import { readUrl } from '../../connections/url.ts'
 import { type OldMemcachedOptions, withoutServer } from '../../deprecated/cache/memcached.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
@@ -132,8 +132,8 @@ export class MemcachedConnection {
   #explain(what: string, message: string): HeadraceError {
     const where = `Memcached at ${this.address}`
     const details = { details: { answer: message } }
-    const trouble = tlsTrouble(message)
-    if (trouble !== null) return new HeadraceError('engine-refused', `${where} ${trouble}`, details)
+    const failure = tlsFailure(where, message, details.details)
+    if (failure !== null) return failure
     if (/timeout/i.test(message))
       return new HeadraceError('engine-timeout', `${where} did not answer ${what} within ${this.#timeoutMs} ms.`, details)
     if (/^(NOT_STORED|EXISTS|NOT_FOUND)/.test(message))

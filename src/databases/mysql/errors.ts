@@ -5,7 +5,7 @@
  * The client's own errors carry the text of the statement with its values, so
  * none of them leaves this folder, not even as a cause. Passwords are in none.
  */
-import { tlsTrouble } from '../../connections/tls.ts'
+import { tlsFailure } from '../../connections/tls.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage, isError } from '../../std/thrown.ts'
@@ -105,8 +105,8 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
     ...(number === 0 ? {} : { errno: number }),
     ...(client.sqlState === undefined ? {} : { sqlState: client.sqlState }),
   }
-  const trouble = number === 0 ? tlsTrouble(errorMessage(error)) : null
-  if (trouble !== null) return new HeadraceError('engine-refused', `MySQL '${name}' at ${address} ${trouble}`, { details })
+  const failure = number === 0 ? tlsFailure(`MySQL '${name}' at ${address}`, errorMessage(error), details) : null
+  if (failure !== null) return failure
   if (context.own === true && number === errno.noSuchTable)
     return new HeadraceError('tables-missing', `MySQL '${name}': ${said} Run headrace migrate with an account that may create tables.`, {
       details,

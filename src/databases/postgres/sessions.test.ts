@@ -79,7 +79,7 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
     const refusal = async (query: string): Promise<string> => {
       let said = ''
       await using({ url: `${server.url}?${query}` }, async (participant) => {
-        expect(await codeOf(participant.marker('none'))).toBe('engine-refused')
+        expect(await codeOf(participant.marker('none'))).toBe('engine-unavailable')
         said = (await participant.check())[0]?.message ?? ''
       })
       return said

@@ -10,7 +10,7 @@ import { Client, Pool, type QueryConfig } from 'pg'
 import { connectionLost } from '../../connections/postgres-errors.ts'
 import { hearClients } from '../../connections/postgres-pool.ts'
 import { postgresSettings } from '../../connections/postgres-url.ts'
-import { tlsTrouble } from '../../connections/tls.ts'
+import { tlsFailure } from '../../connections/tls.ts'
 import { answerLimit } from '../../std/answer-limit.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -336,8 +336,8 @@ function explained(what: string, error: unknown): HeadraceError {
   if (error instanceof HeadraceError) return error
   const code = textFieldOf(error, 'code')
   const said = errorMessage(error, 200).split('\n')[0] ?? ''
-  const trouble = connectionLost(error) ? tlsTrouble(said) : null
-  if (trouble !== null) return new HeadraceError('engine-refused', `PostgreSQL ${trouble}`)
+  const failure = connectionLost(error) ? tlsFailure('PostgreSQL', said) : null
+  if (failure !== null) return failure
   if (code === '28000' && said.endsWith('no encryption'))
     return new HeadraceError('engine-refused', `PostgreSQL refuses the connection: ${said}. Encrypt it, by sslmode=verify-full in its url.`)
   if (code.startsWith('28'))

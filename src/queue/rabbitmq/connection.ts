@@ -125,10 +125,12 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
         this.#failures += 1
         const why = connectError(this.#options.target, error)
         this.#lastError = why
-        if (!why.retryable) for (const waiter of this.#waiting) waiter.reject(why)
+        // TLS that has never worked is a wrong setting; later it is a certificate that will be renewed.
+        const isFinal = !why.retryable || (why.details?.['tls'] === true && this.#opened === 0)
+        if (isFinal) for (const waiter of this.#waiting) waiter.reject(why)
         // Those that were just refused leave in a moment: let them.
         await Promise.resolve()
-        if (!why.retryable) break
+        if (isFinal) break
       }
     }
     this.#connecting = null

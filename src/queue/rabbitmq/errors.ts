@@ -2,7 +2,7 @@
  * What RabbitMQ and its client say, as errors of our table. Nothing of theirs
  * leaves this folder, not even as a cause; no message carries a password.
  */
-import { tlsTrouble } from '../../connections/tls.ts'
+import { tlsFailure } from '../../connections/tls.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage, fieldOf } from '../../std/thrown.ts'
 import type { Target } from './options.ts'
@@ -18,8 +18,8 @@ export function connectError(target: Target, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
   const said = errorMessage(error)
-  const trouble = tlsTrouble(said)
-  if (trouble !== null) return new HeadraceError('engine-refused', `${where} ${trouble}`)
+  const failure = tlsFailure(where, said)
+  if (failure !== null) return failure
   if (/ACCESS[_-]REFUSED|Login was refused/i.test(said))
     return new HeadraceError('engine-refused', `${where} refused the user '${target.username}' or its password. Correct them in its url.`)
   // The client tells only that the broker closed the connection instead of opening the virtual host.
