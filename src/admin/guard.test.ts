@@ -9,6 +9,7 @@ import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../test/support/apps.ts'
 import { askAdmin } from './ask.ts'
 import { type GuardOptions, guard } from './guard.ts'
+import { writeAdminKey } from './key.ts'
 
 const token = 'a-token-of-some-length'
 let folder: string
@@ -21,8 +22,7 @@ beforeEach(() => {
 })
 
 async function guarded(options: GuardOptions = {}, { host = '127.0.0.1', port: wanted = 0 } = {}) {
-  const warnings: string[] = []
-  const server = createFastify({ logger: { level: 'warn', stream: { write: (line: string) => void warnings.push(line) } } })
+  const server = createFastify()
   onTestFinished(() => server.close())
   await server.register(async (scope) => {
     guard(scope, options)
@@ -36,7 +36,6 @@ async function guarded(options: GuardOptions = {}, { host = '127.0.0.1', port: w
     server,
     port,
     file,
-    warnings,
     bearer: () => ({ authorization: `Bearer ${readFileSync(file, 'utf8').trim()}` }),
     async ask(headers: Record<string, string> = {}) {
       const sent = request({ host: '127.0.0.1', port, path: '/admin/host', headers, agent: false }).end()
@@ -91,10 +90,18 @@ describe('without a token', () => {
     expect(readFileSync(other, 'utf8')).toBe('mine')
   })
 
+  it('takes the key that another process on its port has written since', async () => {
+    const { ask, bearer, port } = await guarded()
+    const before = bearer()
+    writeAdminKey({ address: '127.0.0.1', port })
+    expect([(await ask(before)).status, (await ask(bearer())).status]).toEqual([403, 200])
+  })
+
   it('starts where the key cannot be written, stays closed, and says what to do', async () => {
     writeFileSync(folder, '')
-    const { ask, warnings, port } = await guarded()
-    expect(warnings).toEqual([expect.stringContaining('Set XDG_STATE_HOME')])
+    const warning = once(process, 'warning')
+    const { ask, port } = await guarded()
+    for (const said of [String(await warning), (await ask()).text]) expect(said).toContain('with XDG_STATE_HOME set')
     expect([(await ask()).status, (await askAdmin(`http://127.0.0.1:${port}/admin/host`)).status]).toEqual([403, 403])
   })
 })

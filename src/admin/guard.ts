@@ -5,18 +5,18 @@
  * A loopback address proves nothing by itself: a proxy on the machine has one, and
  * so have its other users, and every page in its browser.
  */
+import cluster from 'node:cluster'
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { HeadraceError } from '../std/errors.ts'
 import { isLoopback } from '../std/loopback.ts'
+import { shown } from '../std/shown.ts'
 import { errorMessage } from '../std/thrown.ts'
-import { keyFileInWords, type Listener, loopbacksOf, newAdminKey, removeAdminKey, writeAdminKey } from './key.ts'
+import { keyFileInWords, type Listener, loopbacksOf, readAdminKey, removeAdminKey, writeAdminKey } from './key.ts'
 
 export interface GuardOptions {
   /** What callers must send as a bearer token. Default: none, and only the user who runs the node is let in. */
   readonly token?: string | undefined
-  /** The key, where several processes share the port. Default: a new one. */
-  readonly key?: string | undefined
 }
 
 /** Characters of a token; a shorter one could be guessed. */
@@ -24,49 +24,60 @@ const tokenLengthMin = 16
 /** What a proxy or a browser adds to a request. */
 const foreignFields = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via', 'origin', 'sec-fetch-site']
 
+const unwritten = 'Nobody can use /admin, since the node could not write its key'
+const unwrittenRemedy = 'Start it with XDG_STATE_HOME set to a folder of its user, or with an admin token.'
+
 /** Refuses with 'admin-refused' on all routes of the instance, before a body is read. Throws 'option-invalid'. */
-export function guard(fastify: FastifyInstance, { token, key = newAdminKey() }: GuardOptions): void {
+export function guard(fastify: FastifyInstance, { token }: GuardOptions): void {
   if (token !== undefined && (typeof token !== 'string' || token.length < tokenLengthMin))
     throw new HeadraceError('option-invalid', `The admin token must have at least ${tokenLengthMin} characters.`)
-  const expected = digest(token ?? key)
-  if (token === undefined) keepKey(fastify, key)
+  const refusalOf = token === undefined ? byKey(fastify) : byToken(token)
   fastify.addHook('onRequest', async (request) => {
-    const sent = /^bearer +(.*)$/i.exec(request.headers.authorization ?? '')?.[1] ?? ''
-    if (timingSafeEqual(digest(sent), expected) && (token !== undefined || isFromHere(request))) return
-    throw new HeadraceError(
-      'admin-refused',
-      token === undefined ? keyWanted(request) : "Send the admin token of the node, as 'Authorization: Bearer TOKEN'.",
-    )
+    const refusal = refusalOf(request)
+    if (refusal !== null) throw new HeadraceError('admin-refused', refusal)
   })
 }
 
+/** What a request is told that is not let in. */
+type Check = (request: FastifyRequest) => string | null
+
+function byToken(token: string): Check {
+  return (request) => (sends(request, token) ? null : "Send the admin token of the node, as 'Authorization: Bearer TOKEN'.")
+}
+
 /** The file is there while the server listens. A node that cannot write it serves its callers all the same. */
-function keepKey(fastify: FastifyInstance, key: string): void {
-  let listeners: readonly Listener[] = []
+function byKey(fastify: FastifyInstance): Check {
+  const written = new Map<Listener, string>()
   fastify.addHook('onListen', (done) => {
-    listeners = fastify.addresses().flatMap((each) => (typeof each === 'string' ? [] : loopbacksOf(each)))
+    const listeners = fastify.addresses().flatMap((each) => (typeof each === 'string' ? [] : loopbacksOf(each)))
     try {
-      for (const listener of listeners) writeAdminKey(listener, key)
+      for (const listener of listeners) written.set(listener, writeAdminKey(listener))
     } catch (error) {
-      fastify.log.warn(
-        `Nobody can use /admin, since its key cannot be written (${errorMessage(error)}). Set XDG_STATE_HOME to a folder of this user, or give the node an admin token.`,
-      )
+      // The server may have no logger.
+      process.emitWarning(shown(`${unwritten} (${errorMessage(error)}). ${unwrittenRemedy}`), { code: 'HEADRACE_ADMIN_KEY' })
     }
     done()
   })
   // While the port is still taken: afterwards the file may be that of the next node.
   fastify.addHook('preClose', (done) => {
-    for (const listener of listeners) removeAdminKey(listener, key)
+    // Other workers may go on at this port.
+    if (!cluster.isWorker) for (const [listener, key] of written) removeAdminKey(listener, key)
     done()
   })
+  return (request) => {
+    if (!isFromHere(request))
+      return 'This node has no admin token, so it answers only on its own machine: at localhost or a loopback address, without a proxy or a browser. Call it there, or start it with an admin token and send that.'
+    // Not a file that was there before: that key may have gone to whoever had the port meanwhile.
+    const listeners = [...written.keys()]
+    if (listeners.some((listener) => sends(request, readAdminKey(listener)))) return null
+    if (listeners[0] === undefined) return `${unwritten}. ${unwrittenRemedy}`
+    return `Send 'Authorization: Bearer KEY'. The user who runs the node has the key in ${keyFileInWords(listeners[0])}.`
+  }
 }
 
-function keyWanted(request: FastifyRequest): string {
-  if (!isFromHere(request))
-    return 'This node has no admin token, so it answers only on its own machine: at localhost or a loopback address, without a proxy or a browser. Call it there, or start it with an admin token and send that.'
-  const { localAddress = '127.0.0.1', localPort = 0 } = request.socket
-  const [listener = { address: '127.0.0.1', port: localPort }] = loopbacksOf({ address: localAddress, port: localPort })
-  return `Send 'Authorization: Bearer KEY'. The user who runs the node has the key in ${keyFileInWords(listener)}.`
+function sends({ headers }: FastifyRequest, secret: string | null): boolean {
+  const sent = /^bearer +(.*)$/i.exec(headers.authorization ?? '')?.[1] ?? ''
+  return secret !== null && timingSafeEqual(digest(sent), digest(secret))
 }
 
 function digest(text: string): Buffer {

@@ -6,6 +6,8 @@
  * Every start has a new key, and a key is sent only to the address in its name.
  * So another user who listens on that port before or after the node, or at another
  * loopback address meanwhile, is told nothing that opens a node.
+ *
+ * The key is whatever the file holds: processes that share a port share the last one.
  */
 import { randomBytes } from 'node:crypto'
 import { readFileSync, renameSync, rmSync } from 'node:fs'
@@ -13,15 +15,11 @@ import type { AddressInfo } from 'node:net'
 import { homedir } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { isLoopback } from '../std/loopback.ts'
-import { makeFolder, tighten, writeFile } from '../std/private-files.ts'
+import { claimFolder, tighten, writeFile } from '../std/private-files.ts'
 
 export type Listener = Pick<AddressInfo, 'address' | 'port'>
 
 const keyPattern = /^[\w-]{43}$/
-
-export function newAdminKey(): string {
-  return randomBytes(32).toString('base64url')
-}
 
 /** Where callers on this machine reach a server that listens there: nowhere, unless it is by loopback. */
 export function loopbacksOf({ address, port }: Listener): Listener[] {
@@ -34,15 +32,17 @@ export function keyFileInWords(listener: Listener): string {
   return `${stateHome() === null ? '~/.local/state' : '$XDG_STATE_HOME'}/headrace/${nameOf(listener)}`
 }
 
-/** Replaces what an earlier node has left. Throws what the file system does. */
-export function writeAdminKey(listener: Listener, key: string): void {
-  makeFolder(folder())
+/** Writes a new key, and returns it. Throws what the file system does, and where somebody else could put a key. */
+export function writeAdminKey(listener: Listener): string {
   tighten(folder())
+  if (!claimFolder(folder())) throw new Error(`${folder()} cannot be made, or is not a private folder of this user`)
+  const key = randomBytes(32).toString('base64url')
   // A new file has nothing of the old one: neither its mode, nor its owner, nor a link.
   const fresh = `${fileOf(listener)}.${randomBytes(6).toString('hex')}`
   try {
     writeFile(fresh, `${key}\n`)
     renameSync(fresh, fileOf(listener))
+    return key
   } finally {
     rmSync(fresh, { force: true })
   }

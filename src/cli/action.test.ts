@@ -9,13 +9,23 @@ it.each([
   'postgres://db/shop?user=app&password=hunter2&sslmode=require',
   'postgres://db/shop?sslpassword=hunter2',
   'postgres://db/shop?ssl={"passphrase":"hunter2"}',
-  'host=db password=hunter2',
+  'postgres://app:my hunter2@db/shop',
+  "postgres://db/shop?password=my'hunter2",
+  'postgres://db/shop?sslmode={"passphrase":"hunter2"}',
 ])('no message and no proposed command shows the password of %s', (url) => {
   expect(withoutPasswords(`unknown option '--ulr=${url}'`)).not.toContain('hunter2')
   expect(command({ url }, 'mail', ['redrive'])).not.toContain('hunter2')
 })
 
+it.each(['host=db password=hunter2', 'postgres://app:my?hunter2@db/shop', 'postgres://app:1/hunter2@db'])(
+  'no message shows the password of %s, which is no url',
+  (text) => {
+    expect(withoutPasswords(text)).not.toContain('hunter2')
+  },
+)
+
 it('a url without a password is shown whole', () => {
   const url = 'postgres://app@db:5432/shop?ssl={"rejectUnauthorized":true}&sslkey=client.key'
   expect(withoutPasswords(url)).toBe(url)
+  expect(command({ url: 'postgres://db:5432/shop?user=me@corp' }, 'mail', ['redrive'])).toContain('db:5432/shop?user=me@corp')
 })

@@ -48,11 +48,12 @@ export function report(terminal: Terminal, error: unknown): number {
 }
 
 /** A text without the passwords of the urls in it: messages of the parser repeat words of the command line. */
-export function withoutPasswords(text: string, mark = '***'): string {
+export function withoutPasswords(text: string): string {
+  // Where a url ends is not known here, and a password may have spaces and quotes: rather too much is hidden.
   return text
-    .replace(/(\w:\/\/[^\s:/]*:)[^\s]*@/g, `$1${mark}@`)
-    .replace(/(password\w*=)[^&\s'"]*/gi, `$1${mark}`)
-    .replace(/([?&](?:ssl|tls)=)[^&]*(?:key|passphrase)[^&]*/gi, `$1${mark}`)
+    .replace(/(\w:\/\/[^\s:/]*:)(?!\d+(?:[\s/]|$))[^@\n]*@(?:\S*@)?|(\w:\/\/[^\s:/]*:)\S*@/g, '$1$2***@')
+    .replace(/(password\w*=)[^&\s]*/gi, '$1***')
+    .replace(/([?&](?:ssl|tls)[\w-]*=)(?:\{|%7B)[^&]*(?:key|passphrase)[^&]*/gi, '$1***')
 }
 
 /** The command line, or the file that it names, is not right. */

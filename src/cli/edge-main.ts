@@ -10,8 +10,6 @@ export interface EdgeOrder {
   readonly flags: ServerFlags
   /** How many edges share the limits of the node. */
   readonly edges: number
-  /** Of the admin routes: any edge may be asked. */
-  readonly key: string
 }
 
 /** Limits that count what is open at once: each edge has its share. */
@@ -21,7 +19,7 @@ const shared = {
   connectionsMax: serverTable.connectionsMax,
 }
 
-obey<EdgeOrder>(async ({ places, flags, edges, key }) => {
+obey<EdgeOrder>(async ({ places, flags, edges }) => {
   const shares = Object.entries(shared).map(([name, { default: value }]) => [name, Math.ceil(Number(flags[name] ?? value) / edges)])
   const link = linkTo(places)
   const { limits } = await link.describe()
@@ -43,7 +41,6 @@ obey<EdgeOrder>(async ({ places, flags, edges, key }) => {
     },
     { ...flags, ...Object.fromEntries(shares) },
     logOf(flags),
-    key,
   )
   return { url: server.url, operationsUrl: server.operationsUrl, stop: () => server.close() }
 })

@@ -4,7 +4,7 @@ import { pino } from 'pino'
 import { adminRoutes } from '../edge/admin.ts'
 import type { Served } from '../edge/contract.ts'
 import { edgeTable, serverTable } from '../edge/options.ts'
-import { type RunningServer, type ServeOptions, serveWithKey } from '../edge/serve.ts'
+import { type RunningServer, type ServeOptions, serve } from '../edge/serve.ts'
 import { CliError, exitCodes } from './exit.ts'
 import { shownLogHooks } from '../std/shown.ts'
 import { givenLimits } from './flags.ts'
@@ -35,12 +35,11 @@ export function checkServerFlags({ operationsPort, operationsHost }: ServerFlags
     throw new CliError(exitCodes.usage, 'usage', '--operations-host needs a port.', 'Give --operations-port too, such as 9090.')
 }
 
-/** `key` is that of the admin routes, where several edges share it. */
-export function serveEdge(served: Served, flags: ServerFlags, logger: FastifyBaseLogger, key?: string): Promise<RunningServer> {
+export function serveEdge(served: Served, flags: ServerFlags, logger: FastifyBaseLogger): Promise<RunningServer> {
   const { host, port, adminToken: token, operationsPort, operationsHost } = flags
   const operators: ServeOptions =
     operationsPort === undefined
-      ? { register: (fastify, link) => void fastify.register(adminRoutes, { link, token, key, prefix: '/admin' }) }
+      ? { register: (fastify, link) => void fastify.register(adminRoutes, { link, token, prefix: '/admin' }) }
       : {
           operations: {
             port: operationsPort,
@@ -57,5 +56,5 @@ export function serveEdge(served: Served, flags: ServerFlags, logger: FastifyBas
     ...operators,
     logger,
   }
-  return serveWithKey(served, options, key)
+  return serve(served, options)
 }

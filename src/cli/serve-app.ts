@@ -4,13 +4,12 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { FastifyBaseLogger } from 'fastify'
-import { newAdminKey } from '../admin/key.ts'
 import { environmentName, limitTable } from '../app/options.ts'
+import { shownUrl } from '../connections/url.ts'
 import { withoutOldFlags } from '../deprecated/cli/flags.ts'
 import { resolveServerOptions } from '../edge/options.ts'
 import { Child } from '../node/child.ts'
 import { Node } from '../node/node.ts'
-import { withoutPasswords } from './action.ts'
 import type { EdgeOrder } from './edge-main.ts'
 import { checkServerFlags, logOf, serveEdge, type ServerFlags } from './edge-server.ts'
 import { endOfLife } from './end-of-life.ts'
@@ -56,8 +55,7 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
   // A start may wait for long, for its file or its database: it is ended by a signal, too.
   const opened = await Promise.race([edges === 1 ? serveEdge(node, options, log) : openEdges(node, options, edges, log), end.first])
   const door = typeof opened === 'string' ? { close: () => node.stop() } : opened
-  if (typeof opened !== 'string')
-    await announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : withoutPasswords(queue))
+  if (typeof opened !== 'string') await announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : shownUrl(queue))
 
   const reason = await Promise.race([end.first, node.failure])
   terminal.document({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
@@ -83,7 +81,6 @@ async function openEdges(
   cluster.schedulingPolicy = cluster.SCHED_NONE
   cluster.setupPrimary({ exec: join(dirname(fileURLToPath(import.meta.url)), 'edge-main.js'), args: [] })
   const flags = { json, host, port, logLevel, adminToken, ...rest } as ServerFlags
-  const key = newAdminKey()
   const children = Array.from(
     { length: edges },
     (_, index) =>
@@ -92,7 +89,7 @@ async function openEdges(
         fork: () => cluster.fork().process,
         signs: [],
         log,
-        order: () => ({ places: node.places, flags, edges, key }),
+        order: () => ({ places: node.places, flags, edges }),
         cannotStart: () => {},
         failed: () => {},
       }),

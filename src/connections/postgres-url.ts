@@ -14,7 +14,7 @@ const ofClient = `host port user password db encoding options application_name f
  */
 export function postgresSettings(of: string, given: string): () => ClientConfig {
   const { url, parameters, tls: inUrl } = readUrl(of, given, { parameters: ofClient })
-  const mode = process.env['PGSSLMODE'] ?? ''
+  const mode = process.env['PGSSLMODE']?.trim() ?? ''
   // `pg` takes a value that it does not know for plain text, which is what 'allow' means.
   const tls = inUrl ?? (mode === '' || mode === 'allow' ? undefined : tlsOf('The environment', [{ name: 'PGSSLMODE', value: mode }]))
   if (tls === undefined) return () => ({ connectionString: url })

@@ -27,6 +27,7 @@ function refusal(make: () => unknown): HeadraceError {
 describe('the parameters of a url', () => {
   it.each([
     'sslmode=require',
+    'sslmode=require\r\n',
     'sslmode=prefer',
     'ssl-mode=REQUIRED',
     'sslMode=VERIFY_IDENTITY',
@@ -82,6 +83,13 @@ describe('the parameters of a url', () => {
   ])('are refused where TLS would be in doubt: %s', (query, message) => {
     expect(refusal(() => read(query))).toMatchObject({ code: 'option-invalid', message: expect.stringMatching(message) })
   })
+
+  it.each(['/0&ssl=true', '/0;sslmode=require', ',ssl=True', '/0?timeout=5;useSSL=true', '/0?timeout=5?tls=1'])(
+    'are refused where they would not be read: %s',
+    (rest) => {
+      expect(refusal(() => readUrl('it', `db://user:${secret}@host${rest}`, { parameters: [] })).message).toContain('where it is not read')
+    },
+  )
 
   it('cannot forbid what the scheme asks for', () => {
     expect(refusal(() => read('ssl=false', 'rediss')).message).toContain('by its scheme')

@@ -41,15 +41,16 @@ const harmless = new Set(
 )
 
 /** Whether the value of a parameter may be a secret. `ssl={…}` can hold a key. */
-export const isSecret = ({ name, value }: Parameter): boolean => /password/i.test(name) || value.startsWith('{')
+const isSecret = ({ name, value }: Parameter): boolean => /password/i.test(name) || value.startsWith('{')
 
 /** `of` names the server in messages: "MySQL 'wallet'". Throws 'option-invalid' and 'option-unknown'. */
 export function readUrl(of: string, url: string, { parameters: ofClient, profiles = [] }: UrlDialect): ServerUrl {
-  // By hand: clients take urls that `URL` does not, and get the rest as it was written.
-  const [, place = '', query = '', fragment = ''] = /^([^?#]*)\??([^#]*)(.*)$/s.exec(url) ?? []
+  const [place, query, fragment] = partsOf(url)
   const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `The url of ${of} ${why}.`)
-  if (/[?;](ssl|tls)[\w-]*=/i.test(query) || /[#?&](ssl|tls)[\w-]*=/i.test(fragment))
-    throw invalid('has a parameter of TLS behind a second ?, a ; or a #, where it is not read: put & between parameters')
+  const path = place.replace(/^[^/]*\/\/(?:.*@)?/, '')
+  const misplaced = [...`${path} ${fragment}`.matchAll(/[#?&;,/]([\w-]+)=/g), ...query.matchAll(/[?;,]([\w-]+)=/g)]
+  if (misplaced.some(([, name = '']) => isAboutTls(name) || /^(ssl|tls)/i.test(name)))
+    throw invalid('has a parameter of TLS where it is not read: put & between parameters, and ? before the first')
   const kept: string[] = []
   const parameters = new Map<string, string>()
   const aboutTls: Parameter[] = /^\s*(rediss|amqps):/i.test(place) ? [{ name: 'its scheme', value: 'true' }] : []
@@ -68,6 +69,23 @@ export function readUrl(of: string, url: string, { parameters: ofClient, profile
     mayBeSecret ||= isSecret(parameter)
   }
   return { url: kept.length === 0 ? place : `${place}?${kept.join('&')}`, parameters, tls: tlsOf(`The url of ${of}`, aboutTls, profiles) }
+}
+
+/** By hand: clients take urls that `URL` does not, and get the rest as it was written. Like `URL`, it drops the line ends that files add. */
+function partsOf(url: string): [place: string, query: string, fragment: string] {
+  const [, place = '', query = '', fragment = ''] = /^([^?#]*)\??([^#]*)(.*)$/s.exec(url.trim()) ?? []
+  return [place, query, fragment]
+}
+
+/** A url that `readUrl` takes, with `mark` in the place of each secret. */
+export function shownUrl(url: string, mark = '***'): string {
+  const [place, query] = partsOf(url)
+  const parameters = query.split('&').map((written) => {
+    const [name = '', ...rest] = written.split('=')
+    const value = decoded(rest.join('='))
+    return /password/i.test(decoded(name)) || /^\{.*(?:key|passphrase)/s.test(value) ? `${name}=${mark}` : written
+  })
+  return `${place.replace(/(:\/\/[^:/]*:).*@/s, `$1${mark}@`)}${query === '' ? '' : `?${parameters.join('&')}`}`
 }
 
 function unknown(of: string, name: string, mayBeSecret: boolean, ofClient: readonly string[]): HeadraceError {

@@ -32,9 +32,9 @@ export interface AdminOptions extends GuardOptions {
 const listMax = 1_000
 
 /** Throws 'option-invalid' for a token that is too short. */
-export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, token, key }) => {
+export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, token }) => {
   fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
-  guard(fastify, { token, key })
+  guard(fastify, { token })
   fastify.setErrorHandler((error, _request, reply) =>
     sendProblem(reply, reported(asHeadraceError(error), fastify.log, 'an admin request failed')),
   )

@@ -36,6 +36,7 @@ import { lineTooLong, readLine } from './bulk-line.ts'
 import type { Preference } from './headers.ts'
 import { LineForm } from './line-form.ts'
 import { LineSplitter } from './lines.ts'
+import { linger } from './linger.ts'
 import { asHeadraceError, reported } from './problem.ts'
 
 export const lineMediaType = 'application/x-ndjson'
@@ -71,7 +72,9 @@ export async function answerBulk(edge: Edge, body: IncomingMessage, reply: Fasti
   const answer = edge.bulkRequests.take(order.sender.tenant, () => new BulkAnswer(edge, body, order))
   reply.raw.once('finish', () => {
     // The answer is complete and the request is not: nobody will read the rest of it.
-    if (!body.complete) body.socket.destroySoon()
+    if (body.complete) return
+    if (answer.isDisplaced) linger(body)
+    else body.socket.destroySoon()
   })
   await answer.begun.promise
   reply.header('content-type', lineMediaType)
@@ -113,6 +116,8 @@ class Line implements Caller {
 
 class BulkAnswer extends Readable {
   readonly begun = deferred<void>()
+  /** Its place went to another tenant, through no fault of its client. */
+  isDisplaced = false
   readonly #edge: Edge
   readonly #body: IncomingMessage
   readonly #order: BulkOrder
@@ -157,6 +162,7 @@ class BulkAnswer extends Readable {
 
   /** No line is read any more, and the taken ones get their answers. */
   drain(reason: HeadraceError): void {
+    this.isDisplaced = reason.code === 'streams-full'
     this.#stop(reason)
   }
 

@@ -18,16 +18,12 @@ import { traceparentIn } from '../std/traceparent.ts'
 import { outcomePath, outcomeReply, pendingReply } from './answers.ts'
 import { answerBulk, LineBody } from './bulk.ts'
 import { bodyText } from './body.ts'
-import { behindDoor, type CommandRequest } from './door.ts'
+import type { CommandRequest } from './door.ts'
 import type { Edge } from './edge.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
 import { reported, sendProblem } from './problem.ts'
 
-export function postCommand(edge: Edge) {
-  return behindDoor(edge, (request, reply, sender) => send(edge, request, reply, sender))
-}
-
-function send(edge: Edge, request: CommandRequest, reply: FastifyReply, sender: Sender): void {
+export function postCommand(edge: Edge, request: CommandRequest, reply: FastifyReply, sender: Sender): void {
   const { headers } = request.raw
   const command = request.params.name
   const preference = readPrefer(headers['prefer'], edge.limits)

@@ -3,47 +3,65 @@
  * name is one. So a stranger leaves nothing in memory; Node.js drops the body that
  * follows a refusal.
  *
- * The server around may have hooks that run after the body is read (preValidation,
- * preHandler). These may be what tells who is calling, and what they would correct
- * must not be believed. There the door is behind them.
+ * The server around may have code that runs after the door would: a later hook, or a
+ * wrapper around the handler. That may be what tells who is calling, and what it would
+ * correct must not be believed. There the door is behind it, and behind the body.
  */
-import type { FastifyReply, FastifyRequest, RouteShorthandOptions } from 'fastify'
+import type { IncomingMessage } from 'node:http'
+import { Readable } from 'node:stream'
+import type { FastifyInstance, FastifyReply, FastifyRequest, RouteHandlerMethod } from 'fastify'
 import { isName } from '../app/command.ts'
 import type { Sender } from '../link/contract.ts'
+import { lineMediaType } from './bulk.ts'
 import type { Edge } from './edge.ts'
 
 export type CommandRequest = FastifyRequest<{ Params: { name: string } }>
+type Send = (edge: Edge, request: CommandRequest, reply: FastifyReply, sender: Sender) => void
 
 const senderOf = Symbol('headrace.sender')
 type Entered = CommandRequest & { [senderOf]: Sender | null }
 
-/** The hook and the handler of a route whose requests pass the door on their way to `send`. */
-export function behindDoor(
-  edge: Edge,
-  send: (request: CommandRequest, reply: FastifyReply, sender: Sender) => void,
-): Pick<RouteShorthandOptions, 'preParsing'> & { readonly handler: (request: CommandRequest, reply: FastifyReply) => void } {
-  let late: boolean | undefined
-  return {
+/** Adds a route whose requests pass the door on their way to `send`. */
+export function postBehindDoor(fastify: FastifyInstance, url: string, edge: Edge, send: Send): void {
+  const handler = (request: CommandRequest, reply: FastifyReply): void => {
+    const sender = (request as Entered)[senderOf] ?? enter(edge, request)
+    if (sender instanceof Promise) sender.then((known) => send(edge, request, reply, known)).catch((error: unknown) => reply.send(error))
+    else send(edge, request, reply, sender)
+  }
+  let isWrapped = false
+  let isLate: boolean | undefined
+  // It runs after those of the server.
+  fastify.addHook('onRoute', (route) => {
+    if (route.method === 'POST') isWrapped = route.handler !== handler
+  })
+  fastify.route({
+    method: 'POST',
+    url,
+    handler: handler as RouteHandlerMethod,
     preParsing(given, _reply, _payload, done) {
       const request = given as Entered
       edge.requests += 1
       request[senderOf] = null
-      late ??= hasLateHooks(request)
-      if (late) return done()
+      isLate ??= isWrapped || hasLateHooks(request)
+      // A body that somebody reads already would flow away while the door waits.
+      if (isLate || request.raw.readableFlowing === true) return done()
       const sender = enter(edge, request)
-      const letIn = (known: Sender): void => {
-        request[senderOf] = known
-        done()
+      if (!(sender instanceof Promise)) {
+        request[senderOf] = sender
+        return done()
       }
-      if (sender instanceof Promise) sender.then(letIn, done)
-      else letIn(sender)
+      sender.then((known) => {
+        request[senderOf] = known
+        done(null, leftBehind(request.raw))
+      }, done)
     },
-    handler(request, reply) {
-      const sender = (request as Entered)[senderOf] ?? enter(edge, request)
-      if (sender instanceof Promise) sender.then((known) => send(request, reply, known)).catch((error: unknown) => reply.send(error))
-      else send(request, reply, sender)
-    },
-  }
+  })
+}
+
+/** The body of one command that came whole before its client went: Node.js has it still, but lets it flow no more. */
+function leftBehind(raw: IncomingMessage): Readable | undefined {
+  if (!raw.destroyed || !raw.complete || raw.headers['content-type']?.toLowerCase().includes(lineMediaType) === true) return undefined
+  return Readable.from([(raw.read() as Buffer | null) ?? Buffer.alloc(0)], { objectMode: false })
 }
 
 /** Throws, or rejects with, 'command-unknown' and what `Senders` does. */
@@ -58,5 +76,5 @@ function enter(edge: Edge, request: CommandRequest): Sender | Promise<Sender> {
 function hasLateHooks(request: FastifyRequest): boolean {
   const symbol = Object.getOwnPropertySymbols(request).find(({ description }) => description === 'fastify.context')
   const context = symbol === undefined ? undefined : (Reflect.get(request, symbol) as Readonly<Record<string, unknown>> | undefined)
-  return context?.['preValidation'] !== null || context['preHandler'] !== null
+  return context?.['preValidation'] !== null || context['preHandler'] !== null || (context['preParsing'] as unknown[]).length > 1
 }

@@ -26,6 +26,8 @@ export interface OperationsOptions {
 
 /** Longest time for a request of an operator to arrive, in milliseconds. */
 const requestMsMax = 10_000
+/** Connections at once; they take descriptors from those of the callers. */
+const connectionsMax = 1_000
 
 export interface OperationsPort {
   readonly url: string
@@ -43,15 +45,18 @@ export function checkOperations(given: OperationsOptions): void {
 export async function openOperations(
   edge: Edge,
   { port, host = '127.0.0.1', token, exclusive = false }: OperationsOptions,
-  admin: Pick<AdminOptions, 'key' | 'pluginPrefix'>,
+  { headersTimeoutMs = requestMsMax, ...admin }: Pick<AdminOptions, 'pluginPrefix'> & { readonly headersTimeoutMs?: number },
 ): Promise<OperationsPort> {
+  const timeoutMs = Math.min(headersTimeoutMs, requestMsMax)
   const server = createFastify({
     loggerInstance: edge.log,
     ...withoutRequestLog(),
+    http: { headersTimeout: timeoutMs, requestTimeout: requestMsMax, connectionsCheckingInterval: Math.max(50, timeoutMs / 5) },
     requestTimeout: requestMsMax,
     forceCloseConnections: true,
     frameworkErrors: answerAllErrors,
   })
+  server.server.maxConnections = connectionsMax
   server.setErrorHandler(answerAllErrors)
   refuseUnknownRoutes(server)
   registerOperatorRoutes(server, edge, exclusive)

@@ -10,6 +10,7 @@ import { errorMessage, fieldOf } from '../std/thrown.ts'
 import { jsonMediaType } from './answers.ts'
 import { LineBody, lineMediaType } from './bulk.ts'
 import { postCommand } from './commands.ts'
+import { postBehindDoor } from './door.ts'
 import { Edge } from './edge.ts'
 import { getLivez, getMetrics, getReadyz } from './health.ts'
 import type { EdgeLimits } from './options.ts'
@@ -40,8 +41,7 @@ export function registerRoutes(fastify: FastifyInstance, { served, limits, bulkS
   fastify.setErrorHandler(answerKnownErrors)
   if (notFound) refuseUnknownRoutes(fastify)
 
-  const { handler, ...door } = postCommand(edge)
-  fastify.post('/commands/:name', door, handler as RouteHandlerMethod)
+  postBehindDoor(fastify, '/commands/:name', edge, postCommand)
   refuseOtherMethods(fastify, '/commands/:name', ['POST'])
   get(fastify, '/outcomes/:command/*', counted(edge, getOutcome(edge)))
   get(fastify, '/queries/:name', counted(edge, getQuery(edge)))

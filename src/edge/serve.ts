@@ -118,12 +118,7 @@ function build(app: Servable, { logger, register, ...given }: CreateServerOption
  * takes commands. Throws 'option-unknown', 'option-invalid', 'listen-failed',
  * and whatever the start of the app throws.
  */
-export function serve(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
-  return serveWithKey(app, options, undefined)
-}
-
-/** As `serve`, in one of several processes that share their ports, and so the key of the admin routes. */
-export async function serveWithKey(app: Servable, { operations, ...given }: ServeOptions, key: string | undefined): Promise<RunningServer> {
+export async function serve(app: Servable, { operations, ...given }: ServeOptions = {}): Promise<RunningServer> {
   if (operations !== undefined) checkOperations(operations)
   const built = build(app, given, operations?.exclusive === true)
   const { fastify, served, options } = built
@@ -131,7 +126,7 @@ export async function serveWithKey(app: Servable, { operations, ...given }: Serv
   try {
     await fastify.ready()
     await served.load()
-    if (operations !== undefined) port = await openOperations(await built.edge, operations, { key })
+    if (operations !== undefined) port = await openOperations(await built.edge, operations, { headersTimeoutMs: options.headersTimeoutMs })
     onListening(fastify.server, (url) => (port === undefined ? served.listens(url) : served.listens(url, port.url, true)))
     const url = await listen(fastify, { host: options.host, port: options.port, text: 'Listening on' })
     await served.start()

@@ -66,5 +66,5 @@ it.each(['1', '2'])('--operations-port takes all but the routes of callers off t
     .poll(() => new Nodes([operators], undefined).list())
     .toMatchObject({ nodes: [{ ...placeOf(node.url), check: placeOf(operators) }], trouble: null })
   expect((await node.stop()).code).toBe(0)
-  expect(existsSync(keyFileOf(operators))).toBe(false)
+  if (edges === '1') expect(existsSync(keyFileOf(operators))).toBe(false)
 })

@@ -1,9 +1,11 @@
 /** What a stranger can make a node read, and what one tenant can take from another. */
-import { fastify as createFastify, type FastifyInstance } from 'fastify'
+import { fastify as createFastify, type FastifyInstance, type FastifyRequest } from 'fastify'
+import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import { askAdmin } from '../../src/admin/ask.ts'
 import { headrace, type HeadraceOptions, type ServeOptions, serve } from '../../src/edge/index.ts'
 import type { IdentifyOptions } from '../../src/index.ts'
+import { deferred } from '../../src/std/deferred.ts'
 import { freePort } from '../../src/testing/servers/index.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { call, post, shop } from './fixture.ts'
@@ -11,7 +13,7 @@ import { chunk, postHead, rawClient } from './raw.ts'
 
 const identify: IdentifyOptions = {
   headers: ['x-user'],
-  check: async ({ headers: { 'x-user': tenant } }) => (tenant === undefined ? null : { tenant }),
+  check: ({ headers: { 'x-user': tenant } }) => pause(1, tenant === undefined ? null : { tenant }),
 }
 const newShop = (options: object = {}) => shop({ dataDir: temporaryFolder(), identify, ...options })
 const as = (user: string, id: string) => ({ 'x-user': user, 'idempotency-key': id })
@@ -67,14 +69,61 @@ describe('before a body is read', { timeout: 20_000 }, () => {
     expect((await post(`${url}/hr/commands/echo.any`, 1, { cookie: 'ann', 'idempotency-key': 'k' })).status).toBe(200)
   })
 
-  test.each(['preValidation', 'preHandler'] as const)('but not before a %s hook, which may correct what a client claims', async (hook) => {
-    const url = await plugged({}, (server) =>
-      server.addHook(hook as 'preHandler', async ({ headers }) => {
-        headers['x-user'] = headers.cookie
-      }),
-    )
+  const correct = async ({ headers }: FastifyRequest): Promise<void> => {
+    headers['x-user'] = headers.cookie
+  }
+  test.each<[string, (server: FastifyInstance) => void]>([
+    ['preValidation hook', (server) => server.addHook('preValidation', correct)],
+    ['preHandler hook', (server) => server.addHook('preHandler', correct)],
+    [
+      'preParsing hook of the route',
+      (server) =>
+        server.addHook('onRoute', (route) => {
+          route.preParsing = [route.preParsing ?? [], correct].flat() as never
+        }),
+    ],
+    [
+      'wrapper of the handler',
+      (server) =>
+        server.addHook('onRoute', (route) => {
+          const { handler } = route
+          route.handler = function (request, reply) {
+            void correct(request)
+            return handler.call(this, request, reply)
+          }
+        }),
+    ],
+  ])('but not before a %s, which may correct what a client claims', async (_, prepare) => {
+    const url = await plugged({}, prepare)
     expect((await post(`${url}/hr/commands/echo.any`, 1, as('ann', 'k'))).status).toBe(401)
     expect((await post(`${url}/hr/commands/echo.any`, 1, { cookie: 'ann', 'idempotency-key': 'k' })).status).toBe(200)
+  })
+
+  test('nor while a hook of the server listens to the body', async () => {
+    const url = await plugged({}, (server) =>
+      server.addHook('onRequest', ({ raw }, _reply, done) => {
+        raw.on('data', () => {})
+        done()
+      }),
+    )
+    expect((await post(`${url}/hr/commands/echo.any`, 1, as('ann', 'k'))).status).toBe(200)
+  })
+
+  test('and a command that came whole is applied, though its client has gone meanwhile', async () => {
+    const [asked, gone] = [deferred<void>(), deferred<void>()]
+    const check = async () => {
+      asked.resolve()
+      await gone.promise
+      return { tenant: 'ann' }
+    }
+    const { url, fastify } = await served({}, newShop({ identify: { headers: [], check }, queryTimeoutMs: 20_000 }))
+    fastify.server.once('request', (request) => request.once('close', () => gone.resolve()))
+    const client = await rawClient(url)
+    client.socket.end(
+      `${postHead('/commands/echo.any', { 'content-type': 'application/json', 'idempotency-key': 'k', 'content-length': '2' })}42`,
+    )
+    await asked.promise
+    await expect.poll(async () => (await call(`${url}/outcomes/echo.any/k`)).json['result'], { timeout: 15_000 }).toBe(42)
   })
 
   test('and the connection of a refused request serves the next one', async () => {
@@ -123,6 +172,10 @@ describe('a tenant that has every place', { timeout: 20_000 }, () => {
     expect((await open('ann', 'c')).received).toMatch(/^HTTP\/1.1 429 /)
     expect((await open('bob', 'a')).received).toMatch(/^HTTP\/1.1 200 /)
     expect(await newest.until(/\r\n0\r\n\r\n$/)).toMatch(/"code":"streams-full","retryAfter":1,"line":2\}/)
+    // A client that sends on is not cut off: it could lose the answers that it has not read.
+    const more = chunk(`${' '.repeat(1_000_000)}\n`)
+    for (let sent = 0; sent < 10; sent++) expect(await new Promise((resolve) => newest.socket.write(more, resolve))).toBeFalsy()
+    newest.socket.destroy()
     for (const user of ['ann', 'bob']) expect((await open(user, 'd')).received).toMatch(/^HTTP\/1.1 429 /)
     oldest.send(chunk('{"id":"e","input":1}\n'))
     await oldest.until(/"id":"e"/)
@@ -170,6 +223,13 @@ describe('a port for operators', () => {
     expect((await call(`${server.operationsUrl}/readyz`)).json['code']).toBe('stopping')
     await closed
     await expect(call(`${server.operationsUrl}/livez`)).rejects.toThrow()
+  })
+
+  test('closes connections that say nothing, as the public one does', { timeout: 20_000 }, async () => {
+    const { operationsUrl = '' } = await served({ operations: { port: 0 }, headersTimeoutMs: 200 })
+    const client = await rawClient(operationsUrl)
+    client.send('GET /livez HTTP/1.1\r\n')
+    expect(await client.until(/\r\n\r\n/)).toMatch(/^HTTP\/1.1 408 /)
   })
 
   test('is given up when the public port is taken', async () => {

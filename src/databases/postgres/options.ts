@@ -1,7 +1,7 @@
 /** The options of `postgres(name, …)`: checked when the handle is made. */
 import type { ClientConfig, Pool } from 'pg'
 import { postgresSettings } from '../../connections/postgres-url.ts'
-import { isSecret } from '../../connections/url.ts'
+import { shownUrl } from '../../connections/url.ts'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { checkHandle } from '../sql/handle.ts'
@@ -102,8 +102,5 @@ function isUrl(url: unknown): boolean {
 export function shownOptions(options: PostgresOptions): Readonly<Record<string, unknown>> {
   const { url, ...others } = options
   if (url === undefined) return Object.freeze(others)
-  const shown = new URL(url)
-  if (shown.password !== '') shown.password = '***'
-  for (const [name, value] of new URLSearchParams(shown.search)) if (isSecret({ name, value })) shown.searchParams.set(name, '***')
-  return Object.freeze({ url: shown.href, ...others })
+  return Object.freeze({ url: shownUrl(url), ...others })
 }
