@@ -120,12 +120,13 @@ export class HeadraceApp implements App {
     if (address !== undefined) void this.#running?.owner.operations.reached(...address).catch(() => undefined)
   }
 
-  async #start({ dataDir = this.definition.options.dataDir, queue }: StartOptions): Promise<Running> {
+  async #start({ dataDir: named, queue }: StartOptions): Promise<Running> {
+    const dataDir = named ?? this.definition.options.dataDir
     const definition = queue === undefined ? this.definition : { ...this.definition, queue: queue === 'none' ? null : checkedQueue(queue) }
     const { databases, options } = definition
     const { now, seen } = this.#parts
     this.#dataDir = dataDir
-    keepDataPrivate({ ...definition, dataDir }, dataDir === defaultDataDir)
+    keepDataPrivate({ ...definition, dataDir }, named === undefined && dataDir === defaultDataDir)
     let readers: Readers | null = null
     try {
       const owner = await openApp({

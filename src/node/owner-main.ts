@@ -37,7 +37,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   if (past !== null) leaveWarningsOfOpenFiles()
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
   if (past === null) definition.deprecations.forEach(warnDeprecated)
-  keepDataPrivate({ ...definition, dataDir }, (order.dataDir ?? definition.options.dataDir) === defaultDataDir)
+  keepDataPrivate({ ...definition, dataDir }, order.dataDir === undefined && definition.options.dataDir === defaultDataDir)
   loaded(definition.queries.size > 0 || definition.identify !== null)
   logFrom(definition.name, logCommands)
   // Before the first batch: it may have waited in home.

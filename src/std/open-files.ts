@@ -15,7 +15,7 @@ export function warnOfOpenFiles(paths: readonly string[]): void {
     .filter((path) => !told.has(path))
   if (open.length === 0 || isToldElsewhere) return
   for (const path of open) told.add(path)
-  const message = `Data of Headrace is open to every user of this machine. ${closingAdvice(open)}`
+  const message = `Data of Headrace has a mode that is open to every user of this machine. ${closingAdvice(open)}`
   process.emitWarning(shown(message), { code: 'HEADRACE_OPEN_FILES' })
 }
 

@@ -208,6 +208,13 @@ describe.runIf(isRoot)(asRoot('beside other users'), () => {
     }
   })
 
+  it('a user is told of a folder for locks that its first user has left closed', async () => {
+    const file = join(folderOf(nobody), 'locks')
+    await asUser(nobody, nobody, () => sqliteLocks({ file }).close())
+    mkdirSync(`${file}-wake`, { mode: 0o700 })
+    await expect(asUser(nobody, nobody, () => waiting(file))).rejects.toMatchObject({ code: 'data-unreadable' })
+  })
+
   it('root waits for a lock in the file of a user, who can wake it', async () => {
     const folder = folderOf(nobody)
     await asUser(nobody, nobody, () => sqliteLocks({ file: join(folder, 'locks') }).close())

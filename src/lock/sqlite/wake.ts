@@ -18,6 +18,7 @@ import { once } from 'node:events'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { followFile, makeFolderFor } from '../../std/private-files.ts'
+import { fieldOf } from '../../std/thrown.ts'
 
 /** A socket path must fit in 104 bytes (macOS; Linux has 108). */
 const pathBytesMax = 100
@@ -96,7 +97,14 @@ export class SocketWake {
       })
     })
     server.listen(this.#path)
-    await once(server, 'listening')
+    await once(server, 'listening').catch((cause: unknown) => {
+      if (fieldOf(cause, 'code') !== 'EACCES') throw cause
+      throw new HeadraceError(
+        'data-unreadable',
+        `This user may not use the folder ${this.#directory}. Remove it while no process has the locks open.`,
+        { cause },
+      )
+    })
     followFile(this.#path, this.#file)
     // Each waiter keeps the process alive by its own timer.
     server.unref()
