@@ -16,6 +16,7 @@ import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { Connections } from '../databases/postgres/connections.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { Plans } from '../databases/postgres/prepared-statements.ts'
+import { untilItAnswers } from '../home/take-over.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { postgresLocks } from '../lock/postgres/engine.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
@@ -309,6 +310,20 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     await sent
     await expect.poll(() => app.submit(ping, null, { id: 'a' }).catch(() => null)).not.toBeNull()
     expect(await app.submit(ping, null, { id: 'a' })).toMatchObject({ status: 'committed' })
+  })
+
+  it('ends the first start of an app whose queue of events has a certificate that fails', async () => {
+    const ping = command('ping', { input: z.null(), key: () => 'k', run: () => accept() })
+    const events = { topics: { pings: {} }, queue: postgresQueue({ url: `${urls.postgres}?sslmode=require` }) }
+    const app = defineApp({ name: 'events', commands: [ping], dataDir: temporaryFolder(), events })
+    onTestFinished(() => app.stop())
+    expect(await refusal(app.start())).toContain('not trusted')
+  })
+
+  it('lets a process that is started anew wait for a certificate that fails', async () => {
+    const queries = [trusted(), 'sslmode=require']
+    const call = () => onPostgres(`${urls.postgres}?${queries.pop()}`)
+    expect(await untilItAnswers(call, Number.POSITIVE_INFINITY, { isRestart: true })).toBe(true)
   })
 
   it('encrypts the request that cancels a statement of PostgreSQL', async () => {

@@ -109,7 +109,7 @@ const troubles: readonly (readonly [RegExp, string, string])[] = [
 /**
  * The error when the client of the server `where` has `said` that TLS failed; else null.
  * Such a server counts as away, since a certificate may be renewed, or be that of somebody
- * in between: what was accepted waits, and is not blamed. `details.tls` tells a start not to wait.
+ * in between: what was accepted waits, and is not blamed. A first start does not wait (`isTlsFailure`).
  */
 export function tlsFailure(where: string, said: string, details: object = {}): HeadraceError | null {
   for (const [pattern, what, remedy] of troubles) {

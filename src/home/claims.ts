@@ -23,10 +23,10 @@ export async function serversBelongTo(identity: string, options: HomeOptions): P
 }
 
 /** The deployment of each claim. */
-async function ownersOf(server: ParticipantHandle, { stopping }: HomeOptions, deadline: number): Promise<Map<string, string | undefined>> {
+async function ownersOf(server: ParticipantHandle, options: HomeOptions, deadline: number): Promise<Map<string, string | undefined>> {
   const participant = await server.connect({ branchesMax: 1 })
   try {
-    const claims = await untilItAnswers(() => participant.decisions(claimPrefix, claimsMax), deadline, stopping)
+    const claims = await untilItAnswers(() => participant.decisions(claimPrefix, claimsMax), deadline, options)
     return new Map(claims.map(({ gid, participants: [owner] }) => [gid, owner]))
   } finally {
     await closeSoon(participant)

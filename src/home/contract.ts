@@ -295,6 +295,8 @@ export interface HomeOptions {
   readonly home: string | null
   /** For databases on servers: the longest wait for them at the start. */
   readonly databaseWaitMs: number
+  /** A process of a node that ran is started anew: it waits for a server whose certificate fails, too. */
+  readonly isRestart?: boolean
   /** The app is to stop: a database that is away is waited for no longer. */
   readonly stopping?: AbortSignal | undefined
   /** For databases on servers. */

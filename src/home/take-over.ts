@@ -3,7 +3,7 @@
  * what earlier starts left behind, before it takes a command.
  */
 import { tell } from '../std/diagnostics.ts'
-import { HeadraceError } from '../std/errors.ts'
+import { HeadraceError, isTlsFailure } from '../std/errors.ts'
 import type { DecidingHome, HomeOptions } from './contract.ts'
 import type { Decision, PartitionEpoch, Participant } from '../databases/participant-contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
@@ -55,7 +55,8 @@ export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome
   const epoch: PartitionEpoch = { deployment, partition: 0, epoch: home.epoch }
   const refused = new AbortController()
   const over = AbortSignal.any([refused.signal, ...(options.stopping === undefined ? [] : [options.stopping])])
-  const patient = <T>(call: () => Promise<T>): Promise<T> => untilItAnswers(call, startedAt + options.databaseWaitMs, over)
+  const patient = <T>(call: () => Promise<T>): Promise<T> =>
+    untilItAnswers(call, startedAt + options.databaseWaitMs, { ...options, stopping: over })
   try {
     await Promise.all([...participants.values()].map((participant) => patient(() => claim(participant, options, deployment))))
     await patient(async () => {
@@ -115,12 +116,17 @@ export async function closeSoon(participant: Pick<Participant, 'close'>): Promis
 const answers: ReadonlySet<string> = new Set(['epoch-outdated', 'home-taken'])
 
 /** Asks a database that may be away, until a deadline, or until the signal aborts. Whoever calls ends what is under way then. */
-export async function untilItAnswers<T>(call: () => Promise<T>, deadline: number, given?: AbortSignal): Promise<T> {
+export async function untilItAnswers<T>(
+  call: () => Promise<T>,
+  deadline: number,
+  { stopping: given, isRestart }: Pick<HomeOptions, 'stopping' | 'isRestart'>,
+): Promise<T> {
   for (let attempt = 0; ; attempt += 1) {
     try {
       return await unlessAborted(call(), given)
     } catch (error) {
-      const hopeless = !HeadraceError.is(error) || !error.retryable || answers.has(error.code) || error.details?.['tls'] === true
+      const hopeless =
+        !HeadraceError.is(error) || !error.retryable || answers.has(error.code) || (isTlsFailure(error) && isRestart !== true)
       if (hopeless || performance.now() >= deadline) throw error
       await pause(backoffMs(attempt, askBaseMs, askMaxMs), given)
       if (given?.aborted === true) throw error

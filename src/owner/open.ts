@@ -27,17 +27,18 @@ export function homeOptions({
   dataDir,
   leaveQueue,
   stopping,
-}: Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping'>): HomeOptions {
+  past,
+}: Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'past'>): HomeOptions {
   const { name, options, databases, home, queue } = definition
   const from = queue === null ? null : `${queue.engine}, topic '${commandTopic(name)}'`
-  return { ...options, app: name, dataDir, databases, home, stopping, queue: { name: from, leave: leaveQueue } }
+  return { ...options, app: name, dataDir, databases, home, stopping, isRestart: past !== null, queue: { name: from, leave: leaveQueue } }
 }
 
 /** Throws what home refuses with. */
 export async function openOwner({ openHome, openQueries, leaveQueue, stopping, past, others, ...parts }: OpenOwnerOptions): Promise<Owner> {
   const { definition, dataDir } = parts
   const { options: limits, commands } = definition
-  const home = await openHome(homeOptions({ definition, dataDir, leaveQueue, stopping }))
+  const home = await openHome(homeOptions({ definition, dataDir, leaveQueue, stopping, past }))
   try {
     const queries = await openQueries()
     await suspect(home, past, limits.batchCommandsMax, limits.batchBytesMax)

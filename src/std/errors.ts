@@ -48,3 +48,8 @@ export class HeadraceError extends Error {
 export function headraceErrorOf(thrown: unknown, code: ErrorCode): HeadraceError {
   return HeadraceError.is(thrown) ? thrown : new HeadraceError(code, errorMessage(thrown), { cause: thrown })
 }
+
+/** Whether TLS to a server has failed. That may pass, but at a first start it is a wrong setting. */
+export function isTlsFailure(error: HeadraceError): boolean {
+  return error.details?.['tls'] === true
+}

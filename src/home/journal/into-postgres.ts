@@ -27,8 +27,7 @@ export const intoPostgres: Into = async (handover) => {
   const { journal, options } = handover
   const participant = (await (homeServerOf(options) as ParticipantHandle).connect({ branchesMax: 1 })) as PostgresParticipant
   const name = `PostgreSQL '${participant.name}'`
-  const patient = <T>(call: () => Promise<T>): Promise<T> =>
-    untilItAnswers(call, performance.now() + options.databaseWaitMs, options.stopping)
+  const patient = <T>(call: () => Promise<T>): Promise<T> => untilItAnswers(call, performance.now() + options.databaseWaitMs, options)
   /** The identity of the home that is there. */
   const found = async (): Promise<unknown> => {
     const row = (await participant.ask([sql.seeHome()]))[0]?.rows[0]

@@ -43,7 +43,7 @@ export async function sharePostgresHome(options: HomeOptions, handle: Participan
         return participant.keep()
       },
       deadline,
-      options.stopping,
+      options,
     )
     return new PostgresNodes(participant, handle, life, connection)
   } catch (error) {

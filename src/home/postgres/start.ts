@@ -55,7 +55,7 @@ export async function openPostgresHome(options: HomeOptions, handle: Participant
       if (row?.['owner'] !== owner) interrupted = row !== undefined && row['closed'] !== true
     }
     const taking = (): Promise<Taken> => ready().then(() => takeTwice(participant, options, { node, owner, check: look }))
-    const taken = await untilItAnswers(taking, deadline, options.stopping)
+    const taken = await untilItAnswers(taking, deadline, options)
     return new PostgresHome({ ...taken, participant, interrupted }, options)
   } catch (error) {
     await closeSoon(participant)

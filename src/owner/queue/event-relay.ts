@@ -15,7 +15,7 @@
 import { setMaxListeners } from 'node:events'
 import { checkBounds } from '../../std/bounds.ts'
 import { tell } from '../../std/diagnostics.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError, isTlsFailure } from '../../std/errors.ts'
 import type { EventOptions } from '../../app/definition.ts'
 import type { Home, QueuedEvent } from '../../home/contract.ts'
 import { type MessageHeaders, messageBytesLimit, type NewMessage, type QueueEngine, standardGroup } from '../../queue/contract.ts'
@@ -104,7 +104,7 @@ export class EventRelay {
     try {
       await within(Promise.all(declared.map((topic) => topic.found())), declareMsMax, late)
     } catch (error) {
-      if (mayRefuse && !(HeadraceError.is(error) && error.retryable)) {
+      if (mayRefuse && !(HeadraceError.is(error) && error.retryable && !isTlsFailure(error))) {
         await relay.close()
         throw error
       }

@@ -15,7 +15,7 @@ import { EventEmitter } from 'node:events'
 import type { Socket } from 'node:net'
 import { type ChannelModel, connect } from 'amqplib'
 import { tell } from '../../std/diagnostics.ts'
-import type { HeadraceError } from '../../std/errors.ts'
+import { type HeadraceError, isTlsFailure } from '../../std/errors.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { errorMessage } from '../../std/thrown.ts'
@@ -126,7 +126,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
         const why = connectError(this.#options.target, error)
         this.#lastError = why
         // TLS that has never worked is a wrong setting; later it is a certificate that will be renewed.
-        const isFinal = !why.retryable || (why.details?.['tls'] === true && this.#opened === 0)
+        const isFinal = !why.retryable || (isTlsFailure(why) && this.#opened === 0)
         if (isFinal) for (const waiter of this.#waiting) waiter.reject(why)
         // Those that were just refused leave in a moment: let them.
         await Promise.resolve()
