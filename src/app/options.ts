@@ -58,10 +58,10 @@ export interface AppOptions extends Partial<Limits>, Partial<OldLimits> {
   readonly linkHost?: string | undefined
 }
 
-export const defaultDataDir = 'data'
-
 export interface ResolvedOptions extends Limits {
   readonly dataDir: string
+  /** Whether nobody has named it. */
+  readonly isDataDirDefault: boolean
   readonly nodeName: string | undefined
   readonly linkHost: string | undefined
 }
@@ -119,13 +119,15 @@ export function resolveOptions(options: AppOptions, environment: Environment): R
   const limits = resolveNumbers(limitTable, given, renamed('in the environment', environment, oldVariables))
   checkOrder(limits, 'batchCommandsMax', 'memoryCommandsMax')
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
-  const dataDir = given.dataDir ?? environment['HEADRACE_DATA_DIR'] ?? defaultDataDir
+  const named = given.dataDir ?? environment['HEADRACE_DATA_DIR']
+  const dataDir = named ?? 'data'
   if (typeof dataDir !== 'string' || dataDir === '' || dataDir.includes('\0')) {
     throw new HeadraceError('option-invalid', 'dataDir must be the path of a directory.')
   }
   return Object.freeze({
     ...limits,
     dataDir,
+    isDataDirDefault: named === undefined,
     nodeName: nameIn('nodeName', given.nodeName, environment),
     linkHost: addressIn(nameIn('linkHost', given.linkHost, environment)),
   })

@@ -5,7 +5,6 @@ import type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions
 import { checkedQueue, type Definition } from '../app/definition.ts'
 import { callerText, identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
 import { inputText } from '../app/input.ts'
-import { defaultDataDir } from '../app/options.ts'
 import type { Query } from '../app/query.ts'
 import type { AppStatus, Gateway, Receipt } from '../deprecated/app/contract.ts'
 import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/node/app.ts'
@@ -126,7 +125,7 @@ export class HeadraceApp implements App {
     const { databases, options } = definition
     const { now, seen } = this.#parts
     this.#dataDir = dataDir
-    keepDataPrivate({ ...definition, dataDir }, named === undefined && dataDir === defaultDataDir)
+    keepDataPrivate({ ...definition, dataDir }, named === undefined && options.isDataDirDefault)
     let readers: Readers | null = null
     try {
       const owner = await openApp({

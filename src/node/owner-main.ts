@@ -1,7 +1,6 @@
 /** The process of the owner: loads the app, opens its home, and serves the link until its parent ends it. */
 import { rmSync } from 'node:fs'
 import { describeApp } from '../app/openapi.ts'
-import { defaultDataDir } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { Life } from '../home/nodes-contract.ts'
 import { keepDataPrivate } from '../home/privacy.ts'
@@ -37,7 +36,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   if (past !== null) leaveWarningsOfOpenFiles()
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
   if (past === null) definition.deprecations.forEach(warnDeprecated)
-  keepDataPrivate({ ...definition, dataDir }, order.dataDir === undefined && definition.options.dataDir === defaultDataDir)
+  keepDataPrivate({ ...definition, dataDir }, order.dataDir === undefined && definition.options.isDataDirDefault)
   loaded(definition.queries.size > 0 || definition.identify !== null)
   logFrom(definition.name, logCommands)
   // Before the first batch: it may have waited in home.

@@ -28,6 +28,7 @@ import {
   mkdirSync,
   mkdtempSync,
   openSync,
+  readFileSync,
   readlinkSync,
   realpathSync,
   renameSync,
@@ -54,6 +55,29 @@ export function makeFolder(path: string): void {
   mkdirSync(path, { recursive: true, mode: folderMode })
 }
 
+/** As `makeFolder`. Root gives the new folders to the owner of the one in which they are made. */
+export function makeFolderForOwner(path: string): void {
+  const parent = dirname(resolve(path))
+  if (existsSync(path)) return
+  makeFolderForOwner(parent)
+  makeFolder(path)
+  const { uid, gid } = statSync(parent)
+  if (isRoot()) attempt(() => changeItself(path, uid, gid, folderMode | (statSync(path).mode & setgid)))
+}
+
+/** The text of a file that nobody but this user can have written or read; else null. */
+export function readPrivateFile(path: string): string | null {
+  // A pipe in its place would never open.
+  const file = attempt(() => openSync(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK))
+  if (file === undefined) return null
+  try {
+    const found = fstatSync(file)
+    return found.isFile() && (!hasModes || (isOwn(found) && (found.mode & 0o077) === 0)) ? readFileSync(file, 'utf8') : null
+  } finally {
+    closeSync(file)
+  }
+}
+
 /** A new folder whose name begins with `prefix`. With `passable` others reach a name in it that they know, and no content. */
 export function makeTemporaryFolder(prefix: string, { passable = false } = {}): string {
   const folder = mkdtempSync(prefix)
@@ -68,11 +92,17 @@ export function claimFolder(path: string): boolean {
   return found?.isDirectory() === true && (!hasModes || (isOwn(found) && (found.mode & 0o077) === 0))
 }
 
-/** Opens a new file to read and write. Throws EEXIST, also for a link. Root gives the file to the owner of `ownerOf`. */
+/**
+ * Opens a new file to read and write. Throws EEXIST, also for a link. Root gives the file to
+ * the owner of `ownerOf`. Where that is a file which only a group shares, the group keeps its rights.
+ */
 export function createFile(path: string, ownerOf?: string): number {
   const file = openSync(path, 'wx+', fileMode)
   const owner = ownerOf === undefined ? undefined : statOf(ownerOf)
-  if (owner !== undefined && isRoot()) attempt(() => fchownSync(file, owner.uid, owner.gid))
+  if (owner === undefined) return file
+  const isShared = owner.isFile() && (owner.mode & 0o060) !== 0 && (owner.mode & 0o007) === 0
+  const hasGroup = (isRoot() || isShared) && succeeds(() => fchownSync(file, isRoot() ? owner.uid : -1, owner.gid))
+  if (isShared && hasGroup) attempt(() => fchmodSync(file, fileMode | (owner.mode & 0o060)))
   return file
 }
 

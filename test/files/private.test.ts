@@ -12,7 +12,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { checkPrivacy, contentsOf } from '../../src/cli/doctor/databases.ts'
 import { lockFile } from '../../src/connections/sqlite-lock.ts'
@@ -104,6 +104,15 @@ describe('a start on what an earlier version left open', () => {
     await run(data)
     expect(notPrivateIn(join(data, '..'))).toEqual([])
     expect(checkPrivacy(data, contentsOf(data)).level).toBe('ok')
+  })
+
+  it('leaves a folder that is named like the default', async () => {
+    const data = await leftOpen(join(inNewFolder(), 'data'))
+    await run('data')
+    vi.stubEnv('HEADRACE_DATA_DIR', 'data')
+    afterTest(() => void vi.unstubAllEnvs())
+    await run()
+    expect(modeOf(data)).toBe('755')
   })
 
   it('keeps the rights of the group on a volume of that group', async () => {
@@ -201,11 +210,23 @@ describe.runIf(isRoot)(asRoot('beside other users'), () => {
     rmSync(join(data, 'home.sqlite.lock'))
     await copyApp(join(data, 'home.sqlite'), backup)
     expect([ownersIn(data), ownersIn(backup)]).toEqual([[nobody], [0]])
-    for (const folder of [data, empty]) {
+    for (const folder of [data, empty, join(folderOf(nobody), 'lost', 'data')]) {
       await restoreApp(filesOfCopy(backup, folder))
       expect([ownersIn(folder), notPrivateIn(folder)]).toEqual([[nobody], []])
       await asUser(nobody, nobody, () => run(folder))
     }
+  })
+
+  it('a restore leaves a file to the group that shares it, and to no other', async () => {
+    const [data, backup] = [temporaryFolder(), join(temporaryFolder(), 'backup')]
+    await run(data)
+    await copyApp(join(data, 'home.sqlite'), backup)
+    const [shared, open] = [join(data, 'stock.sqlite'), join(data, 'orders.sqlite')]
+    chownSync(shared, 0, nobody)
+    chmodSync(shared, 0o660)
+    chmodSync(open, 0o644)
+    await restoreApp(filesOfCopy(backup, data))
+    expect([modeOf(shared), statSync(shared).gid, modeOf(open)]).toEqual(['660', nobody, '600'])
   })
 
   it('a user is told of a folder for locks that its first user has left closed', async () => {

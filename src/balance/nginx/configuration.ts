@@ -41,6 +41,7 @@ export function server({ name }: Shape, place: Place, include: string | null): s
     include === null
       ? ''
       : `    # Connections end before nginx closes them, when it is about to load this anew.
+    open_file_cache off;
     if (-f ${leavingMark(include)}) { return 418; }
 `
   const last = `  error_page 418 = @last;

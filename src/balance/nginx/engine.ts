@@ -144,7 +144,8 @@ class Include {
 
   async #load(): Promise<void> {
     const mark = leavingMark(this.#file)
-    writeFile(mark, '')
+    // With open_file_cache, the workers of nginx open it.
+    publishFile(mark, '')
     try {
       await pause(leaveMs)
       await this.#control.load()

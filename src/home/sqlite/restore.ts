@@ -5,7 +5,7 @@
 import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors.ts'
-import { copyFile, followFile, makeFolder } from '../../std/private-files.ts'
+import { copyFile, followFile, makeFolderForOwner } from '../../std/private-files.ts'
 import type { HomeCounts } from '../contract.ts'
 import { complete, copyError, sumOf, sumsFile } from './copy.ts'
 import { lockHome } from './lock.ts'
@@ -44,7 +44,7 @@ export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
 /** Throws 'data-in-use' while a node runs on the files that are there, and what a start would refuse the copy with. */
 export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCounts> {
   const home = files.at(-1) as RestoredFile
-  for (const { path } of files) makeFolder(dirname(path))
+  for (const { path } of files) makeFolderForOwner(dirname(path))
   const release = lockHome(home.path)
   const fresh = files.map(({ name, path }) => ({ name, path: `${path}.restored`, schema: null }))
   const clear = (): void => {
