@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { existsSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { chmodSync, chownSync, existsSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -95,6 +95,17 @@ describe('without a token', () => {
     const before = bearer()
     writeAdminKey({ address: '127.0.0.1', port })
     expect([(await ask(before)).status, (await ask(bearer())).status]).toEqual([403, 200])
+  })
+
+  it('believes no key that others can have written or read, and writes a new one in its place', async () => {
+    const { ask, bearer, file } = await guarded()
+    const spoilers = [() => chmodSync(file, 0o644), () => rmSync(folder, { recursive: true })]
+    if (process.geteuid?.() === 0) spoilers.push(() => chownSync(file, 65_534, 65_534))
+    for (const spoil of spoilers) {
+      const before = bearer()
+      spoil()
+      expect([(await ask(before)).status, (await ask(before)).status, (await ask(bearer())).status]).toEqual([403, 403, 200])
+    }
   })
 
   it('starts where the key cannot be written, stays closed, and says what to do', async () => {

@@ -12,7 +12,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { isLoopback } from '../std/loopback.ts'
 import { shown } from '../std/shown.ts'
 import { errorMessage } from '../std/thrown.ts'
-import { keyFileInWords, type Listener, loopbacksOf, readAdminKey, removeAdminKey, writeAdminKey } from './key.ts'
+import { keyFileInWords, type Listener, loopbacksOf, removeAdminKey, validAdminKey, writeAdminKey } from './key.ts'
 
 export interface GuardOptions {
   /** What callers must send as a bearer token. Default: none, and only the user who runs the node is let in. */
@@ -48,6 +48,7 @@ function byToken(token: string): Check {
 /** The file is there while the server listens. A node that cannot write it serves its callers all the same. */
 function byKey(fastify: FastifyInstance): Check {
   const written = new Map<Listener, string>()
+  let isClosed = false
   fastify.addHook('onListen', (done) => {
     const listeners = fastify.addresses().flatMap((each) => (typeof each === 'string' ? [] : loopbacksOf(each)))
     try {
@@ -62,6 +63,7 @@ function byKey(fastify: FastifyInstance): Check {
   fastify.addHook('preClose', (done) => {
     // Other workers may go on at this port.
     if (!cluster.isWorker) for (const [listener, key] of written) removeAdminKey(listener, key)
+    isClosed = true
     done()
   })
   return (request) => {
@@ -69,7 +71,13 @@ function byKey(fastify: FastifyInstance): Check {
       return 'This node has no admin token, so it answers only on its own machine: at localhost or a loopback address, without a proxy or a browser. Call it there, or start it with an admin token and send that.'
     // Not a file that was there before: that key may have gone to whoever had the port meanwhile.
     const listeners = [...written.keys()]
-    if (listeners.some((listener) => sends(request, readAdminKey(listener)))) return null
+    if (listeners.some((listener) => sends(request, validAdminKey(listener)))) return null
+    try {
+      // The file may have been cleaned away.
+      for (const listener of listeners) if (!isClosed && validAdminKey(listener) === null) written.set(listener, writeAdminKey(listener))
+    } catch {
+      listeners.length = 0
+    }
     if (listeners[0] === undefined) return `${unwritten}. ${unwrittenRemedy}`
     return `Send 'Authorization: Bearer KEY'. The user who runs the node has the key in ${keyFileInWords(listeners[0])}.`
   }

@@ -15,7 +15,7 @@ import type { AddressInfo } from 'node:net'
 import { homedir } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { isLoopback } from '../std/loopback.ts'
-import { claimFolder, tighten, writeFile } from '../std/private-files.ts'
+import { makeFolder, readPrivateFile, tighten, writeFile } from '../std/private-files.ts'
 
 export type Listener = Pick<AddressInfo, 'address' | 'port'>
 
@@ -32,10 +32,10 @@ export function keyFileInWords(listener: Listener): string {
   return `${stateHome() === null ? '~/.local/state' : '$XDG_STATE_HOME'}/headrace/${nameOf(listener)}`
 }
 
-/** Writes a new key, and returns it. Throws what the file system does, and where somebody else could put a key. */
+/** Writes a new key, and returns it. Throws what the file system does. */
 export function writeAdminKey(listener: Listener): string {
+  makeFolder(folder())
   tighten(folder())
-  if (!claimFolder(folder())) throw new Error(`${folder()} cannot be made, or is not a private folder of this user`)
   const key = randomBytes(32).toString('base64url')
   // A new file has nothing of the old one: neither its mode, nor its owner, nor a link.
   const fresh = `${fileOf(listener)}.${randomBytes(6).toString('hex')}`
@@ -48,11 +48,15 @@ export function writeAdminKey(listener: Listener): string {
   }
 }
 
-/** Null when this user has none for it. */
+/** The key that opens a node: never one that somebody else has put there, or can read. */
+export function validAdminKey(listener: Listener): string | null {
+  return keyIn(readPrivateFile(fileOf(listener)) ?? '')
+}
+
+/** The key to send, also from the folder of another user, as root may. Null when there is none. */
 export function readAdminKey(listener: Listener): string | null {
   try {
-    const key = readFileSync(fileOf(listener), 'utf8').trim()
-    return keyPattern.test(key) ? key : null
+    return keyIn(readFileSync(fileOf(listener), 'utf8'))
   } catch {
     return null
   }
@@ -71,6 +75,7 @@ function stateHome(): string | null {
   return isAbsolute(given) ? given : null
 }
 
+const keyIn = (text: string): string | null => (keyPattern.test(text.trim()) ? text.trim() : null)
 const folder = (): string => join(stateHome() ?? join(homedir(), '.local', 'state'), 'headrace')
 const fileOf = (listener: Listener): string => join(folder(), nameOf(listener))
 const nameOf = ({ address, port }: Listener): string =>
