@@ -48,10 +48,12 @@ export function report(terminal: Terminal, error: unknown): number {
 }
 
 /** A text without the passwords of the urls in it: messages of the parser repeat words of the command line. */
-export function withoutPasswords(text: string): string {
-  // Where a url ends is not known here, and a password may have spaces and quotes: rather too much is hidden.
-  return text
-    .replace(/(\w:\/\/[^\s:/]*:)(?!\d+(?:[\s/]|$))[^@\n]*@(?:\S*@)?|(\w:\/\/[^\s:/]*:)\S*@/g, '$1$2***@')
+export function withoutPasswords(text: string, words: readonly string[] = process.argv): string {
+  // Only a whole word tells where a password with spaces ends.
+  const given = words.flatMap((word) => /:\/\/[^:/]*(:.*@)/s.exec(word)?.[1] ?? [])
+  return given
+    .reduce((rest, password) => rest.replaceAll(password, ':***@'), text)
+    .replace(/(\w:\/\/[^\s:/]*:)\S*@/g, '$1***@')
     .replace(/(password\w*=)[^&\s]*/gi, '$1***')
     .replace(/([?&](?:ssl|tls)[\w-]*=)(?:\{|%7B)[^&]*(?:key|passphrase)[^&]*/gi, '$1***')
 }

@@ -133,7 +133,10 @@ async function announce(terminal: Terminal, { link }: Node, { url, operationsUrl
   })
   if (terminal.json) return
   const dim = (text: string): string => terminal.style('dim', text)
-  if (watched?.again === true) return terminal.print(`${terminal.style('bold', name)} is ready again at ${terminal.style('cyan', url)}`)
+  if (watched?.again === true) {
+    const operators = operationsUrl === undefined ? '' : `, operators at ${terminal.style('cyan', operationsUrl)}`
+    return terminal.print(`${terminal.style('bold', name)} is ready again at ${terminal.style('cyan', url)}${operators}`)
+  }
   terminal.print(
     `${terminal.style('bold', name)} is ready ${dim(`after ${duration(readyMs)}; Headrace ${version}, Node ${process.version.slice(1)}, process ${process.pid}`)}`,
   )

@@ -79,6 +79,7 @@ function partsOf(url: string): [place: string, query: string, fragment: string] 
 
 /** A url that `readUrl` takes, with `mark` in the place of each secret. */
 export function shownUrl(url: string, mark = '***'): string {
+  if (!url.includes('://') || url.startsWith('sqlite:')) return url
   const [place, query] = partsOf(url)
   const parameters = query.split('&').map((written) => {
     const [name = '', ...rest] = written.split('=')
