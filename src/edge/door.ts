@@ -28,6 +28,7 @@ export function postBehindDoor(fastify: FastifyInstance, url: string, edge: Edge
     if (sender instanceof Promise) sender.then((known) => send(edge, request, reply, known)).catch((error: unknown) => reply.send(error))
     else send(edge, request, reply, sender)
   }
+  fastify.decorateRequest(senderOf, null)
   let isWrapped = false
   let isLate: boolean | undefined
   // It runs after those of the server.
@@ -41,7 +42,6 @@ export function postBehindDoor(fastify: FastifyInstance, url: string, edge: Edge
     preParsing(given, _reply, _payload, done) {
       const request = given as Entered
       edge.requests += 1
-      request[senderOf] = null
       isLate ??= isWrapped || hasLateHooks(request)
       // A body that somebody reads already would flow away while the door waits.
       if (isLate || request.raw.readableFlowing === true) return done()

@@ -1,5 +1,5 @@
 /** HAProxy and nginx in front of servers that say who they are: who gets what, and what is refused. */
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { Nodes } from '../../src/balance/nodes.ts'
@@ -105,7 +105,10 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
   it('is followed by a file that it includes', async () => {
     const nodes = await Answerers.start(2)
     const { server, include, config } = await nginx(nodes)
-    const balance = await startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })
+    const starting = startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })
+    // Workers that cache open files must be able to open the mark.
+    await expect.poll(() => statSync(`${include}.loading`).mode & 0o777).toBe(0o644)
+    const balance = await starting
     afterTest(() => balance.close())
     await expect.poll(async () => (await answersOf(server.url, 20)).size).toBe(2)
     const second = startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })
