@@ -10,6 +10,7 @@ import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkNames, checkWhole } from '../std/bounds.ts'
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { nearest } from '../std/nearest.ts'
 import { type MessageHeaders, type Priority, sharedPartitions } from '../queue/contract.ts'
 import { limitTable } from './options.ts'
 import { checkRates, type Rates } from './rates.ts'
@@ -175,6 +176,15 @@ const namePattern = /^[a-z][a-z0-9]*(?:[._-][a-z0-9]+)*$/
 
 /** Whether a command, a query or an app can be called so. */
 export const isName = (name: string): boolean => name.length <= 64 && namePattern.test(name)
+
+/** What a caller hears who names a command that is not among the `known` ones. */
+export function unknownCommand(name: string, known: readonly string[]): HeadraceError {
+  const proposal = nearest(name, known)
+  return new HeadraceError(
+    'command-unknown',
+    `There is no command ${JSON.stringify(name.slice(0, 80))}${proposal === null ? '' : `; did you mean '${proposal}'?`}`,
+  )
+}
 
 export function checkName(what: string, name: string): void {
   if (typeof name !== 'string' || !isName(name)) {

@@ -2,10 +2,10 @@
 import type { Socket } from 'node:net'
 import type { FastifyBaseLogger } from 'fastify'
 import { AggregatorRegistry, collectDefaultMetrics, Counter, Gauge, Registry } from 'prom-client'
+import { unknownCommand } from '../app/command.ts'
 import type { AppDescription, Link, OwnerStatus } from '../link/contract.ts'
 import { countBusyTime } from '../observe/busy.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { nearest } from '../std/nearest.ts'
 import type { EdgeLimits } from './options.ts'
 import type { Served } from './contract.ts'
 import { Senders } from './senders.ts'
@@ -137,12 +137,7 @@ export class Edge {
   /** Throws 'command-unknown' and 'not-ready'. */
   async checkCommand(name: string): Promise<void> {
     const { commands } = await this.describe()
-    if (commands.includes(name)) return
-    const proposal = nearest(name.slice(0, 64), commands)
-    throw new HeadraceError(
-      'command-unknown',
-      `There is no command ${JSON.stringify(name.slice(0, 64))}${proposal === null ? '.' : `; did you mean '${proposal}'?`}`,
-    )
+    if (!commands.includes(name)) throw unknownCommand(name, commands)
   }
 
   /** What this process counts, as a JSON list, for an edge that is asked for the metrics of the node. */

@@ -2,7 +2,7 @@
  * Accepting is pure: a message becomes a checked command, or an error that says
  * what is wrong with it. Nothing is kept, counted or looked up here.
  */
-import type { AnyCommand } from '../app/command.ts'
+import { type AnyCommand, unknownCommand } from '../app/command.ts'
 import { checkTenant } from '../app/identify.ts'
 import { keyOf } from '../app/key.ts'
 import type { Limits } from '../app/options.ts'
@@ -11,7 +11,6 @@ import type { CommandAddress, CommandMessage } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { parseJson } from '../std/json-input.ts'
 import { digestOfJson } from '../std/json-digest.ts'
-import { nearest } from '../std/nearest.ts'
 import { scopedId } from './outcome.ts'
 
 const idPattern = /^[\x21-\x7e]{1,128}$/
@@ -98,9 +97,5 @@ export function checkAddress({ tenant, id }: Pick<CommandAddress, 'tenant' | 'id
 export function knownCommand(commands: ReadonlyMap<string, AnyCommand>, name: string): AnyCommand {
   const command = commands.get(name)
   if (command !== undefined) return command
-  const proposal = nearest(name, [...commands.keys()])
-  throw new HeadraceError(
-    'command-unknown',
-    `There is no command ${JSON.stringify(name.slice(0, 80))}${proposal === null ? '' : `; did you mean '${proposal}'?`}`,
-  )
+  throw unknownCommand(name, [...commands.keys()])
 }
