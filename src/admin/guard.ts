@@ -26,6 +26,7 @@ const foreignFields = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via', 'orig
 
 const unwritten = 'Nobody can use /admin, since the node could not write its key'
 const unwrittenRemedy = 'Start it with XDG_STATE_HOME set to a folder of its user, or with an admin token.'
+const keyless = `${unwritten}. ${unwrittenRemedy}`
 
 /** Refuses with 'admin-refused' on all routes of the instance, before a body is read. Throws 'option-invalid'. */
 export function guard(fastify: FastifyInstance, { token }: GuardOptions): void {
@@ -70,16 +71,17 @@ function byKey(fastify: FastifyInstance): Check {
     if (!isFromHere(request))
       return 'This node has no admin token, so it answers only on its own machine: at localhost or a loopback address, without a proxy or a browser. Call it there, or start it with an admin token and send that.'
     // Not a file that was there before: that key may have gone to whoever had the port meanwhile.
-    const listeners = [...written.keys()]
-    if (listeners.some((listener) => sends(request, validAdminKey(listener)))) return null
+    const found = [...written.keys()].map((listener) => ({ listener, key: validAdminKey(listener) }))
+    if (found.some(({ key }) => sends(request, key))) return null
+    const [first] = found
+    if (first === undefined) return keyless
     try {
       // The file may have been cleaned away.
-      for (const listener of listeners) if (!isClosed && validAdminKey(listener) === null) written.set(listener, writeAdminKey(listener))
+      for (const { listener, key } of found) if (key === null && !isClosed) written.set(listener, writeAdminKey(listener))
     } catch {
-      listeners.length = 0
+      return keyless
     }
-    if (listeners[0] === undefined) return `${unwritten}. ${unwrittenRemedy}`
-    return `Send 'Authorization: Bearer KEY'. The user who runs the node has the key in ${keyFileInWords(listeners[0])}.`
+    return `Send 'Authorization: Bearer KEY'. The user who runs the node has the key in ${keyFileInWords(first.listener)}.`
   }
 }
 

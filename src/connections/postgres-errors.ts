@@ -87,13 +87,14 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       cause: error,
     })
 
-  const refusal = connectionLost(error) ? refusalBeforeServer(said) : null
-  if (refusal !== null) return make('engine-refused', refusal)
-  const failure = connectionLost(error) && doing !== 'commit' ? tlsFailure(`PostgreSQL '${name}'`, said, { database: name }) : null
-  if (failure !== null) return failure
   if (connectionLost(error)) {
+    // No second try mends it, though no server has said it: the client gives up while it connects.
+    if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
+      return make('engine-refused', 'asks for a password, and there is none in its url.')
     if (doing === 'commit')
       return make('transaction-unknown', `was lost during COMMIT: ${said}. Whether it is committed, its marker tells.`)
+    const failure = tlsFailure(`PostgreSQL '${name}'`, said, { database: name })
+    if (failure !== null) return failure
     if (said === 'timeout exceeded when trying to connect')
       return make('engine-timeout', 'has no free connection in its pool in time: raise poolMax, or connectTimeoutMs.')
     return make('engine-unavailable', `cannot be reached for ${what[doing]}: ${said}.`)
@@ -167,13 +168,6 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
 export function lostInCommit(name: string, error: unknown): unknown {
   if (!HeadraceError.is(error) || error.code === 'gid-taken' || error.code === 'transaction-unknown') return error
   return postgresError(name, new Error(errorMessage(error.cause ?? error), { cause: error }), 'commit')
-}
-
-/** What no second try mends, though no server has said it: the client gives up while it connects. */
-function refusalBeforeServer(said: string): string | null {
-  if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
-    return 'asks for a password, and there is none in its url.'
-  return null
 }
 
 const ownTable = (message: string): boolean => message.includes('headrace_')
