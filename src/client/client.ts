@@ -4,6 +4,7 @@ import { errorMessage } from '../std/thrown.ts'
 import { sendCommand, sendQuery } from './call.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './exchange.ts'
+import { platformFetch } from './platform-fetch.ts'
 import { Requests } from './requests.ts'
 import type { CallOptions, Client, CommandOptions, HeaderFields } from './types.ts'
 
@@ -34,7 +35,7 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
   for (const name of Object.keys(options))
     if (!optionNames.includes(name))
       throw new ClientError('option-unknown', `A client has no option '${name}'. Known: ${optionNames.join(', ')}.`)
-  const { headers = {}, retryShare = 0.2, fetch = (url, init) => globalThis.fetch(url, init) } = options
+  const { headers = {}, retryShare = 0.2, fetch = platformFetch() } = options
   const timeoutMsDefault = checked('timeoutMs', options.timeoutMs ?? 30_000, 1, timeoutMsMax)
   const requests = new Requests({
     urls: urlsOf(options.urls),

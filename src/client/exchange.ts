@@ -40,7 +40,7 @@ export interface Reply {
 }
 
 /** Longest reply that is taken, in bytes. */
-const replyBytesMax = 64 * 1024 ** 2
+export const replyBytesMax = 64 * 1024 ** 2
 
 /** `limitMs` may be infinite. */
 export async function exchange(

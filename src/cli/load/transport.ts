@@ -1,6 +1,7 @@
 /** The client's way to the nodes, on a `fetch` with the least work per request: kept connections, and undici's dispatch. */
-import { Pool, type Dispatcher } from 'undici'
-import { exchange, type Fetch, type FetchReply, type Reply } from '../../client/exchange.ts'
+import { Pool } from 'undici'
+import { dispatch } from '../../client/dispatch.ts'
+import { exchange, type Fetch, type Reply } from '../../client/exchange.ts'
 import { Requests } from '../../client/requests.ts'
 import type { HeaderFields } from '../flags.ts'
 
@@ -53,13 +54,12 @@ export function createTransport({ urls, connections, requestTimeoutMs, headers: 
   })
   const targets = new Map(urls.map((url) => [serverIn(url), open(url)]))
   const targetOf = (url: string): Target => targets.get(serverIn(url)) as Target
-  const fetch: Fetch = (url, { method, headers, body }) =>
-    new Promise((resolve, reject) => {
-      const target = targetOf(url)
-      if (target.out) return reject(leftOut)
-      const path = url.slice(serverIn(url).length)
-      target.pool.dispatch({ method, path, headers: { ...headers, ...fixed }, body }, new WholeReply(resolve, reject))
-    })
+  const fetch: Fetch = (url, { method, headers, body }) => {
+    const { pool, out } = targetOf(url)
+    if (out) return Promise.reject(leftOut)
+    const origin = serverIn(url)
+    return dispatch(pool, { origin, method, path: url.slice(origin.length), headers: { ...headers, ...fixed }, body }, null, replyBytesMax)
+  }
   let looks = 0
   return {
     // A load is there to be a load: what is refused comes again, however much it is.
@@ -79,55 +79,4 @@ export function createTransport({ urls, connections, requestTimeoutMs, headers: 
 function serverIn(url: string): string {
   const path = url.indexOf('/', 'https://'.length)
   return path === -1 ? url : url.slice(0, path)
-}
-
-class WholeReply implements Dispatcher.DispatchHandler, FetchReply {
-  readonly #resolve: (reply: FetchReply) => void
-  readonly #reject: (error: Error) => void
-  readonly body = null
-  status = 0
-  #headers: Readonly<Record<string, string | string[] | undefined>> = {}
-  #first: Buffer | null = null
-  #more: Buffer[] | null = null
-  #bytes = 0
-
-  constructor(resolve: (reply: FetchReply) => void, reject: (error: Error) => void) {
-    this.#resolve = resolve
-    this.#reject = reject
-  }
-
-  get headers(): FetchReply['headers'] {
-    return { get: (name) => this.#headers[name]?.toString() ?? null }
-  }
-
-  async text(): Promise<string> {
-    return this.#more === null ? (this.#first?.toString() ?? '') : Buffer.concat(this.#more).toString()
-  }
-
-  onRequestStart(): void {}
-
-  onResponseStart(
-    _controller: Dispatcher.DispatchController,
-    status: number,
-    headers: Readonly<Record<string, string | string[] | undefined>>,
-  ): void {
-    this.status = status
-    this.#headers = headers
-  }
-
-  onResponseData(controller: Dispatcher.DispatchController, chunk: Buffer): void {
-    this.#bytes += chunk.length
-    if (this.#bytes > replyBytesMax) controller.abort(new Error(`the reply is longer than ${replyBytesMax} bytes`))
-    else if (this.#first === null) this.#first = chunk
-    else if (this.#more === null) this.#more = [this.#first, chunk]
-    else this.#more.push(chunk)
-  }
-
-  onResponseEnd(): void {
-    this.#resolve(this)
-  }
-
-  onResponseError(_controller: Dispatcher.DispatchController, error: Error): void {
-    this.#reject(error)
-  }
 }

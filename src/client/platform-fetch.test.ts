@@ -1,0 +1,146 @@
+/** The short way of the client beside `fetch`: a server gets the same, and the caller too. */
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { createServer, type IncomingHttpHeaders, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { brotliCompressSync, gzipSync } from 'node:zlib'
+import { Agent, getGlobalDispatcher, setGlobalDispatcher } from 'undici'
+import { expect, test, vi } from 'vitest'
+import { afterTest } from '../../test/support/apps.ts'
+import { nowhere } from '../../test/support/nowhere.ts'
+import { createClient } from './client.ts'
+import { exchange, type Reply } from './exchange.ts'
+import { platformFetch } from './platform-fetch.ts'
+
+interface Heard {
+  readonly url: string | undefined
+  readonly headers: IncomingHttpHeaders
+}
+
+async function serve(answer: RequestListener = (_request, response) => response.end('{}')): Promise<{ url: string; heard: Heard[] }> {
+  const heard: Heard[] = []
+  const server = createServer((request, response) => {
+    heard.push({ url: request.url, headers: request.headers })
+    request.resume().on('end', () => answer(request, response))
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  afterTest(() => server.close().closeAllConnections())
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, heard }
+}
+
+const ask = (url: string, headers: Record<string, string> = {}, fetch = platformFetch(), limitMs = 60_000): Promise<Reply> =>
+  exchange(fetch, url, { method: 'POST', path: '/commands/a', headers, body: '"ä"' }, limitMs, undefined)
+
+/** Only `fetch` sends this field. */
+const wasFetched = ({ headers }: Heard): boolean => 'sec-fetch-mode' in headers
+
+test('a plain request passes fetch by, with the address and the fields that fetch would send', async () => {
+  const { url, heard } = await serve()
+  const headers = { Authorization: 'Bearer a  b', 'User-Agent': 'shop' }
+  expect(await ask(`${url}/lädchen/./a b`, headers)).toMatchObject({ status: 200, text: '{}' })
+  await ask(`${url}/lädchen/./a b`, headers, fetch)
+  const [short, long] = heard as [Heard, Heard]
+  expect(heard.map(wasFetched)).toEqual([false, true])
+  expect(short.headers['accept-encoding']).toBe('identity')
+  expect(long).toMatchObject({ ...short, headers: { ...short.headers, 'accept-encoding': expect.any(String) } })
+})
+
+test.each([
+  [{ authorization: 'read from a file\n' }],
+  [{ 'x-name': 'Jürgen' }],
+  [{ 'x-empty': '' }],
+  [{ 'x-number': 1 as unknown as string }],
+  [{ 'X-Twice': 'a', 'x-twice': 'b' }],
+  [{ Host: 'other' }],
+  [{ 'accept-encoding': 'br' }],
+])('%j is left to fetch', async (headers) => {
+  const { url, heard } = await serve()
+  expect(await ask(url, headers)).toMatchObject({ status: 200 })
+  expect(heard.map(wasFetched)).toEqual([true])
+})
+
+test('a redirect is followed, and its server is asked by fetch from then on', async () => {
+  const target = await serve()
+  const { url, heard } = await serve((_request, response) => response.writeHead(308, { location: `${target.url}/there` }).end())
+  const short = platformFetch()
+  for (const _ of [1, 2]) expect(await ask(url, {}, short)).toMatchObject({ status: 200, text: '{}' })
+  expect(heard.map(wasFetched)).toEqual([false, true, true])
+  expect(target.heard).toHaveLength(2)
+})
+
+test('a reply is read whole: after early hints, in pieces that cut a character, with a byte order mark, and with the Blob of a test environment', async () => {
+  const text = `"${'ä'.repeat(200_000)}"`
+  vi.stubGlobal('Blob', class {})
+  afterTest(() => vi.unstubAllGlobals())
+  const answers: RequestListener[] = [
+    (_request, response) => response.writeEarlyHints({ link: '</a>; rel=preload' }, () => response.end(text)),
+    (_request, response) => response.end(`\ufeff${text}`),
+  ]
+  for (const answer of answers) expect(await ask((await serve(answer)).url)).toMatchObject({ status: 200, text })
+})
+
+test('a query asks for compression, and a server that compresses is understood, asked or not', async () => {
+  const zipping = await serve((_request, response) => response.writeHead(200, { 'Content-Encoding': 'gzip' }).end(gzipSync('7')))
+  const client = createClient({ urls: zipping.url })
+  for (const _ of [1, 2]) expect(await client.query.a({})).toBe(7)
+  expect(zipping.heard.map(wasFetched)).toEqual([false, true, true])
+  expect(zipping.heard[0]?.headers['accept-encoding']).toBe('gzip')
+
+  const outcome = brotliCompressSync('{"status":"committed"}')
+  const { url } = await serve((_request, response) => response.writeHead(200, { 'content-encoding': 'br' }).end(outcome))
+  expect(await createClient({ urls: url }).a({})).toEqual({ status: 'committed' })
+})
+
+test('the client loads where there is no TextDecoder', async () => {
+  vi.stubGlobal('TextDecoder', undefined)
+  afterTest(() => vi.unstubAllGlobals())
+  expect(await import(`${new URL('dispatch.ts', import.meta.url).pathname}?anew`)).toHaveProperty('dispatch')
+})
+
+test('of several global dispatchers it takes that of fetch, and gives it the names of fields as they were spelt', async () => {
+  await fetch((await serve()).url)
+  const asked: [number, unknown][] = []
+  for (const version of [1, 2]) {
+    const key = Symbol.for(`undici.globalDispatcher.${version}`)
+    const before: unknown = Reflect.get(globalThis, key)
+    afterTest(() => Reflect.set(globalThis, key, before))
+    const dispatch = ({ headers }: { headers: Record<string, string> }, handler: object): never => {
+      // An interceptor may copy the handler.
+      if (!Object.keys(handler).some((name) => /^on(?:Response)?Data$/.test(name))) throw new Error('no handler')
+      asked.push([version, headers['Authorization']])
+      throw new Error('asked')
+    }
+    Reflect.set(globalThis, key, { dispatch })
+  }
+  for (const way of [fetch, platformFetch()]) await ask(`http://${nowhere}`, { Authorization: 'ann' }, way)
+  expect(asked).toEqual([[expect.any(Number), 'ann'], asked[0]])
+})
+
+test('a request that is late is broken off, and an error is that of fetch', async () => {
+  let closed = false
+  const { url } = await serve((request) => request.socket.on('close', () => (closed = true)))
+  expect(await ask(url, {}, platformFetch(), 500)).toMatchObject({ status: 0, late: true })
+  await expect.poll(() => closed).toBe(true)
+  const { error } = await ask(`http://${nowhere}`)
+  expect(error).toMatchObject({ name: 'TypeError', message: 'fetch failed', cause: { code: 'ECONNREFUSED' } })
+})
+
+test('what is set up for fetch holds: another one in its place, a global dispatcher, and tracing', async () => {
+  const { url, heard } = await serve()
+  const short = platformFetch()
+  const source = String(fetch)
+  const spy = Object.assign(vi.spyOn(globalThis, 'fetch'), { toString: () => source })
+  await ask(url, {}, short).finally(() => spy.mockRestore())
+
+  const before = getGlobalDispatcher()
+  afterTest(() => setGlobalDispatcher(before))
+  setGlobalDispatcher(new Agent().compose((next) => (request, handler) => next({ ...request, path: '/by-the-dispatcher' }, handler)))
+  const traced = vi.fn()
+  subscribe('undici:request:create', traced)
+  await ask(url, {}, short).finally(() => unsubscribe('undici:request:create', traced))
+
+  expect(heard.map((each) => [wasFetched(each), each.url])).toEqual([
+    [true, '/commands/a'],
+    [false, '/by-the-dispatcher'],
+  ])
+  expect(traced).toHaveBeenCalledOnce()
+})
