@@ -19,9 +19,7 @@
  * was not taken; lines after it were not taken either, and all before it have
  * their answers.
  */
-import type { IncomingMessage } from 'node:http'
 import { Readable } from 'node:stream'
-import type { FastifyReply } from 'fastify'
 import type { Caller, Sender, Settled, Taken } from '../link/contract.ts'
 import { deferred } from '../std/deferred.ts'
 import { Deque } from '../std/deque.ts'
@@ -33,22 +31,12 @@ import { traceparentIn } from '../std/traceparent.ts'
 import { pendingDocument } from './answers.ts'
 import type { Edge } from './edge.ts'
 import { lineTooLong, readLine } from './bulk-line.ts'
+import type { Reply } from './exchange.ts'
 import type { Preference } from './headers.ts'
+import { type LineBody, lineMediaType } from './line-body.ts'
 import { LineForm } from './line-form.ts'
 import { LineSplitter } from './lines.ts'
-import { linger } from './linger.ts'
 import { asHeadraceError, reported } from './problem.ts'
-
-export const lineMediaType = 'application/x-ndjson'
-
-/** The body of a bulk request: its lines are read as they come. */
-export class LineBody {
-  readonly stream: IncomingMessage
-
-  constructor(stream: IncomingMessage) {
-    this.stream = stream
-  }
-}
 
 export interface BulkOrder {
   readonly command: string
@@ -61,21 +49,16 @@ export interface BulkOrder {
 const writeBytes = 64 * 1024
 
 /** Starts a bulk answer, and resolves at its first line. Rejects with 'streams-full', 'body-too-large' and 'body-not-json'. */
-export async function answerBulk(edge: Edge, body: IncomingMessage, reply: FastifyReply, order: BulkOrder): Promise<Readable> {
-  if (Number(body.headers['content-length']) > edge.limits.bulkBytesMax) {
+export async function answerBulk(edge: Edge, body: LineBody, reply: Reply, order: BulkOrder): Promise<Readable> {
+  const { headers } = reply.request.raw
+  if (Number(headers['content-length']) > edge.limits.bulkBytesMax) {
     reply.header('connection', 'close')
     throw new HeadraceError(
       'body-too-large',
       `A bulk request may have ${edge.limits.bulkBytesMax} bytes. Send several, or raise bulkBytesMax.`,
     )
   }
-  const answer = edge.bulkRequests.take(order.sender.tenant, () => new BulkAnswer(edge, body, order))
-  reply.raw.once('finish', () => {
-    // The answer is complete and the request is not: nobody will read the rest of it.
-    if (body.complete) return
-    if (answer.isDisplaced) linger(body)
-    else body.socket.destroySoon()
-  })
+  const answer = edge.bulkRequests.take(order.sender.tenant, () => new BulkAnswer(edge, body, reply, order))
   await answer.begun.promise
   reply.header('content-type', lineMediaType)
   if (order.preference.applied !== undefined) reply.header('preference-applied', order.preference.applied)
@@ -116,14 +99,12 @@ class Line implements Caller {
 
 class BulkAnswer extends Readable {
   readonly begun = deferred<void>()
-  /** Its place went to another tenant, through no fault of its client. */
   isDisplaced = false
   readonly #edge: Edge
-  readonly #body: IncomingMessage
+  readonly #body: LineBody
   readonly #order: BulkOrder
   readonly #splitter: LineSplitter
   readonly #lines = new Deque<Line>()
-  readonly #over = new AbortController()
   readonly #startedAt = performance.now()
   readonly #traceparent: string | undefined
   readonly #tickMs: number
@@ -135,6 +116,8 @@ class BulkAnswer extends Readable {
   #bytes = 0
   #number = 0
   #received = 0
+  /** No line is taken any more. */
+  #over = false
   #readAll = false
   #wanted = false
   #flushing = false
@@ -145,19 +128,22 @@ class BulkAnswer extends Readable {
   /** Wakes the reading loop, which waits for bytes or for room. */
   #wake: (() => void) | undefined
 
-  constructor(edge: Edge, body: IncomingMessage, order: BulkOrder) {
+  constructor(edge: Edge, body: LineBody, reply: Reply, order: BulkOrder) {
     super({ highWaterMark: writeBytes })
     this.#edge = edge
     this.#body = body
     this.#order = order
-    this.#traceparent = traceparentIn(body.headers['traceparent'])
+    this.#traceparent = traceparentIn(reply.request.raw.headers['traceparent'])
     this.#splitter = new LineSplitter(edge.limits.lineBytesMax)
     this.#tickMs = Math.max(5, Math.min(250, edge.limits.bulkIdleMs / 4))
+    body.open(this, reply)
     // In the turn after the timer, what came while the process stood still has been read.
     this.#ticker = setInterval(() => setImmediate(() => this.#tick()), this.#tickMs)
-    edge.bulkSockets.add(body.socket)
-    for (const event of ['readable', 'end', 'close', 'error']) body.on(event, () => this.#wake?.())
     void this.#pump()
+  }
+
+  wake(): void {
+    this.#wake?.()
   }
 
   /** No line is read any more, and the taken ones get their answers. */
@@ -175,8 +161,8 @@ class BulkAnswer extends Readable {
   override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
     clearInterval(this.#ticker)
     this.#edge.bulkRequests.leave(this)
-    if (this.#body.complete) this.#edge.bulkSockets.delete(this.#body.socket)
-    this.#over.abort()
+    this.#body.close()
+    this.#over = true
     this.#wake?.()
     this.begun.resolve()
     callback(error)
@@ -185,13 +171,13 @@ class BulkAnswer extends Readable {
   #stop(reason: HeadraceError): void {
     if (this.#readAll || this.#giveUp !== undefined) return
     this.#giveUp = reason
-    this.#over.abort()
+    this.#over = true
     this.#wake?.()
   }
 
   async #pump(): Promise<void> {
     try {
-      while (!this.#over.signal.aborted) {
+      while (!this.#over) {
         const chunk = await this.#chunk()
         if (chunk === null) break
         this.#received += chunk.length
@@ -205,8 +191,8 @@ class BulkAnswer extends Readable {
             ),
           )
       }
-      if (this.#giveUp === undefined && !this.#body.readableEnded) return void this.destroy()
-      if (!this.#over.signal.aborted && this.#splitter.finish() === 'line') this.#takeLine(true)
+      if (this.#giveUp === undefined && this.#body.state !== 'read') return void this.destroy()
+      if (!this.#over && this.#splitter.finish() === 'line') this.#takeLine(true)
       if (this.#form instanceof HeadraceError && !this.#answered) {
         this.begun.reject(this.#form)
         return void this.destroy()
@@ -224,12 +210,12 @@ class BulkAnswer extends Readable {
   /** The next bytes of the body; null when there are no more. */
   async #chunk(): Promise<Buffer | null> {
     for (;;) {
-      const chunk = this.#body.read() as Buffer | null
+      const chunk = this.#body.read()
       if (chunk !== null) {
         this.#progressAt = performance.now()
         return chunk
       }
-      if (this.#body.readableEnded || this.#body.destroyed || this.#over.signal.aborted) return null
+      if (this.#body.state !== 'open' || this.#over) return null
       this.#starving = true
       await this.#sleep()
       this.#starving = false
@@ -237,11 +223,11 @@ class BulkAnswer extends Readable {
   }
 
   async #takeLines(): Promise<void> {
-    while (!this.#over.signal.aborted) {
+    while (!this.#over) {
       const found = this.#splitter.next()
       if (found === 'more') return
       this.#takeLine(found === 'line')
-      while (this.#full() && !this.#over.signal.aborted) await this.#sleep()
+      while (this.#full() && !this.#over) await this.#sleep()
     }
   }
 
@@ -390,7 +376,8 @@ class BulkAnswer extends Readable {
     if (now - this.#startedAt > bulkMsMax)
       this.#stop(new HeadraceError('request-timeout', `A bulk request is read for ${bulkMsMax} ms at most. Send the rest in another one.`))
     if (now - this.#progressAt <= bulkIdleMs) return
-    if (!this.#wanted && (this.#answered || this.#form === null)) this.destroy()
+    const isUnread = !this.#wanted || this.#ended || this.readableLength > 0
+    if (isUnread && (this.#answered || this.#form === null)) this.destroy()
     else if (this.#starving && this.#lines.length === 0)
       this.#stop(new HeadraceError('request-timeout', `Nothing arrived for ${bulkIdleMs} ms. Send the rest in another bulk request.`))
   }

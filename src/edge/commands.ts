@@ -9,34 +9,34 @@
  * This is the way of every write, so it is bare: one object that the owner calls
  * back, and no promise.
  */
-import type { FastifyReply } from 'fastify'
 import { refuseNamedTenant } from '../deprecated/edge/tenant.ts'
 import type { Caller, CommandAddress, Sender, Settled, Taken } from '../link/contract.ts'
 import { answerLimit } from '../std/answer-limit.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { traceparentIn } from '../std/traceparent.ts'
 import { outcomePath, outcomeReply, pendingReply } from './answers.ts'
-import { answerBulk, LineBody } from './bulk.ts'
+import { answerBulk } from './bulk.ts'
 import { bodyText } from './body.ts'
-import type { CommandRequest } from './door.ts'
 import type { Edge } from './edge.ts'
+import type { NamedRequest, Reply } from './exchange.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
+import { LineBody } from './line-body.ts'
 import { reported, sendProblem } from './problem.ts'
 
-export function postCommand(edge: Edge, request: CommandRequest, reply: FastifyReply, sender: Sender): void {
+export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sender: Sender): void {
   const { headers } = request.raw
   const command = request.params.name
   const preference = readPrefer(headers['prefer'], edge.limits)
   edge.refuseWhenDraining()
   refuseNamedTenant(headers['headrace-tenant'], edge.link)
-  if (request.body instanceof LineBody) {
-    const { stream } = request.body
+  const { body } = request
+  if (body instanceof LineBody) {
     // One answer is better than the same problem for every line.
     edge
       .checkCommand(command)
-      .then(() => answerBulk(edge, stream, reply, { command, sender, preference }))
+      .then(() => answerBulk(edge, body, reply, { command, sender, preference }))
       .then((answer) => reply.send(answer))
-      .catch((error: unknown) => reply.send(error))
+      .catch((error: Error) => reply.send(error))
     return
   }
   const { tenant, caller } = sender
@@ -47,8 +47,8 @@ export function postCommand(edge: Edge, request: CommandRequest, reply: FastifyR
     return
   }
   const id = readIdempotencyKey(headers['idempotency-key'])
-  if (request.body === undefined) throw new HeadraceError('body-missing')
-  const input = bodyText(request.body as Buffer, edge.jsonDepthMax)
+  if (body === undefined) throw new HeadraceError('body-missing')
+  const input = bodyText(body as Buffer, edge.jsonDepthMax)
   const answer = new Answer(edge, reply, { command, tenant, id }, preference)
   const traceparent = traceparentIn(headers['traceparent'])
   const message = { command, id, tenant, caller, input, traceparent, patient: false, prompt, again: false, suspect: false }
@@ -57,14 +57,14 @@ export function postCommand(edge: Edge, request: CommandRequest, reply: FastifyR
 
 class Answer implements Caller {
   readonly #edge: Edge
-  readonly #reply: FastifyReply
+  readonly #reply: Reply
   readonly #address: CommandAddress
   readonly #preference: Preference
   #timer: NodeJS.Timeout | undefined
   #endKeeping: (() => void) | undefined
   #given = false
 
-  constructor(edge: Edge, reply: FastifyReply, address: CommandAddress, preference: Preference) {
+  constructor(edge: Edge, reply: Reply, address: CommandAddress, preference: Preference) {
     this.#edge = edge
     this.#reply = reply
     this.#address = address

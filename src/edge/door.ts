@@ -12,22 +12,27 @@ import { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyReply, FastifyRequest, RouteHandlerMethod } from 'fastify'
 import { isName } from '../app/command.ts'
 import type { Sender } from '../link/contract.ts'
-import { lineMediaType } from './bulk.ts'
 import type { Edge } from './edge.ts'
+import type { NamedRequest, Reply } from './exchange.ts'
+import { lineMediaType } from './line-body.ts'
 
-export type CommandRequest = FastifyRequest<{ Params: { name: string } }>
-type Send = (edge: Edge, request: CommandRequest, reply: FastifyReply, sender: Sender) => void
+type CommandRequest = FastifyRequest<{ Params: { name: string } }>
+type Send = (edge: Edge, request: NamedRequest, reply: Reply, sender: Sender) => void
 
 const senderOf = Symbol('headrace.sender')
 type Entered = CommandRequest & { [senderOf]: Sender | null }
 
+/** Calls `send` once the door has let the request in; `known` where it has done so before. Throws what it does not wait for. */
+export function passDoor(edge: Edge, request: NamedRequest, reply: Reply, send: Send, known: Sender | null = null): void {
+  const sender = known ?? enter(edge, request)
+  if (sender instanceof Promise) sender.then((found) => send(edge, request, reply, found)).catch((error: Error) => reply.send(error))
+  else send(edge, request, reply, sender)
+}
+
 /** Adds a route whose requests pass the door on their way to `send`. */
 export function postBehindDoor(fastify: FastifyInstance, url: string, edge: Edge, send: Send): void {
-  const handler = (request: CommandRequest, reply: FastifyReply): void => {
-    const sender = (request as Entered)[senderOf] ?? enter(edge, request)
-    if (sender instanceof Promise) sender.then((known) => send(edge, request, reply, known)).catch((error: unknown) => reply.send(error))
-    else send(edge, request, reply, sender)
-  }
+  const handler = (request: CommandRequest, reply: FastifyReply): void =>
+    passDoor(edge, request, reply, send, (request as Entered)[senderOf])
   fastify.decorateRequest(senderOf, null)
   let isWrapped = false
   let isLate: boolean | undefined
@@ -65,7 +70,7 @@ function leftBehind(raw: IncomingMessage): Readable | undefined {
 }
 
 /** Throws, or rejects with, 'command-unknown' and what `Senders` does. */
-function enter(edge: Edge, request: CommandRequest): Sender | Promise<Sender> {
+function enter(edge: Edge, request: NamedRequest): Sender | Promise<Sender> {
   const { name } = request.params
   const sender = edge.senders.of(request)
   // Of a well-formed name only the owner knows: it may have a newer version of the app.

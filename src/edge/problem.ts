@@ -8,10 +8,11 @@
  */
 import { randomUUID } from 'node:crypto'
 import { STATUS_CODES } from 'node:http'
-import type { FastifyBaseLogger, FastifyReply } from 'fastify'
+import type { FastifyBaseLogger } from 'fastify'
 import { type ErrorCode, errorTable } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { logThrown, textFieldOf } from '../std/thrown.ts'
+import type { Reply } from './exchange.ts'
 
 /** So many commands in so many seconds; `policy` names the rate, such as `tenant` or `order.buy/key`. */
 interface RateLimit {
@@ -116,7 +117,7 @@ export function foreignProblem(error: { readonly statusCode: number; readonly me
 }
 
 /** `text` is the problem as JSON, where it is at hand. */
-export function sendProblem(reply: FastifyReply, problem: Problem, text: string = JSON.stringify(problem)): FastifyReply {
+export function sendProblem(reply: Reply, problem: Problem, text: string = JSON.stringify(problem)): Reply {
   const { retryAfter, rateLimit } = problem
   if (retryAfter !== undefined) reply.header('retry-after', String(retryAfter))
   if (rateLimit !== undefined) {

@@ -8,11 +8,12 @@ import { withoutHealth } from '../app/openapi.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage, fieldOf } from '../std/thrown.ts'
 import { jsonMediaType } from './answers.ts'
-import { LineBody, lineMediaType } from './bulk.ts'
 import { postCommand } from './commands.ts'
 import { postBehindDoor } from './door.ts'
 import { Edge } from './edge.ts'
+import type { Reply, Request } from './exchange.ts'
 import { getLivez, getMetrics, getReadyz } from './health.ts'
+import { ArrivingLines, lineMediaType } from './line-body.ts'
 import type { EdgeLimits } from './options.ts'
 import { getOutcome } from './outcomes.ts'
 import { foreignProblem, knownError, problemOf, reported, sendProblem } from './problem.ts'
@@ -34,10 +35,10 @@ export interface RouteParts {
 
 /** Registers all routes on an instance of their own. */
 export function registerRoutes(fastify: FastifyInstance, { served, limits, bulkSockets, index, callersOnly, notFound }: RouteParts): Edge {
-  const edge = new Edge({ served, limits, log: fastify.log, prefix: fastify.prefix.replace(/\/$/, ''), bulkSockets })
+  const edge = new Edge({ served, limits, log: fastify.log, prefix: fastify.prefix.replace(/\/$/, '') })
   served.counts(() => edge.figures())
   fastify.addHook('preClose', async () => edge.drain())
-  parseBodies(fastify, edge)
+  parseBodies(fastify, edge, bulkSockets)
   fastify.setErrorHandler(answerKnownErrors)
   if (notFound) refuseUnknownRoutes(fastify)
 
@@ -80,7 +81,7 @@ function counted(edge: Edge, handler: (request: never, reply: FastifyReply) => u
   }
 }
 
-function parseBodies(fastify: FastifyInstance, edge: Edge): void {
+function parseBodies(fastify: FastifyInstance, edge: Edge, bulkSockets: WeakSet<Socket>): void {
   fastify.removeAllContentTypeParsers()
   fastify.addContentTypeParser(
     'application/json',
@@ -99,7 +100,7 @@ function parseBodies(fastify: FastifyInstance, edge: Edge): void {
   fastify.addContentTypeParser(lineMediaType, (request, stream, done) => {
     try {
       refuseEncoded(request)
-      done(null, new LineBody(stream))
+      done(null, new ArrivingLines(stream, request.raw, bulkSockets))
     } catch (error) {
       done(error as Error)
     }
@@ -112,7 +113,9 @@ function refuseEncoded({ headers }: FastifyRequest): void {
     throw new HeadraceError('media-type-unsupported', 'Send the body without Content-Encoding: compressed bodies are not read.')
 }
 
-function answerKnownErrors(error: unknown, request: FastifyRequest, reply: FastifyReply): void {
+function answerKnownErrors(error: unknown, request: Request, reply: Reply): void {
+  // A stream whose client went before its first byte: nothing has failed, and nobody is there to hear.
+  if (fieldOf(error, 'code') === 'ERR_STREAM_PREMATURE_CLOSE' && reply.raw?.req.socket.destroyed === true) return
   const known = knownError(error)
   // What a hook of the server around us threw is for its own error handler.
   if (known === undefined) throw error
@@ -120,7 +123,7 @@ function answerKnownErrors(error: unknown, request: FastifyRequest, reply: Fasti
 }
 
 /** The last word in a server of our own: whatever is not known is a defect, unless it carries a status for the caller. */
-export function answerAllErrors(error: unknown, request: FastifyRequest, reply: FastifyReply): void {
+export function answerAllErrors(error: unknown, request: Request, reply: Reply | FastifyReply): void {
   const statusCode = fieldOf(error, 'statusCode')
   if (knownError(error) === undefined && typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) {
     sendProblem(reply, foreignProblem({ statusCode, message: errorMessage(error) }))

@@ -7,9 +7,9 @@
  * callers are kept: who is refused now may have signed in a moment later.
  */
 import type { IncomingHttpHeaders } from 'node:http'
-import type { FastifyRequest } from 'fastify'
 import type { IdentityRule, Link, Sender } from '../link/contract.ts'
 import { digestOf } from '../std/hash.ts'
+import type { Request } from './exchange.ts'
 
 /** Answers that are kept at once, and calls that are under way; the oldest goes first. */
 const sendersMax = 20_000
@@ -36,7 +36,7 @@ export class Senders {
   }
 
   /** A promise only when the app has to be asked. Throws 'not-ready'; rejects with 'caller-unknown', 'caller-refused', 'identify-failed' and 'overloaded'. */
-  of(request: FastifyRequest): Sender | Promise<Sender> {
+  of(request: Request): Sender | Promise<Sender> {
     const rule = this.#link.identity
     if (rule === null) return anybody
     const { headers } = request.raw

@@ -3,12 +3,12 @@ import { gzipSync } from 'node:zlib'
 import { request } from 'node:http'
 import { describe, expect, test } from 'vitest'
 import { errorTable, HeadraceError } from '../../src/index.ts'
-import { serve } from '../../src/edge/index.ts'
 import { type Answer, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { changed, withLink } from './wrapped-app.ts'
+import { serve } from './way.ts'
 
 const key = { 'idempotency-key': 'k1' }
 

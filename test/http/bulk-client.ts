@@ -1,10 +1,11 @@
 /** Sends bulk requests, and serves a shop that tells what it was asked to take. */
 import type { App } from '../../src/index.ts'
 import type { Link } from '../../src/link/contract.ts'
-import { type CreateServerOptions, serve } from '../../src/edge/index.ts'
+import type { CreateServerOptions } from '../../src/edge/index.ts'
 import { type Answer, call, shop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { withLink } from './wrapped-app.ts'
+import { serve } from './way.ts'
 
 export const ndjson = { 'content-type': 'application/x-ndjson' }
 

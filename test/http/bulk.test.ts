@@ -1,12 +1,12 @@
 /** POST /commands/:name with application/x-ndjson: what is answered. */
 import { describe, expect, test } from 'vitest'
-import { serve } from '../../src/edge/index.ts'
 import { HeadraceError } from '../../src/index.ts'
 import { bulk, countingShop, ndjson } from './bulk-client.ts'
 import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { delayKept } from './wrapped-app.ts'
+import { serve } from './way.ts'
 
 describe('a bulk request', () => {
   test('is answered line by line, in the same order, with the outcomes that single requests would get', async () => {

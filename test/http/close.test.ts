@@ -1,12 +1,13 @@
 /** The life of a server: start, graceful close, and what it does when it cannot. */
 import { createServer as createTcpServer } from 'node:net'
 import { describe, expect, test } from 'vitest'
-import { closeOnSignals, createServer, serve } from '../../src/edge/index.ts'
+import { closeOnSignals, createServer } from '../../src/edge/index.ts'
 import { deferred } from '../../src/std/deferred.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
+import { serve } from './way.ts'
 
 const key = { 'idempotency-key': 'k1' }
 

@@ -1,10 +1,10 @@
 /** POST /commands/:name with one document. */
 import { describe, expect, test } from 'vitest'
-import { serve } from '../../src/edge/index.ts'
 import { standStill } from '../../src/testing/stand-still.ts'
 import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { delayKept } from './wrapped-app.ts'
+import { serve } from './way.ts'
 
 describe('the outcome of a command', () => {
   test('is answered with 200 when it was committed, and can be read from the database', async () => {

@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import { fastify as createFastify } from 'fastify'
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
-import { type CreateServerOptions, headrace, serve } from '../../src/edge/index.ts'
+import { type CreateServerOptions, headrace } from '../../src/edge/index.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { accept, type App, type AppOptions, command, defineApp, type IdentifyOptions, query, reject } from '../../src/index.ts'
 import { LinkClient } from '../../src/link/client.ts'
@@ -11,6 +11,7 @@ import { LinkServer } from '../../src/link/server.ts'
 import { deferred } from '../../src/std/deferred.ts'
 import { type Answer, call, post } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { serve } from './way.ts'
 
 const user = z.object({ id: z.string(), admin: z.boolean().default(false) })
 

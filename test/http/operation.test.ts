@@ -1,11 +1,11 @@
 /** Queries, health, metrics, and what a node tells of itself. */
 import { describe, expect, test } from 'vitest'
-import { serve } from '../../src/edge/index.ts'
 import { deferred } from '../../src/std/deferred.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { changed } from './wrapped-app.ts'
+import { serve } from './way.ts'
 
 describe('a query', () => {
   test('takes its input from the query string, a repeated parameter as an array', async () => {

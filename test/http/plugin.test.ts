@@ -1,4 +1,5 @@
 /** The app inside a server that the user already has. */
+import { PassThrough } from 'node:stream'
 import { fastify as createFastify, type FastifyInstance } from 'fastify'
 import { describe, expect, test } from 'vitest'
 import { askAdmin } from '../../src/admin/ask.ts'
@@ -182,4 +183,14 @@ test('when the server closes, streams end, and the app goes on', async () => {
   await server.close()
   expect((await app.status()).state).toBe('ready')
   expect((await app.link.outcome({ command: 'echo.any', tenant: 'default', id: 'k1' })).state).toBe('done')
+})
+
+test('the lines of a bulk request are read from the stream that a hook has put in its place', async () => {
+  const server = createFastify()
+  afterTest(() => server.close())
+  server.addHook('preParsing', async (_request, _reply, payload) => payload.pipe(new PassThrough()))
+  await server.register(headrace, { app: await startedShop() })
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  const { json } = await post(`${url}/commands/echo.any`, '{"id":"a","input":1}\n', { 'content-type': 'application/x-ndjson' })
+  expect(json).toMatchObject({ id: 'a', status: 'committed' })
 })

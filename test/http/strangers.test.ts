@@ -3,13 +3,14 @@ import { fastify as createFastify, type FastifyInstance, type FastifyRequest } f
 import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import { askAdmin } from '../../src/admin/ask.ts'
-import { headrace, type HeadraceOptions, type ServeOptions, serve } from '../../src/edge/index.ts'
+import { headrace, type HeadraceOptions, type ServeOptions } from '../../src/edge/index.ts'
 import type { IdentifyOptions } from '../../src/index.ts'
 import { deferred } from '../../src/std/deferred.ts'
 import { freePort } from '../../src/testing/servers/index.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { call, post, shop } from './fixture.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
+import { serve } from './way.ts'
 
 const identify: IdentifyOptions = {
   headers: ['x-user'],
@@ -117,7 +118,7 @@ describe('before a body is read', { timeout: 20_000 }, () => {
       return { tenant: 'ann' }
     }
     const { url, fastify } = await served({}, newShop({ identify: { headers: [], check }, queryTimeoutMs: 20_000 }))
-    fastify.server.once('request', (request) => request.once('close', () => gone.resolve()))
+    fastify.server.once('connection', (socket) => socket.once('close', () => setImmediate(gone.resolve)))
     const client = await rawClient(url)
     client.socket.end(
       `${postHead('/commands/echo.any', { 'content-type': 'application/json', 'idempotency-key': 'k', 'content-length': '2' })}42`,

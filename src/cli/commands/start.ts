@@ -70,6 +70,7 @@ export function addStart(program: Command): void {
       ),
     )
     .option('--edges <n>', 'processes that speak HTTP, for machines with more cores (1)', wholeNumber(1, edgesMax))
+    .option('--no-short-way', "leaves all requests to Node's own HTTP parser, which is slower (env: HEADRACE_NO_SHORT_WAY=1)")
     .option('--watch', 'start again when the app, or a file that it imports, has changed')
     .option('--json', 'events and log as JSON lines on standard output')
     .addHelpText('after', help)

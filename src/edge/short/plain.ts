@@ -1,0 +1,102 @@
+/**
+ * Reads a plain request: one command, the lines of a bulk request or a query, whole and
+ * alone in one piece, with nothing in its head that two readers could understand
+ * differently.
+ *
+ * It refuses nothing and repairs nothing. All else is "not plain", and Node's own
+ * parser says what it means. So when in doubt, make less plain.
+ */
+import type { IncomingHttpHeaders } from 'node:http'
+
+export interface Plain {
+  readonly kind: 'command' | 'lines' | 'query'
+  readonly url: string
+  /** Of the command or the query. */
+  readonly name: string
+  readonly headers: IncomingHttpHeaders
+  readonly body: Buffer
+  /** Of a query. */
+  readonly parameters: Readonly<Record<string, string>> | null
+}
+
+export interface PlainLimits {
+  readonly headerBytesMax: number
+  readonly bodyBytesMax: number
+}
+
+const headEnd = Buffer.from('\r\n\r\n')
+/** No other line ends, no folded lines, no tabs, no bytes past ASCII, and fewer fields than Node would drop. */
+const plainHead =
+  /^(?:POST \/commands\/\w[\w.-]{0,63}|GET \/queries\/\w[\w.-]{0,63}(?:\?[\w.~*+%=&-]+)?) HTTP\/1\.1\r\n(?:[\w-]+:[\x20-\x7e]*\r\n){1,100}$/
+const plainParameter = /^(\w+)=([^=]*)$/
+const plainLength = /^[1-9]\d{0,8}$/
+const plainType = /^application\/(json|x-ndjson)(?:; ?charset=utf-8)?$/i
+
+/** Null for all that is not plain. */
+export function readPlain(piece: Buffer, { headerBytesMax, bodyBytesMax }: PlainLimits): Plain | null {
+  const bodyAt = piece.indexOf(headEnd) + headEnd.length
+  if (bodyAt < headEnd.length || bodyAt > headerBytesMax) return null
+  const head = piece.toString('latin1', 0, bodyAt - 2)
+  if (!plainHead.test(head)) return null
+  const urlAt = head.indexOf(' ') + 1
+  const url = head.slice(urlAt, head.indexOf(' ', urlAt))
+  const headers = fieldsOf(head)
+  if (headers?.host === undefined) return null
+  const { 'content-type': type = '', 'content-length': length = '' } = headers
+  const body = piece.subarray(bodyAt)
+  if (head.startsWith('GET')) return 'content-length' in headers || body.length > 0 ? null : queryOf(url, headers, body)
+  if (!plainLength.test(length) || Number(length) !== body.length || body.length > bodyBytesMax) return null
+  const subtype = plainType.exec(type)?.[1]?.toLowerCase()
+  if (subtype === undefined) return null
+  return { kind: subtype === 'json' ? 'command' : 'lines', url, name: url.slice('/commands/'.length), headers, body, parameters: null }
+}
+
+/** Null when a field is repeated, or has a meaning for the connection. */
+function fieldsOf(head: string): IncomingHttpHeaders | null {
+  const fields: Record<string, string> = {}
+  for (let at = head.indexOf('\n') + 1; at < head.length; ) {
+    const colon = head.indexOf(':', at)
+    const end = head.indexOf('\r', colon)
+    const name = head.slice(at, colon).toLowerCase()
+    const value = head.slice(colon + 1, end).trim()
+    // With those that every object has, such as `__proto__`.
+    if (name in fields || hasMeaning(name, value)) return null
+    fields[name] = value
+    at = end + 2
+  }
+  return fields
+}
+
+/** Whether a field changes how the rest is read, or what becomes of the connection. */
+function hasMeaning(name: string, value: string): boolean {
+  switch (name) {
+    case 'connection':
+      return value.toLowerCase() !== 'keep-alive'
+    case 'proxy-connection':
+    case 'transfer-encoding':
+    case 'content-encoding':
+    case 'expect':
+    case 'upgrade':
+    case 'trailer':
+    case 'te':
+      return true
+    default:
+      return false
+  }
+}
+
+/** Null unless each parameter has a name of its own, and a value whose escapes are UTF-8. */
+function queryOf(url: string, headers: IncomingHttpHeaders, body: Buffer): Plain | null {
+  const [path = '', search] = url.split('?')
+  const parameters: Record<string, string> = {}
+  for (const parameter of search?.split('&') ?? []) {
+    const [, name, value = ''] = plainParameter.exec(parameter) ?? []
+    if (name === undefined || name in parameters) return null
+    try {
+      parameters[name] = decodeURIComponent(value.replaceAll('+', ' '))
+    } catch {
+      return null
+    }
+  }
+  return { kind: 'query', url, name: path.slice('/queries/'.length), headers, body, parameters }
+}
