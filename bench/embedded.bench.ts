@@ -13,6 +13,8 @@ import { bench, comparison, type Opening, perSecond, recordLatencies, type Sampl
 
 const batchCommands = 512
 const inFlight = 4 * batchCommands
+/** Below this the short way is not worth its code. */
+const pays = { atLeast: 1.15 }
 
 const inProcess: Opening = async ({ directory, quick }) => {
   const { app, buy, fill } = defineShop({ dataDir: directory })
@@ -52,9 +54,9 @@ function byHand(batchSize: number, orders: (quick: boolean) => number): Opening 
   }
 }
 
-function headrace(files: 1 | 3) {
+function headrace(environment: Readonly<Record<string, string>> = {}) {
   return shared(async ({ directory }) => {
-    const { child, url } = await startNode(directory, { BENCH_FILES: String(files) })
+    const { child, url } = await startNode(directory, environment)
     await post(url, 'shop.fill', '{}', 'application/json')
     return { url, pid: child.pid as number, close: () => endChild(child) }
   })
@@ -66,11 +68,14 @@ async function post(url: string, command: string, body: string, type: string): P
   return answer.body.text()
 }
 
-function requests(server: typeof fastify, connections: number, route = '/commands/order.buy'): Opening {
+function requests(server: typeof fastify, connections: number, route = '/commands/order.buy', lines?: number): Opening {
   return async (workplace) => {
     const { url, pid } = await server.enter(workplace)
     const seconds = workplace.quick ? 1 : 4
-    return { run: () => load({ url, route, connections, seconds, pid }), close: () => server.leave() }
+    return {
+      run: () => load({ url, route, connections, seconds, pid, ...(lines === undefined ? {} : { lines }) }),
+      close: () => server.leave(),
+    }
   }
 }
 
@@ -108,14 +113,16 @@ const fastify = shared(async ({ directory }) => {
   const { child, message } = await forkChild<{ url: string }>('./fastify.ts', [directory])
   return { url: message.url, pid: child.pid as number, close: () => endChild(child) }
 })
-const oneFile = headrace(1)
-const threeFiles = headrace(3)
+const oneFile = headrace()
+const threeFiles = headrace({ BENCH_FILES: '3' })
+const byNode = headrace({ HEADRACE_NO_SHORT_WAY: '1' })
 
 export default bench('embedded', {
   libraries: ['fastify', '@photostructure/sqlite'],
   comparisons: [
     comparison({
       unit: 'requests/s',
+      rounds: 7,
       contenders: {
         answer: requests(fastify, 64, '/answer'),
         answerMany: requests(fastify, 256, '/answer'),
@@ -133,8 +140,8 @@ export default bench('embedded', {
       figures: [
         { name: 'a Fastify route that only answers, 64 connections', of: 'answer' },
         { name: 'orders, 64 connections', of: 'orders' },
-        { name: '… over the route that only answers', ratio: ['orders', 'answer'], goal: { atLeast: 0.55 } },
-        { name: '… with 256 connections', ratio: ['ordersMany', 'answerMany'], goal: { atLeast: 0.75 } },
+        { name: '… over the route that only answers', ratio: ['orders', 'answer'], goal: { atLeast: 0.9 } },
+        { name: '… with 256 connections', ratio: ['ordersMany', 'answerMany'], goal: { atLeast: 1.2 } },
         { name: '… over one transaction an order by hand', ratio: ['orders', 'hand'], goal: { atLeast: 4 } },
         { name: '… over three files', ratio: ['three', 'answer'] },
         { name: '… over three files, 256 connections', ratio: ['threeMany', 'answerMany'] },
@@ -145,6 +152,23 @@ export default bench('embedded', {
         { name: 'one caller at a time, p50', of: 'alone', take: 'p50Ms', unit: 'ms' },
         { name: '… by hand', of: 'handAlone', take: 'p50Ms', unit: 'ms' },
         { name: 'NDJSON over single orders', ratio: ['lines', 'orders'], goal: { atLeast: 3 } },
+      ],
+    }),
+    comparison({
+      unit: 'requests/s',
+      rounds: 7,
+      contenders: {
+        orders: requests(oneFile, 256),
+        ordersByNode: requests(byNode, 256),
+        lines: requests(oneFile, 64, '/commands/order.buy', 4),
+        linesByNode: requests(byNode, 64, '/commands/order.buy', 4),
+        queries: requests(oneFile, 64, '/queries/stock.left?sku=hot'),
+        queriesByNode: requests(byNode, 64, '/queries/stock.left?sku=hot'),
+      },
+      figures: [
+        { name: "the short way over Node's HTTP: orders, 256 connections", ratio: ['orders', 'ordersByNode'], goal: pays },
+        { name: '… requests of 4 lines, 64 connections', ratio: ['lines', 'linesByNode'], goal: pays },
+        { name: '… cached queries, 64 connections', ratio: ['queries', 'queriesByNode'], goal: pays },
       ],
     }),
     comparison({

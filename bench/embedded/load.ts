@@ -13,6 +13,8 @@ export interface LoadOptions {
   readonly seconds: number
   /** Of the process that answers. */
   readonly pid: number
+  /** Each request has so many orders, as NDJSON. Default: one, as JSON. */
+  readonly lines?: number
   /** All are to be refused. Default: all are to be answered with 2xx. */
   readonly refused?: boolean
 }
@@ -26,13 +28,13 @@ export async function load(options: LoadOptions): Promise<Sample> {
   return measured(options)
 }
 
-async function measured({ url, route, connections, seconds, pid, refused = false }: LoadOptions): Promise<Sample> {
-  const script = fileURLToPath(new URL('./requests.lua', import.meta.url))
+async function measured({ url, route, connections, seconds, pid, lines, refused = false }: LoadOptions): Promise<Sample> {
+  const script = fileURLToPath(new URL(lines === undefined ? './requests.lua' : './lines.lua', import.meta.url))
   const processes = [pid, ...childrenOf(pid).slice(0, 1)]
   const before = processes.map(cpuMsOf)
   const args = ['-t1', `-c${connections}`, `-d${seconds}s`, '--latency', '-s', script, url]
   const { stdout } = await promisify(execFile)('wrk', args, {
-    env: { ...process.env, SEED: randomUUID().slice(0, 8), ROUTE: route },
+    env: { ...process.env, SEED: randomUUID().slice(0, 8), ROUTE: route, LINES: String(lines) },
   }).catch((error: NodeJS.ErrnoException) => {
     throw error.code === 'ENOENT'
       ? new Error('This bench needs wrk on PATH: a client in JavaScript would take the cores of the server.')

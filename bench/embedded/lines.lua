@@ -1,0 +1,12 @@
+-- POST to ROUTE with LINES orders in each request, each under a new id; SEED keeps rounds apart.
+local n, seed, route, lines = 0, os.getenv("SEED"), os.getenv("ROUTE"), tonumber(os.getenv("LINES"))
+local headers = { ["Content-Type"] = "application/x-ndjson" }
+
+request = function()
+  local body = {}
+  for line = 1, lines do
+    n = n + 1
+    body[line] = string.format('{"id":"%s-%d","input":{"sku":"hot","buyer":"b%d","quantity":1}}\n', seed, n, n % 10000)
+  end
+  return wrk.format("POST", route, headers, table.concat(body))
+end
