@@ -1,4 +1,4 @@
-/** The `serve` of these tests: that of users, or the one of `headrace start` while `ways/all.test.ts` runs them again. */
+/** The `serve` of these tests: that of users, or the one of `headrace start` while `ways/all.long.test.ts` runs them again. */
 import { serve as serveLong, serveShort } from '../../src/edge/serve.ts'
 
 export const way = { isShort: false }

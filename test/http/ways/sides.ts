@@ -3,7 +3,7 @@
  *
  * Their app answers with all that it was given, and only when the visit says so: each
  * side meets the same moments, and a visit takes a millisecond. With a real app the
- * ways are tried by `all.test.ts`.
+ * ways are tried by `all.long.test.ts`.
  */
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
