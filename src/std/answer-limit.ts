@@ -15,7 +15,7 @@ export function answerLimit(ms: number, late: (readUntil: number) => void): () =
     timer = setTimeout(late, 0, performance.now())
   }
   let timer = setTimeout(() => {
-    timer = setTimeout(read, Math.min(performance.now() - dueAt, ms))
+    timer = setTimeout(read, Math.max(0, Math.min(performance.now() - dueAt, ms)))
   }, ms)
   return () => clearTimeout(timer)
 }

@@ -12,6 +12,7 @@ export class TcpProxy {
   readonly #server: Server
   readonly #pairs = new Set<{ readonly client: Socket; readonly target: Socket }>()
   readonly #held = new Set<Way>()
+  #beforePiece: (() => unknown) | null = null
   #targetPort: number
   #refusing = false
 
@@ -64,6 +65,14 @@ export class TcpProxy {
     this.drop()
   }
 
+  /** Calls `step` before each piece is passed on, either way: a fault that it makes holds for that piece. Returns what ends this. */
+  beforeEachPiece(step: () => unknown): () => void {
+    this.#beforePiece = step
+    return () => {
+      this.#beforePiece = null
+    }
+  }
+
   heal(): void {
     this.#held.clear()
     this.#refusing = false
@@ -89,9 +98,15 @@ export class TcpProxy {
       socket.on('error', () => this.#flow())
       socket.on('close', () => this.#flow())
     }
-    client.on('data', (chunk) => target.write(chunk))
-    target.on('data', (chunk) => client.write(chunk))
+    client.on('data', (piece) => this.#send(piece, client, target, 'up'))
+    target.on('data', (piece) => this.#send(piece, target, client, 'down'))
     this.#flow()
+  }
+
+  #send(piece: Buffer, from: Socket, to: Socket, way: Way): void {
+    this.#beforePiece?.()
+    if (from.destroyed || !this.#held.has(way)) to.write(piece)
+    else from.unshift(piece)
   }
 
   #flow(): void {

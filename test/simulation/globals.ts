@@ -109,6 +109,9 @@ export function takeOver(): void {
   Object.assign(require('node:tls') as object, tlsModule)
   syncBuiltinESMExports()
   process.on('unhandledRejection', (error) => world.violate('no-surprise', `${current?.name} rejected: ${textOf(error)}`))
+  process.on('warning', (warning: Error & { code?: string }) => {
+    if (warning.code === 'HEADRACE_DEFECT') world.violate('no-surprise', warning.message)
+  })
   process.on('uncaughtException', (error) => {
     if (current !== null) return crashed(error)
     process.stderr.write(`${textOf(error)}\n`)

@@ -1,0 +1,158 @@
+import { getEventListeners } from 'node:events'
+import { afterEach, describe, expect, test, vi } from 'vitest'
+import { deferred } from './deferred.ts'
+import { Lifetime } from './lifetime.ts'
+
+const open = () => new Lifetime(() => new Error('closed'))
+const turn = () => new Promise((resolve) => setImmediate(resolve))
+
+afterEach(() => {
+  vi.useRealTimers()
+  vi.restoreAllMocks()
+})
+
+describe('close', () => {
+  test('runs its ending once, and gives everybody the same promise, also the ending and who listens', async () => {
+    const life = open()
+    const closes: Promise<void>[] = []
+    const ending = vi.fn(async () => void closes.push(life.close(ending)))
+    life.signal.addEventListener('abort', () => void closes.push(life.close(ending)))
+    const first = life.close(ending)
+    await first
+    expect(closes).toHaveLength(2)
+    for (const each of closes) expect(each).toBe(first)
+    expect(ending).toHaveBeenCalledTimes(1)
+  })
+
+  test('rejects with what its ending throws', async () => {
+    const ending = () => {
+      throw new Error('no')
+    }
+    await expect(open().close(ending)).rejects.toThrow('no')
+  })
+
+  test('refuses calls, and waits for those that run, also for one that closes', async () => {
+    const life = open()
+    const work = deferred<number>()
+    let isClosed = false
+    const call = life.call(() => {
+      void life.close().then(() => (isClosed = true))
+      return work.promise
+    })
+    await expect(life.call(async () => 1)).rejects.toThrow('closed')
+    await turn()
+    expect(isClosed).toBe(false)
+    work.resolve(7)
+    expect(await call).toBe(7)
+    await life.close()
+  })
+
+  test('waits for what kept work begins meanwhile, and not for its success', async () => {
+    const life = open()
+    const later = deferred<void>()
+    const fail = () => {
+      void life.keep(later.promise)
+      throw new Error('no')
+    }
+    const failing = life.keep(turn().then(fail))
+    let isClosed = false
+    const closed = life.close().then(() => (isClosed = true))
+    await expect(failing).rejects.toThrow('no')
+    await turn()
+    expect(isClosed).toBe(false)
+    later.resolve()
+    await closed
+  })
+
+  test('gives a signal that is first read afterwards as aborted', () => {
+    const life = open()
+    life.end()
+    expect(life.signal.reason).toEqual(new Error('closed'))
+  })
+
+  test('ends all the others when one end throws', () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    const life = open()
+    life.atClose(() => JSON.parse('{'))
+    const { signal } = life
+    life.end()
+    expect(signal.aborted).toBe(true)
+    expect(warn).toHaveBeenCalledTimes(1)
+  })
+})
+
+describe('during', () => {
+  test('refuses at close, and gives back what comes later', async () => {
+    const life = open()
+    const opening = deferred<string>()
+    const back = vi.fn()
+    const waiting = life.during(opening.promise, back)
+    life.end()
+    await expect(waiting).rejects.toThrow('closed')
+    opening.resolve('connection')
+    await turn()
+    expect(back.mock.calls).toEqual([['connection']])
+  })
+
+  test('refuses when it is over, though the answer is there', async () => {
+    const life = open()
+    life.end()
+    const back = vi.fn()
+    await expect(life.during(Promise.resolve(1), back)).rejects.toThrow('closed')
+    expect(back.mock.calls).toEqual([[1]])
+  })
+
+  test('gives nothing back that was taken', async () => {
+    const life = open()
+    const back = vi.fn()
+    expect(await life.during(Promise.resolve(1), back)).toBe(1)
+    expect(getEventListeners(life.signal, 'abort')).toEqual([])
+    await life.close()
+    expect(back).not.toHaveBeenCalled()
+  })
+})
+
+describe('timers', () => {
+  test('end with it, and none is set afterwards', async () => {
+    vi.useFakeTimers()
+    const life = open()
+    const action = vi.fn()
+    life.after(10, 'busy', action)
+    life.every(10, 'idle', action)
+    await life.close()
+    life.after(10, 'busy', action)
+    life.every(10, 'idle', action)
+    expect(vi.getTimerCount()).toBe(0)
+  })
+
+  test('every leaves turns out while the last one runs, and goes on after a failure', async () => {
+    vi.useFakeTimers()
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    const life = open()
+    const first = deferred<void>()
+    const action = vi.fn().mockReturnValueOnce(first.promise)
+    const cancel = life.every(10, 'busy', action)
+    await vi.advanceTimersByTimeAsync(55)
+    expect(action).toHaveBeenCalledTimes(1)
+    first.reject(new Error('no'))
+    await vi.advanceTimersByTimeAsync(20)
+    expect(action).toHaveBeenCalledTimes(3)
+    expect(warn.mock.calls).toEqual([[expect.stringContaining(': no.'), expect.objectContaining({ code: 'HEADRACE_DEFECT' })]])
+    cancel()
+    expect(vi.getTimerCount()).toBe(0)
+  })
+
+  test('close waits for an action that runs', async () => {
+    const life = open()
+    const began = deferred<void>()
+    let isDone = false
+    life.after(0, 'busy', async () => {
+      began.resolve()
+      await turn()
+      isDone = true
+    })
+    await began.promise
+    await life.close()
+    expect(isDone).toBe(true)
+  })
+})
