@@ -341,6 +341,8 @@ export function checkTopic({ name, partitions, groups, messagesMax }: TopicOptio
 export const isBlamed = ({ id }: Pick<NewMessage, 'id'>, { code, details }: HeadraceError): boolean =>
   (code === 'message-too-large' || code === 'message-invalid') && details?.['id'] === id
 
+export const queueClosed = (): HeadraceError => new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')
+
 export const topicUnknown = (name: string): HeadraceError =>
   new HeadraceError('topic-unknown', `There is no topic '${name}'. Declare it first, with its number of partitions.`, {
     details: { topic: name },

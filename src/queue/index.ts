@@ -17,7 +17,8 @@ export { partitionOf } from './partition.ts'
 export type { Schedule } from './schedules.ts'
 export type { MessageStatus, StatusOptions } from './status.ts'
 export { Unprocessable } from './failure.ts'
-export type { OnFull, Published } from './producer.ts'
+export type { OnFull } from './append-lane.ts'
+export type { Published } from './producer.ts'
 export {
   type Consumer,
   createQueue,

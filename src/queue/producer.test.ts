@@ -1,5 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Appended, NewMessage, QueueTopic } from './contract.ts'
+import { pause } from '../std/backoff.ts'
+import { within } from '../std/within.ts'
 import { deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { checkQueueLimits } from './options.ts'
@@ -110,5 +112,77 @@ describe('a producer that waits for room', () => {
     answer()
     expect(await next).toEqual({ id: 'b', duplicate: false })
     expect(producer.inFlight).toBe(0)
+  })
+})
+
+const sized = (id: string, bytes: number, partition = 0): NewMessage => ({ ...message(id), partition, body: 'x'.repeat(bytes) })
+const codeOf = (work: Promise<unknown>): Promise<unknown> => work.catch((error: HeadraceError) => error.code)
+
+describe('the line of those who wait for room', () => {
+  it('keeps a large message in front of a later small one that would fit', async () => {
+    const { topic, sent, answer } = slowTopic()
+    const producer = new TopicProducer(topic, checkQueueLimits({ inFlightBytesMax: 10_000, appendMessagesMax: 1 }), 'wait')
+    const all = [sized('a', 4_000), sized('b', 4_000), sized('large', 7_000), sized('small', 1)].map((each) => producer.publish(each))
+    for (let count = 1; count <= all.length; count++) {
+      await expect.poll(() => sent.length, { interval: 1 }).toBe(count)
+      answer()
+    }
+    await Promise.all(all)
+    expect(sent).toEqual(['a', 'b', 'large', 'small'])
+  })
+
+  it('gives room to as many as fit', async () => {
+    const { topic, answer } = slowTopic()
+    const producer = new TopicProducer(topic, checkQueueLimits({ inFlightBytesMax: 10_000 }), 'wait')
+    const large = producer.publish(sized('large', 9_700))
+    const small = Array.from({ length: 20 }, (_, index) => producer.publish(message(`small-${index}`)))
+    await pause(0)
+    answer()
+    await large
+    await pause(0)
+    expect(producer.inFlight).toBe(20)
+    answer()
+    await Promise.all(small)
+  })
+
+  it('goes on when one signal ends a message on its way and the next in line', async () => {
+    const { topic, sent, answer } = slowTopic()
+    const producer = new TopicProducer(topic, checkQueueLimits({ inFlightMax: 1 }), 'wait')
+    const request = new AbortController()
+    const first = producer.publish(message('first'))
+    const both = Promise.allSettled(['a', 'b'].map((id) => producer.publish(message(id), request.signal)))
+    const other = producer.publish(message('other'))
+    await pause(0)
+    answer()
+    await first
+    await pause(0)
+    request.abort()
+    await both
+    answer()
+    await pause(0)
+    expect(sent).toEqual(['first', 'a', 'other'])
+    answer()
+    await other
+  })
+})
+
+describe('the time limit of a publisher', () => {
+  it('holds while the engine is silent: on its way, behind that, and in the line', async () => {
+    const { topic, answer } = slowTopic()
+    const producer = new TopicProducer(topic, checkQueueLimits({ publishTimeoutMs: 10, inFlightMax: 2, appendMessagesMax: 1 }), 'wait')
+    const codes = Promise.all(['a', 'b', 'c'].map((id) => codeOf(producer.publish(message(id)))))
+    expect(await within(codes, 10_000)).toEqual(['engine-timeout', 'engine-timeout', 'engine-timeout'])
+    answer()
+    await producer.close()
+  })
+
+  it.each([
+    ['engine-unavailable', (): Promise<Appended[]> => Promise.reject(new HeadraceError('engine-unavailable'))],
+    ['queue-full', async (): Promise<Appended[]> => ['full']],
+  ])('ends a longer pause, with the reason for that: %s', async (code, append) => {
+    const limits = checkQueueLimits({ publishTimeoutMs: 10, retryBaseMs: 60_000, retryMaxMs: 60_000 })
+    const producer = new TopicProducer({ name: 'orders', partitions: 1, append }, limits, 'wait')
+    const ends = Promise.all([codeOf(producer.publish(message('a'))), producer.close()])
+    expect(await within(ends, 10_000)).toEqual([code, undefined])
   })
 })

@@ -44,7 +44,8 @@ import {
 } from './options.ts'
 import type { BatchHandler } from './partition-run.ts'
 import { type Schedule, Schedules } from './schedules.ts'
-import { type OnFull, type Published, TopicProducer } from './producer.ts'
+import type { OnFull } from './append-lane.ts'
+import { type Published, TopicProducer } from './producer.ts'
 import { type MessageStatus, statusOf, type StatusOptions } from './status.ts'
 
 export interface QueueOptions extends Partial<QueueLimits>, OldQueueOptions {

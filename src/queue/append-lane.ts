@@ -1,0 +1,202 @@
+/**
+ * A lane of a producer: one call to the engine is under way, and what arrives
+ * meanwhile goes with the next one. An idle lane adds no wait, a busy one gathers
+ * larger batches.
+ *
+ * A call that fails for a reason that passes is repeated with the same messages
+ * in the same order before anything later of those partitions goes out, so a
+ * retry reorders nothing; the ids let the engine, or the inbox of the consumer,
+ * recognise what was kept after all.
+ */
+import { backoffMs, pause } from '../std/backoff.ts'
+import { Deque } from '../std/deque.ts'
+import { tell } from '../std/diagnostics.ts'
+import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { Wakeup } from '../std/wakeup.ts'
+import { type Appended, isBlamed, type QueueTopic, topicFull } from './contract.ts'
+import type { QueueLimits } from './options.ts'
+import { notDurableInTime, type Pending } from './pending.ts'
+
+export type OnFull = 'refuse' | 'wait'
+
+export type Target = Pick<QueueTopic, 'name' | 'partitions' | 'append'>
+
+export class AppendLane {
+  readonly #topic: Target
+  readonly #limits: QueueLimits
+  readonly #onFull: OnFull
+  readonly #queues = new Map<number, Deque<Pending>>()
+  /** Partitions that were full, and when they are tried again. */
+  readonly #stalls = new Map<number, { readonly until: number; readonly count: number }>()
+  readonly #wakeup = new Wakeup()
+  /** The messages of the call that is under way, or is to be repeated. */
+  #sent: readonly Pending[] = []
+  /** Why that call has failed last. */
+  #failure: HeadraceError | null = null
+  /** Ends the pause before it is repeated. */
+  #rest: AbortController | null = null
+  #running: Promise<void> | null = null
+
+  constructor(topic: Target, limits: QueueLimits, onFull: OnFull) {
+    this.#topic = topic
+    this.#limits = limits
+    this.#onFull = onFull
+  }
+
+  /** When `expire` has something to do next; Infinity for never. */
+  get nextDeadline(): number {
+    const firsts = [...this.#queues.values()].flatMap((queue) => firstOpen(queue) ?? [])
+    const now = performance.now()
+    const sent = this.#sent.filter((each) => !each.isOver && (each.deadline > now || !this.#isAskedAgain(each)))
+    return [...sent, ...firsts].reduce((next, { deadline }) => Math.min(next, deadline), Number.POSITIVE_INFINITY)
+  }
+
+  push(pending: Pending): void {
+    this.#queueOf(pending.message.partition).push(pending)
+    if (this.#stalls.size > 0) this.#wakeup.wake()
+    this.#running ??= this.#run()
+  }
+
+  async idle(): Promise<void> {
+    await this.#running
+  }
+
+  /** Refuses the messages whose time was up at that moment. */
+  expire(now: number): void {
+    const { name } = this.#topic
+    const late = (): HeadraceError => this.#failure ?? notDurableInTime(name, this.#limits.publishTimeoutMs)
+    for (const pending of this.#sent) if (!pending.isOver && pending.deadline <= now && !this.#isAskedAgain(pending)) pending.refuse(late())
+    for (const [partition, queue] of this.#queues)
+      for (let first = firstOpen(queue); first !== undefined && first.deadline <= now; first = firstOpen(queue))
+        first.refuse(this.#stalls.has(partition) ? topicFull(name) : late())
+    this.dropped()
+  }
+
+  /** Some publishers do not wait any more: the lane does not pause for their sake. */
+  dropped(): void {
+    if (this.#rest !== null && this.#sent.every(({ isOver }) => isOver)) this.#rest.abort()
+    this.#wakeup.wake()
+  }
+
+  /** Of a message that is sent: its partition was full before, and only the answer tells whether 'queue-full' is still true. */
+  #isAskedAgain({ message }: Pending): boolean {
+    return this.#failure === null && this.#stalls.has(message.partition)
+  }
+
+  async #run(): Promise<void> {
+    // What is published in the same turn goes together.
+    await Promise.resolve()
+    while (this.#queues.size > 0) {
+      this.#sent = this.#batch()
+      if (this.#sent.length > 0) await this.#send()
+      else if (this.#queues.size > 0) await this.#untilUnstalled()
+    }
+    this.#running = null
+  }
+
+  /** What waits, partition by partition, in order. */
+  #batch(): Pending[] {
+    const batch: Pending[] = []
+    let bytes = 0
+    const now = performance.now()
+    for (const [partition, queue] of this.#queues) {
+      const isStalled = (this.#stalls.get(partition)?.until ?? 0) > now
+      for (let head = firstOpen(queue); head !== undefined && !isStalled; head = firstOpen(queue)) {
+        if (batch.length >= this.#limits.appendMessagesMax || (batch.length > 0 && bytes + head.bytes > this.#limits.appendBytesMax)) {
+          // The next batch begins with the partitions that had no turn.
+          this.#queues.delete(partition)
+          this.#queues.set(partition, queue)
+          return batch
+        }
+        queue.shift()
+        batch.push(head)
+        bytes += head.bytes
+      }
+      if (queue.length === 0) this.#queues.delete(partition)
+    }
+    return batch
+  }
+
+  /** Repeats the call until each of its messages is answered, or is back in its queue. */
+  async #send(): Promise<void> {
+    for (let attempt = 0; this.#sent.length > 0; attempt++) {
+      const sent = this.#sent
+      try {
+        const answers = await this.#topic.append(sent.map(({ message }) => message))
+        this.#tell(sent, answers)
+        this.#settle(sent, answers)
+        break
+      } catch (error) {
+        await this.#failed(headraceErrorOf(error, 'engine-failed'), attempt)
+        this.#sent = sent.filter(({ isOver }) => !isOver)
+      }
+    }
+    this.#sent = []
+    this.#failure = null
+  }
+
+  /** Refuses the messages that are not to be sent again, and pauses for the others. */
+  async #failed(why: HeadraceError, attempt: number): Promise<void> {
+    const blamed = this.#sent.filter(({ message }) => isBlamed(message, why))
+    for (const pending of blamed) pending.refuse(why)
+    if (blamed.length > 0) return
+    const now = performance.now()
+    const passes = why.retryable && why.code !== 'queue-closed'
+    for (const pending of this.#sent) if (!passes || pending.deadline <= now) pending.refuse(why)
+    if (this.#sent.every(({ isOver }) => isOver)) return
+    this.#failure = why
+    this.#rest = new AbortController()
+    await pause(backoffMs(attempt, this.#limits.retryBaseMs, this.#limits.retryMaxMs), this.#rest.signal)
+    this.#rest = null
+  }
+
+  #settle(batch: readonly Pending[], answers: readonly Appended[]): void {
+    const refused: Pending[] = []
+    for (const [index, pending] of batch.entries()) {
+      const answer = answers[index]
+      if (answer === 'kept' || answer === 'duplicate') pending.keep(answer === 'duplicate')
+      else if (this.#onFull === 'refuse' || pending.deadline <= performance.now()) pending.refuse(topicFull(this.#topic.name))
+      else if (!pending.isOver) refused.push(pending)
+    }
+    if (refused.length === 0 && this.#stalls.size === 0) return
+    const full = new Set(refused.map(({ message }) => message.partition))
+    for (const { message } of batch) if (!full.has(message.partition)) this.#stalls.delete(message.partition)
+    // Back to the front: what came later waits behind.
+    for (const pending of refused.reverse()) this.#queueOf(pending.message.partition).unshift(pending)
+    for (const partition of full) {
+      const count = this.#stalls.get(partition)?.count ?? 0
+      const until = performance.now() + backoffMs(count, this.#limits.retryBaseMs, this.#limits.retryMaxMs)
+      this.#stalls.set(partition, { until, count: count + 1 })
+    }
+  }
+
+  #tell(batch: readonly Pending[], answers: readonly Appended[]): void {
+    tell('headrace:queue-publish', () => {
+      const duplicates = answers.filter((answer) => answer === 'duplicate').length
+      const kept = batch.filter((_, index) => answers[index] !== 'full')
+      const oldest = kept.reduce((first, { deadline }) => Math.min(first, deadline), Number.POSITIVE_INFINITY)
+      const waitMs = kept.length === 0 ? null : performance.now() - oldest + this.#limits.publishTimeoutMs
+      return { topic: this.#topic.name, event: 'kept', messages: kept.length, duplicates, waitMs, code: null }
+    })
+  }
+
+  #untilUnstalled(): Promise<void> {
+    const at = Math.min(...[...this.#queues.keys()].map((partition) => this.#stalls.get(partition)?.until ?? 0))
+    return this.#wakeup.wait({ ms: Math.max(1, at - performance.now()) })
+  }
+
+  #queueOf(partition: number): Deque<Pending> {
+    let queue = this.#queues.get(partition)
+    if (queue === undefined) {
+      queue = new Deque()
+      this.#queues.set(partition, queue)
+    }
+    return queue
+  }
+}
+
+/** The first message of a queue whose publisher still waits; those before it are taken out. */
+function firstOpen(queue: Deque<Pending>): Pending | undefined {
+  while (queue.peek()?.isOver === true) queue.shift()
+  return queue.peek()
+}
