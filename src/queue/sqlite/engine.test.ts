@@ -60,3 +60,24 @@ it('gives a delayed message in time, whenever it becomes due while a consumer lo
     await engine.close()
   }
 })
+
+it('fails no other call of a group for one whose arguments SQLite cannot take', async () => {
+  const engine = sqliteQueue({ file: join(directory, 'alone.sqlite') })
+  const topic = await engine.declare({ name: 'jobs', partitions: 1, groups: ['g'], messagesMax: 100 })
+  const append = (id: string): Promise<unknown> =>
+    topic.append([{ partition: 0, key: 'k', id, headers: {}, body: '1', publishedAt: 1, availableAt: null }])
+  const ends = await Promise.allSettled([append('a'), topic.redrive({ group: 'g', limit: 1.5 }), append('b')])
+  expect(ends).toMatchObject([{ value: ['kept'] }, { reason: { code: 'sql-failed' } }, { value: ['kept'] }])
+  expect((await topic.peek('g', 0, 10)).map(({ id }) => id)).toEqual(['a', 'b'])
+  await engine.close()
+})
+
+it('gives nothing to a take that comes right behind a pause', async () => {
+  const engine = sqliteQueue({ file: join(directory, 'paused.sqlite') })
+  const topic = await engine.declare({ name: 'jobs', partitions: 1, groups: ['g'], messagesMax: 100 })
+  await topic.append([{ partition: 0, key: 'k', id: 'a', headers: {}, body: '1', publishedAt: 1, availableAt: null }])
+  const lease = await topic.lease({ group: 'g', partition: 0, ttlMs: 600_000 })
+  const [, taken] = await Promise.all([topic.setPaused('g', true), lease?.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 0 })])
+  expect(taken).toEqual([])
+  await engine.close()
+})

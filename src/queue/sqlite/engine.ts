@@ -21,20 +21,16 @@
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import {
-  type Appended,
   checkQueueName,
   checkTopic,
-  type LeaseOptions,
-  leaseTtlMsMax,
-  leaseTtlMsMin,
-  type NewMessage,
   type QueueCapabilities,
+  queueClosed,
   type QueueEngine,
-  type QueueLease,
   type QueueTopic,
-  sharedPartition,
   type TopicOptions,
   topicUnknown,
 } from '../contract.ts'
@@ -42,9 +38,9 @@ import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { openQueueFile } from './file.ts'
-import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
-import type { TopicRow } from './rows.ts'
+import type { LeaseHost, Touches } from './lease.ts'
 import { QueueStore } from './store.ts'
+import { SqliteTopic } from './topic.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface SqliteQueueOptions {
@@ -73,9 +69,6 @@ const syncFailures = [1_034, 1_290]
 /** Calls in one group. */
 const groupCallsMax = 4_096
 
-/** Partitions whose waiting consumers a step concerns, or messages whose status does. */
-type Touches = ReadonlySet<string> | 'all' | 'none'
-
 interface Step {
   readonly run: () => unknown
   readonly durable: boolean
@@ -99,14 +92,14 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   readonly #version: StatementSyncInstance
   /** Who waits, and for what. */
   readonly #waiting = new Map<() => void, string>()
+  readonly #life = new Lifetime(queueClosed)
   #steps: Step[] = []
   #flushing = false
-  #poll: NodeJS.Timeout | null = null
+  #endPoll: (() => void) | null = null
   #seenVersion = 0
   #full = true
   /** Why nothing is written any more. */
   #failed: HeadraceError | null = null
-  #closed = false
 
   constructor(options: SqliteQueueOptions) {
     checkNames('sqliteQueue', options, ['file', 'timeoutMs', 'pollMs', 'cacheKiB'])
@@ -125,7 +118,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   }
 
   get closed(): boolean {
-    return this.#closed
+    return this.#life.isOver
   }
 
   async declare(options: TopicOptions): Promise<QueueTopic> {
@@ -144,11 +137,12 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     return this.read(() => this.store.topics())
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
+  close(): Promise<void> {
+    return this.#life.close(async () => this.#close())
+  }
+
+  #close(): void {
     for (const wake of this.#waiting.keys()) wake()
-    if (this.#poll !== null) clearInterval(this.#poll)
     for (const { answer } of this.#steps.splice(0)) answer.reject(queueClosed())
     try {
       this.#database.close()
@@ -159,20 +153,20 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
 
   /** Runs a step in the next group. `durable`: it resolves when it is on disk, and wakes those who wait for what it touches. */
   step<T>(durable: boolean, run: () => T, touches: Touches = durable ? 'all' : 'none'): Promise<T> {
-    if (this.#closed) return Promise.reject(queueClosed())
+    if (this.#life.isOver) return Promise.reject(queueClosed())
     if (this.#failed !== null) return Promise.reject(this.#failed)
     const answer = deferred<unknown>()
     this.#steps.push({ run, durable, touches, answer })
     if (!this.#flushing) {
       this.#flushing = true
-      setImmediate(() => void this.#flush())
+      setImmediate(() => detach(this.#flush()))
     }
     return answer.promise as Promise<T>
   }
 
   /** Reads what is committed. */
   read<T>(run: () => T): T {
-    if (this.#closed) throw queueClosed()
+    this.#life.check()
     try {
       return run()
     } catch (error) {
@@ -183,12 +177,12 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   /** Calls back when something may have happened there, or the engine is closed; returns the way to stop. */
   watch(wake: () => void, place: string): () => void {
     this.#waiting.set(wake, place)
-    this.#poll ??= setInterval(() => this.#look(), this.#pollMs)
+    this.#endPoll ??= this.#life.every(this.#pollMs, 'busy', () => this.#look())
     return () => {
       this.#waiting.delete(wake)
-      if (this.#waiting.size > 0 || this.#poll === null) return
-      clearInterval(this.#poll)
-      this.#poll = null
+      if (this.#waiting.size > 0) return
+      this.#endPoll?.()
+      this.#endPoll = null
     }
   }
 
@@ -208,7 +202,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     while (this.#steps.length > 0) {
       const group = this.#steps.splice(0, groupCallsMax)
       try {
-        await retryWhileBusy(this.#file, performance.now() + this.#timeoutMs, () => this.#commit(group))
+        await retryWhileBusy(this.#file, performance.now() + this.#timeoutMs, () => this.#commit(group), this.#life.signal)
       } catch (error) {
         const ours = sqliteError(this.#file, error)
         for (const { answer } of group) answer.reject(ours)
@@ -225,15 +219,16 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     for (const { answer } of this.#steps.splice(0)) answer.reject(why)
   }
 
-  #commit(group: readonly Step[]): void {
-    if (this.#closed) throw queueClosed()
+  /** `isCareful`: each step has a savepoint, which costs too much for every group. */
+  #commit(group: readonly Step[], isCareful = false): void {
+    this.#life.check()
     this.#synchronous(group.some(({ durable }) => durable))
     this.#database.exec('begin immediate')
     const done: (() => void)[] = []
     try {
       for (const { run, answer } of group) {
         try {
-          const value = run()
+          const value = isCareful ? this.#alone(run) : run()
           done.push(() => answer.resolve(value))
         } catch (error) {
           // A refusal of ours has written nothing; anything else ends the group.
@@ -244,10 +239,27 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
       this.#database.exec('commit')
     } catch (error) {
       if (this.#database.isTransaction) this.#database.exec('rollback')
+      // No error of the file: one step has failed for what it was given, and the others must not.
+      if (!isCareful && sqliteError(this.#file, error).code === 'sql-failed') return this.#commit(group, true)
       throw error
     }
     for (const tell of done) tell()
     this.#wakeFor(group)
+  }
+
+  /** Runs a step whose own failure undoes only what it has written, and is a refusal then. */
+  #alone(run: () => unknown): unknown {
+    this.#database.exec('savepoint step')
+    try {
+      const value = run()
+      this.#database.exec('release step')
+      return value
+    } catch (error) {
+      const why = sqliteError(this.#file, error)
+      if (!this.#database.isTransaction || (why !== error && why.code !== 'sql-failed')) throw error
+      this.#database.exec('rollback to step; release step')
+      throw why
+    }
   }
 
   /** Who is woken looks at its partition, which costs more than the append of a message: only those that it concerns. */
@@ -267,114 +279,3 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     this.#full = full
   }
 }
-
-class SqliteTopic implements QueueTopic {
-  readonly name: string
-  readonly partitions: number
-  readonly isFirstFormat: boolean
-  readonly #engine: SqliteQueueEngine
-  readonly #row: TopicRow
-
-  constructor(engine: SqliteQueueEngine, row: TopicRow) {
-    this.name = row.name
-    this.partitions = row.partitions
-    this.isFirstFormat = row.is_first_format === 1
-    this.#engine = engine
-    this.#row = row
-  }
-
-  append(messages: readonly NewMessage[]): Promise<Appended[]> {
-    const { store } = this.#engine
-    const touched = new Set(messages.map(({ partition }) => waitingFor(this.#row.n, partition)))
-    const keep = (): Appended[] => {
-      // Read in the same transaction: another process may have set it anew.
-      const topic = store.topic(this.name)
-      if (topic === null) throw topicUnknown(this.name)
-      return store.append(topic, messages, Date.now())
-    }
-    return this.#engine.step(true, keep, touched)
-  }
-
-  appendDue(schedule: string, at: number, message: NewMessage): Promise<void> {
-    return this.#engine.step(true, () => this.#engine.store.appendDue(this.#row, schedule, at, message))
-  }
-
-  async lease(options: LeaseOptions): Promise<QueueLease | null> {
-    checkQueueName('group', options.group)
-    checkWhole('partition', options.partition, sharedPartition, this.partitions - 1)
-    checkWhole('ttlMs', options.ttlMs, leaseTtlMsMin, leaseTtlMsMax)
-    const epoch = await this.#engine.step(false, () => this.#engine.store.lease(this.#row, options), 'all')
-    return epoch === null ? null : new SqliteLease(this.#engine, this.#row, options, epoch)
-  }
-
-  async groups(): Promise<string[]> {
-    return this.#engine.read(() => this.#engine.store.groups(this.#row))
-  }
-
-  async consumers(group: string): Promise<number> {
-    return this.#engine.read(() => this.#engine.store.consumers(this.#row, group))
-  }
-
-  async counts(group: string): ReturnType<QueueTopic['counts']> {
-    return this.#engine.read(() => this.#engine.store.counts(this.#row, group))
-  }
-
-  async peek(group: string, partition: number, limit: number): ReturnType<QueueTopic['peek']> {
-    return this.#engine.read(() => this.#engine.store.peek(this.#row, group, partition, limit))
-  }
-
-  async delayed(group: string, limit: number): ReturnType<QueueTopic['delayed']> {
-    return this.#engine.read(() => this.#engine.store.delayed(this.#row, group, limit))
-  }
-
-  reschedule(id: string, dueAt: number): Promise<boolean> {
-    return this.#engine.step(true, () => this.#engine.store.reschedule(this.#row, id, dueAt))
-  }
-
-  cancel(ids: readonly string[]): Promise<number> {
-    return this.#engine.step(true, () => this.#engine.store.cancel(this.#row, ids))
-  }
-
-  async deadLetters(query: Parameters<QueueTopic['deadLetters']>[0]): ReturnType<QueueTopic['deadLetters']> {
-    return this.#engine.read(() => this.#engine.store.deadLetters(this.#row, query))
-  }
-
-  redrive({ group, letters, limit }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
-    return this.#engine.step(true, () => this.#engine.store.redrive(this.#row, group, letters, limit))
-  }
-
-  drop({ group, letters }: Parameters<QueueTopic['drop']>[0]): Promise<number> {
-    return this.#engine.step(true, () => this.#engine.store.drop(this.#row, group, letters))
-  }
-
-  purge(group: string): Promise<number> {
-    return this.#engine.step(true, () => this.#engine.store.purge(this.#row, group))
-  }
-
-  keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void> {
-    const keep = (): void => this.#engine.store.keepStatus(this.#row, group, id, status, Date.now(), retentionMs)
-    return this.#engine.step(false, keep, new Set([this.#following(group, id)]))
-  }
-
-  async status(group: string, id: string): Promise<string | null> {
-    return this.#engine.read(() => this.#engine.store.status(this.#row, group, id))
-  }
-
-  async watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {
-    return this.#engine.watch(wake, this.#following(group, id))
-  }
-
-  setPaused(group: string, paused: boolean): Promise<void> {
-    return this.#engine.step(true, () => this.#engine.store.setPaused(this.#row, group, paused))
-  }
-
-  async isPaused(group: string): Promise<boolean> {
-    return this.#engine.read(() => this.#engine.store.isPaused(this.#row, group))
-  }
-
-  #following(group: string, id: string): string {
-    return `${this.#row.n} ${group} ${id}`
-  }
-}
-
-const queueClosed = (): HeadraceError => new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')

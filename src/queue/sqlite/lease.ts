@@ -6,6 +6,7 @@
  * out is good until somebody else asks for the partition.
  */
 import { checkWhole } from '../../std/bounds.ts'
+import { Wakeup } from '../../std/wakeup.ts'
 import {
   type DeathReason,
   type LeaseOptions,
@@ -22,11 +23,14 @@ import { takeOrder } from '../partition.ts'
 import type { Held, QueueStore } from './store.ts'
 import type { TopicRow } from './rows.ts'
 
-/** The engine, as a lease sees it. */
+/** Partitions whose waiting consumers a step concerns, or messages whose status does. */
+export type Touches = ReadonlySet<string> | 'all' | 'none'
+
+/** The engine, as its topics and leases see it. */
 export interface LeaseHost {
   readonly store: QueueStore
   readonly closed: boolean
-  step<T>(durable: boolean, run: () => T, touches?: 'all'): Promise<T>
+  step<T>(durable: boolean, run: () => T, touches?: Touches): Promise<T>
   read<T>(run: () => T): T
   watch(wake: () => void, place: string): () => void
 }
@@ -65,18 +69,15 @@ export class SqliteLease implements QueueLease {
     const deadline = performance.now() + waitMs
     const ended = (): boolean => signal?.aborted === true || this.#engine.closed
     for (;;) {
-      let wakeUp = (): void => {}
+      const wakeup = new Wakeup()
       // From before the look, so that nothing that comes meanwhile is missed.
-      const woken = new Promise<void>((resolve) => {
-        wakeUp = resolve
-      })
-      const stop = this.#engine.watch(wakeUp, waitingFor(this.#held.topic.n, this.partition))
+      const stop = this.#engine.watch(() => wakeup.wake(), waitingFor(this.#held.topic.n, this.partition))
       try {
         const messages = await this.#next(messagesMax, bytesMax)
         if (messages.length > 0) return messages
         const leftMs = deadline - performance.now()
         if (leftMs <= 0 || ended()) return []
-        await this.#sleep(woken, wakeUp, leftMs, signal)
+        await wakeup.wait({ signal, ms: Math.max(0, Math.min(leftMs, this.#dueAt() - Date.now())) })
         if (ended()) return []
       } finally {
         stop()
@@ -131,6 +132,8 @@ export class SqliteLease implements QueueLease {
     })
     if (!hasWork) return []
     const messages = await this.#step(() => {
+      // The group may have been paused since the look.
+      if (store.isPaused(topic, group)) return []
       for (const place of places) {
         while (isDue(place)) store.promote(place, Date.now())
         const found = store.take(place, this.#taken, messagesMax, bytesMax)
@@ -149,21 +152,13 @@ export class SqliteLease implements QueueLease {
     return partitions.map((partition) => ({ ...this.#held, partition }))
   }
 
-  /** Until somebody wakes it, its time or its signal ends it, or a delayed message is due. */
-  async #sleep(woken: Promise<void>, wakeUp: () => void, leftMs: number, signal: AbortSignal | undefined): Promise<void> {
+  /** When the next delayed message can be taken; Infinity for never. */
+  #dueAt(): number {
     const { store } = this.#engine
     const { topic, group } = this.#held
-    const dueAt = this.#engine.read(() =>
+    return this.#engine.read(() =>
       store.isPaused(topic, group) ? Number.POSITIVE_INFINITY : Math.min(...this.#places().map((place) => store.nextDue(place))),
     )
-    const timer = setTimeout(wakeUp, Math.max(0, Math.min(leftMs, dueAt - Date.now())))
-    signal?.addEventListener('abort', wakeUp)
-    try {
-      await woken
-    } finally {
-      clearTimeout(timer)
-      signal?.removeEventListener('abort', wakeUp)
-    }
   }
 
   /**

@@ -1,0 +1,126 @@
+/** A topic of a queue in a SQLite file: each call is a read of the file, or a step of the engine's next group. */
+import { checkWhole } from '../../std/bounds.ts'
+import {
+  type Appended,
+  checkQueueName,
+  type LeaseOptions,
+  leaseTtlMsMax,
+  leaseTtlMsMin,
+  type NewMessage,
+  type QueueLease,
+  type QueueTopic,
+  sharedPartition,
+  topicUnknown,
+} from '../contract.ts'
+import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
+import type { TopicRow } from './rows.ts'
+
+export class SqliteTopic implements QueueTopic {
+  readonly name: string
+  readonly partitions: number
+  readonly isFirstFormat: boolean
+  readonly #engine: LeaseHost
+  readonly #row: TopicRow
+
+  constructor(engine: LeaseHost, row: TopicRow) {
+    this.name = row.name
+    this.partitions = row.partitions
+    this.isFirstFormat = row.is_first_format === 1
+    this.#engine = engine
+    this.#row = row
+  }
+
+  append(messages: readonly NewMessage[]): Promise<Appended[]> {
+    const { store } = this.#engine
+    const touched = new Set(messages.map(({ partition }) => waitingFor(this.#row.n, partition)))
+    return this.#engine.step(true, () => store.append(this.#current(), messages, Date.now()), touched)
+  }
+
+  appendDue(schedule: string, at: number, message: NewMessage): Promise<void> {
+    return this.#engine.step(true, () => this.#engine.store.appendDue(this.#current(), schedule, at, message))
+  }
+
+  async lease(options: LeaseOptions): Promise<QueueLease | null> {
+    checkQueueName('group', options.group)
+    checkWhole('partition', options.partition, sharedPartition, this.partitions - 1)
+    checkWhole('ttlMs', options.ttlMs, leaseTtlMsMin, leaseTtlMsMax)
+    const epoch = await this.#engine.step(false, () => this.#engine.store.lease(this.#row, options), 'all')
+    return epoch === null ? null : new SqliteLease(this.#engine, this.#row, options, epoch)
+  }
+
+  async groups(): Promise<string[]> {
+    return this.#engine.read(() => this.#engine.store.groups(this.#row))
+  }
+
+  async consumers(group: string): Promise<number> {
+    return this.#engine.read(() => this.#engine.store.consumers(this.#row, group))
+  }
+
+  async counts(group: string): ReturnType<QueueTopic['counts']> {
+    return this.#engine.read(() => this.#engine.store.counts(this.#row, group))
+  }
+
+  async peek(group: string, partition: number, limit: number): ReturnType<QueueTopic['peek']> {
+    return this.#engine.read(() => this.#engine.store.peek(this.#row, group, partition, limit))
+  }
+
+  async delayed(group: string, limit: number): ReturnType<QueueTopic['delayed']> {
+    return this.#engine.read(() => this.#engine.store.delayed(this.#row, group, limit))
+  }
+
+  reschedule(id: string, dueAt: number): Promise<boolean> {
+    return this.#engine.step(true, () => this.#engine.store.reschedule(this.#row, id, dueAt))
+  }
+
+  cancel(ids: readonly string[]): Promise<number> {
+    return this.#engine.step(true, () => this.#engine.store.cancel(this.#row, ids))
+  }
+
+  async deadLetters(query: Parameters<QueueTopic['deadLetters']>[0]): ReturnType<QueueTopic['deadLetters']> {
+    return this.#engine.read(() => this.#engine.store.deadLetters(this.#row, query))
+  }
+
+  redrive({ group, letters, limit }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
+    return this.#engine.step(true, () => this.#engine.store.redrive(this.#row, group, letters, limit))
+  }
+
+  drop({ group, letters }: Parameters<QueueTopic['drop']>[0]): Promise<number> {
+    return this.#engine.step(true, () => this.#engine.store.drop(this.#row, group, letters))
+  }
+
+  purge(group: string): Promise<number> {
+    return this.#engine.step(true, () => this.#engine.store.purge(this.#row, group))
+  }
+
+  keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void> {
+    const keep = (): void => this.#engine.store.keepStatus(this.#row, group, id, status, Date.now(), retentionMs)
+    return this.#engine.step(false, keep, new Set([this.#following(group, id)]))
+  }
+
+  async status(group: string, id: string): Promise<string | null> {
+    return this.#engine.read(() => this.#engine.store.status(this.#row, group, id))
+  }
+
+  async watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {
+    return this.#engine.watch(wake, this.#following(group, id))
+  }
+
+  setPaused(group: string, paused: boolean): Promise<void> {
+    return this.#engine.step(true, () => this.#engine.store.setPaused(this.#row, group, paused))
+  }
+
+  async isPaused(group: string): Promise<boolean> {
+    return this.#engine.read(() => this.#engine.store.isPaused(this.#row, group))
+  }
+
+  /** Read in the transaction that needs its bound: another process may have set that anew. */
+  #current(): TopicRow {
+    const topic = this.#engine.store.topic(this.name)
+    if (topic === null) throw topicUnknown(this.name)
+    return topic
+  }
+
+  #following(group: string, id: string): string {
+    return `${this.#row.n} ${group} ${id}`
+  }
+}
