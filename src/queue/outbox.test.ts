@@ -4,8 +4,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
+import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Appended, NewMessage, QueueEngine } from './contract.ts'
+import type { Transact } from './inbox.ts'
 import { addToOutbox, outboxSchema, startOutboxRelay } from './outbox.ts'
 
 it('goes on without a message that the engine refuses, and keeps the order of its key for when it does not', async () => {
@@ -53,6 +55,24 @@ it('goes on without a message that the engine refuses, and keeps the order of it
     expect(published).toEqual(['large a 2', 'a 3', 'large'])
   } finally {
     close()
+    rmSync(directory, { recursive: true })
+  }
+})
+
+it('tries a topic again whose pause ends while the relay reads', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'headrace-test-held-'))
+  const shop = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
+  const answers: Appended[] = ['full', 'kept']
+  const engine = { open: async () => ({ partitions: 1, append: async () => answers.splice(0, 1) }) } as unknown as QueueEngine
+  // Slower than the first pause of a topic.
+  const transact: Transact = (run) => pause(30).then(() => shop.transact(run))
+  await shop.transact((database) => addToOutbox(database, [{ topic: 't', message: 1 }]))
+  const relay = startOutboxRelay({ engine, transact, pollMs: 60_000 })
+  try {
+    await expect.poll(() => relay.published, { interval: 5, timeout: 20_000 }).toBe(1)
+  } finally {
+    await relay.close()
+    shop.close()
     rmSync(directory, { recursive: true })
   }
 })

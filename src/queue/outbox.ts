@@ -29,6 +29,8 @@ import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { isBlamed, type MessageHeaders, type NewMessage, type QueueEngine, type QueueTopic } from './contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { clientName } from '../std/client-name.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { Wakeup } from '../std/wakeup.ts'
 import { within } from '../std/within.ts'
 import { tellError } from './failure.ts'
 import { type InboxEngine, template, type Transact } from './inbox.ts'
@@ -134,16 +136,17 @@ export class OutboxRelay implements AsyncDisposable {
   readonly #pollMs: number
   readonly #ttlMs: number
   readonly #name = clientName()
-  readonly #stop = new AbortController()
+  readonly #life = new Lifetime()
   readonly #topics = new Map<string, QueueTopic>()
   readonly #underWay = new Map<string, Promise<void>>()
   readonly #held = new Map<string, Held>()
   /** By the number of the row. */
   readonly #refused = new Map<SqlValue, Refused>()
   readonly #loop: Promise<void>
-  #wakeUp = new AbortController()
-  /** Aborts when a topic is not under way any more, whose rows need not be passed over then. */
-  #freed = new AbortController()
+  /** Both are new in each round: its read sees what has happened before. */
+  #wakeup = new Wakeup()
+  /** Wakes when a topic is not under way any more, whose rows need not be passed over then. */
+  #freed = new Wakeup()
   #published = 0
 
   constructor(options: RelayOptions) {
@@ -166,14 +169,12 @@ export class OutboxRelay implements AsyncDisposable {
 
   /** A transaction with messages has committed: look at once. */
   wake(): void {
-    this.#wakeUp.abort()
+    this.#wakeup.wake()
   }
 
   /** Ends after what is under way. */
   async close(): Promise<void> {
-    this.#stop.abort()
-    this.#freed.abort()
-    this.wake()
+    this.#life.end()
     await this.#loop
   }
 
@@ -182,24 +183,26 @@ export class OutboxRelay implements AsyncDisposable {
   }
 
   async #run(): Promise<void> {
-    for (let failures = 0; !this.#stop.signal.aborted; ) {
-      this.#wakeUp = new AbortController()
-      this.#freed = new AbortController()
+    for (let failures = 0; !this.#life.isOver; ) {
+      this.#wakeup = new Wakeup()
+      this.#freed = new Wakeup()
       const start = performance.now()
       const held = [...this.#held].filter(([, { until }]) => until > start).map(([topic]) => topic)
       const left = [...this.#underWay.keys(), ...held]
       // Those that nobody has seen since are gone.
       for (const [n, { until }] of this.#refused) if (until + refusedMs < start) this.#refused.delete(n)
+      for (const [topic, { until }] of this.#held) if (until + 2 * refusedMs < start) this.#held.delete(topic)
       try {
         const rows = await this.#read(left)
+        if (this.#life.isOver) break
         const passedMs = left.length > 0 ? performance.now() - start : 0
-        const publishing = [...byTopic(rows)].map(([topic, own]) => this.#start(topic, own))
+        const publishing = [...byTopic(rows)].filter(([topic]) => !left.includes(topic)).map(([topic, own]) => this.#start(topic, own))
         failures = 0
         if (publishing.length > 0) await within(Promise.all(publishing), patienceMs)
-        if (rows.length === 0 || (passedMs > 0 && rows.length < this.#batch)) await this.#rest(passedMs)
+        if (publishing.length === 0 || (passedMs > 0 && rows.length < this.#batch)) await this.#rest(start, passedMs)
       } catch (error) {
         this.#tell(headraceErrorOf(error, 'engine-failed'))
-        await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), this.#stop.signal)
+        await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), this.#life.signal)
       }
     }
     await Promise.all(this.#underWay.values())
@@ -229,20 +232,22 @@ export class OutboxRelay implements AsyncDisposable {
     })
   }
 
-  /** Until there may be something to do. `passedMs` is how long a read took that passed rows over. */
-  async #rest(passedMs: number): Promise<void> {
-    if (passedMs > 0) await pause(Math.min(restsPerRead * passedMs, restMsMax), this.#freed.signal)
+  /** Until there may be something to do after the round that began at `start`. `passedMs` is how long a read took that passed rows over. */
+  async #rest(start: number, passedMs: number): Promise<void> {
+    const { signal } = this.#life
+    if (passedMs > 0) await this.#freed.wait({ signal, ms: Math.min(restsPerRead * passedMs, restMsMax) })
     const now = performance.now()
-    const due = [...this.#held.values()].map(({ until }) => until - now).filter((ms) => ms > 0)
+    // Also a topic whose pause has ended during the round, which passed it over.
+    const due = [...this.#held.values()].filter(({ until }) => until > start).map(({ until }) => Math.max(0, until - now))
     // What is under way must not meet another relay: this one stays the owner.
     if (this.#underWay.size > 0) due.push(this.#ttlMs / 4)
-    await pause(Math.min(this.#pollMs, ...due), this.#wakeUp.signal)
+    await this.#wakeup.wait({ signal, ms: Math.min(this.#pollMs, ...due) })
   }
 
   #start(name: string, rows: readonly OutboxRow[]): Promise<void> {
     const call = this.#publish(name, rows).finally(() => {
       this.#underWay.delete(name)
-      this.#freed.abort()
+      this.#freed.wake()
       this.wake()
     })
     this.#underWay.set(name, call)
@@ -290,7 +295,7 @@ export class OutboxRelay implements AsyncDisposable {
 
   #failed(name: string, error: HeadraceError): void {
     const { code, message } = error
-    if (code === 'queue-closed') return this.#stop.abort()
+    if (code === 'queue-closed') return this.#life.end()
     this.#topics.delete(name)
     if (this.#held.get(name)?.code !== code)
       this.#tell(new HeadraceError(code, `${message} The messages of '${name}' wait in ${table}.`, { cause: error }))
