@@ -8,10 +8,14 @@
 import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
+import { detach } from '../std/detach.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { late, within } from '../std/within.ts'
 import { Dispatcher } from './dispatch.ts'
 import { type ConsumerLimits, consumerLimitTable } from './options.ts'
 import { type BatchHandler, type ConsumerCounts, PartitionRun } from './partition-run.ts'
 import { Share } from './share.ts'
+import { Stragglers } from './stragglers.ts'
 
 export interface ConsumptionStats extends Readonly<ConsumerCounts> {
   readonly paused: boolean
@@ -32,6 +36,8 @@ export interface ConsumptionOptions {
   readonly prefetch: number | undefined
   readonly handler: BatchHandler
   readonly random: () => number
+  /** Ends when the engine is closed. */
+  readonly engineLife: Lifetime
   /** Called with errors that go on: the engine is away, a lease cannot be had. */
   readonly onError: (error: HeadraceError) => void
 }
@@ -41,15 +47,16 @@ export class Consumption implements AsyncDisposable {
   readonly #dispatcher: Dispatcher
   readonly #counts: ConsumerCounts = { handled: 0, retried: 0, dead: 0, lost: 0 }
   readonly #runs = new Set<PartitionRun>()
-  readonly #endings = new Set<Promise<void>>()
-  readonly #stop = new AbortController()
+  readonly #stragglers = new Stragglers()
+  readonly #life = new Lifetime()
   /** Resolves when it is closed, and none of its handlers runs any more. */
   readonly ended: Promise<void>
-  #closing: Promise<void> | null = null
 
   constructor(options: ConsumptionOptions) {
     this.#options = options
-    this.#dispatcher = new Dispatcher(options.limits.concurrency)
+    this.#dispatcher = new Dispatcher(options.limits.concurrency, this.#life)
+    // Messages may come before the engine has said how many consumers there are.
+    this.#limitRate(1)
     this.ended = this.#consume()
   }
 
@@ -74,8 +81,7 @@ export class Consumption implements AsyncDisposable {
    * back. What was not begun goes to whoever takes them next.
    */
   close(): Promise<void> {
-    this.#closing ??= this.#close()
-    return this.#closing
+    return this.#life.close(() => this.#close())
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -83,31 +89,24 @@ export class Consumption implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
-    this.#stop.abort()
     for (const run of this.#runs) run.stop()
-    const late = new AbortController()
-    const drained = await Promise.race([
-      this.ended.then(() => true),
-      pause(this.#options.limits.drainTimeoutMs, late.signal).then(() => false),
-    ])
-    late.abort()
-    if (!drained) for (const run of this.#runs) run.abandon()
+    if ((await within(this.ended, this.#options.limits.drainTimeoutMs)) === late) for (const run of this.#runs) run.abandon()
   }
 
   async #consume(): Promise<void> {
     await this.#repeat(async () => {
-      // One that is lost has handlers to wait for, maybe for hours. Nothing there has an order that two could break.
+      // One that is lost has handlers to wait for. Nothing there has an order that two could break.
       const hasShared = [...this.#runs].some(({ partition, isLost }) => partition === sharedPartition && !isLost)
       if (!hasShared) this.#begin(await this.#lease(sharedPartition))
-      await this.#share()
+      if (!this.#life.isOver) await this.#share()
     })
-    await Promise.all(this.#endings)
+    await this.#life.settled()
   }
 
   /** Again and again until the consumer is closed. */
   async #repeat(look: () => Promise<void>): Promise<void> {
     const { limits, random, onError } = this.#options
-    for (let failures = 0; !this.#stop.signal.aborted; ) {
+    for (let failures = 0; !this.#life.isOver; ) {
       let pauseMs = limits.shareEveryMs * (0.5 + random() / 2)
       try {
         await look()
@@ -118,15 +117,15 @@ export class Consumption implements AsyncDisposable {
         onError(why)
         pauseMs = backoffMs(failures++, limits.retryBaseMs, limits.retryMaxMs, random)
       }
-      await pause(pauseMs, this.#stop.signal)
+      await pause(pauseMs, this.#life.signal)
     }
   }
 
   /** Gives back the partitions that belong to others by now, those with the least to finish first, and takes what is free. */
   async #share(): Promise<void> {
-    const { topic, group, random, limits } = this.#options
+    const { topic, group, random } = this.#options
     const consumers = Math.max(1, await topic.consumers(group))
-    if (limits.callsPerSecondMax < consumerLimitTable.callsPerSecondMax.max) this.#dispatcher.limit(limits.callsPerSecondMax / consumers)
+    this.#limitRate(consumers)
     const share = new Share(topic.partitions, consumers)
     const inOrder = [...this.#runs].sort((a, b) => Number(a.isOver) - Number(b.isOver) || b.state.held - a.state.held)
     const excess = share.excess(inOrder.map(({ partition }) => partition))
@@ -134,7 +133,7 @@ export class Consumption implements AsyncDisposable {
     // As many at once as it may have; then others in the place of those that are taken.
     const first = Math.floor(random() * topic.partitions)
     const untried = new Set(Array.from({ length: topic.partitions }, (_, index) => (first + index) % topic.partitions))
-    while (!this.#stop.signal.aborted) {
+    while (!this.#life.isOver) {
       const held = [...this.#runs].map((run) => run.partition)
       const asked: number[] = []
       for (const partition of untried) {
@@ -143,8 +142,15 @@ export class Consumption implements AsyncDisposable {
         untried.delete(partition)
       }
       if (asked.length === 0) return
-      await Promise.all(asked.map(async (partition) => this.#begin(await this.#lease(partition))))
+      // All of them, also when one fails: a lease that came after the end would not be given back.
+      const answers = await Promise.allSettled(asked.map(async (partition) => this.#begin(await this.#lease(partition))))
+      for (const answer of answers) if (answer.status === 'rejected') throw answer.reason
     }
+  }
+
+  #limitRate(consumers: number): void {
+    const { callsPerSecondMax } = this.#options.limits
+    if (callsPerSecondMax < consumerLimitTable.callsPerSecondMax.max) this.#dispatcher.limit(callsPerSecondMax / consumers)
   }
 
   #lease(partition: number): Promise<QueueLease | null> {
@@ -153,13 +159,11 @@ export class Consumption implements AsyncDisposable {
   }
 
   #begin(lease: QueueLease | null): void {
-    if (lease === null) return
-    const ending = this.#run(lease).finally(() => this.#endings.delete(ending))
-    this.#endings.add(ending)
+    if (lease !== null) detach(this.#life.keep(this.#run(lease)))
   }
 
   async #run(lease: QueueLease): Promise<void> {
-    const { topic, limits, prefetch, handler, random } = this.#options
+    const { topic, limits, prefetch, handler, random, engineLife, onError } = this.#options
     const run = new PartitionRun({
       topic,
       lease,
@@ -168,15 +172,19 @@ export class Consumption implements AsyncDisposable {
       handler,
       dispatcher: this.#dispatcher,
       counts: this.#counts,
+      stragglers: this.#stragglers,
       random,
+      engineLife,
+      onError,
     })
     this.#runs.add(run)
-    if (this.#stop.signal.aborted) run.stop()
+    if (this.#life.isOver) run.stop()
     try {
       await run.run()
     } finally {
       this.#runs.delete(run)
     }
+    await run.handlersEnded()
   }
 }
 

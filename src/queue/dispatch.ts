@@ -6,6 +6,7 @@
  * one at a time, so that the one to blame takes no other to the dead letters.
  */
 import { Deque } from '../std/deque.ts'
+import type { Lifetime } from '../std/lifetime.ts'
 
 /** What became of a call of the handler: it runs, it is over already, or there was nothing to call it for. */
 export type Started = 'running' | 'ended' | 'nothing'
@@ -22,6 +23,7 @@ const burstMs = 10
 export class Dispatcher {
   readonly #ready = new Deque<Startable>()
   readonly #waiting = new Set<Startable>()
+  readonly #life: Lifetime
   #free: number
   #paused = false
   #starting = false
@@ -29,10 +31,11 @@ export class Dispatcher {
   /** Time between two calls, in milliseconds; 0 for none. */
   #intervalMs = 0
   #nextAt = 0
-  #timer: NodeJS.Timeout | null = null
+  #hasTimer = false
   readonly #suspects: (() => void)[] = []
 
-  constructor(concurrency: number) {
+  constructor(concurrency: number, life: Lifetime) {
+    this.#life = life
     this.#free = concurrency
   }
 
@@ -107,10 +110,12 @@ export class Dispatcher {
   #isTime(): boolean {
     const leftMs = this.#nextAt - performance.now()
     if (this.#intervalMs === 0 || leftMs <= 0) return true
-    this.#timer ??= setTimeout(() => {
-      this.#timer = null
+    if (this.#hasTimer) return false
+    this.#hasTimer = true
+    this.#life.after(leftMs, 'idle', () => {
+      this.#hasTimer = false
       this.#start()
-    }, leftMs).unref()
+    })
     return false
   }
 }

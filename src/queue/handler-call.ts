@@ -8,6 +8,8 @@
  */
 import { answerLimit } from '../std/answer-limit.ts'
 import { HeadraceError } from '../std/errors.ts'
+import type { Lifetime } from '../std/lifetime.ts'
+import { bounded } from '../std/within.ts'
 import type { MessageHeaders, QueueLease } from './contract.ts'
 import type { Item } from './key-lanes.ts'
 import type { Delivery } from './message.ts'
@@ -16,48 +18,72 @@ import type { Reporter } from './status.ts'
 export class HandlerCall {
   readonly #timeoutMs: number
   readonly #lost: AbortSignal
+  readonly #engineLife: Lifetime
   #controller: AbortController | null = null
+  /** Why its time is over: a signal that is made afterwards says so, too. */
+  #late: HeadraceError | null = null
+  #hasEnded = false
 
-  constructor(timeoutMs: number, lost: AbortSignal) {
+  constructor(timeoutMs: number, lost: AbortSignal, engineLife: Lifetime) {
     this.#timeoutMs = timeoutMs
     this.#lost = lost
+    this.#engineLife = engineLife
   }
 
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController()
-      if (this.#lost.aborted) this.#abort(this.#lost.reason)
+      if (this.#late !== null || this.#lost.aborted) this.#controller.abort(this.#late ?? this.#lost.reason)
     }
     return this.#controller.signal
   }
 
-  /** What the handler answers. Rejects with what it throws, or with 'handler-timeout'. A lost partition is told by the signal alone: the handler ends by itself. */
-  async within(running: Promise<unknown>): Promise<unknown> {
-    const lose = (): void => this.#abort(this.#lost.reason)
-    this.#lost.addEventListener('abort', lose)
-    let endLimit = (): void => {}
-    const late = new Promise<never>((_, reject) => {
-      endLimit = answerLimit(this.#timeoutMs, () => {
-        const why = new HeadraceError(
-          'handler-timeout',
-          `The handler did not end within ${this.#timeoutMs} ms. Bound its waits, or raise handlerTimeoutMs.`,
-        )
-        this.#abort(why)
-        reject(why)
-      })
-    })
-    // What it says after its time is over is of no interest.
-    running.catch(() => {})
-    try {
-      return await Promise.race([running, late])
-    } finally {
-      endLimit()
-      this.#lost.removeEventListener('abort', lose)
-    }
+  /** Its message may be with another try by now, or at its end. */
+  get isOver(): boolean {
+    return this.#hasEnded || this.#late !== null || this.#lost.aborted
   }
 
-  #abort(why: unknown): void {
-    this.#controller?.abort(why)
+  /** The handler has answered. */
+  end(): void {
+    this.#hasEnded = true
+  }
+
+  /** What the handler answers. Rejects with what it throws, or with 'handler-timeout'. A lost partition is told by the signal alone: the handler ends by itself. */
+  within(running: Promise<unknown>): Promise<unknown> {
+    return bounded(
+      running,
+      (cut) => this.#watch(cut),
+      () => this.#timeOut(),
+    )
+  }
+
+  #watch(cut: () => void): () => void {
+    let forget: (() => void) | undefined
+    const lose = (): void => {
+      // A handler that never ends must not keep the process of a closed queue alive.
+      forget = this.#engineLife.atClose(endLimit)
+      this.#controller?.abort(this.#lost.reason)
+    }
+    const end = (): void => {
+      endLimit()
+      forget?.()
+      this.#lost.removeEventListener('abort', lose)
+    }
+    const endLimit = answerLimit(this.#timeoutMs, () => {
+      end()
+      cut()
+    })
+    this.#lost.addEventListener('abort', lose)
+    return end
+  }
+
+  #timeOut(): never {
+    this.#late = new HeadraceError(
+      'handler-timeout',
+      `The handler did not end within ${this.#timeoutMs} ms. Bound its waits, or raise handlerTimeoutMs.`,
+    )
+    this.#controller?.abort(this.#late)
+    throw this.#late
   }
 }
 
@@ -100,7 +126,11 @@ export class Handed implements Delivery {
   /** Made when somebody looks at it; it works without its delivery. */
   get progress(): (value: unknown) => void {
     const reporter = this.#reporter
-    return (value) => reporter?.progress(value)
+    const call = this.#call
+    return (value) => {
+      // A late report would take the place of the result.
+      if (!call.isOver) reporter?.progress(value)
+    }
   }
 
   get signal(): AbortSignal {

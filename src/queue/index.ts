@@ -27,8 +27,8 @@ export {
   type Queue,
   type QueueOptions,
   type RunOptions,
-  type TopicAdmin,
 } from './queue.ts'
+export type { TopicAdmin } from './topic-admin.ts'
 
 export { predictQueue, type QueueModelInput, type QueuePrediction } from '../deprecated/queue/model.ts'
 export type { PartitionLocks } from '../deprecated/queue/options.ts'

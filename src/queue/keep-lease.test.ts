@@ -29,8 +29,9 @@ describe('a lease that is kept', () => {
     told = []
     answer = async () => true
     record = answer
-    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'clearTimeout'] })
     vi.spyOn(performance, 'now').mockImplementation(() => now)
+    vi.spyOn(Date, 'now').mockImplementation(() => now)
   })
   afterEach(() => {
     kept.stop()
@@ -90,6 +91,25 @@ describe('a lease that is kept', () => {
       expect(kept.isSure).toBe(held)
     })
   }
+
+  it('gives out nothing in order after the machine slept, which only the wall clock shows, until the engine has answered', async () => {
+    keep(0)
+    await beatAfter(100)
+    vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 3_600_000)
+    told = []
+    expect(kept.isSure).toBe(false)
+    await new Promise(setImmediate)
+    expect(told).toEqual(['held'])
+    expect(kept.isSure).toBe(true)
+  })
+
+  it('is not extended once it is lost: others must get the partition', async () => {
+    keep(sharedPartition)
+    answer = async () => false
+    await beatAfter(100)
+    expect(told).toEqual(['lost'])
+    expect(vi.getTimerCount()).toBe(0)
+  })
 
   it('is lost after a pause of the process when the engine keeps no record for it, whatever is said without asking', async () => {
     keep(0)

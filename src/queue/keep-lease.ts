@@ -1,5 +1,6 @@
 /** Keeping the lease of a partition while its messages are handled. */
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { type QueueLease, sharedPartition } from './contract.ts'
 
 /** Whether a call of the lease says that it is gone: whatever else fails may be tried again under it. */
@@ -7,14 +8,9 @@ export function endsLease(error: unknown): boolean {
   return HeadraceError.is(error) && ['lease-lost', 'fenced', 'queue-closed'].includes(error.code)
 }
 
-/**
- * Whether a handler failed because its lease is gone (a database refuses what it
- * writes under this epoch), or because its queue closes. The errors of other
- * leases, such as those of locks, are failures like any other.
- */
-export function endsHandler(error: unknown, epoch: number, isClosing: boolean): boolean {
-  if (!HeadraceError.is(error)) return false
-  return (error.code === 'fenced' && error.details?.['token'] === epoch) || (error.code === 'queue-closed' && isClosing)
+/** Whether a database refuses what a handler writes under this epoch. The errors of other leases, such as those of locks, are failures like any other. */
+export function isFenced(error: unknown, epoch: number): boolean {
+  return HeadraceError.is(error) && error.code === 'fenced' && error.details?.['token'] === epoch
 }
 
 /** When the engine could not answer whether a lease is held, and messages wait for that. */
@@ -31,7 +27,7 @@ export interface KeptLease {
 }
 
 /**
- * Extends the lease until it is stopped, and calls `onHeld` or `onLost` as the
+ * Extends the lease until it is stopped or lost, and calls `onHeld` or `onLost` as the
  * engine answers. Only the engine knows whether a lease is over; that this process
  * was late says nothing. One case is left: while the engine does not answer for as
  * long as the lease lasts, somebody else may get the partition. Where messages have
@@ -42,6 +38,8 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
   const everyMs = ttlMs / 3
   /** When the call was made that the engine has answered last; before that, when the lease came. */
   let heldAt = performance.now()
+  /** The same on the wall clock: the other one stands still while the machine sleeps. */
+  let heldAtWall = Date.now()
   /** The lease may have come long after the engine gave it: the process stood still in between. */
   let isConfirmed = !isOrdered
   const isSilent = (): boolean => isOrdered && performance.now() - heldAt > ttlMs
@@ -51,48 +49,51 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
     if (!isSure()) await lease.record([])
     return lease.extend()
   }
-  /** Nobody waits for an answer any more. */
-  let isOver = false
+  const life = new Lifetime()
   const lose = (): void => {
-    isOver = true
+    if (life.isOver) return
+    life.end()
     onLost()
   }
-  let soon: NodeJS.Timeout | undefined
+  let cancelSoon = (): void => {}
   const ask = (): void => {
-    const askedAt = performance.now()
+    const [askedAt, askedAtWall] = [performance.now(), Date.now()]
     extend().then(
       (held) => {
         if (!held) return lose()
-        heldAt = Math.max(heldAt, askedAt)
+        if (askedAt >= heldAt) [heldAt, heldAtWall] = [askedAt, askedAtWall]
         isConfirmed = true
-        onHeld()
+        if (!life.isOver) onHeld()
       },
       (error: unknown) => {
-        clearTimeout(soon)
+        cancelSoon()
         if (endsLease(error)) lose()
         // Messages wait for the answer.
-        else if (!isSure() && !isOver) soon = setTimeout(ask, Math.min(everyMs, askAgainMs))
+        else if (!isSure()) cancelSoon = life.after(Math.min(everyMs, askAgainMs), 'busy', ask)
       },
     )
   }
+  /** A clock that was set looks the same, so the engine is asked, and nothing is lost by this alone. */
+  const mayHaveSlept = (): boolean => isOrdered && Date.now() - heldAtWall > ttlMs
   let beatAt = heldAt
-  const beat = setInterval(() => {
+  life.every(everyMs, 'busy', () => {
     const now = performance.now()
     // After a pause of the process, answers may have come that are not read yet.
     const stoodStill = now - beatAt > everyMs * 1.5
     beatAt = now
+    if (mayHaveSlept()) isConfirmed = false
     if (!stoodStill && isSilent()) lose()
-    ask()
-  }, everyMs)
+    else ask()
+  })
   if (!isConfirmed) ask()
   return {
     get isSure() {
-      return isSure()
+      if (!isSure()) return false
+      if (!mayHaveSlept()) return true
+      isConfirmed = false
+      if (!life.isOver) ask()
+      return false
     },
-    stop() {
-      isOver = true
-      clearInterval(beat)
-      clearTimeout(soon)
-    },
+    stop: () => life.end(),
   }
 }

@@ -3,6 +3,9 @@
  * are repeated until they succeed, or the lease is over.
  */
 import { backoffMs, pause } from '../std/backoff.ts'
+import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { insist, isPassing } from '../std/insist.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import type { Place, QueueLease, Tried } from './contract.ts'
 import { endsLease } from './keep-lease.ts'
 import type { ConsumerLimits } from './options.ts'
@@ -16,6 +19,8 @@ export interface LeaseCallsOptions {
   readonly lost: AbortSignal
   /** An answer says that the lease is over. */
   readonly lose: () => void
+  /** Hears of an error that will not pass by itself, once until another one comes or a call succeeds. */
+  readonly onError?: (error: HeadraceError) => void
 }
 
 /** How long the tries of messages that failed are gathered, in milliseconds: a record costs an engine as much as many messages. */
@@ -31,6 +36,9 @@ export class LeaseCalls {
   /** Failed, and not written down yet. */
   #failed: Tried[] = []
   #recording: Promise<boolean> = Promise.resolve(true)
+  /** Keeps the records: several may be on their way. */
+  readonly #records = new Lifetime()
+  #toldCode: string | null = null
 
   constructor(options: LeaseCallsOptions) {
     this.#options = options
@@ -38,29 +46,49 @@ export class LeaseCalls {
 
   /** False when the error ends the lease. */
   goesOn(error: unknown): boolean {
-    if (!endsLease(error)) return true
-    this.#options.lose()
-    return false
+    if (endsLease(error)) {
+      this.#options.lose()
+      return false
+    }
+    const why = headraceErrorOf(error, 'engine-failed')
+    if (!isPassing(why) && why.code !== this.#toldCode) {
+      this.#toldCode = why.code
+      this.#options.onError?.(why)
+    }
+    return true
   }
 
   /** False when the call answers so, when the lease is over, or when the consumer drains and the engine is away: the message comes again. */
   async insist(call: () => Promise<unknown>): Promise<boolean> {
-    const { stop, lost } = this.#options
-    for (let failures = 0; !lost.aborted; ) {
-      try {
-        return (await call()) !== false
-      } catch (error) {
-        if (!this.goesOn(error) || stop.aborted) return false
-        await this.#pause(failures++)
-      }
+    const { limits, random, stop, lost } = this.#options
+    if (lost.aborted) return false
+    try {
+      const answer = await insist(call, {
+        passes: (error) => this.goesOn(error) && !stop.aborted,
+        signal: lost,
+        baseMs: limits.retryBaseMs,
+        maxMs: this.#pauseMsMax,
+        random,
+        // A drain ends the pause, and leaves one more try.
+        pause: (ms) => pause(ms, stop),
+      })
+      this.#toldCode = null
+      return answer !== false
+    } catch {
+      return false
     }
-    return false
+  }
+
+  /** The pause after so many failures in a row. It ends when a drain begins, or else when the lease is lost. */
+  rest(failures: number): Promise<void> {
+    const { limits, random, stop, lost } = this.#options
+    return pause(backoffMs(failures, limits.retryBaseMs, this.#pauseMsMax, random), stop.aborted ? lost : stop)
   }
 
   /** Writes down the tries of a message, with those of others that fail at about that time. False as `insist`. */
   record(tried: Tried): Promise<boolean> {
     this.#failed.push(tried)
-    if (this.#failed.length === 1) this.#recording = this.#record()
+    if (this.#failed.length === 1) this.#recording = this.#records.keep(this.#record())
     return this.#recording
   }
 
@@ -80,7 +108,7 @@ export class LeaseCalls {
 
   /** Resolves when all that is done is acknowledged, and all that failed written down, or cannot be. */
   async settled(): Promise<void> {
-    await Promise.all([this.#acknowledging, this.#recording])
+    await Promise.all([this.#acknowledging, this.#records.settled()])
   }
 
   async #acknowledge(): Promise<void> {
@@ -93,17 +121,18 @@ export class LeaseCalls {
       try {
         await lease.acknowledge(done)
         failures = 0
+        this.#toldCode = null
       } catch (error) {
         this.#done = [...done, ...this.#done]
         if (!this.goesOn(error) || (stop.aborted && failures >= lastTriesMax)) break
-        await this.#pause(failures++)
+        await this.rest(failures++)
       }
     }
     this.#acknowledging = null
   }
 
-  #pause(failures: number): Promise<void> {
-    const { limits, random } = this.#options
-    return pause(backoffMs(failures, limits.retryBaseMs, Math.min(limits.retryMaxMs, limits.leaseTtlMs), random))
+  get #pauseMsMax(): number {
+    const { retryMaxMs, leaseTtlMs } = this.#options.limits
+    return Math.min(retryMaxMs, leaseTtlMs)
   }
 }

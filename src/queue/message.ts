@@ -71,7 +71,7 @@ export interface Delivery<T = unknown> {
   readonly redriven: number
   /** Aborts when the handler has run out of time, or the partition is lost. */
   readonly signal: AbortSignal
-  /** Tells those who follow the message how far its handler is: plain data, as often as you like. Without `track` nobody does. */
+  /** Tells those who follow the message how far its handler is: plain data, as often as you like, until this try is over. Without `track` nobody does. */
   readonly progress: (value: unknown) => void
 }
 
@@ -101,8 +101,9 @@ export function newMessage(value: unknown, options: PublishOptions, topic: Parti
     throw invalid(`The priority of a message is one of ${Object.keys(sharedPartitions).join(', ')}, not ${JSON.stringify(priority)}.`)
   if (priority !== 'normal' && key !== '')
     throw invalid(`A message with a key is handled in the order of its key, so it has no priority: leave out the key, or the priority.`)
+  // A copy: the publisher may change its own while the message waits.
   const headers =
-    priority === 'normal' && !track
+    given === noHeaders && priority === 'normal' && !track
       ? given
       : { ...given, ...(priority === 'normal' ? {} : { [priorityHeader]: priority }), ...(track ? { [trackHeader]: 'true' } : {}) }
   return {

@@ -13,27 +13,31 @@
  * - After its last try a message becomes a dead letter (`#bury`), durably;
  *   its key goes on.
  * - When the lease is lost, nothing more is started, and nothing acknowledged.
+ *   Its handlers have `leaseTtlMs` to end; then the partition goes on without them.
  *
  * States: running → stopped (handlers finish, the lease is given back)
  *                 → lost (handlers are told by their signal).
  */
-import { setMaxListeners } from 'node:events'
+import { deferred } from '../std/deferred.ts'
+import { detach } from '../std/detach.ts'
 import { type DiagnosticEvents, tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { isThenable } from '../std/thenable.ts'
 import { type DeathReason, type QueueLease, type QueueMessage, type QueueTopic, sharedPartition, type Tries } from './contract.ts'
-import { backoffMs, pause } from '../std/backoff.ts'
+import { backoffMs } from '../std/backoff.ts'
 import { isInstance } from '../std/thrown.ts'
 import type { Dispatcher, Startable, Started } from './dispatch.ts'
 import { reasonOf, Unprocessable } from './failure.ts'
 import { Handed, HandlerCall } from './handler-call.ts'
-import { endsHandler, type KeptLease, keepLease } from './keep-lease.ts'
+import { Intake } from './intake.ts'
+import { isFenced, type KeptLease, keepLease } from './keep-lease.ts'
 import { type Item, itemOf, itemsOf, KeyLanes, type Taken } from './key-lanes.ts'
 import { LeaseCalls } from './lease-calls.ts'
 import type { Delivery } from './message.ts'
 import type { ConsumerLimits } from './options.ts'
 import { reporterOf } from './status.ts'
-import { PrefetchTuner } from './tuning.ts'
+import type { Stragglers } from './stragglers.ts'
 
 export type BatchHandler = (deliveries: readonly Delivery[]) => unknown
 
@@ -54,38 +58,36 @@ export interface RunOptions {
   readonly handler: BatchHandler
   readonly dispatcher: Dispatcher
   readonly counts: ConsumerCounts
+  readonly stragglers: Stragglers
   readonly random: () => number
+  /** Ends when the engine is closed: no timer is of use after that. */
+  readonly engineLife: Lifetime
+  readonly onError: (error: HeadraceError) => void
 }
 
-/** How long one take waits for messages, in milliseconds, and how many it gets; then it is asked again. */
-const takeWaitMs = 5_000
-const takeMessagesMax = 5_000
+const partitionLost = (): HeadraceError =>
+  new HeadraceError('lease-lost', 'The partition of this message was lost: another consumer has it.')
 
 export class PartitionRun implements Startable {
   readonly #options: RunOptions
   readonly #lanes = new KeyLanes()
-  readonly #tuner: PrefetchTuner
-  readonly #prefetchMin: number
-  readonly #stop = new AbortController()
-  readonly #lost = new AbortController()
-  readonly #running = new Set<Promise<void>>()
+  readonly #intake: Intake
+  /** While it takes messages and starts handlers. */
+  readonly #taking = new Lifetime()
+  /** Until the lease is lost. */
+  readonly #holding = new Lifetime(partitionLost)
+  readonly #running = new Map<Promise<void>, readonly Taken[]>()
   readonly #calls: LeaseCalls
   readonly #kept: KeptLease
-  readonly #timers = new Set<NodeJS.Timeout>()
-  #wake: (() => void) | null = null
 
   constructor(options: RunOptions) {
     this.#options = options
-    const { lease, limits, prefetch, random } = options
-    // What one consumer has in memory no other can do: without a key, only what can begin at once.
-    const spare = this.#isShared ? 1 : 2
-    this.#prefetchMin = Math.min(limits.prefetchMax, Math.max(limits.concurrency, limits.batch) * spare)
-    this.#tuner = new PrefetchTuner({ min: this.#prefetchMin, max: limits.prefetchMax }, prefetch, performance.now())
-    // Every handler that runs listens.
-    setMaxListeners(0, this.#lost.signal)
+    const { lease, limits, prefetch, dispatcher, random, onError } = options
+    const stop = this.#taking.signal
     const lose = (): void => this.#lose()
-    this.#calls = new LeaseCalls({ lease, limits, random, stop: this.#stop.signal, lost: this.#lost.signal, lose })
-    this.#kept = keepLease(lease, limits.leaseTtlMs, lose, () => options.dispatcher.ready(this))
+    this.#calls = new LeaseCalls({ lease, limits, random, stop, lost: this.#holding.signal, lose, onError })
+    this.#intake = new Intake({ lease, limits, prefetch, dispatcher, lanes: this.#lanes, calls: this.#calls, stop })
+    this.#kept = keepLease(lease, limits.leaseTtlMs, lose, () => dispatcher.ready(this))
     lease.lost.addEventListener('abort', lose)
     if (lease.lost.aborted) lose()
   }
@@ -95,7 +97,7 @@ export class PartitionRun implements Startable {
   }
 
   get isLost(): boolean {
-    return this.#lost.signal.aborted
+    return this.#holding.isOver
   }
 
   get state(): {
@@ -111,17 +113,16 @@ export class PartitionRun implements Startable {
       epoch: lease.epoch,
       held: this.#lanes.held,
       parked: this.#lanes.parked,
-      prefetch: this.#tuner.size,
+      prefetch: this.#intake.tuner.size,
     }
   }
 
-  /** Until the lease is lost or `stop` was called, and no handler runs. Also a lost lease is given back: it may still keep others out. */
+  /** Until the lease is given back, also a lost one: it may still keep others out. */
   async run(): Promise<void> {
     this.#tell('leased', 0, null)
     try {
-      await this.#take()
-      for (const timer of this.#timers) clearTimeout(timer)
-      await Promise.all(this.#running)
+      await this.#intake.run((messages) => this.#admit(messages))
+      await this.#drain()
       await this.#calls.settled()
       await this.#options.lease.release().catch(() => {})
     } finally {
@@ -129,10 +130,14 @@ export class PartitionRun implements Startable {
     }
   }
 
+  /** Of a run that is over: resolves when none of its handlers runs. */
+  async handlersEnded(): Promise<void> {
+    await Promise.all(this.#running.keys())
+  }
+
   /** Takes and starts nothing more; `run` then ends. */
   stop(): void {
-    this.#stop.abort()
-    this.#wake?.()
+    this.#taking.end()
   }
 
   /** Tells the handlers that run to give up. */
@@ -143,24 +148,25 @@ export class PartitionRun implements Startable {
 
   /** Something may go on that was held back by a pause. */
   nudge(): void {
-    this.#wake?.()
+    this.#intake.refill()
   }
 
   start(): Started {
     if (this.isOver || !this.#kept.isSure) return 'nothing'
-    const taken = this.#lanes.take(this.#options.limits.batch)
-    if (taken.length === 0) return 'nothing'
-    const running = this.#handle(taken)
+    const ready = this.#lanes.take(this.#options.limits.batch)
+    if (ready.length === 0) return 'nothing'
+    const taken = this.#options.stragglers.isEmpty ? ready : ready.filter((each) => !this.#parksBehindStraggler(each))
+    const running = taken.length === 0 ? null : this.#handle(taken)
     if (running === null) {
-      this.#refill()
+      this.#intake.refill()
       return 'ended'
     }
     const call = running.finally(() => {
       this.#running.delete(call)
       this.#options.dispatcher.ended()
-      this.#refill()
+      this.#intake.refill()
     })
-    this.#running.add(call)
+    this.#running.set(call, taken)
     return 'running'
   }
 
@@ -170,62 +176,31 @@ export class PartitionRun implements Startable {
 
   /** It takes nothing more. */
   get isOver(): boolean {
-    return this.#stop.signal.aborted || this.isLost
+    return this.#taking.isOver
   }
 
-  async #take(): Promise<void> {
-    const { lease, limits, dispatcher } = this.#options
-    let full = false
-    for (let failures = 0; !this.isOver; ) {
-      const room = this.#room
-      if (room <= 0 || this.#lanes.parked >= limits.parkedMax || dispatcher.paused) {
-        await new Promise<void>((resolve) => (this.#wake = resolve))
-        this.#wake = null
-        continue
-      }
-      const start = performance.now()
-      try {
-        const messages = await lease.take({
-          messagesMax: room,
-          bytesMax: limits.prefetchBytesMax,
-          waitMs: takeWaitMs,
-          signal: this.#stop.signal,
-        })
-        // Only a take that need not wait for messages tells what a take costs, and whether it came too late.
-        if (full && messages.length > 0) this.#tuner.took(performance.now() - start, this.#lanes.held === 0)
-        full = messages.length === room
-        failures = 0
-        this.#admit(messages)
-      } catch (error) {
-        if (!this.#calls.goesOn(error)) return
-        await pause(
-          backoffMs(failures++, limits.retryBaseMs, Math.min(limits.retryMaxMs, limits.leaseTtlMs), this.#options.random),
-          this.#stop.signal,
-        )
-      }
-    }
+  /** Waits for the handlers; for those of a lost lease only as long as for a consumer that died. */
+  async #drain(): Promise<void> {
+    const { limits, engineLife, stragglers } = this.#options
+    const drained = deferred<void>()
+    detach(this.handlersEnded().finally(drained.resolve))
+    let cancel = (): void => {}
+    const forget = this.#holding.atClose(() => {
+      cancel = engineLife.after(limits.leaseTtlMs, 'idle', drained.resolve)
+    })
+    await drained.promise
+    forget()
+    cancel()
+    for (const [call, taken] of this.#running) stragglers.add(call, taken)
   }
 
-  /**
-   * Messages to take now. Half of what may wait here is waited for: many small
-   * takes cost the engine more than a few large ones. Of messages without a key
-   * only those wait that are handled while a take is on its way: where handlers
-   * are slow, none, and a handler that is free is worth a take.
-   */
-  get #room(): number {
-    const { size } = this.#tuner
-    const room = Math.min(size - this.#lanes.held, takeMessagesMax)
-    const enough = this.#isShared ? Math.max(1, (size - this.#prefetchMin) / 2) : size / 2
-    return room >= Math.min(enough, takeMessagesMax) ? room : 0
-  }
-
-  /** A take that waits for room may have it. */
-  #refill(): void {
-    if (this.#wake !== null && this.#room > 0) this.#wake()
+  #parksBehindStraggler(taken: Taken): boolean {
+    const waits = this.#options.stragglers.holdsBack(taken, () => this.#resume(taken))
+    if (waits) this.#lanes.park(taken)
+    return waits
   }
 
   #admit(messages: readonly QueueMessage[]): void {
-    if (messages.length === 0) return
     const { topic, lease, limits } = this.#options
     const reporting = { ...limits, topic, group: lease.group }
     for (const message of messages) this.#lanes.push(itemOf(message, reporterOf(reporting, message)))
@@ -242,8 +217,8 @@ export class PartitionRun implements Startable {
   }
 
   #try(taken: readonly Taken[], items: readonly Item[]): Promise<void> | null {
-    const { limits, topic, lease, handler } = this.#options
-    const call = new HandlerCall(limits.handlerTimeoutMs, this.#lost.signal)
+    const { limits, topic, lease, handler, engineLife } = this.#options
+    const call = new HandlerCall(limits.handlerTimeoutMs, this.#holding.signal, engineLife)
     let answer: unknown
     let running: Promise<unknown> | null
     try {
@@ -251,12 +226,12 @@ export class PartitionRun implements Startable {
       // A query runs each time that its `then` is called, so only this one calls it.
       running = isThenable(answer) ? Promise.resolve(answer) : null
     } catch (error) {
-      return this.#failed(taken, items, error)
+      return this.#failed(call, taken, items, error)
     }
-    if (running === null) return this.#handled(taken, items, answer)
+    if (running === null) return this.#handled(call, taken, items, answer)
     return call.within(running).then(
-      (result) => this.#handled(taken, items, result) ?? undefined,
-      (error: unknown) => this.#failed(taken, items, error),
+      (result) => this.#handled(call, taken, items, result) ?? undefined,
+      (error: unknown) => this.#failed(call, taken, items, error),
     )
   }
 
@@ -275,14 +250,15 @@ export class PartitionRun implements Startable {
     if (isSuspect && !dispatcher.admitSuspect(() => this.#resume(only))) return this.#lanes.park(only)
     try {
       if (died > 0 && !(await this.#calls.insist(async () => this.#recorded(only, item, tries)))) return
-      await this.#try(taken, [item])
+      if (!this.isOver) await this.#try(taken, [item])
     } finally {
       if (isSuspect) dispatcher.suspectEnded()
     }
   }
 
   /** Null when nobody follows the messages. */
-  #handled(taken: readonly Taken[], items: readonly Item[], result: unknown): Promise<void> | null {
+  #handled(call: HandlerCall, taken: readonly Taken[], items: readonly Item[], result: unknown): Promise<void> | null {
+    call.end()
     this.#options.counts.handled += items.length
     this.#tell('handled', items.length, null, items[0]?.message.publishedAt)
     if (items.some(({ reporter }) => reporter !== null)) return this.#report(taken, items, result)
@@ -297,9 +273,12 @@ export class PartitionRun implements Startable {
     if (await this.#calls.insist(tell)) this.#finish(taken)
   }
 
-  async #failed(taken: readonly Taken[], items: readonly Item[], error: unknown): Promise<void> {
+  async #failed(call: HandlerCall, taken: readonly Taken[], items: readonly Item[], error: unknown): Promise<void> {
+    call.end()
     const { limits, counts, random, lease } = this.#options
-    if (this.isLost || endsHandler(error, lease.epoch, this.#stop.signal.aborted)) return this.#lose()
+    if (this.isLost || isFenced(error, lease.epoch)) return this.#lose()
+    // No fault of the message, which goes back with the lease. The other handlers finish.
+    if (this.isOver && HeadraceError.is(error) && error.code === 'queue-closed') return items[0]?.reporter?.settled()
     const [first] = items as [Item]
     if (items.length > 1) {
       // One of them is to blame: each is tried alone.
@@ -322,11 +301,7 @@ export class PartitionRun implements Startable {
     // Nobody waits for it but the next try.
     const recorded = this.#calls.record(first)
     this.#lanes.park(only)
-    const timer = setTimeout(() => {
-      this.#timers.delete(timer)
-      void recorded.then((isRecorded) => isRecorded && this.#resume(only))
-    }, pauseMs)
-    this.#timers.add(timer)
+    this.#taking.after(pauseMs, 'busy', () => recorded.then((isRecorded) => isRecorded && this.#resume(only)))
   }
 
   /** False when the message went back to the engine with its tries, and comes again. */
@@ -339,7 +314,7 @@ export class PartitionRun implements Startable {
 
   #resume(taken: Taken): void {
     this.#lanes.resume(taken)
-    this.#wake?.()
+    this.#intake.refill()
     this.#options.dispatcher.ready(this)
   }
 
@@ -364,7 +339,7 @@ export class PartitionRun implements Startable {
   #leave(taken: readonly Taken[]): void {
     const count = taken.reduce((sum, { items }) => sum + items.length, 0)
     for (const each of taken) this.#lanes.finish(each)
-    this.#tuner.handled(count, performance.now())
+    this.#intake.tuner.handled(count, performance.now())
     if (this.#lanes.hasReady) this.#options.dispatcher.ready(this)
   }
 
@@ -388,12 +363,12 @@ export class PartitionRun implements Startable {
 
   #lose(): void {
     if (this.isLost) return
-    if (!this.#stop.signal.aborted) {
+    if (!this.isOver) {
       this.#options.counts.lost += 1
       this.#tell('lost', 0, null)
     }
-    this.#lost.abort(new HeadraceError('lease-lost', 'The partition of this message was lost: another consumer has it.'))
-    this.#stop.abort()
-    this.#wake?.()
+    this.#kept.stop()
+    this.#taking.end()
+    this.#holding.end()
   }
 }

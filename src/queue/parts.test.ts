@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { answerInSocket, standStill } from '../testing/stand-still.ts'
 import type { QueueMessage } from './contract.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { HandlerCall } from './handler-call.ts'
 import { type Item, itemsOf, KeyLanes, type Taken } from './key-lanes.ts'
 import { partitionOf } from './partition.ts'
@@ -245,7 +246,7 @@ describe('prefetch', () => {
 
 it('a handler that got its answer while the process stood still has ended in time', async () => {
   const answer = await answerInSocket()
-  const running = new HandlerCall(50, new AbortController().signal).within(answer.read())
+  const running = new HandlerCall(50, new AbortController().signal, new Lifetime()).within(answer.read())
   answer.send()
   standStill(100)
   expect(await running).toBe('here')

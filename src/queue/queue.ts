@@ -5,7 +5,6 @@
  */
 import { Companion } from '../deprecated/queue/companion.ts'
 import {
-  type LeasedCounts,
   type LeasedGroupCounts,
   type OldQueueOptions,
   oldQueueOptions,
@@ -16,23 +15,25 @@ import {
 import { renamedWithWarning } from '../std/deprecation.ts'
 import { listen, tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { detach } from '../std/detach.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { unless } from '../std/within.ts'
+import type { OnFull } from './append-lane.ts'
 import {
   checkQueueName,
   groupUnknown,
-  type DeadMessage,
   type GroupCounts,
   type NewMessage,
+  queueClosed,
   type QueueEngine,
-  type QueueMessage,
   type QueueTopic,
-  sharedPartition,
   topicFull,
   standardGroup,
 } from './contract.ts'
 import { checkBounds, checkNames } from '../std/bounds.ts'
 import { Consumption } from './consumption.ts'
 import { tellError } from './failure.ts'
-import { type Delivery, newMessage, type PublishOptions, timeOf } from './message.ts'
+import { type Delivery, newMessage, type PublishOptions } from './message.ts'
 import {
   checkConsumerLimits,
   checkQueueLimits,
@@ -42,11 +43,11 @@ import {
   queueLimitTable,
   topicLimitTable,
 } from './options.ts'
+import { placeOf } from './partition.ts'
 import type { BatchHandler } from './partition-run.ts'
 import { type Schedule, Schedules } from './schedules.ts'
-import type { OnFull } from './append-lane.ts'
 import { type Published, TopicProducer } from './producer.ts'
-import { type MessageStatus, statusOf, type StatusOptions } from './status.ts'
+import { admin, type TopicAdmin } from './topic-admin.ts'
 
 export interface QueueOptions extends Partial<QueueLimits>, OldQueueOptions {
   /** Where messages are kept: `sqliteQueue(…)`, `postgresQueue(…)` … The queue closes it. */
@@ -87,31 +88,6 @@ export interface Consumer {
   runBatch<T = unknown>(topic: string, handler: (deliveries: readonly Delivery<T>[]) => unknown, options?: RunOptions): Promise<Consumption>
 }
 
-/** What an operator sees of a topic, and does to it. Groups default to 'default'. */
-export interface TopicAdmin {
-  groups(): Promise<string[]>
-  counts(group?: string): Promise<LeasedCounts[]>
-  /** The next messages of a partition; by default of the shared one, where those without a key are. */
-  peek(options?: { readonly group?: string; readonly partition?: number; readonly limit?: number }): Promise<QueueMessage[]>
-  /** What is delayed, the next ones first; `availableAt` tells when each is due. */
-  delayed(options?: { readonly group?: string; readonly limit?: number }): Promise<QueueMessage[]>
-  /** Lets a delayed message be due at another time. False when none is delayed under this id. Rejects with 'message-invalid' when the date is not valid. */
-  reschedule(id: string, at: Date): Promise<boolean>
-  /** Gives up the messages with these ids that wait or are delayed; not those that a consumer has. Returns how many. */
-  cancel(ids: readonly string[]): Promise<number>
-  /** How a message stands that was published with `track`: at its end, or when `waitMs` are over. In any process. */
-  status(id: string, options?: StatusOptions): Promise<MessageStatus>
-  deadLetters(options?: { readonly group?: string; readonly after?: string; readonly limit?: number }): Promise<DeadMessage[]>
-  /** Puts dead letters back in the queue of their group, in the order of their first append; the named ones, or the first `limit`. */
-  redrive(options?: { readonly group?: string; readonly letters?: readonly string[]; readonly limit?: number }): Promise<number>
-  drop(options: { readonly group?: string; readonly letters: readonly string[] }): Promise<number>
-  purge(group?: string): Promise<number>
-  /** Stops every consumer of the group from taking, whichever process it is in. */
-  pause(group?: string): Promise<void>
-  resume(group?: string): Promise<void>
-  isPaused(group?: string): Promise<boolean>
-}
-
 export interface Queue extends AsyncDisposable {
   readonly engine: QueueEngine
   readonly producer: Producer
@@ -141,7 +117,8 @@ export function createQueue(options: QueueOptions): Queue {
 const queueNames = [...Object.keys(queueLimitTable), 'engine', 'onFull', 'onError', 'random']
 const runNames = [...Object.keys(consumerLimitTable), 'group', 'prefetch']
 const declareNames = [...Object.keys(topicLimitTable), 'groups']
-const pageMax = 1_000
+/** Stands in for a topic that is not open yet. */
+const unopened = { partitions: 1 }
 
 interface Known {
   readonly topic: QueueTopic
@@ -156,12 +133,15 @@ class MessageQueue implements Queue {
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
   readonly #topics = new Map<string, Promise<Known>>()
+  /** The topics that are open. Each keeps its first producer: a second one could pass the messages of the first. */
+  readonly #opened = new Map<string, Known>()
+  readonly #life = new Lifetime(queueClosed)
+  /** Ends when the engine is closed. */
+  readonly #engineLife = new Lifetime(queueClosed)
   readonly #consumptions = new Set<Consumption>()
   readonly #schedules: Schedules
   readonly #companion: Companion | null
-  readonly #ignoreLooks: () => void
   #looking: Promise<GroupCounts[]> | null = null
-  #closing: Promise<void> | null = null
 
   constructor(options: QueueOptions) {
     if (typeof options?.engine?.declare !== 'function')
@@ -179,7 +159,7 @@ class MessageQueue implements Queue {
       append: (name, at, schedule) => this.#appendDue(name, at, schedule),
       onError,
     })
-    this.#ignoreLooks = listen('headrace:queue-look', ({ add }) => add(engine.engine, this.#look()))
+    this.#life.atClose(listen('headrace:queue-look', ({ add }) => add(engine.engine, this.#look())))
     this.producer = { publish: (topic, message, publishing) => this.#publish(topic, message, publishing) }
     this.consumer = {
       run: (topic, handler, running = {}) =>
@@ -190,14 +170,19 @@ class MessageQueue implements Queue {
   }
 
   async declare(name: string, options: DeclareOptions = {}): Promise<TopicAdmin> {
-    this.#checkOpen()
+    this.#life.check()
     checkNames(`The topic '${name}'`, options, declareNames)
     const { groups = [standardGroup] } = options
     const { partitions, messagesMax } = checkBounds(topicLimitTable, options)
     const topic = await this.engine.declare({ name, partitions, groups, messagesMax })
-    const before = await this.#topics.get(name)?.catch(() => null)
-    const known = { topic, producer: before?.producer ?? new TopicProducer(topic, this.#limits, this.#onFull) }
-    this.#topics.set(name, Promise.resolve(known))
+    // Publishers that wait for the topic to open go first, also those of a second try.
+    let opening: Promise<Known> | undefined
+    while (opening !== this.#topics.get(name)) {
+      opening = this.#topics.get(name)
+      await opening?.catch(() => null)
+    }
+    this.#life.check()
+    this.#topics.set(name, Promise.resolve(this.#adopt(name, topic)))
     await this.#companion?.relay(name)
     return admin(topic)
   }
@@ -211,7 +196,7 @@ class MessageQueue implements Queue {
   }
 
   async schedule(name: string, schedule: Schedule): Promise<void> {
-    this.#checkOpen()
+    this.#life.check()
     await this.#schedules.add(name, schedule)
   }
 
@@ -228,8 +213,7 @@ class MessageQueue implements Queue {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close()
-    return this.#closing
+    return this.#life.close(() => this.#close())
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -237,25 +221,47 @@ class MessageQueue implements Queue {
   }
 
   async #close(): Promise<void> {
-    this.#ignoreLooks()
     this.engine.endUpgrade?.()
-    await Promise.all([this.#schedules.close(), this.#companion?.close(), ...[...this.#consumptions].map((each) => each.close())])
-    const known = await Promise.all([...this.#topics.values()].map((each) => each.catch(() => null)))
-    await Promise.all(known.flatMap((each) => (each === null ? [] : [each.producer.close()])))
-    await this.engine.close()
+    try {
+      await Promise.all([this.#schedules.close(), ...[...this.#consumptions].map((each) => each.close()), this.#companion?.close()])
+    } finally {
+      await Promise.allSettled(this.#topics.values())
+      await Promise.all([...this.#opened.values()].map(({ producer }) => producer.close()))
+      await this.engine.close().finally(() => this.#engineLife.end())
+    }
   }
 
-  async #publish(topic: string, value: unknown, options: PublishOptions = {}): Promise<Published> {
-    this.#checkOpen()
-    const { topic: known, producer } = await this.#known(topic)
+  #publish(name: string, value: unknown, options: PublishOptions = {}): Promise<Published> {
+    const publishing = this.#publishWhenOpen(name, value, options)
+    const signal = options?.signal
+    // A producer hears the signal itself. A statement must not come after its transaction has ended.
+    if (!(signal instanceof AbortSignal) || this.#opened.has(name) || options.transaction !== undefined) return publishing
+    return unless(publishing, signal, () => Promise.reject(signal.reason))
+  }
+
+  async #publishWhenOpen(name: string, value: unknown, options: PublishOptions): Promise<Published> {
+    this.#life.check()
+    const opened = this.#opened.get(name)
     try {
-      const message = newMessage(value, options, known, this.#limits.messageBytesMax, Date.now())
-      if (options.transaction === undefined) return await producer.publish(message, options.signal)
-      return await publishWithin(options.transaction, known, message)
+      // Before the first wait: the caller may change its value as soon as it has the promise.
+      let message = newMessage(value, options, opened?.topic ?? unopened, this.#limits.messageBytesMax, Date.now())
+      const { signal, transaction } = options
+      const { topic, producer } = await this.#known(name)
+      if (opened === undefined) message = { ...message, partition: placeOf(message.key, topic, message.headers) }
+      if (signal !== undefined) signal.throwIfAborted()
+      if (transaction === undefined) return await producer.publish(message, signal)
+      return await publishWithin(transaction, topic, message)
     } catch (error) {
-      // A caller that gave up was not refused.
-      if (HeadraceError.is(error))
-        tell('headrace:queue-publish', () => ({ topic, event: 'refused', messages: 1, duplicates: 0, waitMs: null, code: error.code }))
+      // A caller that gave up was not refused, and the name of a topic that does not exist is no label.
+      if (HeadraceError.is(error) && this.#opened.has(name))
+        tell('headrace:queue-publish', () => ({
+          topic: name,
+          event: 'refused',
+          messages: 1,
+          duplicates: 0,
+          waitMs: null,
+          code: error.code,
+        }))
       throw error
     }
   }
@@ -267,7 +273,7 @@ class MessageQueue implements Queue {
   }
 
   async #run(name: string, handler: BatchHandler, given: RunOptions): Promise<Consumption> {
-    this.#checkOpen()
+    this.#life.check()
     const options = renamedWithWarning('of a consumer', given, oldRunOptions)
     checkNames('run', options, runNames)
     const { group = standardGroup, prefetch } = options
@@ -277,6 +283,8 @@ class MessageQueue implements Queue {
     const { topic } = await this.#known(name)
     // Says now what the loops would only find out later.
     if (!(await topic.groups()).includes(group)) throw groupUnknown(name, group)
+    // A close() that came meanwhile knows nothing of this consumer.
+    this.#life.check()
     const { random = Math.random, onError } = this.#options
     const consumption = new Consumption({
       topic,
@@ -285,10 +293,11 @@ class MessageQueue implements Queue {
       prefetch,
       handler,
       random,
+      engineLife: this.#engineLife,
       onError: (error) => tellError(onError, error),
     })
     this.#consumptions.add(consumption)
-    void consumption.ended.then(() => this.#consumptions.delete(consumption))
+    detach(consumption.ended.then(() => this.#consumptions.delete(consumption)))
     return consumption
   }
 
@@ -316,11 +325,13 @@ class MessageQueue implements Queue {
 
   async #open(name: string): Promise<Known> {
     const topic = await this.engine.open(name)
-    return { topic, producer: new TopicProducer(topic, this.#limits, this.#onFull) }
+    return this.#opened.get(name) ?? this.#adopt(name, topic)
   }
 
-  #checkOpen(): void {
-    if (this.#closing !== null) throw new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')
+  #adopt(name: string, topic: QueueTopic): Known {
+    const known = { topic, producer: this.#opened.get(name)?.producer ?? new TopicProducer(topic, this.#limits, this.#onFull) }
+    this.#opened.set(name, known)
+    return known
   }
 }
 
@@ -333,25 +344,4 @@ async function publishWithin(transaction: unknown, topic: QueueTopic, message: N
   const [answer] = await topic.appendWithin(transaction, [message])
   if (answer === 'full') throw topicFull(topic.name)
   return { id: message.id, duplicate: answer === 'duplicate' }
-}
-
-function admin(topic: QueueTopic): TopicAdmin {
-  return {
-    groups: () => topic.groups(),
-    counts: async (group = standardGroup) => withLeased(await topic.counts(group)),
-    peek: ({ group = standardGroup, partition = sharedPartition, limit = 10 } = {}) => topic.peek(group, partition, limit),
-    delayed: ({ group = standardGroup, limit = 100 } = {}) => topic.delayed(group, limit),
-    reschedule: async (id, at) => topic.reschedule(id, timeOf(at)),
-    cancel: (ids) => topic.cancel(ids),
-    status: (id, options = {}) => statusOf(topic, options.group ?? standardGroup, id, options),
-    deadLetters: ({ group = standardGroup, limit = 100, after } = {}) =>
-      topic.deadLetters({ group, limit, ...(after === undefined ? {} : { after }) }),
-    redrive: ({ group = standardGroup, letters, limit = pageMax } = {}) =>
-      topic.redrive({ group, limit, ...(letters === undefined ? {} : { letters }) }),
-    drop: ({ group = standardGroup, letters }) => topic.drop({ group, letters }),
-    purge: (group = standardGroup) => topic.purge(group),
-    pause: (group = standardGroup) => topic.setPaused(group, true),
-    resume: (group = standardGroup) => topic.setPaused(group, false),
-    isPaused: (group = standardGroup) => topic.isPaused(group),
-  }
 }

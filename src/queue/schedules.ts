@@ -8,11 +8,14 @@
  * good the last one.
  */
 import type { Cron } from 'croner'
-import { backoffMs, pause } from '../std/backoff.ts'
+import { pause } from '../std/backoff.ts'
 import { checkNames } from '../std/bounds.ts'
+import { detach } from '../std/detach.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { insist, isPassing } from '../std/insist.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
-import { checkQueueName } from './contract.ts'
+import { checkQueueName, queueClosed } from './contract.ts'
 import type { PublishOptions } from './message.ts'
 
 export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'headers'> {
@@ -34,64 +37,75 @@ const retryBaseMs = 100
 const retryMaxMs = 10_000
 /** How often the first call to the engine is tried. */
 const startTriesMax = 5
-/** Longest single sleep, in milliseconds: timers hold no more than 2^31. */
-const sleepMsMax = 3_600_000
+/** How often a schedule looks at the clock, in milliseconds: a timer knows nothing of a clock that is set, or of a machine that sleeps. */
+const lookEveryMs = 1_000
+
+/** A definition that runs, and the number of the call that gave it. */
+interface Running {
+  readonly call: number
+  readonly life: Lifetime
+}
 
 export class Schedules {
   readonly #options: SchedulesOptions
-  readonly #stops = new Map<string, AbortController>()
-  readonly #running = new Set<Promise<void>>()
+  readonly #life = new Lifetime(queueClosed)
+  readonly #running = new Map<string, Running>()
+  #calls = 0
 
   constructor(options: SchedulesOptions) {
     this.#options = options
   }
 
-  /** Begins, or goes on with another definition. Resolves when the engine knows the schedule. */
-  async add(name: string, schedule: Schedule): Promise<void> {
-    checkQueueName('schedule', name)
-    checkNames(`The schedule '${name}'`, schedule, ['topic', 'cron', 'timezone', 'message', 'key', 'priority', 'headers'])
-    const cron = await parsed(name, schedule)
-    const last = cron.previousRuns(1)[0] ?? new Date()
-    const stop = new AbortController()
-    await this.#append(name, last, schedule, stop.signal, startTriesMax)
-    this.#stops.get(name)?.abort()
-    this.#stops.set(name, stop)
-    const running = this.#run(name, schedule, cron, last, stop.signal).finally(() => this.#running.delete(running))
-    this.#running.add(running)
+  /** Begins, or goes on with another definition: that of the latest call. Resolves when the engine knows the schedule. */
+  add(name: string, schedule: Schedule): Promise<void> {
+    return this.#life.call(async () => {
+      const call = ++this.#calls
+      checkQueueName('schedule', name)
+      checkNames(`The schedule '${name}'`, schedule, ['topic', 'cron', 'timezone', 'message', 'key', 'priority', 'headers'])
+      const own = { ...schedule }
+      const cron = await parsed(name, own)
+      this.#life.check()
+      const last = cron.previousRuns(1)[0] ?? new Date()
+      await this.#append(name, last, own, this.#life, (why, tries) => isPassing(why) && tries < startTriesMax)
+      this.#life.check()
+      const before = this.#running.get(name)
+      if (before !== undefined && before.call > call) return
+      before?.life.end()
+      const life = new Lifetime()
+      this.#running.set(name, { call, life })
+      detach(this.#life.keep(this.#run(name, own, cron, last, life)))
+    })
   }
 
   /** Resolves when what is being appended is written down, too: else the next process would append it again. */
-  async close(): Promise<void> {
-    this.#stop()
-    await Promise.all(this.#running)
+  close(): Promise<void> {
+    for (const { life } of this.#running.values()) life.end()
+    return this.#life.close()
   }
 
-  #stop(): void {
-    for (const stop of this.#stops.values()) stop.abort()
-  }
-
-  async #run(name: string, schedule: Schedule, cron: Cron, last: Date, stop: AbortSignal): Promise<void> {
+  async #run(name: string, schedule: Schedule, cron: Cron, last: Date, life: Lifetime): Promise<void> {
     for (let at = cron.nextRun(last); at !== null; at = cron.nextRun(new Date(Math.max(at.getTime(), Date.now())))) {
-      for (let leftMs = at.getTime() - Date.now(); leftMs > 0 && !stop.aborted; leftMs = at.getTime() - Date.now())
-        await pause(Math.min(leftMs, sleepMsMax), stop)
-      await this.#append(name, at, schedule, stop, Number.POSITIVE_INFINITY)
-      if (stop.aborted) return
+      while (at.getTime() > Date.now() && !life.isOver) await pause(Math.min(at.getTime() - Date.now(), lookEveryMs), life.signal)
+      if (life.isOver) return
+      // Any error may pass here, and each is told: somebody may declare the topic again. Only an end gets through.
+      await this.#append(name, at, schedule, life, () => true).catch(() => life.end())
     }
   }
 
-  /** Until it succeeds; at the last try the error is the caller's. */
-  async #append(name: string, at: Date, schedule: Schedule, stop: AbortSignal, triesMax: number): Promise<void> {
-    for (let tries = 1; !stop.aborted; tries++) {
-      try {
-        return await this.#options.append(name, at, schedule)
-      } catch (error) {
-        const why = headraceErrorOf(error, 'internal')
-        if (tries >= triesMax || (!why.retryable && triesMax < Number.POSITIVE_INFINITY)) throw why
-        if (why.code === 'queue-closed') return this.#stop()
-        this.#options.onError(why)
-        await pause(backoffMs(tries - 1, retryBaseMs, retryMaxMs), stop)
-      }
+  async #append(
+    name: string,
+    at: Date,
+    schedule: Schedule,
+    { signal }: Lifetime,
+    goesOn: (why: HeadraceError, tries: number) => boolean,
+  ): Promise<void> {
+    const passes = (error: unknown, tries: number): boolean => {
+      const why = headraceErrorOf(error, 'internal')
+      if (why.code === 'queue-closed' || !goesOn(why, tries)) throw why
+      this.#options.onError(why)
+      return true
     }
+    await insist(() => this.#options.append(name, at, schedule), { passes, signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
   }
 }
 

@@ -7,9 +7,9 @@
  * message as a text. That of its end is kept before the message is acknowledged
  * or buried, so a crash in between repeats the message, and loses no result.
  */
-import { pause } from '../std/backoff.ts'
 import { checkNames, checkWhole } from '../std/bounds.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { Wakeup } from '../std/wakeup.ts'
 import type { DeathReason, QueueMessage, QueueTopic } from './contract.ts'
 import { bodyOf } from './message.ts'
 import { trackHeader } from './partition.ts'
@@ -47,14 +47,11 @@ export async function statusOf(topic: QueueTopic, group: string, id: string, opt
   const { waitMs = 0, signal, onProgress } = options
   checkWhole('waitMs', waitMs, 0, waitMsMax)
   const deadline = performance.now() + waitMs
-  let woken = new AbortController()
-  const wake = (): void => woken.abort()
+  const wakeup = new Wakeup()
   // Before the first look, so that nothing that comes meanwhile is missed.
-  const stop = waitMs === 0 ? null : await topic.watchStatus(group, id, wake)
-  signal?.addEventListener('abort', wake)
+  const stop = waitMs === 0 ? null : await topic.watchStatus(group, id, () => wakeup.wake())
   try {
     for (let told = 'null'; ; ) {
-      woken = new AbortController()
       const text = await topic.status(group, id)
       const status = text === null ? unknown : { ...unknown, ...(JSON.parse(text) as Partial<MessageStatus>) }
       const progress = JSON.stringify(status.progress)
@@ -62,10 +59,9 @@ export async function statusOf(topic: QueueTopic, group: string, id: string, opt
       told = progress
       const leftMs = deadline - performance.now()
       if (status.state !== 'open' || leftMs <= 0 || signal?.aborted === true) return status
-      await pause(Math.min(leftMs, trustMs), woken.signal)
+      await wakeup.wait({ signal, ms: Math.min(leftMs, trustMs) })
     }
   } finally {
-    signal?.removeEventListener('abort', wake)
     stop?.()
   }
 }

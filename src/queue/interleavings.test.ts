@@ -1,0 +1,314 @@
+/** Two things at one moment in a queue: a call and `close()`, a handler and its time limit, a handler and a lost lease. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, afterEach, describe, expect, it, vi } from 'vitest'
+import { pause } from '../std/backoff.ts'
+import { deferred } from '../std/deferred.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { late, within } from '../std/within.ts'
+import { type QueueEngine, type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
+import { createQueue, type Delivery, type Queue, type QueueOptions } from './index.ts'
+import { sqliteQueue } from './sqlite/engine.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'headrace-test-interleavings-'))
+const file = join(directory, 'queue.sqlite')
+const open: Queue[] = []
+let names = 0
+const fast = { retryBaseMs: 1, retryMaxMs: 4, leaseTtlMs: 60_000, shareEveryMs: 10 } as const
+const soon = { interval: 2, timeout: 20_000 }
+const never = new Promise<never>(() => {})
+
+afterEach(async () => {
+  vi.restoreAllMocks()
+  await Promise.all(open.splice(0).map((queue) => queue.close()))
+})
+afterAll(() => rmSync(directory, { recursive: true }))
+
+function queueOf(options: Partial<QueueOptions> = {}): Queue {
+  const queue = createQueue({ ...options, engine: options.engine ?? sqliteQueue({ file }) })
+  open.push(queue)
+  return queue
+}
+
+/** A queue with a new topic of one partition. `change` may put something between the queue and that topic. */
+async function staged(change: (topic: QueueTopic) => void = () => {}, options: Partial<QueueOptions> & { partitions?: number } = {}) {
+  const { partitions = 1, ...others } = options
+  const engine: QueueEngine = sqliteQueue({ file })
+  const declare = engine.declare.bind(engine)
+  engine.declare = async (asked) => {
+    const topic = await declare(asked)
+    change(topic)
+    return topic
+  }
+  const queue = queueOf({ engine, ...others })
+  const name = `topic-${names++}`
+  const admin = await queue.declare(name, { partitions })
+  const depth = async (): Promise<number> => (await (await queueOf().topic(name)).counts()).reduce((sum, each) => sum + each.depth, 0)
+  return { queue, name, admin, depth }
+}
+
+const eachLease = (change: (lease: QueueLease) => void) => (topic: QueueTopic) => {
+  const lease = topic.lease.bind(topic)
+  topic.lease = async (asked) => {
+    const own = await lease(asked)
+    if (own !== null) change(own)
+    return own
+  }
+}
+
+/** Tells how many timers that are set from now on, for at least so long, have neither fired nor been cleared. */
+function longTimers(msMin: number): () => number {
+  const set = vi.spyOn(globalThis, 'setTimeout')
+  return () =>
+    set.mock.results.filter(({ value }, index) => Number(set.mock.calls[index]?.[1]) >= msMin && Reflect.get(value, '_destroyed') === false)
+      .length
+}
+
+describe('a publisher', () => {
+  it('publishes its value and headers as they were at the call', async () => {
+    const { name, admin } = await staged()
+    const other = queueOf()
+    const [value, headers] = [{ n: 0 }, { turn: '0' }]
+    const all = [1, 2].map((n) => {
+      value.n = n
+      headers.turn = String(n)
+      return other.producer.publish(name, value, { key: 'k', headers })
+    })
+    await Promise.all(all)
+    expect(await admin.peek({ partition: 0 })).toMatchObject([
+      { body: '{"n":1}', headers: { turn: '1' } },
+      { body: '{"n":2}', headers: { turn: '2' } },
+    ])
+  })
+
+  it('is let go by its signal while the topic opens, and nothing is published', async () => {
+    const { name, depth } = await staged()
+    const engine = sqliteQueue({ file })
+    const [opening, gate] = [engine.open(name), deferred<void>()]
+    engine.open = () => gate.promise.then(() => opening)
+    const queue = queueOf({ engine })
+    const caller = new AbortController()
+    const published = queue.producer.publish(name, 1, { signal: caller.signal }).catch((error: unknown) => error)
+    caller.abort('left')
+    const end = await within(published, 10_000)
+    gate.resolve()
+    await queue.close()
+    expect([end, await depth()]).toEqual(['left', 0])
+  })
+})
+
+describe('a handler whose try is over', () => {
+  it('gets a signal that has aborted, also when it looks for the first time', async () => {
+    const { queue, name } = await staged()
+    const tries: Delivery[] = []
+    await queue.consumer.run(name, (delivery) => (tries.push(delivery) === 1 ? never : null), { ...fast, handlerTimeoutMs: 5 })
+    await queue.producer.publish(name, 1)
+    await expect.poll(() => tries.length, soon).toBe(2)
+    expect(tries[0]?.signal.reason).toMatchObject({ code: 'handler-timeout' })
+  })
+
+  it('reports nothing in the place of the result', async () => {
+    const { queue, name, admin } = await staged()
+    const tries: Delivery[] = []
+    await queue.consumer.run(name, (delivery) => (tries.push(delivery) === 1 ? never : 'result'), { ...fast, handlerTimeoutMs: 5 })
+    const { id } = await queue.producer.publish(name, 1, { track: true })
+    await admin.status(id, { waitMs: 20_000 })
+    for (const { progress } of tries) progress('late')
+    // Behind what they would have written.
+    await admin.resume()
+    expect(await admin.status(id)).toMatchObject({ state: 'done', result: 'result' })
+  })
+})
+
+describe('a handler that goes on although its partition is lost', () => {
+  it('holds up its own key, and no other', async () => {
+    const first = deferred<QueueLease>()
+    const { queue, name } = await staged(eachLease((lease) => lease.partition === 0 && first.resolve(lease)))
+    const gate = deferred<void>()
+    const begun: unknown[] = []
+    const handler = ({ value }: Delivery): unknown => (begun.push(value) === 1 ? gate.promise : null)
+    const consumption = await queue.consumer.run(name, handler, { ...fast, leaseTtlMs: 150, drainTimeoutMs: 0 })
+    await queue.producer.publish(name, 'long', { key: 'a' })
+    await expect.poll(() => begun, soon).toEqual(['long'])
+    ;(await first.promise).extend = async () => false
+    await expect.poll(() => consumption.stats().lost, soon).toBeGreaterThan(0)
+    await queue.producer.publish(name, 'other', { key: 'b' })
+    await expect.poll(() => [...new Set(begun.slice(1))], soon).toEqual(['other'])
+    gate.resolve()
+    await expect.poll(() => begun.slice(1), soon).toContain('long')
+  })
+
+  it('does not keep the leases of a consumer that is closed', async () => {
+    const { queue, name, admin } = await staged()
+    let begun = 0
+    const consumption = await queue.consumer.run(name, () => ++begun && never, { ...fast, leaseTtlMs: 150, drainTimeoutMs: 0 })
+    await Promise.all([queue.producer.publish(name, 1, { key: 'k' }), queue.producer.publish(name, 2)])
+    await expect.poll(() => begun, soon).toBeGreaterThanOrEqual(2)
+    await consumption.close()
+    await expect.poll(async () => (await admin.counts()).filter(({ leases }) => leases > 0), soon).toEqual([])
+  })
+})
+
+describe('close()', () => {
+  it('leaves no timer for a handler that never ends, nor for one that fails meanwhile', async () => {
+    const { queue, name } = await staged()
+    const left = longTimers(25_000)
+    const gate = deferred<void>()
+    let begun = 0
+    const handler = (): Promise<void> => (++begun === 1 ? never : gate.promise)
+    await queue.consumer.run(name, handler, { ...fast, retryBaseMs: 60_000, retryMaxMs: 60_000, drainTimeoutMs: 30 })
+    await Promise.all(['a', 'b'].map((key) => queue.producer.publish(name, 1, { key })))
+    await expect.poll(() => begun, soon).toBe(2)
+    const closed = queue.close()
+    await pause(5)
+    gate.reject(new Error('failed'))
+    await closed
+    expect(left()).toBe(0)
+  })
+
+  it('lets the other handlers finish when one cannot publish any more', async () => {
+    const { queue, name, depth } = await staged()
+    const gate = deferred<void>()
+    let begun = 0
+    const handler = async ({ key }: Delivery): Promise<void> => {
+      begun += 1
+      await gate.promise
+      await (key === 'publishes' ? queue.producer.publish(name, 'next') : pause(5))
+    }
+    await queue.consumer.run(name, handler, fast)
+    await Promise.all(['publishes', 'finishes'].map((key) => queue.producer.publish(name, 1, { key })))
+    await expect.poll(() => begun, soon).toBe(2)
+    const closed = queue.close()
+    gate.resolve()
+    await closed
+    expect(await depth()).toBe(1)
+  })
+
+  it('refuses a consumer that is being started, and a schedule', async () => {
+    const gate = deferred<void>()
+    const { queue, name } = await staged((topic) => {
+      topic.groups = () => gate.promise.then(() => ['default'])
+    })
+    const starts = [queue.consumer.run(name, () => {}), queue.schedule(name, { topic: name, cron: '0 0 1 1 *', message: 1 })]
+    const ends = Promise.allSettled(starts)
+    const closed = queue.close()
+    gate.resolve()
+    await closed
+    expect(await ends).toMatchObject([{ reason: { code: 'queue-closed' } }, { reason: { code: 'queue-closed' } }])
+  })
+
+  it('gives back a lease that comes late, after the request for another one has failed', async () => {
+    const [failed, gate] = [deferred<void>(), deferred<void>()]
+    const slowly = (topic: QueueTopic): void => {
+      const lease = topic.lease.bind(topic)
+      topic.lease = async (asked) => {
+        if (asked.partition === sharedPartition) return lease(asked)
+        if (asked.partition === 1) return lease(asked).finally(() => gate.promise)
+        failed.resolve()
+        throw new HeadraceError('engine-timeout')
+      }
+    }
+    const { queue, name, admin } = await staged(slowly, { partitions: 2, onError: () => {} })
+    const consumption = await queue.consumer.run(name, () => {}, { ...fast, retryBaseMs: 60_000, retryMaxMs: 60_000 })
+    await failed.promise
+    const closed = consumption.close()
+    const early = await within(closed, 30)
+    gate.resolve()
+    await closed
+    expect(early).toBe(late)
+    expect((await admin.counts()).filter(({ leases }) => leases > 0)).toEqual([])
+  })
+
+  it('does not sit out the pause after an acknowledgement that failed', async () => {
+    let calls = 0
+    const { queue, name, depth } = await staged(
+      eachLease((lease) => {
+        const acknowledge = lease.acknowledge.bind(lease)
+        lease.acknowledge = (done) => (++calls === 1 ? Promise.reject(new HeadraceError('engine-timeout')) : acknowledge(done))
+      }),
+    )
+    await queue.consumer.run(name, () => {}, { ...fast, retryBaseMs: 60_000, retryMaxMs: 60_000 })
+    await queue.producer.publish(name, 1)
+    await expect.poll(() => calls, soon).toBe(1)
+    await queue.close()
+    expect(await depth()).toBe(0)
+  })
+})
+
+describe('a consumer', () => {
+  it('starts no handler when it was closed while a try that died was written down', async () => {
+    const [recording, gate] = [deferred<void>(), deferred<void>()]
+    const { queue, name } = await staged(
+      eachLease((lease) => {
+        const take = lease.take.bind(lease)
+        lease.take = async (asked) => (await take(asked)).map((message) => ({ ...message, interrupted: true }))
+        lease.record = async (tried) => {
+          if (tried.length === 0) return true
+          recording.resolve()
+          return gate.promise.then(() => true)
+        }
+      }),
+    )
+    let calls = 0
+    const consumption = await queue.consumer.run(name, () => ++calls, fast)
+    await queue.producer.publish(name, 1)
+    await recording.promise
+    const closed = consumption.close()
+    gate.resolve()
+    await closed
+    expect(calls).toBe(0)
+  })
+
+  it('tells once of an error that does not pass, while it tries again', async () => {
+    let calls = 0
+    const told: string[] = []
+    const refusing = eachLease((lease) => {
+      if (lease.partition === 0) lease.take = () => Promise.reject(new HeadraceError('engine-refused', `No right, call ${++calls}.`))
+    })
+    const { queue, name } = await staged(refusing, { onError: ({ code }) => told.push(code) })
+    await queue.consumer.run(name, () => {}, fast)
+    await expect.poll(() => calls, soon).toBeGreaterThan(2)
+    expect(told).toEqual(['engine-refused'])
+  })
+
+  it('keeps to its rate before the engine has said how many consumers there are', async () => {
+    const gate = deferred<number>()
+    const { queue, name } = await staged((topic) => {
+      topic.consumers = () => gate.promise
+    })
+    await Promise.all([1, 2, 3, 4, 5, 6, 7, 8].map((value) => queue.producer.publish(name, value)))
+    let calls = 0
+    await queue.consumer.run(name, () => ++calls, { ...fast, callsPerSecondMax: 1 })
+    await expect.poll(() => calls, soon).toBeGreaterThan(0)
+    gate.resolve(1)
+    expect(calls).toBeLessThan(8)
+  })
+})
+
+describe('a schedule', () => {
+  it('has the definition of the later call, whichever is answered first', async () => {
+    const gate = deferred<void>()
+    const due: string[] = []
+    const { queue, name } = await staged((topic) => {
+      topic.appendDue = async (_name, _at, { body }) => (due.push(body) === 1 ? gate.promise : undefined)
+    })
+    const define = (message: number): Promise<void> => queue.schedule(name, { topic: name, cron: '* * * * * *', message })
+    const first = define(1)
+    await expect.poll(() => due, soon).toEqual(['1'])
+    await define(2)
+    gate.resolve()
+    await first
+    const before = due.length
+    await expect.poll(() => due.length, soon).toBeGreaterThan(before)
+    expect(due.at(-1)).toBe('2')
+  })
+
+  it('is due by the clock, also when the machine slept', async () => {
+    const { queue, name, depth } = await staged()
+    await queue.schedule(name, { topic: name, cron: '0 0 1 1 *', message: 1 })
+    const now = Date.now.bind(Date)
+    vi.spyOn(Date, 'now').mockImplementation(() => now() + 367 * 86_400_000)
+    await expect.poll(depth, { ...soon, interval: 250 }).toBe(1)
+  })
+})

@@ -1,0 +1,53 @@
+/** What an operator sees of a topic and does to it: the calls of the engine, with their defaults. */
+import { type LeasedCounts, withLeased } from '../deprecated/queue/options.ts'
+import { type DeadMessage, type QueueMessage, type QueueTopic, sharedPartition, standardGroup } from './contract.ts'
+import { timeOf } from './message.ts'
+import { type MessageStatus, statusOf, type StatusOptions } from './status.ts'
+
+/** What an operator sees of a topic, and does to it. Groups default to 'default'. */
+export interface TopicAdmin {
+  groups(): Promise<string[]>
+  counts(group?: string): Promise<LeasedCounts[]>
+  /** The next messages of a partition; by default of the shared one, where those without a key are. */
+  peek(options?: { readonly group?: string; readonly partition?: number; readonly limit?: number }): Promise<QueueMessage[]>
+  /** What is delayed, the next ones first; `availableAt` tells when each is due. */
+  delayed(options?: { readonly group?: string; readonly limit?: number }): Promise<QueueMessage[]>
+  /** Lets a delayed message be due at another time. False when none is delayed under this id. Rejects with 'message-invalid' when the date is not valid. */
+  reschedule(id: string, at: Date): Promise<boolean>
+  /** Gives up the messages with these ids that wait or are delayed; not those that a consumer has. Returns how many. */
+  cancel(ids: readonly string[]): Promise<number>
+  /** How a message stands that was published with `track`: at its end, or when `waitMs` are over. In any process. */
+  status(id: string, options?: StatusOptions): Promise<MessageStatus>
+  deadLetters(options?: { readonly group?: string; readonly after?: string; readonly limit?: number }): Promise<DeadMessage[]>
+  /** Puts dead letters back in the queue of their group, in the order of their first append; the named ones, or the first `limit`. */
+  redrive(options?: { readonly group?: string; readonly letters?: readonly string[]; readonly limit?: number }): Promise<number>
+  drop(options: { readonly group?: string; readonly letters: readonly string[] }): Promise<number>
+  purge(group?: string): Promise<number>
+  /** Stops every consumer of the group from taking, whichever process it is in. */
+  pause(group?: string): Promise<void>
+  resume(group?: string): Promise<void>
+  isPaused(group?: string): Promise<boolean>
+}
+
+const pageMax = 1_000
+
+export function admin(topic: QueueTopic): TopicAdmin {
+  return {
+    groups: () => topic.groups(),
+    counts: async (group = standardGroup) => withLeased(await topic.counts(group)),
+    peek: ({ group = standardGroup, partition = sharedPartition, limit = 10 } = {}) => topic.peek(group, partition, limit),
+    delayed: ({ group = standardGroup, limit = 100 } = {}) => topic.delayed(group, limit),
+    reschedule: async (id, at) => topic.reschedule(id, timeOf(at)),
+    cancel: (ids) => topic.cancel(ids),
+    status: (id, options = {}) => statusOf(topic, options.group ?? standardGroup, id, options),
+    deadLetters: ({ group = standardGroup, limit = 100, after } = {}) =>
+      topic.deadLetters({ group, limit, ...(after === undefined ? {} : { after }) }),
+    redrive: ({ group = standardGroup, letters, limit = pageMax } = {}) =>
+      topic.redrive({ group, limit, ...(letters === undefined ? {} : { letters }) }),
+    drop: ({ group = standardGroup, letters }) => topic.drop({ group, letters }),
+    purge: (group = standardGroup) => topic.purge(group),
+    pause: (group = standardGroup) => topic.setPaused(group, true),
+    resume: (group = standardGroup) => topic.setPaused(group, false),
+    isPaused: (group = standardGroup) => topic.isPaused(group),
+  }
+}
