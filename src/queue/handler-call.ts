@@ -123,6 +123,11 @@ export class Handed implements Delivery {
     this.#reporter = reporter
   }
 
+  /** An earlier try has done the work of this message, and its result is to stay. */
+  static wasDone(delivery: Delivery): void {
+    if (#reporter in delivery && delivery.#reporter !== null) delivery.#reporter.wasDone = true
+  }
+
   /** Made when somebody looks at it; it works without its delivery. */
   get progress(): (value: unknown) => void {
     const reporter = this.#reporter

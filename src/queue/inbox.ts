@@ -29,6 +29,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { isInstance } from '../std/thrown.ts'
 import { FencedError } from '../lock/contract.ts'
 import { sharedPartition } from './contract.ts'
+import { Handed } from './handler-call.ts'
 import type { Delivery } from './message.ts'
 
 /** Runs `run` in one transaction of the database, and commits it; rolls back and rejects when it throws. */
@@ -152,7 +153,11 @@ class MessageInbox implements Inbox {
       columns: ['mark'],
       lock: false,
     })
-    for (const { mark } of known) byMark.delete(mark)
+    for (const { mark } of known) {
+      const done = byMark.get(mark)
+      if (done !== undefined) Handed.wasDone(done)
+      byMark.delete(mark)
+    }
     const at = Date.now()
     const rows = [...byMark.keys()].map((mark) => ({ mark, at }))
     await database.insertMany(table, rows).catch((error: unknown) => {

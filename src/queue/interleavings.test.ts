@@ -3,12 +3,13 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest'
+import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { late, within } from '../std/within.ts'
 import { type QueueEngine, type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
-import { createQueue, type Delivery, type Queue, type QueueOptions } from './index.ts'
+import { createInbox, createQueue, type Delivery, inboxSchema, type Queue, type QueueOptions } from './index.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-interleavings-'))
@@ -237,6 +238,26 @@ describe('close()', () => {
 })
 
 describe('a consumer', () => {
+  it('keeps the result of a message that its inbox skips, after a consumer that left without the acknowledgement', async () => {
+    let isAway = true
+    const { queue, name, admin, depth } = await staged(
+      eachLease((lease) => {
+        if (isAway) lease.acknowledge = () => Promise.reject(new HeadraceError('engine-timeout'))
+      }),
+    )
+    const shop = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: inboxSchema.sqlite })
+    const handler = createInbox({ engine: 'sqlite', transact: shop.transact }).once(() => 'result')
+    const first = await queue.consumer.run(name, handler, fast)
+    const { id } = await queue.producer.publish(name, 1, { track: true })
+    await admin.status(id, { waitMs: 20_000 })
+    await first.close()
+    isAway = false
+    await queue.consumer.run(name, handler, fast)
+    await expect.poll(depth, { ...soon, interval: 20 }).toBe(0)
+    shop.close()
+    expect(await admin.status(id)).toMatchObject({ state: 'done', result: 'result' })
+  })
+
   it('starts no handler when it was closed while a try that died was written down', async () => {
     const [recording, gate] = [deferred<void>(), deferred<void>()]
     const { queue, name } = await staged(

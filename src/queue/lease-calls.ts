@@ -4,7 +4,7 @@
  */
 import { backoffMs, pause } from '../std/backoff.ts'
 import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
-import { insist, isPassing } from '../std/insist.ts'
+import { insist } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import type { Place, QueueLease, Tried } from './contract.ts'
 import { endsLease } from './keep-lease.ts'
@@ -51,7 +51,7 @@ export class LeaseCalls {
       return false
     }
     const why = headraceErrorOf(error, 'engine-failed')
-    if (!isPassing(why) && why.code !== this.#toldCode) {
+    if (!why.retryable && why.code !== this.#toldCode) {
       this.#toldCode = why.code
       this.#options.onError?.(why)
     }

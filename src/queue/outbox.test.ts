@@ -76,3 +76,21 @@ it('tries a topic again whose pause ends while the relay reads', async () => {
     rmSync(directory, { recursive: true })
   }
 })
+
+it('takes over from a relay that died while its clock was far ahead', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'headrace-test-ahead-'))
+  const { transact, close } = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
+  const engine = { open: async () => ({ partitions: 1, append: async () => ['kept'] }) } as unknown as QueueEngine
+  await transact(async (database) => {
+    await database.insertMany('message_outbox_owner', [{ scope: 'relay', owner: 'dead', until_ms: Date.now() + 3_600_000 }])
+    await addToOutbox(database, [{ topic: 't', message: 1 }])
+  })
+  const relay = startOutboxRelay({ engine, transact, leaseTtlMs: 100 })
+  try {
+    await expect.poll(() => relay.published, { interval: 5, timeout: 20_000 }).toBe(1)
+  } finally {
+    await relay.close()
+    close()
+    rmSync(directory, { recursive: true })
+  }
+})

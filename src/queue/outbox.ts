@@ -28,7 +28,6 @@ import type { Database, Row, SqlValue } from '../databases/contract.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { isBlamed, type MessageHeaders, type NewMessage, type QueueEngine, type QueueTopic } from './contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
-import { clientName } from '../std/client-name.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import { within } from '../std/within.ts'
@@ -37,6 +36,7 @@ import { type InboxEngine, template, type Transact } from './inbox.ts'
 import { newMessage, type PublishOptions } from './message.ts'
 import { queueLimitTable } from './options.ts'
 import { placeOf } from './partition.ts'
+import { ownerTable, RelayLease } from './relay-lease.ts'
 
 export interface OutboxMessage extends Omit<PublishOptions, 'signal' | 'transaction'> {
   readonly topic: string
@@ -58,7 +58,6 @@ export interface RelayOptions {
 }
 
 const table = 'message_outbox'
-const ownerTable = 'message_outbox_owner'
 const retryBaseMs = 20
 const retryMaxMs = 2_000
 /** Up to the time before which a message must be due. Rows that say why they were refused wait like all others. */
@@ -135,7 +134,7 @@ export class OutboxRelay implements AsyncDisposable {
   readonly #batch: number
   readonly #pollMs: number
   readonly #ttlMs: number
-  readonly #name = clientName()
+  readonly #lease: RelayLease
   readonly #life = new Lifetime()
   readonly #topics = new Map<string, QueueTopic>()
   readonly #underWay = new Map<string, Promise<void>>()
@@ -159,6 +158,7 @@ export class OutboxRelay implements AsyncDisposable {
     this.#batch = batch
     this.#pollMs = pollMs
     this.#ttlMs = leaseTtlMs
+    this.#lease = new RelayLease(leaseTtlMs)
     this.#loop = this.#run()
   }
 
@@ -191,7 +191,7 @@ export class OutboxRelay implements AsyncDisposable {
       const left = [...this.#underWay.keys(), ...held]
       // Those that nobody has seen since are gone.
       for (const [n, { until }] of this.#refused) if (until + refusedMs < start) this.#refused.delete(n)
-      for (const [topic, { until }] of this.#held) if (until + 2 * refusedMs < start) this.#held.delete(topic)
+      for (const [topic, { until }] of this.#held) if (until + refusedMs < start) this.#held.delete(topic)
       try {
         const rows = await this.#read(left)
         if (this.#life.isOver) break
@@ -206,23 +206,20 @@ export class OutboxRelay implements AsyncDisposable {
       }
     }
     await Promise.all(this.#underWay.values())
-    await this.#giveUp().catch(() => {})
+    try {
+      await this.#options.transact((database) => this.#lease.release(database))
+    } catch {
+      // The lease runs out.
+    }
   }
 
-  /** The next rows but those of some topics, when this relay may work: it is the owner, or the owner has not been heard of for a lease. */
+  /** The next rows but those of some topics; none while another relay works. */
   #read(left: readonly string[]): Promise<OutboxRow[]> {
     return this.#options.transact(async (database) => {
-      const now = Date.now()
-      await database.insertMany(ownerTable, [{ scope: 'relay', owner: this.#name, until_ms: 0 }], { onConflict: 'ignore' })
-      const [row] = await database.selectIn<Row & { readonly owner: string; readonly until_ms: SqlValue }>(ownerTable, 'scope', ['relay'], {
-        lock: true,
-      })
-      if (row !== undefined && row.owner !== this.#name && Number(row.until_ms) > now) return []
-      if (row?.owner !== this.#name || Number(row.until_ms) < now + this.#ttlMs / 2)
-        await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', owner: this.#name, until_ms: now + this.#ttlMs }])
+      if (!(await this.#lease.hold(database))) return []
       const refused = [...this.#refused.values()].filter(({ until }) => until > performance.now())
       const terms: Term[] = [
-        [selectRows, now, ')'],
+        [selectRows, Date.now(), ')'],
         ...left.map((topic): Term => [' and topic <> ', topic, '']),
         ...refused.flatMap(passingOver),
       ]
@@ -305,13 +302,6 @@ export class OutboxRelay implements AsyncDisposable {
   #hold(name: string, code: string): void {
     const failures = this.#held.get(name)?.failures ?? 0
     this.#held.set(name, { until: performance.now() + backoffMs(failures, retryBaseMs, retryMaxMs), failures: failures + 1, code })
-  }
-
-  async #giveUp(): Promise<void> {
-    await this.#options.transact(async (database) => {
-      const [row] = await database.selectIn<Row & { readonly owner: string }>(ownerTable, 'scope', ['relay'], { lock: true })
-      if (row?.owner === this.#name) await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', until_ms: 0 }])
-    })
   }
 
   #tell(error: HeadraceError): void {

@@ -236,7 +236,9 @@ class MessageQueue implements Queue {
     const signal = options?.signal
     // A producer hears the signal itself. A statement must not come after its transaction has ended.
     if (!(signal instanceof AbortSignal) || this.#opened.has(name) || options.transaction !== undefined) return publishing
-    return unless(publishing, signal, () => Promise.reject(signal.reason))
+    return unless(publishing, signal, (): never => {
+      throw signal.reason
+    })
   }
 
   async #publishWhenOpen(name: string, value: unknown, options: PublishOptions): Promise<Published> {

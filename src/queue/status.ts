@@ -77,6 +77,8 @@ export interface ReporterOptions {
 export class Reporter {
   readonly #options: ReporterOptions
   readonly #id: string
+  /** An inbox has found that its work is done. */
+  wasDone = false
   #progress: unknown = null
   #next: string | null = null
   #writing: Promise<void> | null = null
@@ -104,7 +106,8 @@ export class Reporter {
     await this.settled()
     const { topic, group } = this.#options
     // An inbox lets no handler run again that was done: its result is there.
-    if (result === undefined && isRepeated && (await topic.status(group, this.#id))?.startsWith(doneStart) === true) return
+    if (result === undefined && (isRepeated || this.wasDone) && (await topic.status(group, this.#id))?.startsWith(doneStart) === true)
+      return
     await this.#keep(this.#ended(result))
   }
 
