@@ -205,7 +205,7 @@ describe('close()', () => {
       const lease = topic.lease.bind(topic)
       topic.lease = async (asked) => {
         if (asked.partition === sharedPartition) return lease(asked)
-        if (asked.partition === 1) return lease(asked).finally(() => gate.promise)
+        if (asked.partition === 1) return lease(asked).then((own) => gate.promise.then(() => own))
         failed.resolve()
         throw new HeadraceError('engine-timeout')
       }

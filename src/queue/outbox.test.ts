@@ -94,3 +94,24 @@ it('takes over from a relay that died while its clock was far ahead', async () =
     rmSync(directory, { recursive: true })
   }
 })
+
+it('goes on with other topics while one refuses every append, and tells of that once', async () => {
+  const directory = mkdtempSync(join(tmpdir(), 'headrace-test-broken-'))
+  const { transact, close } = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
+  const open = async (name: string): Promise<unknown> => ({
+    partitions: 1,
+    append: async () => (name === 'deleted' ? Promise.reject(new HeadraceError('topic-unknown')) : ['kept']),
+  })
+  const messages = ['deleted', 'deleted', 'payments'].map((topic) => ({ topic, message: 1 }))
+  await transact((database) => addToOutbox(database, messages))
+  const told: string[] = []
+  const relay = startOutboxRelay({ engine: { open } as QueueEngine, transact, batch: 1, onError: ({ code }) => told.push(code) })
+  try {
+    await expect.poll(() => relay.published, { interval: 5 }).toBe(1)
+    expect(told).toEqual(['topic-unknown'])
+  } finally {
+    await relay.close()
+    close()
+    rmSync(directory, { recursive: true })
+  }
+})
