@@ -8,6 +8,7 @@
  */
 import type { Appended, NewMessage } from '../contract.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
 import { type QueueClient, queueClosed } from './client.ts'
 import { appendedOf, rowOf } from './rows.ts'
 
@@ -70,7 +71,7 @@ export class QueueAppends {
       }
       if (group.length === 0) return
       this.#calls = left
-      void this.#send(group)
+      detach(this.#send(group))
     }
   }
 

@@ -1,22 +1,23 @@
 /**
  * The connections of a queue on PostgreSQL: a pool for calls, and one session
- * that listens while somebody waits for messages.
+ * that listens (`listener.ts`).
  *
  * What must hold: every statement ends within `timeoutMs` (but the work of an upgrade, which
- * `endUpgrade` ends), for past it the connection is destroyed;
- * when the session that listens is lost, all who wait are woken,
- * because notifications may have been missed, and another one is opened.
+ * `endUpgrade` ends), for past it the connection is destroyed; and after `close()` no
+ * socket is left, also when the server is silent.
  */
-import type { Client, ClientConfig, Pool, PoolClient, PoolConfig } from 'pg'
+import type { ClientConfig, Pool, PoolClient, PoolConfig } from 'pg'
 import { HeadraceError } from '../../std/errors.ts'
-import { backoffMs } from '../../std/backoff.ts'
 import { clientName } from '../../std/client-name.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import { connectionLost, postgresError, sqlState } from '../../connections/postgres-errors.ts'
 import { hearClients } from '../../connections/postgres-pool.ts'
 import { type QueueCalls, queueCalls } from './calls.ts'
-import { leaseOver, postgresQueueSql, queueChannel, quoted } from './sql.ts'
+import { destroySocket, driver } from './driver.ts'
+import { Listener } from './listener.ts'
+import { leaseOver, postgresQueueSql, quoted } from './sql.ts'
 import { firstQueueTablesVersion, queueTablesVersion } from './tables.ts'
 import { queueSetUpLocks, setUpBlocked } from './upgrade.ts'
 
@@ -43,8 +44,6 @@ interface StatementOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-const reconnectBaseMs = 50
-const reconnectMaxMs = 1_000
 const name = 'queue'
 /** How long an upgrade may take, in milliseconds: it copies every message. */
 const upgradeTimeoutMs = 600_000
@@ -55,23 +54,27 @@ exception when undefined_object or invalid_parameter_value then null; end $$;`
 export class QueueClient {
   readonly calls: QueueCalls
   readonly #options: QueueClientOptions
-  readonly #waiting = new Map<string, Set<() => void>>()
+  readonly #life = new Lifetime(queueClosed)
   readonly #upgrading = new AbortController()
+  readonly #listener: Listener
+  /** Of the pool, until their sockets have ended. */
+  readonly #clients = new Set<PoolClient>()
   #pool: Promise<Pool> | null = null
   #ready: Promise<void> | null = null
-  #session: Client | null = null
-  #listening: Promise<void> | null = null
-  #retry: NodeJS.Timeout | null = null
   #firstFormatTopics = 0
-  #closed = false
 
   constructor(options: QueueClientOptions) {
     this.#options = options
     this.calls = queueCalls(options.schema)
+    this.#listener = new Listener({
+      life: this.#life,
+      timeoutMs: options.timeoutMs,
+      config: () => this.#config('listen'),
+    })
   }
 
   get closed(): boolean {
-    return this.#closed
+    return this.#life.isOver
   }
 
   /** Of a topic by its number, after the first call. */
@@ -85,44 +88,28 @@ export class QueueClient {
     return this.#within(text, values, { next })
   }
 
-  /** Calls back when there may be something new at a place, as the functions of the queue notify it, or notifications may have been missed; returns the way to stop. */
-  async watch(place: string, wake: () => void): Promise<() => void> {
-    let waiting = this.#waiting.get(place)
-    if (waiting === undefined) {
-      waiting = new Set()
-      this.#waiting.set(place, waiting)
-    }
-    waiting.add(wake)
-    const stop = (): void => {
-      waiting.delete(wake)
-      if (waiting.size === 0 && this.#waiting.get(place) === waiting) this.#waiting.delete(place)
-    }
-    try {
-      await this.#listen()
-    } catch (error) {
-      stop()
-      throw error
-    }
-    return stop
+  /** As `Listener.watch`. */
+  watch(place: string, wake: () => void): Promise<() => void> {
+    return this.#listener.watch(place, wake)
   }
 
   endUpgrade(): void {
-    setTimeout(() => this.#upgrading.abort(), this.#options.timeoutMs).unref()
+    this.#life.after(this.#options.timeoutMs, 'idle', () => this.#upgrading.abort())
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    this.#upgrading.abort()
-    if (this.#retry !== null) clearTimeout(this.#retry)
-    this.#wakeAll()
-    destroy(this.#session)
-    const pool = await this.#pool?.catch(() => null)
-    await pool?.end().catch(() => {})
+  /** Waits for the statements that are on their way. */
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      this.#upgrading.abort()
+      const pool = await this.#pool?.catch(() => null)
+      await pool?.end().catch(() => {})
+      // The pool has only said goodbye: a server that is silent would keep the sockets half open.
+      for (const client of this.#clients) destroySocket(client)
+    })
   }
 
   #setUp(): Promise<void> {
-    if (this.#closed) return Promise.reject(queueClosed())
+    if (this.#life.isOver) return Promise.reject(queueClosed())
     if (this.#ready === null) {
       const ready = this.#start()
       this.#ready = ready
@@ -186,14 +173,14 @@ export class QueueClient {
 
   async #within(text: string, values: readonly unknown[] | null, options: StatementOptions = {}): Promise<QueueAnswer> {
     const { next, timeoutMs = this.#options.timeoutMs, signal } = options
-    if (this.#closed) throw queueClosed()
+    this.#life.check()
     const client = await this.#connect()
     let broken = false
     const breaks = (): void => {
       broken = true
     }
     client.on('error', breaks)
-    const abort = (): void => destroyStream(client)
+    const abort = (): void => destroySocket(client)
     signal?.addEventListener('abort', abort)
     const answered = <T>(running: Promise<T>): Promise<T> =>
       within(running, timeoutMs, () => {
@@ -207,13 +194,18 @@ export class QueueClient {
       return { rows: (result.rows ?? []) as QueueRow[], changed: result.rowCount ?? 0 }
     } catch (error) {
       if (connectionLost(error)) broken = true
-      throw this.#closed || signal?.aborted === true ? queueClosed() : this.#explained(error)
+      throw this.#life.isOver || signal?.aborted === true ? queueClosed() : this.#explained(error)
     } finally {
       signal?.removeEventListener('abort', abort)
       client.off('error', breaks)
-      client.release(broken)
-      if (broken) destroyStream(client)
+      this.#release(client, broken)
     }
+  }
+
+  #release(client: PoolClient, isBroken: boolean): void {
+    client.release(isBroken)
+    // A pool that ends would wait until the server has closed it.
+    if (isBroken || this.#life.isOver) destroySocket(client)
   }
 
   async #connect(): Promise<PoolClient> {
@@ -225,9 +217,10 @@ export class QueueClient {
       })
     }
     try {
-      return await (await this.#pool).connect()
+      // A pool that ends serves nobody who waits for it, and does not tell them.
+      return await this.#life.during((await this.#pool).connect(), (unwanted) => this.#release(unwanted, false))
     } catch (error) {
-      throw this.#closed ? queueClosed() : postgresError(name, error, 'connect')
+      throw this.#life.isOver ? queueClosed() : postgresError(name, error, 'connect')
     }
   }
 
@@ -236,6 +229,8 @@ export class QueueClient {
     const pool = new Pool({ ...this.#config('calls'), max: this.#options.connectionsMax, allowExitOnIdle: true, idleTimeoutMillis: 60_000 })
     // A connection that breaks while it idles is gone from the pool; the next call opens another.
     pool.on('error', () => {})
+    pool.on('connect', (client) => this.#clients.add(client))
+    pool.on('remove', (client) => this.#clients.delete(client))
     hearClients(pool)
     return pool
   }
@@ -249,80 +244,6 @@ export class QueueClient {
       statement_timeout: timeoutMs,
       keepAlive: true,
     }
-  }
-
-  #listen(): Promise<void> {
-    if (this.#listening === null) {
-      const listening = this.#openSession()
-      this.#listening = listening
-      listening.catch(() => {
-        if (this.#listening === listening) this.#listening = null
-      })
-    }
-    return this.#listening
-  }
-
-  async #openSession(): Promise<void> {
-    const { Client } = await driver()
-    if (this.#closed) throw queueClosed()
-    const session = new Client(this.#config('listen'))
-    let over = false
-    const lose = (): void => {
-      if (over) return
-      over = true
-      destroy(session)
-      if (this.#session === session) this.#lost()
-    }
-    session.on('error', lose)
-    session.on('end', lose)
-    session.on('notification', ({ payload = '' }) => this.#hear(payload))
-    try {
-      await session.connect()
-      await session.query(`listen ${queueChannel}`)
-    } catch (error) {
-      over = true
-      destroy(session)
-      throw this.#explained(error)
-    }
-    if (over || this.#closed) {
-      destroy(session)
-      throw queueClosed()
-    }
-    this.#session = session
-  }
-
-  #lost(): void {
-    this.#session = null
-    this.#listening = null
-    if (this.#closed) return
-    this.#wakeAll()
-    const again = (attempt: number): void => {
-      if (this.#closed || this.#waiting.size === 0) return
-      this.#retry = setTimeout(
-        () => {
-          this.#listen().then(
-            () => this.#wakeAll(),
-            () => again(attempt + 1),
-          )
-        },
-        backoffMs(attempt, reconnectBaseMs, reconnectMaxMs),
-      )
-      this.#retry.unref()
-    }
-    again(0)
-  }
-
-  #hear(payload: string): void {
-    if (payload.endsWith(' *')) {
-      const topic = payload.slice(0, -1)
-      for (const [place, waiting] of this.#waiting) if (place.startsWith(topic)) for (const wake of waiting) wake()
-      return
-    }
-    for (const wake of this.#waiting.get(payload) ?? []) wake()
-  }
-
-  #wakeAll(): void {
-    for (const waiting of this.#waiting.values()) for (const wake of waiting) wake()
   }
 
   #explained(error: unknown): HeadraceError {
@@ -354,25 +275,3 @@ export class QueueClient {
 }
 
 export const queueClosed = (): HeadraceError => new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')
-
-function destroy(session: Client | null): void {
-  if (session === null) return
-  session.on('error', () => {})
-  session.end().catch(() => {})
-  destroyStream(session)
-}
-
-/** The client would wait for answers that are under way. */
-function destroyStream(client: object): void {
-  ;(client as { readonly connection?: { readonly stream?: { destroy(): void } } }).connection?.stream?.destroy()
-}
-
-/** The client library, which is the user's to install. */
-async function driver(): Promise<typeof import('pg')> {
-  try {
-    const module = (await import('pg')) as typeof import('pg') & { readonly default?: typeof import('pg') }
-    return module.default ?? module
-  } catch (error) {
-    throw new HeadraceError('engine-refused', 'The package pg is missing: npm install pg', { cause: error })
-  }
-}

@@ -10,6 +10,9 @@
  */
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { Wakeup } from '../../std/wakeup.ts'
+import { aborted, unless } from '../../std/within.ts'
 import {
   type DeathReason,
   type LeaseOptions,
@@ -39,9 +42,9 @@ export class PostgresLease implements QueueLease {
   readonly partition: number
   readonly epoch: number
   readonly #client: QueueClient
-  readonly #name: string
   readonly #topic: number
   readonly #ttlMs: number
+  readonly #life: Lifetime
   readonly #lost = new AbortController()
   /** The last position that was taken; always 0 without keys. */
   #taken = 0
@@ -49,7 +52,6 @@ export class PostgresLease implements QueueLease {
   #turns = 0
   /** The last take of messages without a key has not answered: what it gave, nobody knows. */
   #unheard = false
-  #over = false
 
   constructor(
     client: QueueClient,
@@ -61,9 +63,9 @@ export class PostgresLease implements QueueLease {
     this.partition = partition
     this.epoch = epoch
     this.#client = client
-    this.#name = topic.name
     this.#topic = topic.n
     this.#ttlMs = ttlMs
+    this.#life = new Lifetime(() => queueLeaseLost(topic.name, group, partition))
   }
 
   get lost(): AbortSignal {
@@ -73,17 +75,15 @@ export class PostgresLease implements QueueLease {
   async take({ messagesMax, bytesMax, waitMs, signal }: TakeOptions): Promise<QueueMessage[]> {
     checkWhole('messagesMax', messagesMax, 1, 1_000_000)
     const deadline = performance.now() + waitMs
-    let wake = (): void => {}
-    const stop = (): void => wake()
+    const wakeup = new Wakeup()
+    const wake = (): void => wakeup.wake()
     // Listening comes first: whoever appends after a look that found nothing is heard.
-    const unwatch = await this.#client.watch(`${this.#topic} ${this.partition}`, () => wake())
-    signal?.addEventListener('abort', stop)
+    const unwatch = await unless(this.#client.watch(`${this.#topic} ${this.partition}`, wake), signal, undefined, (unwanted) => unwanted())
+    if (unwatch === aborted) return []
+    const forget = this.#life.atClose(wake)
     try {
       for (;;) {
         if (signal?.aborted === true) return []
-        const woken = new Promise<void>((resolve) => {
-          wake = resolve
-        })
         const isShared = this.partition === sharedPartition
         const places = isShared ? takeOrder(this.#turns) : [this.partition]
         if (this.#unheard) {
@@ -102,9 +102,7 @@ export class PostgresLease implements QueueLease {
         const leftMs = deadline - performance.now()
         if (leftMs <= 0 || this.#client.closed) return []
         const dueMs = Number(rows[0]?.['due_ms'] ?? Number.POSITIVE_INFINITY)
-        const timer = setTimeout(wake, Math.max(0, Math.min(leftMs, dueMs, trustMs)))
-        await woken
-        clearTimeout(timer)
+        await wakeup.wait({ ms: Math.max(0, Math.min(leftMs, dueMs, trustMs)), signal })
         if (this.#client.closed) return []
       }
     } catch (error) {
@@ -112,7 +110,7 @@ export class PostgresLease implements QueueLease {
       if (signal?.aborted === true && HeadraceError.is(error) && error.retryable && error.code !== 'lease-lost') return []
       throw error
     } finally {
-      signal?.removeEventListener('abort', stop)
+      forget()
       unwatch()
     }
   }
@@ -150,16 +148,16 @@ export class PostgresLease implements QueueLease {
   }
 
   async extend(): Promise<boolean> {
-    if (this.#over) return false
+    if (this.#life.isOver) return false
     const [row] = await this.#call('extend', this.partition, this.#ttlMs)
-    if (row?.['stays'] !== true) this.#end()
-    return !this.#over
+    if (row?.['stays'] !== true) this.#lose()
+    return !this.#life.isOver
   }
 
   async release(): Promise<void> {
-    if (this.#over) return
+    if (this.#life.isOver) return
     await this.#call('release', this.partition)
-    this.#over = true
+    this.#life.end()
   }
 
   /** Calls a function of the database for this lease. */
@@ -168,21 +166,23 @@ export class PostgresLease implements QueueLease {
     where: number | readonly number[],
     ...values: readonly unknown[]
   ): Promise<readonly QueueRow[]> {
-    const lost = queueLeaseLost(this.#name, this.group, this.partition)
-    if (this.#over) throw lost
+    this.#life.check()
     try {
       const given = [this.#topic, where, this.group, this.epoch, ...values]
       const { rows } = await this.#client.query(this.#client.calls[name], given, done.has(name) ? this.#client.calls.written : undefined)
       return rows
     } catch (error) {
-      if (!HeadraceError.is(error) || error.code !== 'lease-lost') throw error
-      this.#end()
-      throw lost
+      if (HeadraceError.is(error) && error.code === 'lease-lost') {
+        this.#lose()
+        this.#life.check()
+      }
+      throw error
     }
   }
 
-  #end(): void {
-    this.#over = true
+  /** A lease that is released is over, too, but not lost. */
+  #lose(): void {
+    this.#life.end()
     this.#lost.abort()
   }
 }

@@ -1,0 +1,92 @@
+/** The connections of a queue on PostgreSQL, when they fall silent or end at the worst moment. */
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { deferred } from '../../std/deferred.ts'
+import { insist, isPassing } from '../../std/insist.ts'
+import { late, within } from '../../std/within.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import type { QueueLease } from '../contract.ts'
+import { meddled } from '../processes/meddler.ts'
+import { type PostgresQueueOptions, postgresQueue } from './engine.ts'
+
+const missing = serverMissing('postgres')
+/** Far below the time limit that must not be waited for. */
+const patienceMs = 20_000
+const never = new Promise<never>(() => {})
+const patiently = <T>(call: () => Promise<T>): Promise<T> => insist(call, { passes: isPassing, signal: undefined, baseMs: 10, maxMs: 100 })
+const take = (lease: QueueLease, signal = new AbortController().signal) =>
+  lease.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 0, signal })
+
+describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+  let url: string
+  let topics = 0
+  beforeAll(async () => {
+    url = await newDatabase('postgres')
+    const engine = postgresQueue({ url, timeoutMs: 60_000 })
+    await engine.topics()
+    await engine.close()
+  })
+
+  async function leased(options: PostgresQueueOptions) {
+    const engine = postgresQueue({ timeoutMs: 600_000, ...options })
+    onTestFinished(async () => {
+      await within(engine.close(), patienceMs)
+    })
+    const name = `t${topics++}`
+    const topic = await patiently(() => engine.declare({ name, partitions: 1, groups: ['g'], messagesMax: 10 }))
+    const lease = (await patiently(() => topic.lease({ group: 'g', partition: -1, ttlMs: 60_000 }))) as QueueLease
+    return { engine, topic, lease }
+  }
+
+  it('opens another session when one falls silent at LISTEN', async () => {
+    let listens = 0
+    const through = await meddled(url, (piece) => (piece.includes('listen headrace_queue') && listens++ === 0 ? never : piece))
+    const { lease } = await leased({ url: through, timeoutMs: 500 })
+    expect(
+      await within(
+        patiently(() => take(lease)),
+        patienceMs,
+      ),
+    ).toEqual([])
+    expect(listens).toBeGreaterThan(1)
+  })
+
+  it('ends a take by its signal while the session is silent', async () => {
+    const caller = new AbortController()
+    const through = await meddled(url, (piece) => {
+      if (!piece.includes('listen headrace_queue')) return piece
+      caller.abort()
+      return never
+    })
+    const { lease } = await leased({ url: through })
+    expect(await within(take(lease, caller.signal), patienceMs)).toEqual([])
+  })
+
+  it('does not call the queue closed when the server ends the session with its answer to LISTEN', async () => {
+    const fields = Buffer.from('SFATAL\0C57P01\0Mterminating connection due to administrator command\0\0')
+    const fatal = Buffer.concat([Buffer.from([0x45, 0, 0, 0, fields.length + 4]), fields])
+    const through = await meddled(url, (piece) => (piece.includes('LISTEN\0') ? Buffer.concat([piece, fatal]) : piece))
+    const { lease } = await leased({ url: through })
+    await expect(take(lease)).rejects.toMatchObject({ code: 'engine-unavailable' })
+  })
+
+  it('refuses who waits for a connection at close(), and closes when the statements are answered, though the server never hangs up', async () => {
+    const answer = deferred<void>()
+    let asked = 0
+    const slow = (piece: Buffer): Buffer | Promise<Buffer> => {
+      if (!piece.includes('select paused')) return piece
+      asked += 1
+      return answer.promise.then(() => piece)
+    }
+    const { engine, topic } = await leased({ url: await meddled(url, slow, { keepsOpen: true }), connectionsMax: 2 })
+    const running = [topic.isPaused('g'), topic.isPaused('g')]
+    const waiting = topic.isPaused('g').catch((error: unknown) => error)
+    await expect.poll(() => asked).toBe(2)
+    const closed = engine.close()
+    const refused = await within(waiting, patienceMs)
+    const second = await within(engine.close(), 1)
+    answer.resolve()
+    expect(await Promise.all(running)).toEqual([false, false])
+    expect([refused, second, await within(closed, patienceMs)]).toMatchObject([{ code: 'queue-closed' }, late, undefined])
+  })
+})

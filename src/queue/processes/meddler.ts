@@ -1,0 +1,36 @@
+/** A TCP proxy for tests that reads along: it delays, changes or cuts at a certain word of a protocol. */
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { onTestFinished } from 'vitest'
+
+/** What is passed on for a piece; null cuts its connection. Later pieces of that way wait for it. `up` is towards the server. */
+export type Meddle = (piece: Buffer, way: 'up' | 'down') => Buffer | null | Promise<Buffer>
+
+/** The url that leads to the server through `meddle`, until the test ends. `keepsOpen`: a client that says goodbye hears none. */
+export async function meddled(url: string, meddle: Meddle, { keepsOpen = false } = {}): Promise<string> {
+  const target = new URL(url)
+  const port = Number(target.port)
+  const sockets = new Set<Socket>()
+  const pass = (from: Socket, to: Socket, way: 'up' | 'down'): void => {
+    let line: Promise<unknown> = Promise.resolve()
+    sockets.add(from.setNoDelay(true).on('error', () => {}))
+    from.on('data', (piece: Buffer) => {
+      line = line.then(() => meddle(piece, way)).then((passed) => (passed === null ? [from.destroy(), to.destroy()] : to.write(passed)))
+    })
+    from.on('close', () => {
+      if (!keepsOpen) line = line.then(() => to.end())
+    })
+  }
+  const proxy = createServer({ allowHalfOpen: keepsOpen }, (client) => {
+    const server = connect(port, '127.0.0.1')
+    pass(client, server, 'up')
+    pass(server, client, 'down')
+  })
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => {
+    proxy.close()
+    for (const socket of sockets) socket.destroy()
+  })
+  target.port = String((proxy.address() as AddressInfo).port)
+  return target.href
+}
