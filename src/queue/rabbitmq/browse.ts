@@ -14,8 +14,12 @@
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { pause } from '../../std/backoff.ts'
+import { deferred } from '../../std/deferred.ts'
+import type { Mutex } from '../../std/mutex.ts'
+import { within } from '../../std/within.ts'
 import { acknowledge, answered, settled, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
+import { channelError } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 
 /** Messages that one look sees at most. */
@@ -42,6 +46,16 @@ export async function stateOf(channel: Channel, options: KnownOptions, queue: st
   return { ready: messageCount, consumers: consumerCount }
 }
 
+/** Looks of one process take turns: one that came while another holds the messages would find none. */
+export async function inTurn<T>(turn: Mutex, look: () => Promise<T>): Promise<T> {
+  await turn.acquire()
+  try {
+    return await look()
+  } finally {
+    turn.release()
+  }
+}
+
 /**
  * Runs `look` on the first `limit` messages. Resolves when those that it did not
  * forget are back. `held` is how many the consumers of the queue hold.
@@ -64,7 +78,11 @@ export async function browse<T>(
       if (gone.length === 0) return
       const chosen = new Set(gone)
       const firstLeft = messages.find((raw) => !chosen.has(raw))?.fields.deliveryTag
-      acknowledge(channel, gone, firstLeft ?? Number.POSITIVE_INFINITY)
+      try {
+        acknowledge(channel, gone, firstLeft ?? Number.POSITIVE_INFINITY)
+      } catch (error) {
+        throw channelError(options.target, `acknowledging in '${queue}'`, error)
+      }
       left -= gone.length
       await settled(channel, options, queue)
     })
@@ -86,17 +104,19 @@ async function areBack(channel: Channel, options: KnownOptions, queue: string, c
 async function first(channel: Channel, options: KnownOptions, queue: string, count: number, held: number): Promise<ConsumeMessage[]> {
   const messages: ConsumeMessage[] = []
   await answered(options, `looking at queue '${queue}'`, channel.prefetch(held))
-  let more = (): void => {}
+  let more = deferred<void>()
+  channel.on('close', () => more.resolve())
   const deliver = (raw: ConsumeMessage | null): void => {
     if (raw !== null && messages.length < count) messages.push(raw)
-    more()
+    more.resolve()
   }
   await answered(options, `looking at queue '${queue}'`, channel.consume(queue, deliver))
   for (let seen = -1; seen < messages.length && messages.length < count; ) {
     seen = messages.length
-    const quiet = new AbortController()
-    more = () => quiet.abort()
-    await pause(quietMs, quiet.signal)
+    more = deferred()
+    await within(more.promise, quietMs)
+    // A broker that is silent or gone must not pass for a queue that has no more.
+    if (messages.length === seen) await stateOf(channel, options, queue)
   }
   return messages
 }

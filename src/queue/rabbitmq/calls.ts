@@ -4,7 +4,7 @@
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
-import { within } from '../../std/within.ts'
+import { type GiveBack, within } from '../../std/within.ts'
 import type { RabbitConnection } from './connection.ts'
 import { channelError } from './errors.ts'
 import type { KnownOptions } from './options.ts'
@@ -51,12 +51,13 @@ export async function settled(channel: Channel, options: KnownOptions, queue: st
 }
 
 /** Bounds and translates an answer of the broker. `what` names the call: 'declaring queue x'. */
-export async function answered<T>(options: KnownOptions, what: string, work: Promise<T>): Promise<T> {
+export async function answered<T>(options: KnownOptions, what: string, work: Promise<T>, giveBack?: GiveBack<T>): Promise<T> {
   const { target, timeoutMs } = options
+  const whenLate = (): never => {
+    throw new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer ${what} within ${timeoutMs} ms.`)
+  }
   try {
-    return await within(work, timeoutMs, () => {
-      throw new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer ${what} within ${timeoutMs} ms.`)
-    })
+    return await within(work, timeoutMs, whenLate, giveBack)
   } catch (error) {
     throw channelError(target, what, error)
   }
@@ -65,18 +66,18 @@ export async function answered<T>(options: KnownOptions, what: string, work: Pro
 /** Opens a channel. What goes wrong on it is told by its calls and its 'close' event. */
 export async function openChannel(connection: RabbitConnection, options: KnownOptions): Promise<Channel> {
   const model = await connection.acquire(options.timeoutMs)
-  const channel = await answered(options, 'opening a channel', model.createChannel())
-  channel.on('error', () => {})
-  return channel
+  const opening = model.createChannel().then((channel) => channel.on('error', () => {}))
+  return answered(options, 'opening a channel', opening, (unwanted) => closeChannel(options, unwanted))
 }
 
-/** Closes a channel, unless it is closed; what it holds unacknowledged goes back to its queues, in order. */
+/** Closes a channel, unless it is closed; what it holds unacknowledged goes back to its queues, in order. Never rejects. */
 export async function closeChannel(options: KnownOptions, channel: Channel): Promise<void> {
-  try {
-    await answered(options, 'closing a channel', channel.close())
-  } catch {
-    // It was closed already, or the connection is gone with it.
-  }
+  const closed = new Promise((resolve) => {
+    // When the connection is lost meanwhile, the client never answers the call.
+    channel.once('close', resolve)
+    channel.close().catch(resolve)
+  })
+  await within(closed, options.timeoutMs)
 }
 
 export async function withChannel<T>(

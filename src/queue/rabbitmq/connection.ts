@@ -9,7 +9,8 @@
  * - A refusal (password, virtual host, rights) ends the waiting at once: trying
  *   again would change nothing, and locks accounts.
  * - Nobody waits longer than asked for.
- * - When it is lost its socket is destroyed: a peer that is silent keeps nothing alive.
+ * - When it is lost or closed its socket is destroyed, also one that still connects: a
+ *   peer that is silent keeps nothing alive, and calls on its channels end at once.
  */
 import { EventEmitter } from 'node:events'
 import type { Socket } from 'node:net'
@@ -18,7 +19,10 @@ import { tell } from '../../std/diagnostics.ts'
 import { type HeadraceError, isTlsFailure } from '../../std/errors.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
+import { within } from '../../std/within.ts'
 import { connectError, queueClosed } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 
@@ -39,9 +43,11 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   readonly #options: KnownOptions
   readonly #role: string
   readonly #waiting = new Set<Deferred<ChannelModel>>()
-  readonly #stop = new AbortController()
+  readonly #life = new Lifetime(queueClosed)
+  /** Of the newest socket, from before it connects. */
+  #socketLife = new Lifetime()
   #model: ChannelModel | null = null
-  #connecting: Promise<void> | null = null
+  #isConnecting = false
   #failures = 0
   #upSince = 0
   #opened = 0
@@ -60,7 +66,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   }
 
   get isClosed(): boolean {
-    return this.#stop.signal.aborted
+    return this.#life.isOver
   }
 
   /** Why the broker takes no messages from us; null while it does. */
@@ -79,67 +85,62 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
 
   /** The open connection. Rejects after `timeoutMs`, or at once when the broker refuses us. */
   async acquire(timeoutMs: number): Promise<ChannelModel> {
-    if (this.isClosed) throw queueClosed()
+    this.#life.check()
     if (this.#model !== null) return this.#model
     const waiter = deferred<ChannelModel>()
     this.#waiting.add(waiter)
-    const timer = setTimeout(
-      () => waiter.reject(this.#lastError ?? connectError(this.#options.target, new Error('connect ETIMEDOUT'))),
-      timeoutMs,
-    )
-    this.#connecting ??= this.#connect()
+    if (!this.#isConnecting) detach(this.#connect())
     try {
-      return await waiter.promise
+      return await within(this.#life.during(waiter.promise), timeoutMs, () => {
+        throw this.#lastError ?? connectError(this.#options.target, new Error('connect ETIMEDOUT'))
+      })
     } finally {
-      clearTimeout(timer)
       this.#waiting.delete(waiter)
     }
   }
 
-  async close(): Promise<void> {
-    if (this.isClosed) return
-    this.#stop.abort()
-    for (const waiter of this.#waiting) waiter.reject(queueClosed())
-    const model = this.#model
-    if (model === null) return
-    const late = new AbortController()
-    await Promise.race([model.close().catch(() => {}), pause(closeTimeoutMs, late.signal)])
-    late.abort()
-    this.#lose(model)
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      const model = this.#model
+      if (model !== null) await within(this.#socketLife.during(model.close()), closeTimeoutMs).catch(() => {})
+      this.#socketLife.end()
+    })
   }
 
   async #connect(): Promise<void> {
+    this.#isConnecting = true
     while (this.#waiting.size > 0 && !this.isClosed) {
-      if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reconnectBaseMs, reconnectMaxMs), this.#stop.signal)
+      if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reconnectBaseMs, reconnectMaxMs), this.#life.signal)
       if (this.#waiting.size === 0 || this.isClosed) break
+      const socketLife = new Lifetime()
+      this.#socketLife = socketLife
       try {
-        const model = await this.#open()
-        if (this.isClosed) {
-          destroy(model)
-          break
-        }
-        this.#take(model)
+        const model = await this.#open(socketLife.signal)
+        this.#take(model, socketLife)
         for (const waiter of this.#waiting) waiter.resolve(model)
-        break
+        this.#waiting.clear()
       } catch (error) {
-        this.#failures += 1
-        const why = connectError(this.#options.target, error)
-        this.#lastError = why
-        // TLS that has never worked is a wrong setting; later it is a certificate that will be renewed.
-        const isFinal = !why.retryable || (isTlsFailure(why) && this.#opened === 0)
-        if (isFinal) for (const waiter of this.#waiting) waiter.reject(why)
-        // Those that were just refused leave in a moment: let them.
-        await Promise.resolve()
-        if (isFinal) break
+        socketLife.end()
+        if (!this.isClosed) this.#failed(connectError(this.#options.target, error))
       }
     }
-    this.#connecting = null
-    // Somebody may have come while the last one was turned away.
-    if (this.#waiting.size > 0 && this.#model === null && !this.isClosed && this.#lastError?.retryable !== false)
-      this.#connecting = this.#connect()
+    this.#isConnecting = false
   }
 
-  #open(): Promise<ChannelModel> {
+  #failed(why: HeadraceError): void {
+    this.#failures += 1
+    this.#lastError = why
+    // TLS that has never worked is a wrong setting; later it is a certificate that will be renewed.
+    if (why.retryable && !(isTlsFailure(why) && this.#opened === 0)) return
+    for (const waiter of this.#waiting) waiter.reject(why)
+    this.#waiting.clear()
+  }
+
+  /**
+   * `signal` destroys the socket, with an error, by which the client ends its channels and
+   * its heartbeats. By itself it only ends a socket, which a silent peer keeps half open for minutes.
+   */
+  #open(signal: AbortSignal): Promise<ChannelModel> {
     const { target, tls, connectTimeoutMs, heartbeatSeconds } = this.#options
     const { protocol, hostname, port, username, password, vhost } = target
     return connect(
@@ -148,6 +149,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
       {
         ...target.tlsOptions(),
         ...tls,
+        signal,
         noDelay: true,
         timeout: connectTimeoutMs,
         clientProperties: { connection_name: `headrace ${this.#role} (${process.pid})` },
@@ -155,16 +157,19 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     )
   }
 
-  #take(model: ChannelModel): void {
+  #take(model: ChannelModel, socketLife: Lifetime): void {
+    model.on('error', (error) => {
+      if (!socketLife.isOver) this.#lastError = connectError(this.#options.target, error)
+    })
+    const { stream } = model.connection as { readonly stream?: Socket }
+    // Its end may have come in one piece with its beginning, before anybody listened.
+    if (stream?.writable === false) throw new Error('it has closed the connection')
+    if (stream !== undefined) writeTogether(stream)
     this.#model = model
     this.#upSince = performance.now()
     this.#opened += 1
     this.#lastError = null
-    const { stream } = partsOf(model)
-    if (stream !== undefined) writeTogether(stream)
-    model.on('error', (error) => {
-      this.#lastError = connectError(this.#options.target, error)
-    })
+    socketLife.atClose(() => this.#lose())
     model.on('close', (error) => {
       if (error !== undefined && !this.isClosed) {
         this.#lastError = connectError(this.#options.target, error)
@@ -172,7 +177,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
           `The ${this.#role} connection to RabbitMQ at ${this.#options.target.address} was lost: ${this.#options.target.clean(errorMessage(error))}`,
         )
       }
-      this.#lose(model)
+      socketLife.end()
     })
     model.on('blocked', (reason) => {
       this.#blocked = this.#options.target.clean(reason)
@@ -187,9 +192,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     })
   }
 
-  #lose(model: ChannelModel): void {
-    destroy(model)
-    if (this.#model !== model) return
+  #lose(): void {
     this.#model = null
     this.#blocked = null
     this.#failures = performance.now() - this.#upSince < stableMs ? this.#failures + 1 : 0
@@ -199,21 +202,6 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #notice(message: string): void {
     tell('headrace:notice', () => ({ app: 'rabbitmq', level: 'warn', message }))
   }
-}
-
-/**
- * The client only ends its socket, which a silent peer keeps half open for
- * minutes. It also goes on waiting for heartbeats, and tells that none came by an
- * error, which ends the process when nobody listens.
- */
-function destroy(model: ChannelModel): void {
-  const { stream, heartbeater } = partsOf(model)
-  heartbeater?.clear()
-  stream?.destroy()
-}
-
-function partsOf(model: ChannelModel): { readonly stream?: Socket; readonly heartbeater?: { clear(): void } | null } {
-  return model.connection as unknown as ReturnType<typeof partsOf>
 }
 
 /**

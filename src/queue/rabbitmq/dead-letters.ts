@@ -10,7 +10,7 @@ import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, reasonCharactersMax } from '../contract.ts'
 import { Mutex } from '../../std/mutex.ts'
 import type { Partitioning } from '../partition.ts'
-import { browse, browseMax, type Forget, heldMax, stateOf } from './browse.ts'
+import { browse, browseMax, type Forget, heldMax, inTurn, stateOf } from './browse.ts'
 import { withChannel } from './calls.ts'
 import type { Outgoing } from './publisher.ts'
 import type { TokenHost } from './token.ts'
@@ -102,7 +102,7 @@ export class DeadLetters {
   async counts(): Promise<Map<number, number>> {
     const { consuming, options } = this.#host
     const counts = new Map<number, number>()
-    const { ready } = await withChannel(consuming, options, (channel) => stateOf(channel, options, this.#queue))
+    const { ready } = await inTurn(this.#turn, () => withChannel(consuming, options, (channel) => stateOf(channel, options, this.#queue)))
     if (ready === 0) return counts
     // A look carries every letter over: who counts again and again, as metrics do, is answered from the last one.
     const last = this.#counted
@@ -143,19 +143,14 @@ export class DeadLetters {
     })
   }
 
-  async #look<T>(limit: number, run: (letters: readonly Letter[], forget: Forget) => Promise<T>): Promise<T> {
+  #look<T>(limit: number, run: (letters: readonly Letter[], forget: Forget) => Promise<T>): Promise<T> {
     const { consuming, options } = this.#host
-    await this.#turn.acquire()
-    try {
-      const look = (messages: readonly ConsumeMessage[], forget: Forget): Promise<T> =>
-        run(this.#letters(messages), (gone) => {
-          this.#counted = null
-          return forget(gone)
-        })
-      return await browse(consuming, options, this.#queue, limit, look, heldMax)
-    } finally {
-      this.#turn.release()
-    }
+    const look = (messages: readonly ConsumeMessage[], forget: Forget): Promise<T> =>
+      run(this.#letters(messages), (gone) => {
+        this.#counted = null
+        return forget(gone)
+      })
+    return inTurn(this.#turn, () => browse(consuming, options, this.#queue, limit, look, heldMax))
   }
 
   /** A name is for one letter, whatever was dropped before. Copies are numbered. */

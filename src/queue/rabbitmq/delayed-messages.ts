@@ -1,7 +1,8 @@
 /** The delayed messages of a topic, for operators: they are looked at, moved and cancelled in the queues where they wait. */
 import type { Channel, ConsumeMessage } from 'amqplib'
+import { Mutex } from '../../std/mutex.ts'
 import type { QueueMessage } from '../contract.ts'
-import { browse, browseMax, type Forget, heldMax, stateOf } from './browse.ts'
+import { browse, browseMax, type Forget, heldMax, inTurn, stateOf } from './browse.ts'
 import { withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
 import { intakeName, intakePrefetch, queuePrefix, waitName, waitSteps } from './topology.ts'
@@ -12,15 +13,18 @@ type Look = (messages: readonly ConsumeMessage[], forget: Forget) => Promise<voi
 
 export class DelayedMessages {
   readonly #host: DeadLettersHost
+  readonly #turn = new Mutex()
 
   constructor(host: DeadLettersHost) {
     this.#host = host
   }
 
-  async count(channel: Channel): Promise<number> {
-    let count = 0
-    for (const ms of waitSteps) count += (await stateOf(channel, this.#host.options, waitName(this.#host.name, ms))).ready
-    return count
+  count(channel: Channel): Promise<number> {
+    return inTurn(this.#turn, async () => {
+      let count = 0
+      for (const ms of waitSteps) count += (await stateOf(channel, this.#host.options, waitName(this.#host.name, ms))).ready
+      return count
+    })
   }
 
   async list(group: string, limit: number): Promise<QueueMessage[]> {
@@ -34,8 +38,10 @@ export class DelayedMessages {
         found.push({ ...message, availableAt: Math.floor(dueOf(raw)) })
       }
     }
-    await this.#lookAtWaits(list)
-    await this.#lookAtIntake(intakePrefetch, list)
+    await inTurn(this.#turn, async () => {
+      await this.#lookAtWaits(list)
+      await this.#lookAtIntake(intakePrefetch, list)
+    })
     return found.sort((a, b) => (a.availableAt ?? 0) - (b.availableAt ?? 0)).slice(0, limit)
   }
 
@@ -63,11 +69,13 @@ export class DelayedMessages {
       gone.push(...chosen)
       for (const raw of chosen) missing.delete(idOf(raw) ?? '')
     }
-    await this.#lookAtWaits(take)
-    // Also when all are found: what was published twice under its id is there twice.
-    await this.#lookAtIntake(intakePrefetch, take)
-    // One that is missed would come: that is worse than an order that turns.
-    if (missing.size > 0) await this.#lookAtIntake(heldMax, take)
+    await inTurn(this.#turn, async () => {
+      await this.#lookAtWaits(take)
+      // Also when all are found: what was published twice under its id is there twice.
+      await this.#lookAtIntake(intakePrefetch, take)
+      // One that is missed would come: that is worse than an order that turns.
+      if (missing.size > 0) await this.#lookAtIntake(heldMax, take)
+    })
     return gone
   }
 

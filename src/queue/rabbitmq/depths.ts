@@ -25,7 +25,9 @@ export class Depths {
   readonly #topic: string
   readonly #groups: () => Iterable<string>
   readonly #depths = new Map<number, Depth>()
-  #asking: Promise<void> | null = null
+  /** The question that has not begun yet; and the end of the last one, whatever became of it. */
+  #next: Promise<void> | null = null
+  #last: Promise<void> = Promise.resolve()
   #wanted = new Set<number>()
 
   constructor(host: TokenHost, topic: string, groups: () => Iterable<string>) {
@@ -59,18 +61,18 @@ export class Depths {
     return room
   }
 
-  /** One question at a time: what is asked meanwhile goes with the next. */
-  async #ask(partitions: Iterable<number>): Promise<void> {
+  /** One question at a time: what is asked meanwhile goes with the next, and is answered by that one alone. */
+  #ask(partitions: Iterable<number>): Promise<void> {
     for (const partition of partitions) this.#wanted.add(partition)
-    while (this.#wanted.size > 0) {
-      this.#asking ??= this.#askAll().finally(() => {
-        this.#asking = null
-      })
-      await this.#asking
+    if (this.#next === null) {
+      this.#next = this.#last.then(() => this.#askAll())
+      this.#last = this.#next.catch(() => {})
     }
+    return this.#next
   }
 
   async #askAll(): Promise<void> {
+    this.#next = null
     const wanted = [...this.#wanted]
     this.#wanted = new Set()
     const { consuming, options } = this.#host

@@ -19,6 +19,7 @@ import {
   type TopicOptions,
   topicUnknown,
 } from '../contract.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
 import { withChannel } from './calls.ts'
 import { RabbitConnection } from './connection.ts'
@@ -77,7 +78,7 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
   readonly publisher: Publisher
   readonly #publishing: RabbitConnection
   readonly #topics = new Map<string, RabbitTopic>()
-  #closing: Promise<void> | null = null
+  readonly #life = new Lifetime(queueClosed)
 
   constructor(options: RabbitmqQueueOptions) {
     this.options = knownOptions(options)
@@ -102,22 +103,20 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
 
   async declare(options: TopicOptions): Promise<QueueTopic> {
     checkTopic(options)
-    if (this.#closing !== null) throw queueClosed()
+    this.#life.check()
     const { name, partitions } = options
     const known = this.#topics.get(name)
     if (known !== undefined && known.partitions !== partitions) throw partitionsDiffer(name, known.partitions, partitions)
     const isFirstFormat = known?.isFirstFormat ?? (await hasFirstFormat(this.consuming, this.options, name))
     await withChannel(this.consuming, this.options, (channel) => declareTopic(channel, this.options, options, isFirstFormat))
-    // Another call may have made it meanwhile.
-    const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)
-    this.#topics.set(name, topic)
+    const topic = this.#topic(name, partitions, isFirstFormat)
     topic.know(options)
     return topic
   }
 
   async open(name: string): Promise<QueueTopic> {
     checkQueueName('topic', name)
-    if (this.#closing !== null) throw queueClosed()
+    this.#life.check()
     const topic = this.#topics.get(name)
     if (topic === undefined) throw topicUnknown(name)
     return topic
@@ -125,14 +124,13 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
 
   async find(name: string, groups: readonly string[]): Promise<QueueTopic> {
     checkQueueName('topic', name)
-    if (this.#closing !== null) throw queueClosed()
+    this.#life.check()
     const partitions = await findPartitions(this.consuming, this.options, name, groups)
     const isFirstFormat = await hasFirstFormat(this.consuming, this.options, name)
     // Its groups lack queues, unless a program has declared them since.
     if (isFirstFormat)
       await withChannel(this.consuming, this.options, (channel) => declareTopic(channel, this.options, { name, partitions, groups }, true))
-    const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)
-    this.#topics.set(name, topic)
+    const topic = this.#topic(name, partitions, isFirstFormat)
     topic.know({ groups })
     return topic
   }
@@ -142,13 +140,20 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close()
-    return this.#closing
+    return this.#life.close(() => this.#close())
   }
 
   /** A logged engine shows where it goes, never how it logs in. */
   [inspect.custom](): string {
     return `RabbitmqQueue(${this.options.target.address})`
+  }
+
+  /** While the broker was asked, another call may have made it, or the engine been closed. */
+  #topic(name: string, partitions: number, isFirstFormat: boolean): RabbitTopic {
+    this.#life.check()
+    const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)
+    this.#topics.set(name, topic)
+    return topic
   }
 
   async #close(): Promise<void> {

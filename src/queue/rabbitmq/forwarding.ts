@@ -8,6 +8,8 @@
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { backoffMs, pause } from '../../std/backoff.ts'
+import { detach } from '../../std/detach.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
 import type { Outgoing, Publisher } from './publisher.ts'
 
 /** Messages that go to one queue at once. */
@@ -25,19 +27,14 @@ interface Forwarded {
 export class Forwarding {
   readonly #publisher: Publisher
   readonly #channel: Channel
-  readonly #stop: AbortSignal
+  readonly #life: Lifetime
   readonly #lines = new Map<string, Forwarded[]>()
-  readonly #running = new Set<Promise<void>>()
-  #isOpen = true
 
-  /** `channel` is where the messages came from. After `stop` nothing more is sent. */
-  constructor(publisher: Publisher, channel: Channel, stop: AbortSignal) {
+  /** `channel` is where the messages came from. When `life` is over nothing more is sent; it keeps what is on its way. */
+  constructor(publisher: Publisher, channel: Channel, life: Lifetime) {
     this.#publisher = publisher
     this.#channel = channel
-    this.#stop = stop
-    channel.on('close', () => {
-      this.#isOpen = false
-    })
+    this.#life = life
   }
 
   add(message: Forwarded): void {
@@ -50,19 +47,13 @@ export class Forwarding {
     }
     const begun = [message]
     this.#lines.set(place, begun)
-    const run = this.#run(place, begun).finally(() => this.#running.delete(run))
-    this.#running.add(run)
-  }
-
-  /** Resolves when nothing is on its way any more. */
-  async settled(): Promise<void> {
-    await Promise.all(this.#running)
+    detach(this.#life.keep(this.#run(place, begun)))
   }
 
   async #run(place: string, line: Forwarded[]): Promise<void> {
     // What was added in one go leaves together.
     await Promise.resolve()
-    for (let together = togetherMax, failures = 0; line.length > 0 && !this.#stop.aborted; ) {
+    for (let together = togetherMax, failures = 0; line.length > 0 && !this.#life.isOver; ) {
       const sent = line.slice(0, together)
       const left = await this.#send(sent)
       line.splice(0, sent.length, ...left)
@@ -73,7 +64,7 @@ export class Forwarding {
       }
       // A full queue has room now and then: a later one must not take it first.
       together = 1
-      await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), this.#stop)
+      await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), this.#life.signal)
     }
     // In one go with the last look at it: the next message begins another line.
     this.#lines.delete(place)
@@ -89,13 +80,11 @@ export class Forwarding {
     })
   }
 
-  /** Without its channel the broker gives it to the next one. */
   #acknowledge(raw: ConsumeMessage): void {
     try {
-      if (this.#isOpen) this.#channel.ack(raw)
+      this.#channel.ack(raw)
     } catch {
-      // It is closing, and says so in a moment.
-      this.#isOpen = false
+      // Without its channel the broker gives it to the next one.
     }
   }
 }

@@ -8,9 +8,11 @@
  * What cannot be a message is moved as it is, to the partition of its key if it
  * has one: the consumer there buries it with the reason.
  */
-import { setMaxListeners } from 'node:events'
-import type { ConsumeMessage } from 'amqplib'
+import type { Channel, ConsumeMessage } from 'amqplib'
 import { backoffMs, pause } from '../../std/backoff.ts'
+import { deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { partitionName } from '../contract.ts'
 import { answered, closeChannel, openChannel, settled } from './calls.ts'
 import { Forwarding } from './forwarding.ts'
@@ -25,9 +27,8 @@ const retryMaxMs = 5_000
 
 export class Intake {
   readonly #host: LeaseHost
-  readonly #stop = new AbortController()
-  #running: Promise<void> | null = null
-  #isServing = false
+  readonly #life = new Lifetime()
+  #isStarted = false
 
   constructor(host: LeaseHost) {
     this.#host = host
@@ -35,57 +36,59 @@ export class Intake {
 
   /** Goes on until `stop`, over lost connections. */
   start(): void {
-    if (!this.#stop.signal.aborted) this.#running ??= this.#run()
+    if (!this.#isStarted) detach(this.#run())
+    this.#isStarted = true
   }
 
   /** Resolves when what was on its way is where it belongs: else the next process would send it again. */
-  async stop(): Promise<void> {
-    this.#stop.abort()
-    if (this.#isServing) await this.#running
+  stop(): Promise<void> {
+    return this.#life.close()
   }
 
   async #run(): Promise<void> {
-    for (let failures = 0; !this.#stop.signal.aborted; failures++) {
+    const { options, consuming } = this.#host
+    const life = this.#life
+    for (let failures = 0; !life.isOver; failures++) {
       try {
-        await this.#serve()
+        const channel = await life.during(openChannel(consuming, options), (unwanted) => closeChannel(options, unwanted))
+        await life.keep(this.#serve(channel))
         failures = 0
       } catch {
         // The leases tell of a broker that is away; here it is only waited for.
       }
-      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), this.#stop.signal)
+      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), life.signal)
     }
   }
 
-  /** Resolves when its channel is closed, or by `stop`. */
-  async #serve(): Promise<void> {
-    const { options, consuming, publisher, name } = this.#host
-    const channel = await openChannel(consuming, options)
-    const closed = new AbortController()
-    channel.on('close', () => closed.abort())
-    const ended = AbortSignal.any([closed.signal, this.#stop.signal])
-    // Each queue that takes nothing listens.
-    setMaxListeners(0, ended)
-    this.#isServing = true
-    const forwarding = new Forwarding(publisher, channel, ended)
+  /** Ends with its channel or its consumer, or by `stop`. */
+  async #serve(channel: Channel): Promise<void> {
+    const { options, publisher, name } = this.#host
+    const turn = new Lifetime()
+    const ended = deferred<void>()
+    turn.atClose(ended.resolve)
+    channel.on('close', () => turn.end())
+    const forget = this.#life.atClose(() => turn.end())
+    const forwarding = new Forwarding(publisher, channel, turn)
     const forward = (raw: ConsumeMessage): void => forwarding.add({ raw, ...this.#next(raw) })
-    const soon = new DueSoon((due) => due.forEach(forward), ended)
+    const soon = new DueSoon((due) => due.forEach(forward), turn.signal)
     try {
       await answered(options, 'setting the prefetch', channel.prefetch(intakePrefetch))
+      turn.check()
       await answered(
         options,
         `consuming '${intakeName(name)}'`,
         channel.consume(intakeName(name), (raw) => {
-          if (raw === null) closed.abort()
-          else if (!ended.aborted && !soon.keeps(raw)) forward(raw)
+          if (raw === null) turn.end()
+          else if (!turn.isOver && !soon.keeps(raw)) forward(raw)
         }),
       )
-      if (!ended.aborted) await new Promise((resolve) => ended.addEventListener('abort', resolve, { once: true }))
-      await forwarding.settled()
-      if (!closed.signal.aborted) await settled(channel, options, intakeName(name))
+      await ended.promise
+      await turn.settled()
+      if (this.#life.isOver) await settled(channel, options, intakeName(name))
     } finally {
-      closed.abort()
+      forget()
+      turn.end()
       await closeChannel(options, channel)
-      this.#isServing = false
     }
   }
 

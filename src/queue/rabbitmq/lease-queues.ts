@@ -1,5 +1,6 @@
 /** The queues on which leases are asked for (`token.ts`): made when somebody asks for one first. */
 import { HeadraceError } from '../../std/errors.ts'
+import { isPassing } from '../../std/insist.ts'
 import { stateOf } from './browse.ts'
 import { withChannel } from './calls.ts'
 import { LeaseToken, type TokenHost } from './token.ts'
@@ -24,10 +25,9 @@ export class LeaseQueues {
       if (!(await this.#takesMessages(queue))) return null
       this.#ready.add(queue)
     }
-    const { consumers } = await withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
-    if (consumers > 0) return null
     try {
-      return await LeaseToken.claim(this.#host, queue)
+      const { consumers } = await withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
+      return consumers > 0 ? null : await LeaseToken.claim(this.#host, queue)
     } catch (error) {
       // Somebody deleted it: the next call makes it again.
       if (HeadraceError.is(error) && error.code === 'topic-unknown') this.#ready.delete(queue)
@@ -40,11 +40,14 @@ export class LeaseQueues {
    * leader is. Whoever consumes it then loses the connection, with all of its
    * leases (3.10): a message that the queue confirms tells that it is ready.
    */
-  #takesMessages(queue: string): Promise<boolean> {
+  async #takesMessages(queue: string): Promise<boolean> {
     const ready = { exchange: '', routingKey: queue, content: Buffer.alloc(0), properties: { messageId: 'ready' } }
-    return this.#host.publisher.send([ready], readyMs).then(
-      ([answer]) => answer === 'confirmed',
-      () => false,
-    )
+    try {
+      return (await this.#host.publisher.send([ready], readyMs))[0] === 'confirmed'
+    } catch (error) {
+      // A missing right would pass for a lease that somebody else has, for ever.
+      if (isPassing(error)) return false
+      throw error
+    }
   }
 }

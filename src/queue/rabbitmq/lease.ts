@@ -10,6 +10,7 @@
  *
  * States: live → over (released, lost with its connection, or its queue deleted).
  */
+import { randomUUID } from 'node:crypto'
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { checkWhole } from '../../std/bounds.ts'
 import {
@@ -24,6 +25,9 @@ import {
   type Tries,
 } from '../contract.ts'
 import { pause } from '../../std/backoff.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { Wakeup } from '../../std/wakeup.ts'
 import { late, within } from '../../std/within.ts'
 import { type Partitioning, withoutKey } from '../partition.ts'
 import { stateOf } from './browse.ts'
@@ -46,6 +50,9 @@ const finishMsMax = 5_000
 const filledMsMax = 1_000
 const filledLookMs = 5
 
+/** Names the consumer that a lease begins with: of its partition, or of the messages that died with their process. */
+const firstTag = 'headrace'
+
 /** The topic, as a lease sees it. */
 export interface LeaseHost extends TokenHost, Partitioning {
   readonly name: string
@@ -65,21 +72,18 @@ export class RabbitLease implements QueueLease {
   readonly #base: number
   /** The last position handed out. */
   #last: number
-  readonly #lost = new AbortController()
-  readonly #waiting = new Set<() => void>()
+  readonly #channel: Channel
+  readonly #life = new Lifetime(() => this.#refusal())
+  readonly #wakeup = new Wakeup()
   readonly #deliveries: Deliveries
-  /** Of each queue of messages without a key, and its consumers. */
+  /** Of each queue of messages without a key, and its consumers. They are named here: the broker has one whose answer came too late all the same. */
   #prefetch = 0
   #tags: readonly string[] = []
-  /** Of the queue of those that died with their process. */
-  #againTag: string | null = null
-  #channel: Channel | null = null
   /** Acknowledgements that the queue may not have yet: the broker passes on some thirty, and the others when those are on disk. */
   #unsettled = 0
-  #ending: Promise<void> | null = null
-  #over = false
+  #releasing: Promise<void> | null = null
 
-  private constructor(host: LeaseHost, { group, partition }: LeaseOptions, token: LeaseToken | null) {
+  private constructor(host: LeaseHost, { group, partition }: LeaseOptions, token: LeaseToken | null, channel: Channel) {
     this.group = group
     this.partition = partition
     this.epoch = token?.epoch ?? Date.now() * 1_000
@@ -88,25 +92,29 @@ export class RabbitLease implements QueueLease {
     this.#host = host
     this.#token = token
     this.#deliveries = new Deliveries(token === null ? withoutKey : [partition])
+    this.#channel = channel
+    channel.on('close', () => this.lose())
+    token?.onLost(() => this.lose())
   }
 
   /** Begins to consume; an ordered partition under a token that was granted. */
   static async open(host: LeaseHost, asked: LeaseOptions, token: LeaseToken | null): Promise<RabbitLease> {
-    const lease = new RabbitLease(host, asked, token)
-    token?.onLost(() => lease.lose())
     const { options, consuming, name } = host
-    const channel = await openChannel(consuming, options)
-    lease.#channel = channel
-    channel.on('close', () => lease.lose())
-    // Of messages without a key only those are consumed that were asked for.
-    if (token === null) lease.#againTag = await lease.#consume(againName(name, asked.group), null, 1)
-    else await lease.#consume(messagesName(name, asked.group, asked.partition), asked.partition, options.prefetch)
-    if (token?.isLost === true) lease.lose()
+    const lease = new RabbitLease(host, asked, token, await openChannel(consuming, options))
+    try {
+      // Of messages without a key only those are consumed that were asked for.
+      if (token === null) await lease.#consume(firstTag, againName(name, asked.group), null, 1)
+      else await lease.#consume(firstTag, messagesName(name, asked.group, asked.partition), asked.partition, options.prefetch)
+    } catch (error) {
+      // The broker may have the consumer all the same: it would count as one of the group, or keep the partition from the next.
+      await lease.#end(false)
+      throw error
+    }
     return lease
   }
 
   get lost(): AbortSignal {
-    return this.#lost.signal
+    return this.#life.signal
   }
 
   /** Messages of a partition that were delivered and not acknowledged. */
@@ -124,19 +132,22 @@ export class RabbitLease implements QueueLease {
     checkWhole('messagesMax', messagesMax, 1, 1_000_000)
     const deadline = performance.now() + waitMs
     for (;;) {
-      this.#check()
+      this.#life.check()
       if (signal?.aborted === true) return []
-      if (this.#token === null) await this.#widen(messagesMax)
+      if (this.#token === null && Math.min(messagesMax, this.#host.options.prefetch) > this.#prefetch) {
+        await this.#widen(messagesMax)
+        continue
+      }
       const next = this.#host.isPausedHere(this.group) ? Number.POSITIVE_INFINITY : this.#deliveries.take(messagesMax, bytesMax)
       if (typeof next !== 'number') return next.map((delivered) => this.#read(delivered))
       const leftMs = deadline - performance.now()
       if (leftMs <= 0 && next === Number.POSITIVE_INFINITY) return []
-      await this.#woken(Math.min(next, Math.max(leftMs, 0)), signal)
+      await this.#wakeup.wait({ ms: Math.min(next, Math.max(leftMs, 0)), signal })
     }
   }
 
   async acknowledge(done: readonly Place[] | number): Promise<void> {
-    this.#check()
+    this.#life.check()
     const gone: ConsumeMessage[] = []
     for (const { position } of typeof done === 'number' ? this.#deliveries.upTo(done) : done) {
       const held = this.#deliveries.get(position)
@@ -146,7 +157,7 @@ export class RabbitLease implements QueueLease {
       gone.push(held.raw)
     }
     const channel = this.#channel
-    if (channel === null || gone.length === 0) return
+    if (gone.length === 0) return
     const { options } = this.#host
     try {
       this.#unsettled += acknowledge(channel, gone, this.#deliveries.first - this.#base)
@@ -154,7 +165,7 @@ export class RabbitLease implements QueueLease {
       // channel in order, so its answer to this one proves that it had ours.
       await answered(options, 'acknowledging', channel.prefetch(options.prefetch))
     } catch (error) {
-      this.#check()
+      this.#life.check()
       // Not known: whoever consumes next, perhaps we, begins where the broker says.
       this.lose()
       throw channelError(options.target, 'acknowledging', error)
@@ -162,7 +173,7 @@ export class RabbitLease implements QueueLease {
   }
 
   async record(tried: readonly Tried[]): Promise<boolean> {
-    this.#check()
+    this.#life.check()
     if (this.#token === null) {
       await Promise.all(tried.map(({ message, ...tries }) => this.putBack(message, tries, 0)))
       return false
@@ -173,7 +184,7 @@ export class RabbitLease implements QueueLease {
 
   /** A copy goes back, with its tries; then the message is done. */
   async putBack(message: QueueMessage, { attempts, crashes }: Tries, delayMs: number): Promise<void> {
-    this.#check()
+    this.#life.check()
     const raw = this.#deliveries.get(message.position)?.raw
     if (raw === undefined) return
     const { name } = this.#host
@@ -188,7 +199,7 @@ export class RabbitLease implements QueueLease {
   }
 
   async bury(message: QueueMessage, reason: DeathReason): Promise<void> {
-    this.#check()
+    this.#life.check()
     const raw = this.#deliveries.get(message.position)?.raw
     if (raw === undefined) return
     const isPlain = message.malformed === null && message.redriven === 0
@@ -198,15 +209,19 @@ export class RabbitLease implements QueueLease {
 
   /** A lease without its connection is gone; one with it lasts. */
   async extend(): Promise<boolean> {
-    return !this.#over
+    return !this.#life.isOver
   }
 
-  async release(): Promise<void> {
-    if (this.#over) return
+  /** Once, however often it is called: what goes back goes as a copy. */
+  release(): Promise<void> {
+    this.#releasing ??= this.#release()
+    return this.#releasing
+  }
+
+  async #release(): Promise<void> {
     // The broker gives to another consumer what it did not hear of.
-    await this.#finish().catch(() => {})
-    this.lose(true)
-    await this.#ending
+    if (!this.#life.isOver) await this.#finish().catch(() => {})
+    await this.#end(true)
   }
 
   async #finish(): Promise<void> {
@@ -214,7 +229,7 @@ export class RabbitLease implements QueueLease {
       if ((await within(this.#stopConsuming(), finishMsMax)) !== late) await this.#giveBack()
     } else if (this.#unsettled > 0) {
       const queue = messagesName(this.#host.name, this.group, this.partition)
-      await within(settled(this.#channel as Channel, this.#host.options, queue), finishMsMax)
+      await within(settled(this.#channel, this.#host.options, queue), finishMsMax)
     }
   }
 
@@ -228,23 +243,21 @@ export class RabbitLease implements QueueLease {
 
   /** A waiting take looks again. */
   wake(): void {
-    for (const wake of this.#waiting) wake()
+    this.#wakeup.wake()
   }
 
-  lose(isReleased = false): void {
-    if (this.#over) return
-    this.#over = true
-    this.#lost.abort(queueLeaseLost(this.#host.name, this.group, this.partition))
-    this.wake()
-    this.#host.ended(this)
-    this.#ending = this.#end(isReleased)
+  lose(): void {
+    detach(this.#end(false))
   }
 
-  /** The messages first: who gets the token finds them in their queue. */
-  async #end(isReleased: boolean): Promise<void> {
-    if (this.#channel !== null) await closeChannel(this.#host.options, this.#channel)
-    if (isReleased) await this.#token?.release(this.#last)
-    else await this.#token?.close()
+  #end(isReleased: boolean): Promise<void> {
+    return this.#life.close(async () => {
+      this.wake()
+      this.#host.ended(this)
+      // The messages first: who gets the token finds them in their queue.
+      await closeChannel(this.#host.options, this.#channel)
+      await (isReleased ? this.#token?.release(this.#last) : this.#token?.close())
+    })
   }
 
   /**
@@ -255,7 +268,7 @@ export class RabbitLease implements QueueLease {
     const held = (): number => this.#deliveries.all().filter(({ raw }) => raw.fields.consumerTag === tag).length
     for (const deadline = performance.now() + filledMsMax; performance.now() < deadline; await pause(filledLookMs)) {
       if (held() >= this.#prefetch) return
-      const { ready } = await stateOf(this.#channel as Channel, this.#host.options, queue)
+      const { ready } = await stateOf(this.#channel, this.#host.options, queue)
       if (ready === 0) return
     }
   }
@@ -263,9 +276,9 @@ export class RabbitLease implements QueueLease {
   /** Ends the consumers of messages without a key. When they are gone, the queues have what was acknowledged until then. */
   async #stopConsuming(): Promise<void> {
     const { options, name } = this.#host
-    const channel = this.#channel as Channel
+    const channel = this.#channel
     await Promise.all(this.#tags.map((tag, index) => this.#filled(tag, messagesName(name, this.group, withoutKey[index] as number))))
-    for (const tag of [...this.#tags, this.#againTag]) if (tag !== null) await answered(options, 'ending a consumer', channel.cancel(tag))
+    for (const tag of [...this.#tags, firstTag]) await answered(options, 'ending a consumer', channel.cancel(tag))
     await answered(options, 'acknowledging', channel.prefetch(1))
     this.#unsettled = 0
   }
@@ -295,35 +308,28 @@ export class RabbitLease implements QueueLease {
    */
   async #widen(messagesMax: number): Promise<void> {
     const { options, name } = this.#host
-    const wanted = Math.min(messagesMax, options.prefetch)
-    if (wanted <= this.#prefetch) return
-    this.#prefetch = Math.min(Math.max(wanted, this.#prefetch * 2), options.prefetch)
+    this.#prefetch = Math.min(Math.max(messagesMax, this.#prefetch * 2), options.prefetch)
     const before = this.#tags
-    this.#tags = await Promise.all(
-      withoutKey.map((partition) => this.#consume(messagesName(name, this.group, partition), partition, this.#prefetch)),
-    )
-    const channel = this.#channel as Channel
-    for (const tag of before) await answered(options, 'ending a consumer', channel.cancel(tag))
+    const tags = new Map(withoutKey.map((partition) => [randomUUID(), partition]))
+    this.#tags = [...tags.keys()]
+    // In one go: the channel makes these calls in order, also when nobody waits for them any more.
+    await Promise.all([
+      ...[...tags].map(([tag, partition]) => this.#consume(tag, messagesName(name, this.group, partition), partition, this.#prefetch)),
+      ...before.map((tag) => answered(options, 'ending a consumer', this.#channel.cancel(tag))),
+    ])
   }
 
   /** Without a partition, each message says where it belongs. */
-  async #consume(queue: string, partition: number | null, prefetch: number): Promise<string> {
-    const { options } = this.#host
-    const channel = this.#channel as Channel
+  async #consume(consumerTag: string, queue: string, partition: number | null, prefetch: number): Promise<void> {
+    const deliver = (raw: ConsumeMessage | null): void =>
+      raw === null ? this.lose() : this.#deliver(raw, partition ?? placeFor(raw, this.#host))
     // In one go: an acknowledgement sets the prefetch, too.
-    const [, { consumerTag }] = await answered(
-      options,
-      `consuming '${queue}'`,
-      Promise.all([
-        channel.prefetch(prefetch),
-        channel.consume(queue, (raw) => (raw === null ? this.lose() : this.#deliver(raw, partition ?? placeFor(raw, this.#host)))),
-      ]),
-    )
-    return consumerTag
+    const calls = [this.#channel.prefetch(prefetch), this.#channel.consume(queue, deliver, { consumerTag })]
+    await answered(this.#host.options, `consuming '${queue}'`, Promise.all(calls))
   }
 
   #deliver(raw: ConsumeMessage, partition: number): void {
-    if (this.#over) return
+    if (this.#life.isOver) return
     const position = this.#positionOf(raw)
     // Cannot be, by the size of a block; but a position must never be given twice.
     if (this.#token !== null && position > this.#token.reserved) return this.lose()
@@ -342,22 +348,7 @@ export class RabbitLease implements QueueLease {
     return this.#base + raw.fields.deliveryTag
   }
 
-  #check(): void {
-    if (!this.#over) return
-    throw this.#host.consuming.isClosed ? queueClosed() : queueLeaseLost(this.#host.name, this.group, this.partition)
-  }
-
-  #woken(leftMs: number, signal: AbortSignal | undefined): Promise<void> {
-    return new Promise((resolve) => {
-      const done = (): void => {
-        clearTimeout(timer)
-        this.#waiting.delete(done)
-        signal?.removeEventListener('abort', done)
-        resolve()
-      }
-      const timer = setTimeout(done, leftMs)
-      this.#waiting.add(done)
-      signal?.addEventListener('abort', done)
-    })
+  #refusal(): Error {
+    return this.#host.consuming.isClosed ? queueClosed() : queueLeaseLost(this.#host.name, this.group, this.partition)
   }
 }

@@ -19,6 +19,8 @@ import { HeadraceError } from '../../std/errors.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { Deque } from '../../std/deque.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import type { RabbitConnection } from './connection.ts'
@@ -75,6 +77,7 @@ export class Publisher {
   readonly #connection: RabbitConnection
   readonly #options: KnownOptions
   readonly #window: ConfirmWindow
+  readonly #life = new Lifetime(queueClosed)
   #waiting = new Deque<Item>()
   /** In the order of publishing on this channel, from the first that is not answered; the broker numbers them from 1. */
   #sent = new Deque<Item>()
@@ -82,13 +85,12 @@ export class Publisher {
   #inFlight = 0
   #inFlightBytes = 0
   #channel: ConfirmChannel | null = null
-  #opening: Promise<void> | null = null
+  #isOpening = false
   #failures = 0
   #republished = 0
   /** The largest message that the broker takes, as it said when it refused one. */
   #bytesMax = Number.POSITIVE_INFINITY
   #bytesMaxUntil = 0
-  #closed = false
 
   constructor(connection: RabbitConnection, options: KnownOptions) {
     this.#connection = connection
@@ -120,10 +122,9 @@ export class Publisher {
 
   /** Resolves when the broker has answered every message. A rejection may have kept any of them. */
   send(messages: readonly Outgoing[], timeoutMs = this.#options.timeoutMs): Promise<Confirmation[]> {
-    if (this.#closed) return Promise.reject(queueClosed())
+    if (this.#life.isOver) return Promise.reject(queueClosed())
     if (messages.length === 0) return Promise.resolve([])
-    if (this.#waiting.length > 0 && this.#waiting.length + messages.length > this.#options.waitingMax)
-      return Promise.reject(this.#overloaded())
+    if (this.#hasWork() && this.#waiting.length + messages.length > this.#options.waitingMax) return Promise.reject(this.#overloaded())
     const large = performance.now() < this.#bytesMaxUntil ? messages.find((message) => this.#isTooLarge(message)) : undefined
     if (large !== undefined) return Promise.reject(this.#tooLarge(large))
     const call: Call = { answers: [], answer: deferred(), left: messages.length, over: false }
@@ -144,7 +145,7 @@ export class Publisher {
   }
 
   close(): void {
-    this.#closed = true
+    this.#life.end()
     for (const { call } of [...this.#unanswered(), ...this.#waiting]) this.#end(call, queueClosed())
     this.#waiting = new Deque()
     this.#forgetSent()
@@ -152,10 +153,10 @@ export class Publisher {
   }
 
   #pump(): void {
-    if (this.#closed || this.#waiting.length === 0) return
+    if (this.#life.isOver || this.#waiting.length === 0) return
     const channel = this.#channel
     if (channel === null) {
-      this.#opening ??= this.#open()
+      if (!this.#isOpening) detach(this.#open())
       return
     }
     while (this.#connection.blocked === null && this.#channel === channel) {
@@ -189,8 +190,9 @@ export class Publisher {
         )
         return true
       }
-      // The channel is closing: its event follows.
+      // Its event may never follow: it can have ended in one piece with its beginning, before anybody listened.
       this.#waiting.unshift(item)
+      this.#lost(channel, null)
       return false
     }
     this.#sent.push(item)
@@ -236,28 +238,24 @@ export class Publisher {
   }
 
   async #open(): Promise<void> {
-    try {
-      while (!this.#closed && this.#hasWork()) {
-        try {
-          if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reopenBaseMs, reopenMaxMs))
-          const model = await this.#connection.acquire(this.#options.timeoutMs)
-          const channel = await model.createConfirmChannel()
-          if (this.#closed) return
-          this.#use(channel)
-          break
-        } catch (error) {
-          const why = channelError(this.#options.target, 'opening a channel', error)
-          this.#failures += 1
-          if (!why.retryable) for (const { call } of this.#waiting) this.#end(call, why)
-        }
+    this.#isOpening = true
+    while (this.#channel === null && this.#hasWork()) {
+      try {
+        if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reopenBaseMs, reopenMaxMs), this.#life.signal)
+        const model = await this.#connection.acquire(this.#options.timeoutMs)
+        // No time limit: the calls have theirs, and a broker that is blocked would not read a second request either.
+        this.#use(await this.#life.during(model.createConfirmChannel()))
+      } catch (error) {
+        const why = channelError(this.#options.target, 'opening a channel', error)
+        this.#failures += 1
+        if (!why.retryable) for (const { call } of this.#waiting) this.#end(call, why)
       }
-    } finally {
-      this.#opening = null
     }
+    this.#isOpening = false
     this.#pump()
   }
 
-  /** Drops what nobody waits for; the connection is not opened for that. */
+  /** Drops what nobody waits for: that takes no room, and the connection is not opened for it. */
   #hasWork(): boolean {
     for (let head = this.#waiting.peek(); head?.call.over === true; head = this.#waiting.peek()) this.#waiting.shift()
     return this.#waiting.length > 0

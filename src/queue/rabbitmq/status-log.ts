@@ -11,6 +11,8 @@ import { randomUUID } from 'node:crypto'
 import type { Channel } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
 import { deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { answered, closeChannel, openChannel, withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
 import { declareStatuses, statusesName, statusLogBytes } from './topology.ts'
@@ -19,20 +21,17 @@ import { headerText } from './wire.ts'
 const groupHeader = 'headrace:group'
 /** Statuses that the broker sends ahead. */
 const readAhead = 1_000
-/** How long the stream is read when nobody asks, in milliseconds. */
+/** How long the stream is read when nobody asks, at least, in milliseconds. */
 const idleMs = 60_000
-
-interface Reader {
-  readonly newest: Newest
-  readonly idle: NodeJS.Timeout
-}
 
 export class StatusLog {
   readonly #host: DeadLettersHost
   readonly #queue: string
   readonly #watching = new Map<string, Set<() => void>>()
   #isDeclared = false
-  #reader: Promise<Reader> | null = null
+  /** Null from the moment in which its reader ends. */
+  #newest: Promise<Newest> | null = null
+  #wasAsked = false
 
   constructor(host: DeadLettersHost) {
     this.#host = host
@@ -54,14 +53,9 @@ export class StatusLog {
   }
 
   async status(group: string, id: string): Promise<string | null> {
-    if (this.#reader === null) {
-      const opening = this.#read()
-      this.#reader = opening
-      opening.catch(() => this.#forget(opening))
-    }
-    const { newest, idle } = await this.#reader
-    idle.refresh()
-    return newest.get(keyOf(group, id))
+    this.#wasAsked = true
+    this.#newest ??= this.#read()
+    return (await this.#newest).get(keyOf(group, id))
   }
 
   watch(group: string, id: string, wake: () => void): () => void {
@@ -75,21 +69,26 @@ export class StatusLog {
   }
 
   /** Resolves when all is read that was there before. */
-  async #read(): Promise<Reader> {
+  async #read(): Promise<Newest> {
     const { consuming, options } = this.#host
     const mark = randomUUID()
-    await this.keep('', mark, '')
-    const channel = await openChannel(consuming, options)
     const newest = new Newest()
     const isRead = deferred<boolean>()
-    channel.on('close', () => {
+    const reader = new Lifetime()
+    reader.atClose(() => {
+      this.#newest = null
       isRead.resolve(false)
-      this.#forget(this.#reader)
-      // Who waits looks again, and so reads the stream anew.
-      for (const watching of this.#watching.values()) for (const wake of watching) wake()
     })
     try {
-      await this.#consume(channel, (id, group, status) => {
+      await this.keep('', mark, '')
+      const channel = await openChannel(consuming, options)
+      channel.on('close', () => reader.end())
+      reader.atClose(() => {
+        detach(closeChannel(options, channel))
+        // Who waits looks again, and so reads the stream anew.
+        for (const watching of this.#watching.values()) for (const wake of watching) wake()
+      })
+      await this.#consume(channel, reader, (id, group, status) => {
         if (id === mark) return isRead.resolve(true)
         const key = keyOf(group, id)
         newest.set(key, status)
@@ -98,26 +97,26 @@ export class StatusLog {
       if (!(await answered(options, `reading '${this.#queue}'`, isRead.promise)))
         throw new HeadraceError('engine-unavailable', `RabbitMQ at ${options.target.address} went away while '${this.#queue}' was read.`)
     } catch (error) {
-      await closeChannel(options, channel)
+      reader.end()
       throw error
     }
-    return { newest, idle: setTimeout(() => void closeChannel(options, channel), idleMs).unref() }
+    reader.every(idleMs, 'idle', () => {
+      if (!this.#wasAsked) reader.end()
+      this.#wasAsked = false
+    })
+    return newest
   }
 
-  async #consume(channel: Channel, tell: (id: string, group: string, status: string) => void): Promise<void> {
+  async #consume(channel: Channel, reader: Lifetime, tell: (id: string, group: string, status: string) => void): Promise<void> {
     const { options } = this.#host
     await answered(options, 'setting the prefetch', channel.prefetch(readAhead))
     const fromStart = { arguments: { 'x-stream-offset': 'first' } }
     const deliver: Parameters<Channel['consume']>[1] = (raw) => {
-      if (raw === null) return void closeChannel(options, channel)
+      if (raw === null) return reader.end()
       channel.ack(raw)
       tell(String(raw.properties.messageId), headerText(raw, groupHeader) ?? '', raw.content.toString())
     }
     await answered(options, `consuming '${this.#queue}'`, channel.consume(this.#queue, deliver, fromStart))
-  }
-
-  #forget(reader: Promise<Reader> | null): void {
-    if (this.#reader === reader) this.#reader = null
   }
 }
 

@@ -17,14 +17,16 @@
  * acknowledges the old one, since the broker ends consumers that hold a message
  * for long (30 minutes by default).
  *
- * States: claiming → granted → lost. `lost` is told once.
+ * States: claiming → granted → lost. Whoever has a token closes it, also a lost one.
  */
 import { randomBytes } from 'node:crypto'
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Tries } from '../contract.ts'
-import { pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
+import { isPassing } from '../../std/insist.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { within } from '../../std/within.ts'
 import { answered, closeChannel, openChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { channelError } from './errors.ts'
@@ -59,30 +61,33 @@ const recordAgeMaxMs = 4 * 60_000
 export class LeaseToken {
   readonly #host: TokenHost
   readonly #queue: string
-  readonly #awaited = new Map<string, Deferred<void>>()
+  readonly #awaited = new Map<string, Deferred<boolean>>()
   readonly #tries = new Map<string, readonly [number, number]>()
   readonly #held: { readonly record: LeaseRecord | null; readonly raw: ConsumeMessage }[] = []
-  #channel: Channel | null = null
+  readonly #channel: Channel
+  readonly #life = new Lifetime()
   #granted = false
-  #isLost = false
-  #closing: Promise<void> | null = null
-  #onLost: () => void = () => void this.close()
   #epoch = 0
   #base = 0
   #reserved = 0
   #previousDied = false
   #writing: Promise<boolean> = Promise.resolve(true)
   #next: Promise<boolean> | null = null
-  #timer: NodeJS.Timeout | null = null
+  #stopRenewing = (): void => {}
 
-  private constructor(host: TokenHost, queue: string) {
+  private constructor(host: TokenHost, queue: string, channel: Channel) {
     this.#host = host
     this.#queue = queue
+    this.#channel = channel
+    channel.on('close', () => this.#life.end())
+    this.#life.atClose(() => {
+      for (const back of this.#awaited.values()) back.resolve(false)
+    })
   }
 
   /** Asks for the lease; null when somebody else has it. */
   static async claim(host: TokenHost, queue: string): Promise<LeaseToken | null> {
-    const token = new LeaseToken(host, queue)
+    const token = new LeaseToken(host, queue, await openChannel(host.consuming, host.options))
     try {
       if (await token.#claim()) return token
       await token.close()
@@ -112,12 +117,9 @@ export class LeaseToken {
     return this.#reserved
   }
 
-  get isLost(): boolean {
-    return this.#isLost
-  }
-
+  /** Calls `tell` once: when the token is lost, or now when it is. */
   onLost(tell: () => void): void {
-    this.#onLost = tell
+    this.#life.atClose(tell)
   }
 
   get hasTries(): boolean {
@@ -142,31 +144,24 @@ export class LeaseToken {
 
   /** Tells the next holder that this one did not die, and lets it have the lease. Its positions begin after `last`, the last one that was handed out. */
   async release(last: number): Promise<void> {
+    this.#stopRenewing()
     this.#reserved = last
-    if (!this.#isLost) await this.#write(false).catch(() => false)
+    if (!this.#life.isOver) await this.#write(false).catch(() => false)
     await this.close()
   }
 
   /** Gives the lease to whoever asks next. */
   close(): Promise<void> {
-    this.#closing ??= this.#channel === null ? Promise.resolve() : closeChannel(this.#host.options, this.#channel)
-    this.#lose()
-    return this.#closing
+    this.#life.end()
+    return closeChannel(this.#host.options, this.#channel)
   }
 
   async #claim(): Promise<boolean> {
-    const { options, consuming } = this.#host
-    const channel = await openChannel(consuming, options)
-    this.#channel = channel
-    channel.on('close', () => this.#lose())
-    await answered(
-      options,
-      `consuming '${this.#queue}'`,
-      channel.consume(this.#queue, (raw) => this.#take(raw)),
-    )
+    const consuming = this.#channel.consume(this.#queue, (raw) => this.#take(raw))
+    await answered(this.#host.options, `consuming '${this.#queue}'`, consuming)
     // Again and again: a holder that leaves in the middle has dropped the first ones.
     for (let claims = 1; !(await this.#send({ kind: 'claim', epoch: 0, reserved: 0, isHeld: false, tries: {} }, claimWaitMs)); claims++)
-      if (this.#isLost || claims >= claimsMax) return false
+      if (this.#life.isOver || claims >= claimsMax) return false
     const records = this.#held.flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
     // One that an earlier holder had sent off may come behind those of the next.
     const newest = Math.max(...records.map(({ epoch }) => epoch))
@@ -178,13 +173,20 @@ export class LeaseToken {
     for (const [id, tries] of Object.entries(last?.tries ?? {})) this.#tries.set(id, tries)
     this.#granted = true
     if (!(await this.#reserve())) return false
-    this.#timer = setInterval(() => void this.#reserve().catch(() => this.#lose()), recordAgeMaxMs)
-    this.#timer.unref()
+    this.#stopRenewing = this.#life.every(recordAgeMaxMs, 'idle', () => this.#renew())
     return true
   }
 
+  /**
+   * A broker that is short of memory takes no record, and needs its consumers most:
+   * the lease stays, and the next turn tries again. It is lost when a record does not come back.
+   */
+  async #renew(): Promise<void> {
+    if (!(await this.#reserve().catch(isPassing))) this.#life.end()
+  }
+
   /** Sets aside another block of positions. False when the lease is lost. */
-  #reserve(): Promise<boolean> {
+  async #reserve(): Promise<boolean> {
     this.#reserved = Math.max(this.#reserved, this.#base) + positionsBlock
     if (!Number.isSafeInteger(this.#reserved))
       throw new HeadraceError('engine-failed', `The lease queue '${this.#queue}' has no positions left. Use a topic of another name.`)
@@ -202,8 +204,8 @@ export class LeaseToken {
         const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld, tries } as const
         if (!(await this.#send(record, this.#host.options.timeoutMs))) return false
         // All but the new record, which is the last of ours.
-        for (const { raw } of this.#held.splice(0, this.#held.length - 1)) if (!this.#isLost) this.#channel?.ack(raw)
-        return !this.#isLost
+        for (const { raw } of this.#held.splice(0, this.#held.length - 1)) this.#acknowledge(raw)
+        return !this.#life.isOver
       })
     this.#next = write
     this.#writing = write
@@ -213,9 +215,9 @@ export class LeaseToken {
   /** Sends a record and waits until it comes back to us. False when it did not in time, or the lease is lost. */
   async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number): Promise<boolean> {
     const record: LeaseRecord = { ...content, nonce: randomBytes(9).toString('base64url') }
-    const back = deferred<void>()
+    if (this.#life.isOver) return false
+    const back = deferred<boolean>()
     this.#awaited.set(record.nonce, back)
-    const late = new AbortController()
     try {
       const [answer] = await this.#host.publisher.send([
         {
@@ -230,33 +232,33 @@ export class LeaseToken {
           'engine-failed',
           `RabbitMQ did not keep a record in '${this.#queue}' (${answer}). Take away policies that bound it.`,
         )
-      return await Promise.race([back.promise.then(() => !this.#isLost), pause(waitMs, late.signal).then(() => false)])
+      return (await within(back.promise, waitMs, () => false)) && !this.#life.isOver
     } finally {
-      late.abort()
       this.#awaited.delete(record.nonce)
     }
   }
 
   #take(raw: ConsumeMessage | null): void {
     // The broker has cancelled the consumer: the queue was deleted, or has no leader.
-    if (raw === null) return this.#lose()
-    if (this.#isLost) return
+    if (raw === null) return this.#life.end()
+    if (this.#life.isOver) return
     const record = recordFrom(raw)
     const isOwn = record !== null && this.#awaited.has(record.nonce)
     if (this.#granted && !isOwn) {
-      this.#channel?.ack(raw)
+      this.#acknowledge(raw)
       return
     }
     this.#held.push({ record, raw })
-    if (isOwn) this.#awaited.get(record.nonce)?.resolve()
+    if (isOwn) this.#awaited.get(record.nonce)?.resolve(true)
   }
 
-  #lose(): void {
-    if (this.#isLost) return
-    this.#isLost = true
-    if (this.#timer !== null) clearInterval(this.#timer)
-    for (const back of this.#awaited.values()) back.resolve()
-    this.#onLost()
+  #acknowledge(raw: ConsumeMessage): void {
+    try {
+      this.#channel.ack(raw)
+    } catch {
+      // The channel or its connection is closing.
+      this.#life.end()
+    }
   }
 }
 

@@ -23,9 +23,11 @@ import {
   type TopicOptions,
 } from '../contract.ts'
 import { pause } from '../../std/backoff.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { Mutex } from '../../std/mutex.ts'
 import { allPartitions, lowestPartition } from '../partition.ts'
 import { Appending } from './appending.ts'
-import { browse, stateOf } from './browse.ts'
+import { browse, inTurn, stateOf } from './browse.ts'
 import { answered, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { DeadLetters } from './dead-letters.ts'
@@ -63,10 +65,11 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly #delayed: DelayedMessages
   readonly #intake: Intake
   readonly #statuses: StatusLog
+  readonly #peeking = new Mutex()
+  readonly #life = new Lifetime(queueClosed)
   /** A declaration sets it: it stands nowhere on the broker. */
   #messagesMax = messagesMaxLimit
   #order: Promise<unknown> = Promise.resolve()
-  #isClosed = false
 
   constructor(host: TokenHost, name: string, partitions: number, isFirstFormat: boolean) {
     this.name = name
@@ -88,7 +91,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   async append(messages: readonly NewMessage[]): Promise<Appended[]> {
-    if (this.#isClosed) throw queueClosed()
+    this.#life.check()
     const asked = new Map<number, number>()
     for (const { partition } of messages) {
       checkWhole('partition', partition, lowestPartition, this.partitions - 1)
@@ -114,6 +117,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   async appendDue(schedule: string, at: number, message: NewMessage): Promise<void> {
     const deadline = performance.now() + this.options.timeoutMs
     for (;;) {
+      this.#life.check()
       const token = await this.#leaseQueues.claim(scheduleName(schedule))
       if (token !== null) {
         try {
@@ -128,7 +132,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       }
       // Somebody else does it now; should they die in the middle, it is ours.
       if (performance.now() > deadline) throw scheduleHeld(schedule)
-      await pause(heldPauseMs)
+      await pause(heldPauseMs, this.#life.signal)
     }
   }
 
@@ -143,6 +147,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       const lease = await RabbitLease.open(this, asked, token)
       this.#leases.add(lease)
       if (lease.lost.aborted) this.#leases.delete(lease)
+      if (this.#life.isOver) lease.lose()
+      this.#life.check()
       this.#intake.start()
       return lease
     } catch (error) {
@@ -164,22 +170,24 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async counts(group: string): Promise<PartitionCounts[]> {
     const dead = await this.#deadLetters(group).counts()
-    const sharing = await this.consumers(group)
     return withChannel(this.consuming, this.options, async (channel) => {
+      const again = await stateOf(channel, this.options, againName(this.name, group))
       const counts: PartitionCounts[] = []
       for (const partition of allPartitions(this.partitions)) {
-        const lease = this.#leaseOf(group, partition)
+        const leases = this.#leasesOf(group, partition)
+        const [lease] = leases
         const { ready, consumers } = await stateOf(channel, this.options, messagesName(this.name, group, partition))
+        const held = leases.reduce((sum, each) => sum + each.heldOf(partition), 0)
         counts.push({
           partition,
-          depth: ready + (lease?.heldOf(partition) ?? 0),
+          depth: ready + held + (partition === sharedPartition ? again.ready : 0),
           // They wait together, whatever their partition.
           delayed: partition === sharedPartition ? await this.#delayed.count(channel) : 0,
           dead: dead.get(partition) ?? 0,
           oldestPublishedAt: lease?.peek(partition, 1)[0]?.publishedAt ?? null,
           acknowledged: null,
           epoch: lease?.epoch ?? 0,
-          leases: partition < 0 ? sharing : consumers,
+          leases: partition < 0 ? again.consumers : consumers,
         })
       }
       return counts
@@ -189,8 +197,11 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   async peek(group: string, partition: number, limit: number): Promise<QueueMessage[]> {
     this.#deadLetters(group)
     checkWhole('partition', partition, lowestPartition, this.partitions - 1)
-    const lease = this.#leaseOf(group, partition)
-    if (lease !== null) return lease.peek(partition, limit)
+    const [lease] = this.#leasesOf(group, partition)
+    return lease?.peek(partition, limit) ?? inTurn(this.#peeking, () => this.#peek(group, partition, limit))
+  }
+
+  async #peek(group: string, partition: number, limit: number): Promise<QueueMessage[]> {
     const queue = messagesName(this.name, group, partition)
     const { consumers } = await withChannel(this.consuming, this.options, (channel) => stateOf(channel, this.options, queue))
     if (consumers > 0)
@@ -232,11 +243,11 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     this.#deadLetters(group)
     return withChannel(this.consuming, this.options, async (channel) => {
       let count = 0
-      for (const partition of allPartitions(this.partitions)) {
-        const queue = messagesName(this.name, group, partition)
-        const { messageCount } = await answered(this.options, `purging '${queue}'`, channel.purgeQueue(queue))
-        count += messageCount + ((await this.#leaseOf(group, partition)?.giveUp()) ?? 0)
-      }
+      const queues = allPartitions(this.partitions).map((partition) => messagesName(this.name, group, partition))
+      for (const queue of [...queues, againName(this.name, group)])
+        count += (await answered(this.options, `purging '${queue}'`, channel.purgeQueue(queue))).messageCount
+      // After all queues: a lease that has room again is sent more, from any of its queues.
+      for (const lease of this.#leases) if (lease.group === group) count += await lease.giveUp()
       return count
     })
   }
@@ -290,10 +301,11 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   /** Ends the leases of this process, and the intake when what it has sent is there. */
-  async close(): Promise<void> {
-    this.#isClosed = true
-    for (const lease of this.#leases) lease.lose()
-    await this.#intake.stop()
+  close(): Promise<void> {
+    return this.#life.close(() => {
+      for (const lease of this.#leases) lease.lose()
+      return this.#intake.stop()
+    })
   }
 
   /**
@@ -336,10 +348,10 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return letters
   }
 
-  #leaseOf(group: string, partition: number): RabbitLease | null {
+  /** Messages without a key have one for each consumer of this process. */
+  #leasesOf(group: string, partition: number): RabbitLease[] {
     const leased = Math.max(partition, sharedPartition)
-    for (const lease of this.#leases) if (lease.group === group && lease.partition === leased) return lease
-    return null
+    return [...this.#leases].filter((lease) => lease.group === group && lease.partition === leased)
   }
 
   #unroutable(partition: number): HeadraceError {
