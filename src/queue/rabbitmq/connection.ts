@@ -143,13 +143,12 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #open(signal: AbortSignal): Promise<ChannelModel> {
     const { target, tls, connectTimeoutMs, heartbeatSeconds } = this.#options
     const { protocol, hostname, port, username, password, vhost } = target
+    const socket = { ...target.tlsOptions(), ...tls, signal }
     return connect(
       // The client decodes the virtual host.
       { protocol, hostname, port, username, password, vhost: encodeURIComponent(vhost), heartbeat: heartbeatSeconds },
       {
-        ...target.tlsOptions(),
-        ...tls,
-        signal,
+        ...socket,
         noDelay: true,
         timeout: connectTimeoutMs,
         clientProperties: { connection_name: `headrace ${this.#role} (${process.pid})` },
