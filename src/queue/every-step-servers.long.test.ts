@@ -1,0 +1,218 @@
+/** The calls of a queue on each engine with a server, against close(), a signal, a lost connection and a silent server, at every step. */
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { randomUUID } from 'node:crypto'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { sampled } from '../../test/support/sample.ts'
+import { newDatabase, newVirtualHost } from '../../test/support/shared-servers.ts'
+import { postgresQueue } from '../entries/postgres.ts'
+import { rabbitmqQueue } from '../entries/rabbitmq.ts'
+import { pause } from '../std/backoff.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { insist, isPassing } from '../std/insist.ts'
+import { atEveryStep, type Strike } from '../testing/every-step.ts'
+import { serverMissing } from '../testing/servers/index.ts'
+import { type QueueEngine, sharedPartition } from './contract.ts'
+import { createQueue, type Queue, type TopicAdmin } from './queue.ts'
+
+interface Engine {
+  readonly name: 'postgres' | 'rabbitmq'
+  /** How many of the cases a run takes by default. */
+  readonly cases: number
+  newUrl(): Promise<string>
+  open(url: string, timeoutMs: number): QueueEngine
+}
+
+const engines: readonly Engine[] = [
+  { name: 'postgres', cases: 3, newUrl: () => newDatabase('postgres'), open: (url, timeoutMs) => postgresQueue({ url, timeoutMs }) },
+  {
+    name: 'rabbitmq',
+    cases: 1,
+    newUrl: newVirtualHost,
+    open: (url, timeoutMs) => rabbitmqQueue({ url, timeoutMs, connectTimeoutMs: timeoutMs }),
+  },
+]
+
+/** One run of a scene. `queue` is struck; `direct` and `admin` reach the server without a fault. */
+interface Stage {
+  readonly queue: Queue
+  readonly direct: Queue
+  readonly admin: TopicAdmin
+  readonly topic: string
+  /** Of the message that this run is about. */
+  readonly id: string
+  readonly timeoutMs: number
+}
+
+interface Play {
+  call(signal: AbortSignal): Promise<unknown>
+  again?(): Promise<unknown>
+  /** `answer` is undefined when the call has failed. */
+  check(answer: unknown): Promise<void>
+}
+
+interface QueueScene {
+  readonly hasSignal?: boolean
+  /** Its call is the first one of the queue. */
+  readonly connects?: boolean
+  begin(stage: Stage): Play | Promise<Play>
+}
+
+/** Runs what `direct` does outside of a run, whose timers must all end. */
+const aside = AsyncLocalStorage.snapshot()
+const shape = { partitions: 1 }
+/** Leases of PostgreSQL whose end was not heard run out. */
+const consuming = { leaseTtlMs: 600, shareEveryMs: 50, retryBaseMs: 10, retryMaxMs: 50, drainTimeoutMs: 1_000, retries: 100 }
+const poll = <T>(look: () => T | Promise<T>) => expect.poll(look, { interval: 10, timeout: 20_000 })
+const patiently = <T>(call: () => Promise<T>): Promise<T> =>
+  insist(call, { passes: (error, tries) => isPassing(error) && tries < 100, signal: undefined, baseMs: 10, maxMs: 100 })
+const hasNoConsumer = async (admin: TopicAdmin): Promise<boolean> => (await admin.counts()).every(({ leases }) => leases === 0)
+const waits = async ({ admin, id }: Stage): Promise<boolean> => (await admin.peek({ limit: 100 })).some((each) => each.id === id)
+
+function publishing(connects: boolean): QueueScene {
+  return {
+    hasSignal: !connects,
+    connects,
+    begin: (stage) => ({
+      async call(signal) {
+        if (connects) await stage.queue.declare(stage.topic, shape)
+        return stage.queue.producer.publish(stage.topic, 1, { id: stage.id, signal })
+      },
+      async check(answer) {
+        if (answer !== undefined) await poll(() => waits(stage)).toBe(true)
+      },
+    }),
+  }
+}
+
+function consumingOne(key: string): QueueScene {
+  return {
+    async begin({ queue, direct, admin, topic, id, timeoutMs }) {
+      const handled = new Set<string>()
+      /** Ends when the message is handled, or when the consumer has had its time. */
+      const consume = async (by: Queue, wanted: string, ms: number): Promise<boolean> => {
+        const done = new AbortController()
+        const handle = (delivery: { readonly id: string }): void => {
+          if (handled.add(delivery.id).has(wanted)) done.abort()
+        }
+        const consumption = await by.consumer.run(topic, handle, consuming)
+        const stop = (): void => done.abort()
+        consumption.ended.then(stop, stop)
+        if (!handled.has(wanted)) await pause(ms, done.signal)
+        await consumption.close()
+        return handled.has(wanted)
+      }
+      await direct.producer.publish(topic, 1, { id, key })
+      return {
+        call: () => consume(queue, id, timeoutMs * 2),
+        async again() {
+          const next = await aside(() => direct.producer.publish(topic, 2, { key }))
+          expect(await consume(queue, next.id, 10_000)).toBe(true)
+          // While its connections live: a consumer that was left behind would keep a share from the others.
+          await aside(async () => await poll(() => hasNoConsumer(admin)).toBe(true))
+        },
+        async check() {
+          if (!handled.has(id)) expect(await consume(direct, id, 20_000)).toBe(true)
+        },
+      }
+    },
+  }
+}
+
+const scenes: Readonly<Record<string, QueueScene>> = {
+  'the first call': publishing(true),
+  'publishing': publishing(false),
+  'consuming a message with a key': consumingOne('k'),
+  'consuming a message without a key': consumingOne(''),
+  'redriving a dead letter': {
+    async begin(stage) {
+      const { queue, direct, admin, topic, id } = stage
+      await direct.producer.publish(topic, 1, { id })
+      const lease = await (await direct.engine.open(topic)).lease({ group: 'default', partition: sharedPartition, ttlMs: 60_000 })
+      for (let isBuried = false; !isBuried; )
+        for (const message of (await lease?.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 1_000 })) ?? []) {
+          await lease?.bury(message, { code: 'test', message: '', attempts: 1 })
+          isBuried = message.id === id
+        }
+      await lease?.release()
+      await poll(() => hasNoConsumer(admin)).toBe(true)
+      const struck = await queue.topic(topic)
+      const isDead = async (): Promise<boolean> => (await admin.deadLetters()).some(({ message }) => message.id === id)
+      return {
+        call: () => struck.redrive(),
+        check: (answer) => poll(async () => (await waits(stage)) || (answer === undefined && (await isDead()))).toBe(true),
+      }
+    },
+  },
+  'cancelling a delayed message': {
+    async begin({ queue, direct, admin, topic, id }) {
+      await direct.producer.publish(topic, 1, { id, delay: 3_600_000 })
+      const struck = await queue.topic(topic)
+      return {
+        call: () => struck.cancel([id]),
+        again: () => struck.cancel(['none']),
+        async check(answer) {
+          const left = await admin.cancel([id])
+          if (answer !== undefined) expect([answer, left]).toEqual([1, 0])
+        },
+      }
+    },
+  },
+  'following a message': {
+    hasSignal: true,
+    async begin({ queue, direct, topic, id }) {
+      await (await direct.engine.open(topic)).keepStatus('default', id, '{"state":"done","result":7}', 60_000)
+      const struck = await queue.topic(topic)
+      return {
+        call: (signal) => struck.status(id, { waitMs: 100, signal }),
+        async check(answer) {
+          if (answer !== undefined) expect(answer).toMatchObject({ state: 'done', result: 7 })
+        },
+      }
+    },
+  },
+}
+
+const strikes: readonly Strike[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+const cases = Object.entries(scenes).flatMap(([name, scene], index) =>
+  strikes.filter((strike) => strike !== 'abort' || scene.hasSignal === true).map((strike) => ({ name, scene, strike, topic: `t${index}` })),
+)
+
+for (const engine of engines) {
+  const missing = serverMissing(engine.name)
+  describe.skipIf(missing !== null)(`a queue on ${engine.name}${missing === null ? '' : ` (${missing})`}`, () => {
+    let url: URL
+    let direct: Queue
+    beforeAll(async () => {
+      url = new URL(await engine.newUrl())
+      direct = createQueue({ engine: engine.open(url.href, 30_000) })
+    })
+    afterAll(() => direct.close())
+
+    for (const { name, scene, strike, topic } of sampled(cases, engine.cases, 'src/queue/every-step-servers.long.test.ts'))
+      it(`bears ${strike} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
+        const admin = await direct.declare(topic, shape)
+        // Only silence needs a limit that runs out.
+        const timeoutMs = strike.startsWith('silence') ? 250 : 5_000
+        await atEveryStep(strike, {
+          port: Number(url.port),
+          async open(port) {
+            const through = Object.assign(new URL(url), { port: String(port) }).href
+            const limits = { publishTimeoutMs: timeoutMs * 2, retryBaseMs: 10, retryMaxMs: 50 }
+            const queue = createQueue({ engine: engine.open(through, timeoutMs), onError: () => {}, ...limits })
+            await aside(() => admin.purge())
+            if (scene.connects !== true) await patiently(() => queue.declare(topic, shape))
+            const play = await aside(() => scene.begin({ queue, direct, admin, topic, id: randomUUID(), timeoutMs }))
+            return {
+              // A machine that is busy lets a limit run out without a strike.
+              call: (signal) => play.call(signal).catch((error: unknown) => (isLate(error) ? undefined : Promise.reject(error))),
+              again: () => play.again?.() ?? play.call(new AbortController().signal),
+              close: () => queue.close(),
+              check: (ending) => play.check(ending.status === 'fulfilled' ? ending.value : undefined),
+            }
+          },
+        })
+      })
+  })
+}
+
+const isLate = (error: unknown): boolean => HeadraceError.is(error) && ['engine-timeout', 'engine-unavailable'].includes(error.code)
