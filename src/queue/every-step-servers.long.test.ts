@@ -18,15 +18,24 @@ interface Engine {
   readonly name: 'postgres' | 'rabbitmq'
   /** How many of the cases a run takes by default. */
   readonly cases: number
+  /** The time limit that silence lets run out: its slowest answer must fit in it on a busy machine. */
+  readonly silenceMs: number
   newUrl(): Promise<string>
   open(url: string, timeoutMs: number): QueueEngine
 }
 
 const engines: readonly Engine[] = [
-  { name: 'postgres', cases: 3, newUrl: () => newDatabase('postgres'), open: (url, timeoutMs) => postgresQueue({ url, timeoutMs }) },
+  {
+    name: 'postgres',
+    cases: 3,
+    silenceMs: 250,
+    newUrl: () => newDatabase('postgres'),
+    open: (url, timeoutMs) => postgresQueue({ url, timeoutMs }),
+  },
   {
     name: 'rabbitmq',
     cases: 1,
+    silenceMs: 1_000,
     newUrl: newVirtualHost,
     open: (url, timeoutMs) => rabbitmqQueue({ url, timeoutMs, connectTimeoutMs: timeoutMs }),
   },
@@ -192,7 +201,7 @@ for (const engine of engines) {
       it(`bears ${strike} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
         const admin = await direct.declare(topic, shape)
         // Only silence needs a limit that runs out.
-        const timeoutMs = strike.startsWith('silence') ? 250 : 5_000
+        const timeoutMs = strike.startsWith('silence') ? engine.silenceMs : 5_000
         await atEveryStep(strike, {
           port: Number(url.port),
           async open(port) {
