@@ -103,9 +103,21 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
       await lock(table, key)
       return [store.read(session, table, key)]
     }
-    const hits = seen(store, session, table).filter((each) => columns.every((column) => keyPart(each[column]) === keyPart(row[column])))
-    for (const each of hits) await lock(table, keyOf(stored.key, each))
-    return hits.map((each) => store.read(session, table, keyOf(stored.key, each)))
+    return locked(table, (each) => columns.every((column) => keyPart(each[column]) === keyPart(row[column])), session, lock)
+  }
+  /** The rows that fit, and still do once they are locked: their holder may have changed or deleted them meanwhile. */
+  const locked = async (
+    table: string,
+    fits: (row: Row) => boolean,
+    session: Session,
+    lock: (table: string, key: string) => Promise<void>,
+  ): Promise<Row[]> => {
+    const { key } = store.table(table)
+    const keys = seen(store, session, table)
+      .filter(fits)
+      .map((row) => keyOf(key, row))
+    for (const each of keys) await lock(table, each)
+    return keys.map((each) => store.read(session, table, each)).filter((row): row is Row => row !== null && fits(row))
   }
 
   const sqlOf: Database['sql'] = (text, ...values) =>
@@ -122,18 +134,11 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
     run: runBy(sqlOf),
     selectIn: (table, column, values, options = {}) =>
       runner.run(async (session, lock) => {
-        const { key } = store.table(table)
-        const hits = seen(store, session, table).filter(hasOneOf(column, values))
-        if (options.lock === false) return hits.map((row) => pick(row, options.columns)) as never
+        const fits = hasOneOf(column, values)
         // The branch must stay until the end: a locked read counts as a write.
-        session.wrote = true
-        const locked: Row[] = []
-        for (const row of hits) {
-          await lock(table, keyOf(key, row))
-          const now = store.read(session, table, keyOf(key, row))
-          if (now !== null) locked.push(pick(now, options.columns))
-        }
-        return locked as never
+        if (options.lock !== false) session.wrote = true
+        const hits = options.lock === false ? seen(store, session, table).filter(fits) : await locked(table, fits, session, lock)
+        return hits.map((row) => pick(row, options.columns)) as never
       }),
     insertMany: (table, rows, options = {}) =>
       runner.run(async (session, lock) => {
@@ -159,11 +164,8 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
         const { key } = store.table(table)
         const wanted = new Set(values.map(keyPart))
         session.wrote = true
-        const hits = seen(store, session, table).filter((row) => wanted.has(keyPart(row[column])))
-        for (const row of hits) {
-          await lock(table, keyOf(key, row))
-          store.write(session, table, keyOf(key, row), null)
-        }
+        const hits = await locked(table, (row) => wanted.has(keyPart(row[column])), session, lock)
+        for (const row of hits) store.write(session, table, keyOf(key, row), null)
         return hits.length
       }),
   }

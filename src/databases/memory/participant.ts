@@ -25,10 +25,11 @@ import type {
 } from '../participant-contract.ts'
 import { gidPattern } from '../participant-contract.ts'
 import { pause as realPause } from '../../std/backoff.ts'
+import { detach } from '../../std/detach.ts'
 import { branchDatabase, committedReader } from './database.ts'
 import type { MemoryCall, MemoryFault, MemoryOptions } from './options.ts'
 import { MemoryStore, type Session } from './store.ts'
-import { aborted, ended } from './waits.ts'
+import { ended, untilFree } from './waits.ts'
 
 export interface MemoryHandle<Name extends string = string> extends ParticipantHandle<Name> {
   readonly store: MemoryStore
@@ -79,7 +80,10 @@ export class MemoryParticipant implements Participant {
   async begin(start: BranchStart): Promise<Branch> {
     if (!gidPattern.test(start.gid)) throw new HeadraceError('option-invalid', `'${start.gid}' is not a gid.`)
     if (start.signal?.aborted === true) throw ended('a branch')
-    const session = await this.#call('begin', start.gid, () => this.store.open(start.gid, start.epochs ?? []))
+    await this.#call('begin', start.gid, () => undefined)
+    // Opened only for a client that has its answer: a server ends the session of a connection that is lost.
+    if (this.#dead || this.store.down) throw this.#away()
+    const session = this.store.open(start.gid, start.epochs ?? [])
     this.#sessions.add(session)
     return this.#branch(session, start)
   }
@@ -272,7 +276,10 @@ export class MemoryParticipant implements Participant {
       throw error
     }
     const fault = this.#fault('commit', session.gid)
-    if (this.#dead) throw this.#away()
+    if (this.#dead) {
+      store.end(session)
+      throw this.#away()
+    }
     if (fault === 'refused') {
       store.end(session)
       throw new HeadraceError('sql-conflict', `Memory '${this.name}' refused the commit.`)
@@ -343,7 +350,7 @@ export class MemoryParticipant implements Participant {
         if (session !== undefined && session.state === 'open') this.store.end(session)
       }
     }
-    void happen()
+    detach(happen())
   }
 
   #fault(call: MemoryCall, gid: string): MemoryFault | null {
@@ -366,32 +373,8 @@ export class MemoryParticipant implements Participant {
     if (this.#dead || this.store.down) throw this.#away()
   }
 
-  /** Tries again whenever a lock is given back, but not for longer than lockWaitMs. */
-  async #until(
-    done: () => boolean,
-    what: string,
-    { statementTimeoutMs = Infinity, lockTimeoutMs = Infinity, signal }: Partial<BranchStart> = {},
-  ): Promise<void> {
-    if (done()) return
-    const lockWaitMs = Math.min(this.#options.lockWaitMs ?? 1_000, lockTimeoutMs)
-    const stop = new AbortController()
-    let over = false
-    const limit = this.#pause(Math.min(lockWaitMs, statementTimeoutMs), stop.signal).then(() => {
-      over = true
-    })
-    const ends = signal === undefined ? [limit] : [limit, aborted(signal, stop.signal)]
-    try {
-      do {
-        await Promise.race([this.store.freed, ...ends])
-        if (signal?.aborted === true) throw ended(what)
-        if (!over) continue
-        if (statementTimeoutMs < lockWaitMs)
-          throw new HeadraceError('engine-timeout', `The statement took longer than ${statementTimeoutMs} ms.`)
-        throw new HeadraceError('row-locked', `The wait for ${what} took longer than lockWaitMs.`)
-      } while (!done())
-    } finally {
-      stop.abort()
-    }
+  async #until(done: () => boolean, what: string, start: Partial<BranchStart> = {}): Promise<void> {
+    if (!done()) await untilFree(this.store, done, what, { ...start, lockWaitMs: this.#options.lockWaitMs ?? 1_000, pause: this.#pause })
   }
 
   #away(): HeadraceError {

@@ -1,0 +1,37 @@
+/** A database in memory does what a server does when a client is lost, or two meet at a row. */
+import { expect, it } from 'vitest'
+import { type MemoryOptions, MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
+
+function open(options: Partial<MemoryOptions> = {}): MemoryParticipant {
+  const store = new MemoryStore('shop', { item: { key: 'id', rows: [{ id: 'a', state: 'open' }] } })
+  return new MemoryParticipant('shop', store, { tables: {}, lockWaitMs: 60_000, ...options })
+}
+
+const begin = (participant: MemoryParticipant, gid: string) => participant.begin({ gid, statementTimeoutMs: 60_000 })
+
+it('keeps no session of a begin whose answer was lost', async () => {
+  const shop = open({ fault: () => 'lost-after' })
+  await expect(begin(shop, 'one')).rejects.toMatchObject({ code: 'engine-unavailable' })
+  expect(shop.store.sessions.size).toBe(0)
+})
+
+it('keeps no session of a client that is killed in its commit', async () => {
+  const shop: MemoryParticipant = open({
+    fault(call) {
+      if (call === 'commit') shop.kill()
+      return null
+    },
+  })
+  await expect((await begin(shop, 'one')).commit()).rejects.toMatchObject({ code: 'engine-unavailable' })
+  expect(shop.store.sessions.size).toBe(0)
+})
+
+it('looks again at a row that it has waited for', async () => {
+  const shop = open()
+  const [holder, waiter] = [await begin(shop, 'one'), await begin(shop, 'two')]
+  await holder.database.updateMany('item', 'id', [{ id: 'a', state: 'sold' }])
+  const waiting = Promise.all([waiter.database.selectIn('item', 'state', ['open']), waiter.database.deleteIn('item', 'state', ['open'])])
+  await new Promise(setImmediate)
+  await holder.commit()
+  expect(await waiting).toEqual([[], 0])
+})
