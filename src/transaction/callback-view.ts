@@ -31,8 +31,11 @@ export function callbackView(tx: OpenTransaction, keys: ReadonlyMap<string, stri
           await tx.releaseSavepoint()
           return value
         } catch (error) {
-          await tx.rollbackToSavepoint()
-          await tx.releaseSavepoint()
+          // If that fails, too, it is a vote to abort. The first error tells why.
+          await tx
+            .rollbackToSavepoint()
+            .then(() => tx.releaseSavepoint())
+            .catch(() => undefined)
           throw error
         }
       } finally {

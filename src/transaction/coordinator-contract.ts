@@ -111,6 +111,6 @@ export interface Coordinator extends AsyncDisposable {
   stats(): TransactionStats
   /** Transactions that run, that wait for their turn, whose phase 2 goes on, and whose traces wait to be dropped. */
   readonly counts: { readonly running: number; readonly waiting: number; readonly unfinished: number; readonly forgettable: number }
-  /** Waits up to closeTimeoutMs for transactions that run, then undoes them. Recovery finishes those that are decided. */
+  /** Waits up to closeTimeoutMs for transactions that run, then undoes them. Recovery finishes those that are decided. Later calls throw 'stopping'. */
   close(): Promise<void>
 }

@@ -17,7 +17,8 @@ import { HeadraceError } from '../std/errors.ts'
 import type { BranchEnd } from '../databases/participant-contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
-import { inTime, processClock } from './clock.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { ClosingTime, processClock } from './clock.ts'
 import type {
   BeginOptions,
   Coordinator,
@@ -39,6 +40,7 @@ import { chooseHome } from './planner.ts'
 import { Recovery, type RecoveryReport } from './recovery.ts'
 import { LostCommits } from './lost-commits.ts'
 import { openDeployment, type Deployment } from './deployment.ts'
+import { pauseUnless } from './signals.ts'
 import { StatsBook, type TransactionStats } from './stats.ts'
 import { callbackView } from './callback-view.ts'
 import { oldBeginOptions, type Site, siteOf } from '../deprecated/transaction/site.ts'
@@ -118,8 +120,8 @@ class OpenCoordinator implements Coordinator {
   /** Ends of the transactions that run, or wait for their turn. */
   readonly #running = new Map<Cutoff, Deferred<void>>()
   readonly #deadlines: Deadlines
+  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
   #watched = 0
-  #closed: Promise<void> | null = null
 
   constructor(deployment: Deployment, limits: CoordinatorLimits, options: CoordinatorOptions) {
     const { clock = processClock, random = Math.random, node = 'n', epoch, randomInt, home = null, isRetired = () => false } = options
@@ -164,24 +166,24 @@ class OpenCoordinator implements Coordinator {
     const databases = [...new Set(keys.values())]
     const { clock, stats } = this.#parts
     const deadline = clock.now() + timeoutMs
-    for (let attempt = 0; ; attempt += 1) {
-      const tx = await this.#begin(
-        { ...rest, databases, timeoutMs: attempt === 0 ? timeoutMs : Math.ceil(deadline - clock.now()) },
-        attempt,
-      )
+    for (let attempt = 0, leftMs = timeoutMs; ; attempt += 1) {
+      const tx = await this.#begin({ ...rest, databases, timeoutMs: leftMs }, attempt)
       const end = await this.#try(tx, keys, run as (tx: Transaction) => Promise<T>, attempt)
       if ('value' in end) {
         stats.transaction(tx.used, true, attempt, retriesMax)
         return end.value
       }
+      // What the caller's own code threw says nothing about the databases.
+      if (!end.transient) throw end.error
       const pauseMs = backoffMs(attempt, this.#limits.retryBaseMs, this.#limits.retryMaxMs, this.#random)
-      if (!end.transient || attempt >= retriesMax || this.#closed !== null || clock.now() + pauseMs + 1 >= deadline) {
-        // What the caller's own code threw says nothing about the databases.
-        if (end.transient) stats.transaction(tx.used, false, attempt, retriesMax)
-        throw end.error
-      }
-      await clock.pause(pauseMs, rest.signal)
-      if (rest.signal?.aborted === true) throw rest.signal.reason
+      const again = attempt < retriesMax && clock.now() + pauseMs + 1 < deadline
+      if (again) await pauseUnless(clock, pauseMs, [rest.signal, this.#life.signal])
+      if (again && rest.signal?.aborted === true) throw rest.signal.reason
+      // The pause may have taken longer than it was meant to.
+      leftMs = Math.ceil(deadline - clock.now())
+      if (again && leftMs >= 1 && !this.#life.isOver) continue
+      stats.transaction(tx.used, false, attempt, retriesMax)
+      throw end.error
     }
   }
 
@@ -192,7 +194,7 @@ class OpenCoordinator implements Coordinator {
   }
 
   recover(): Promise<RecoveryReport> {
-    return this.#recovery.pass()
+    return this.#life.call(() => this.#recovery.pass())
   }
 
   ended(gid: string): Promise<BranchEnd | 'unknown'> {
@@ -200,11 +202,11 @@ class OpenCoordinator implements Coordinator {
   }
 
   async doubts(): Promise<Doubt[]> {
-    return (await listDoubts(this.deployment)).filter(({ gid }) => !this.#parts.live.has(gid))
+    return (await this.#life.call(() => listDoubts(this.deployment))).filter(({ gid }) => !this.#parts.live.has(gid))
   }
 
   resolveDoubt(gid: string, verdict: DoubtVerdict): Promise<void> {
-    return resolveDoubt(this.deployment, gid, verdict)
+    return this.#life.call(() => resolveDoubt(this.deployment, gid, verdict))
   }
 
   stats(): TransactionStats {
@@ -212,8 +214,7 @@ class OpenCoordinator implements Coordinator {
   }
 
   close(): Promise<void> {
-    this.#closed ??= this.#close()
-    return this.#closed
+    return this.#life.close(() => this.#close())
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -238,7 +239,7 @@ class OpenCoordinator implements Coordinator {
     if (wanted !== null && !deployment.logs.has(wanted)) throw new HeadraceError('option-invalid', `home '${wanted}' keeps no decisions.`)
     const others = [...deployment.participants.values()].filter((each) => !names.includes(each.name))
     const home = chooseHome(participants, others, wanted)
-    if (this.#closed !== null) throw new HeadraceError('stopping', 'The coordinator is closed.')
+    this.#life.check()
     if (phaseTwo.unfinished >= limits.unfinishedMax) {
       throw new HeadraceError(
         'decision-log-full',
@@ -259,6 +260,11 @@ class OpenCoordinator implements Coordinator {
     const onEnd = (): void => {
       over()
       this.#places.give()
+    }
+    // It may have been cut since it got its turn; a transaction would not hear of that.
+    if (cutoff.cut) {
+      onEnd()
+      throw cutoff.reason
     }
     const gid = gids.next(home === null ? homeless : homeTag(home))
     return new OpenTransaction(this.#parts, {
@@ -334,17 +340,14 @@ class OpenCoordinator implements Coordinator {
 
   async #close(): Promise<void> {
     const { clock, phaseTwo, forgetter } = this.#parts
-    const until = clock.now() + this.#limits.closeTimeoutMs
-    const left = (): number => Math.max(0, until - clock.now())
-    await inTime(clock, this.#quiet(), left(), undefined)
+    const time = new ClosingTime(clock, this.#limits.closeTimeoutMs)
+    await time.wait(Promise.all([this.#quiet(), this.#life.settled()]))
     for (const cutoff of [...this.#running.keys()])
       cutoff.now(new HeadraceError('stopping', 'The coordinator was closed before the transaction ended.'))
-    await this.#quiet()
-    await inTime(clock, phaseTwo.idle(), left(), undefined)
-    await this.#recovery.stop()
-    await phaseTwo.stop()
-    await forgetter.stop()
-    await forgetter.round()
+    await time.waitWithGrace(this.#quiet())
+    await time.wait(phaseTwo.idle())
+    await time.waitWithGrace(Promise.all([this.#recovery.stop(), phaseTwo.stop().then(() => forgetter.close())]))
+    forgetter.giveUp()
     await this.deployment.close()
   }
 

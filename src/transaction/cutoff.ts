@@ -6,6 +6,8 @@
  * only when somebody asks for it, and all deadlines share one timer: both together
  * would cost more than the rest of the bookkeeping of a transaction.
  */
+import { detach } from '../std/detach.ts'
+import { aborted, bounded } from '../std/within.ts'
 import type { TransactionClock } from './clock.ts'
 
 export class Cutoff {
@@ -48,6 +50,16 @@ export class Cutoff {
   off(listener: () => void): void {
     this.#listeners.delete(listener)
   }
+
+  /** `unless` without the cost of a signal: waits for `work` until it is cut. */
+  unless<T>(work: PromiseLike<T>): Promise<T | typeof aborted> {
+    const watch = (cut: () => void): (() => void) => {
+      if (this.#cut) cut()
+      else this.on(cut)
+      return () => this.off(cut)
+    }
+    return bounded(work, watch, (): typeof aborted => aborted)
+  }
 }
 
 interface Entry {
@@ -71,7 +83,7 @@ export class Deadlines {
   add(timeoutMs: number, late: () => void): () => void {
     const entry: Entry = { until: this.#clock.now() + timeoutMs, late }
     this.#entries.add(entry)
-    if (this.#wake === null) void this.#run()
+    if (this.#wake === null) detach(this.#run())
     else if (entry.until < this.#next) this.#wake.abort(null)
     return () => {
       this.#entries.delete(entry)

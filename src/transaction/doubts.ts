@@ -7,6 +7,7 @@ import { HeadraceError } from '../std/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, Participant } from '../databases/participant-contract.ts'
 import { parseGid } from './gid.ts'
 import { provenBy } from './markers.ts'
+import { Permits } from './permits.ts'
 import type { Deployment } from './deployment.ts'
 
 /**
@@ -49,7 +50,10 @@ export interface Doubt {
  */
 export type DoubtVerdict = 'commit' | 'abort' | 'forget'
 
+/** Decisions to commit that are read from one log. */
 const decisionsMax = 10_000
+/** Transactions that are looked into at once: more would only wait for connections, and look like a database that is away. */
+const judgedMax = 16
 
 interface Evidence {
   readonly prepared: Map<string, Map<string, number | null>>
@@ -61,7 +65,8 @@ interface Evidence {
 export async function listDoubts(deployment: Deployment): Promise<Doubt[]> {
   const evidence = await gather(deployment)
   const gids = new Set([...evidence.prepared.keys(), ...evidence.decisions.keys()])
-  const doubts = await Promise.all([...gids].map((gid) => judge(deployment, gid, evidence)))
+  const turns = new Permits(judgedMax)
+  const doubts = await Promise.all([...gids].map((gid) => turns.use(() => judge(deployment, gid, evidence))))
   return doubts.filter((doubt) => doubt !== null).sort((a, b) => (a.since ?? Infinity) - (b.since ?? Infinity))
 }
 
@@ -167,11 +172,19 @@ async function gather(deployment: Deployment): Promise<Evidence> {
       }
     }),
     ...[...deployment.logs.values()].map(async (log) => {
-      for (const decision of await asked(log.name, () => log.decisions(deployment.prefix, decisionsMax)))
+      for (const decision of await asked(log.name, () => decisionsOf(log, deployment.prefix)))
         evidence.decisions.set(decision.gid, decision)
     }),
   ])
   return evidence
+}
+
+/** Aborts stay for good and come first in the list, so the list must reach beyond them. */
+async function decisionsOf(log: DecisionLog, prefix: string): Promise<Decision[]> {
+  for (let limit = decisionsMax; ; limit *= 2) {
+    const decisions = await log.decisions(prefix, limit)
+    if (decisions.length < limit || decisions.filter(({ verdict }) => verdict === 'commit').length >= decisionsMax) return decisions
+  }
 }
 
 async function judge(deployment: Deployment, gid: string, { prepared, decisions, away }: Evidence): Promise<Doubt | null> {

@@ -10,6 +10,8 @@
  * decision taken. That costs one row for each such loss.
  */
 import { crashPoint } from '../std/crash-point.ts'
+import { detach } from '../std/detach.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import type { TransactionClock } from './clock.ts'
 import type { CoordinatorLimits } from './options.ts'
 import type { Deployment } from './deployment.ts'
@@ -27,9 +29,9 @@ export class Forgetter {
   readonly #limits: CoordinatorLimits
   readonly #clock: TransactionClock
   readonly #waiting = new Map<string, Forgettable>()
-  readonly #stop = new AbortController()
-  #loop: Promise<void> | null = null
-  #rounds: Promise<void> = Promise.resolve()
+  readonly #life = new Lifetime()
+  #runs = false
+  #hasGivenUp = false
   #dropped = 0
 
   constructor(deployment: Deployment, limits: CoordinatorLimits, clock: TransactionClock) {
@@ -58,60 +60,72 @@ export class Forgetter {
       this.#dropped += 1
     }
     this.#waiting.set(entry.gid, entry)
-    if (!this.#stop.signal.aborted) this.#loop ??= this.#run()
+    if (this.#runs || this.#life.isOver) return
+    this.#runs = true
+    detach(this.#life.keep(this.#run()))
   }
 
-  /** One round over everything that waits. Failures stay for the next. */
-  round(): Promise<void> {
-    this.#rounds = this.#rounds.then(async () => {
-      const entries = [...this.#waiting.values()]
-      for (let from = 0; from < entries.length; from += this.#limits.forgetBatchMax) {
-        await this.#drop(entries.slice(from, from + this.#limits.forgetBatchMax))
-      }
+  /** Makes a last round, after the one that is under way. */
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      await this.#life.settled()
+      await this.#round()
     })
-    return this.#rounds
   }
 
-  async stop(): Promise<void> {
-    this.#stop.abort()
-    await this.#loop
+  /** Drops nothing more: recovery finds the decisions that are left. */
+  giveUp(): void {
+    this.#hasGivenUp = true
+    this.#life.end()
   }
 
   async #run(): Promise<void> {
-    while (this.#waiting.size > 0 && !this.#stop.signal.aborted) {
-      await this.#clock.pause(this.#limits.forgetEveryMs, this.#stop.signal)
-      await this.round()
+    while (this.#waiting.size > 0) {
+      await this.#clock.pause(this.#limits.forgetEveryMs, this.#life.signal)
+      if (this.#life.isOver) break
+      await this.#round()
     }
-    this.#loop = null
+    this.#runs = false
   }
 
-  async #drop(entries: readonly Forgettable[]): Promise<void> {
+  /** One round over everything that waits. A database that fails is left out until the next, so it holds the others up only once. */
+  async #round(): Promise<void> {
+    const entries = [...this.#waiting.values()]
+    const away = new Set<string>()
+    for (let from = 0; from < entries.length; from += this.#limits.forgetBatchMax) {
+      await this.#drop(entries.slice(from, from + this.#limits.forgetBatchMax), away)
+    }
+  }
+
+  async #drop(entries: readonly Forgettable[], away: Set<string>): Promise<void> {
     crashPoint('transaction.before-forget')
-    const kept = new Set<string>()
-    await this.#each(
-      entries.flatMap(({ gid, home }) => (home === null ? [] : [{ name: home, gid }])),
-      kept,
-    )
-    const undecided = entries.filter(({ gid }) => !kept.has(gid))
-    await this.#each(
-      undecided.flatMap(({ gid, home, participants }) => participants.filter((name) => name !== home).map((name) => ({ name, gid }))),
-      kept,
-    )
-    for (const { gid } of entries) if (!kept.has(gid)) this.#waiting.delete(gid)
+    const homeOf = ({ home }: Forgettable): string[] => (home === null ? [] : [home])
+    const othersOf = ({ home, participants }: Forgettable): string[] => participants.filter((name) => name !== home)
+    const undecided = await this.#dropAt(entries, homeOf, away)
+    for (const { gid } of await this.#dropAt(undecided, othersOf, away)) this.#waiting.delete(gid)
   }
 
-  async #each(drops: readonly { readonly name: string; readonly gid: string }[], kept: Set<string>): Promise<void> {
+  /** Drops each entry in the databases that `where` names, side by side. Returns the entries that are gone from all of them. */
+  async #dropAt(entries: readonly Forgettable[], where: (entry: Forgettable) => string[], away: Set<string>): Promise<Forgettable[]> {
+    if (this.#hasGivenUp) return []
     const byName = new Map<string, string[]>()
-    for (const { name, gid } of drops) byName.set(name, [...(byName.get(name) ?? []), gid])
+    for (const entry of entries) {
+      for (const name of where(entry)) {
+        const gids = byName.get(name) ?? []
+        gids.push(entry.gid)
+        byName.set(name, gids)
+      }
+    }
     await Promise.all(
       [...byName].map(async ([name, gids]) => {
+        if (away.has(name)) return
         try {
           await (this.#deployment.participants.get(name) ?? this.#deployment.logs.get(name))?.forget(gids)
         } catch {
-          // Away: they wait for the next round.
-          for (const gid of gids) kept.add(gid)
+          away.add(name)
         }
       }),
     )
+    return entries.filter((entry) => !where(entry).some((name) => away.has(name)))
   }
 }

@@ -12,7 +12,8 @@ export interface CommitOptions<T> {
   /**
    * Stores the decision in a log outside of the databases: it commits a row with
    * the gid. Called once, when all branches are prepared. When `decide` throws,
-   * everything is undone; after 'transaction-unknown' the log is asked first. Needed
+   * everything is undone; after 'transaction-unknown' the log is asked first, as it
+   * is when `decide` outlasts the time of the transaction by `settleWaitMs`. Needed
    * when home is a log outside of the databases, and refused otherwise.
    */
   readonly decide?: (prepared: PreparedTransaction) => Promise<T>

@@ -17,6 +17,8 @@ import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../databases/participant-contract.ts'
 import { crashPoint } from '../std/crash-point.ts'
+import { detach } from '../std/detach.ts'
+import { aborted, unless } from '../std/within.ts'
 import { Branches } from './branches.ts'
 import { inTime, type TransactionClock } from './clock.ts'
 import type { Cutoff } from './cutoff.ts'
@@ -151,7 +153,7 @@ export class OpenTransaction implements GlobalTransaction {
     await this.#branches.close()
     const plan = this.explain()
     const { vote } = this.#branches
-    if (vote !== null) return this.#fail(vote.error, plan, [{ participant: vote.participant, kind: 'statement' }])
+    if (vote !== null) return this.#fail(this.#why(vote.error), plan, [{ participant: vote.participant, kind: 'statement' }])
     if (plan.protocol === 'unavailable') return this.#fail(new HeadraceError('protocol-unavailable', plan.reasons.join(' ')), plan, [])
     const external = this.home !== null && this.#parts.deployment.isExternal(this.home)
     if (external !== (decide !== undefined)) {
@@ -184,7 +186,7 @@ export class OpenTransaction implements GlobalTransaction {
     const { reason } = this.#start.cutoff
     this.#breaker.abort(reason)
     // A transaction of begin() may have been left by its caller.
-    void this.abort(reason)
+    detach(this.abort(reason))
   }
 
   #mustBeOpen(): void {
@@ -211,7 +213,7 @@ export class OpenTransaction implements GlobalTransaction {
       vote.status === 'rejected' ? [{ participant: plan.prepare[index] as string, kind: 'prepare' }] : [],
     )
     const no = votes.find((vote) => vote.status === 'rejected')
-    if (no !== undefined) return this.#fail(await this.#whyRefused(no.reason), plan, failures, true)
+    if (no !== undefined) return this.#fail(this.#why(await this.#whyRefused(no.reason)), plan, failures, true)
     if (this.#start.cutoff.cut) return this.#fail(this.#start.cutoff.reason, plan, [], true)
   }
 
@@ -226,7 +228,7 @@ export class OpenTransaction implements GlobalTransaction {
     let decided: T | undefined
     crashPoint('transaction.before-decision')
     try {
-      if (decide !== undefined) decided = await decide(prepared)
+      if (decide !== undefined) decided = await this.#answerOf(Promise.resolve(decide(prepared)))
       else if (plan.protocol === 'one-phase') await this.#branches.get(plan.commit as string)?.commit()
       else if (plan.home !== null) await (await this.#branches.begin(plan.home)).commit(decision)
       if (decide === undefined) this.#beyond.add(plan.commit ?? plan.home ?? '')
@@ -242,6 +244,17 @@ export class OpenTransaction implements GlobalTransaction {
     crashPoint('transaction.after-decision')
     this.#decideMs = clock.now() - from
     return decided
+  }
+
+  /** A `decide` that outlasts the transaction by `settleWaitMs` counts as a commit whose answer was lost. */
+  async #answerOf<T>(deciding: Promise<T>): Promise<T> {
+    const { clock, limits, phaseTwo } = this.#parts
+    let answer = await this.cutoff.unless(deciding)
+    if (answer === aborted)
+      answer = await inTime<T | typeof aborted, typeof aborted>(clock, unless(deciding, phaseTwo.stopped), limits.settleWaitMs, aborted)
+    if (answer !== aborted) return answer
+    const { gid, home } = this
+    throw new HeadraceError('transaction-unknown', `decide() of '${gid}' gave no answer in time.`, { details: { gid, home } })
   }
 
   /** Finds out how a commit ended whose connection was lost. Returns when it committed. */
@@ -271,14 +284,14 @@ export class OpenTransaction implements GlobalTransaction {
     const { phaseTwo, forgetter, gids, deployment } = this.#parts
     if (plan.protocol === 'one-phase') {
       const name = plan.commit as string
-      const end = await phaseTwo.insist(() => deployment.participant(name).settle(this.gid))
+      const end = await phaseTwo.insist(name, () => deployment.participant(name).settle(this.gid))
       if (end === null) return 'unknown'
       if (end === 'committed') forgetter.add({ gid: this.gid, home: null, participants: [name] })
       this.#parts.live.delete(this.gid)
       return end
     }
     const log = plan.home === null ? undefined : deployment.logs.get(plan.home)
-    const verdict = log === undefined ? null : await phaseTwo.insist(() => decideOwn(log, this.gid, plan.prepare))
+    const verdict = log === undefined ? null : await phaseTwo.insist(log.name, () => decideOwn(log, this.gid, plan.prepare))
     if (verdict === null) return 'unknown'
     if (verdict === 'lost') gids.renew()
     const ended = phaseTwo.finish({
@@ -289,7 +302,7 @@ export class OpenTransaction implements GlobalTransaction {
       forgetHome: verdict === 'commit',
     })
     this.#finishing = ended
-    void ended.then(() => this.#parts.live.delete(this.gid))
+    detach(ended.then(() => this.#parts.live.delete(this.gid)))
     return verdict === 'commit' ? 'committed' : verdict === 'abort' ? 'aborted' : 'unknown'
   }
 
@@ -302,7 +315,7 @@ export class OpenTransaction implements GlobalTransaction {
       ? Promise.resolve(true)
       : (this.#finishing ??
         phaseTwo.finish({ gid: this.gid, verdict: 'commit', participants: plan.prepare, home: plan.home, forgetHome: true }))
-    void finishing.then(() => live.delete(this.gid))
+    detach(finishing.then(() => live.delete(this.gid)))
     const [finished] = await Promise.all([
       alone ? finishing : inTime(clock, finishing, limits.phase2WaitMs, false),
       this.#branches.abort(this.#beyond),
@@ -328,16 +341,21 @@ export class OpenTransaction implements GlobalTransaction {
       names.length === 0
         ? Promise.resolve(true)
         : phaseTwo.finish({ gid: this.gid, verdict: 'abort', participants: names, home: plan.home, forgetHome: plan.home !== null })
-    void ending.then(() => live.delete(this.gid))
+    detach(ending.then(() => live.delete(this.gid)))
     if (names.length > 0) await inTime(clock, ending, limits.phase2WaitMs, false)
     this.#told(error, plan, 'aborted', failures)
+  }
+
+  /** A call that the cutoff has ended knows only that it was ended. */
+  #why(error: unknown): unknown {
+    return this.cutoff.cut ? this.cutoff.reason : error
   }
 
   /** The engine reports only a conflict; when recovery of another process decided first, the error should say so. */
   async #whyRefused(error: unknown): Promise<unknown> {
     const log = this.home === null ? undefined : this.#parts.deployment.logs.get(this.home)
-    const decision = await log?.decision(this.gid).catch(() => null)
-    if (decision?.verdict !== 'abort') return error
+    const decision = log === undefined ? null : await this.cutoff.unless(log.decision(this.gid)).catch(() => null)
+    if (decision === aborted || decision?.verdict !== 'abort') return error
     return new HeadraceError('transaction-aborted', undefined, { details: { gid: this.gid }, cause: error })
   }
 

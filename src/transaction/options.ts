@@ -19,7 +19,7 @@ export const coordinatorLimitTable = Object.freeze({
   ),
   phase2WaitMs: number(2_000, 0, hour, 'Longest wait for phase 2 after the decision; it goes on behind the answer.'),
   unfinishedMax: number(1_000, 1, 1_000_000, 'Decided transactions whose phase 2 goes on; past it decision-log-full.'),
-  finishCallsMax: number(64, 1, 10_000, 'Calls of phase 2 at once.'),
+  finishCallsMax: number(64, 1, 10_000, 'Calls of phase 2 to one database at once.'),
   finishBaseMs: number(20, 1, 60_000, 'First pause before a call of phase 2 is repeated; doubles, with jitter.'),
   finishMaxMs: number(1_000, 1, hour, 'Longest pause before a call of phase 2 is repeated.'),
   forgetEveryMs: number(500, 1, hour, 'Pause between two rounds that drop what nobody asks for any more.'),
@@ -28,7 +28,7 @@ export const coordinatorLimitTable = Object.freeze({
   recoveryIntervalMs: number(1_000, 1, hour, 'Pause between two passes of recovery, with jitter.'),
   graceMs: number(2_000, 0, hour, 'How long a branch of another coordinator is left alone before recovery ends it.'),
   recoveryCallsMax: number(16, 1, 1_000, 'Transactions that a pass of recovery ends at once.'),
-  decisionsPageMax: number(1_000, 1, 100_000, 'Decisions that a pass of recovery reads from one database.'),
+  decisionsPageMax: number(1_000, 1, 100_000, 'Decisions that a pass of recovery reads from one database, beyond those that stay.'),
   closeTimeoutMs: number(5_000, 0, hour, 'Longest wait of close() for transactions and phase 2.'),
 })
 

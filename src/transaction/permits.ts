@@ -60,3 +60,22 @@ export class Permits {
     }
   }
 }
+
+/** Permits for each of a few names, so that a database or service that hangs takes only its own. */
+export class PermitsByName {
+  readonly #max: number
+  readonly #byName = new Map<string, Permits>()
+
+  constructor(max: number) {
+    this.#max = max
+  }
+
+  of(name: string): Permits {
+    let permits = this.#byName.get(name)
+    if (permits === undefined) {
+      permits = new Permits(this.#max)
+      this.#byName.set(name, permits)
+    }
+    return permits
+  }
+}

@@ -3,14 +3,14 @@
  * side, and repeats each call until its database confirms. The caller may have its
  * answer before that. When the process dies, recovery does the rest.
  */
-import { setMaxListeners } from 'node:events'
 import { HeadraceError } from '../std/errors.ts'
-import { backoffMs } from '../std/backoff.ts'
 import { crashPoint } from '../std/crash-point.ts'
+import { insist } from '../std/insist.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Forgetter } from './forgetter.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { Permits } from './permits.ts'
+import { PermitsByName } from './permits.ts'
 import type { Deployment } from './deployment.ts'
 
 export interface Ending {
@@ -34,20 +34,23 @@ export interface PhaseTwoParts {
 
 export class PhaseTwo {
   readonly #parts: PhaseTwoParts
-  readonly #calls: Permits
-  readonly #stop = new AbortController()
-  readonly #running = new Set<Promise<unknown>>()
+  readonly #calls: PermitsByName
+  readonly #life = new Lifetime()
+  #unfinished = 0
 
   constructor(parts: PhaseTwoParts) {
     this.#parts = parts
-    this.#calls = new Permits(parts.limits.finishCallsMax)
-    // Each branch that waits for its database listens to this signal; unfinishedMax bounds their number.
-    setMaxListeners(0, this.#stop.signal)
+    this.#calls = new PermitsByName(parts.limits.finishCallsMax)
   }
 
   /** Decided transactions whose branches have not all confirmed, and commits whose end is not known. */
   get unfinished(): number {
-    return this.#running.size
+    return this.#unfinished
+  }
+
+  /** Aborts when no call is begun any more. */
+  get stopped(): AbortSignal {
+    return this.#life.signal
   }
 
   /** Resolves when every branch has ended, true when all did as decided; never rejects. */
@@ -57,27 +60,44 @@ export class PhaseTwo {
 
   /** Counts work as unfinished until it is done. */
   keep<T>(work: Promise<T>): Promise<T> {
-    this.#running.add(work)
-    const over = (): void => void this.#running.delete(work)
+    this.#unfinished += 1
+    const over = (): void => {
+      this.#unfinished -= 1
+    }
     work.then(over, over)
-    return work
+    return this.#life.keep(work)
   }
 
-  /** Resolves with what `call` gives, repeated through errors until it does; null when the coordinator stops before. */
-  async insist<T>(call: () => Promise<T>): Promise<T | null> {
-    const { clock, limits, random } = this.#parts
+  /** Resolves with what `call` to this database gives, repeated through errors until it does; null when the coordinator stops before. */
+  async insist<T>(database: string, call: () => Promise<T>): Promise<T | null> {
+    const { clock, limits, random, onBack } = this.#parts
+    const calls = this.#calls.of(database)
     let failed = false
-    for (let attempt = 0; !this.#stop.signal.aborted; attempt += 1) {
-      try {
-        const answer = await this.#calls.use(call)
-        if (failed) this.#parts.onBack()
-        return answer
-      } catch {
-        failed = true
-        await clock.pause(backoffMs(attempt, limits.finishBaseMs, limits.finishMaxMs, random), this.#stop.signal)
-      }
+    try {
+      const answer = await insist(
+        () =>
+          calls.use(() => {
+            this.#life.check()
+            return call()
+          }),
+        {
+          // What is decided must be done, whatever the error: a person may have to grant a right first.
+          passes: () => {
+            failed = true
+            return true
+          },
+          signal: this.stopped,
+          baseMs: limits.finishBaseMs,
+          maxMs: limits.finishMaxMs,
+          random,
+          pause: (ms, signal) => clock.pause(ms, signal),
+        },
+      )
+      if (failed) onBack()
+      return answer
+    } catch {
+      return null
     }
-    return null
   }
 
   /** Ends one branch; recovery calls this, too. Throws only errors after which another call may succeed. */
@@ -101,20 +121,20 @@ export class PhaseTwo {
     }
   }
 
-  async stop(): Promise<void> {
-    this.#stop.abort()
-    await Promise.allSettled(this.#running)
+  /** Begins no call any more, and waits for those under way. */
+  stop(): Promise<void> {
+    return this.#life.close()
   }
 
   /** Resolves when nothing is unfinished. */
-  async idle(): Promise<void> {
-    while (this.#running.size > 0) await Promise.allSettled(this.#running)
+  idle(): Promise<void> {
+    return this.#life.settled()
   }
 
   async #finish(ending: Ending): Promise<boolean> {
     const ends = await Promise.all(
       ending.participants.map(async (name) => {
-        const end = await this.insist(() => this.endBranch(ending, name))
+        const end = await this.insist(name, () => this.endBranch(ending, name))
         crashPoint('transaction.between-commits')
         return end
       }),

@@ -28,6 +28,9 @@ import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
 import { crashPoint } from '../std/crash-point.ts'
+import { detach } from '../std/detach.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { Wakeup } from '../std/wakeup.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Ending, PhaseTwo } from './phase-two.ts'
 import type { Forgetter } from './forgetter.ts'
@@ -80,92 +83,113 @@ interface Pass {
   readonly away: Record<string, unknown>
   /** Everything in doubt that this pass has seen. */
   readonly seen: Set<string>
+  /** Databases whose branches or decisions could not be listed. */
+  readonly unlisted: Set<string>
+  /** Databases that have let a call wait in vain: this pass asks them no more, so that they hold the others up only once. */
+  readonly silent: Set<string>
   forgotten: number
 }
 
+/** What is remembered of a gid from pass to pass. Times are of the monotonic clock. */
+interface Sighting {
+  readonly firstAt: number
+  /** The database that listed it last. */
+  where: string
+  /** When all branches of its decision had confirmed. */
+  confirmedAt: number | null
+}
+
+/** A call that fails after so long was not refused: its database is silent. */
+const silentMs = 500
+
 export class Recovery {
   readonly #parts: RecoveryParts
-  readonly #stop = new AbortController()
-  /** When a gid was first seen here, by the monotonic clock. */
-  readonly #firstSeen = new Map<string, number>()
-  /** When all branches of a decision had confirmed. */
-  readonly #confirmed = new Map<string, number>()
-  /** Decisions to abort whose branches have all confirmed: nothing is left to do. */
-  readonly #keptAborts = new Set<string>()
+  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
+  readonly #wakeup = new Wakeup()
+  readonly #sightings = new Map<string, Sighting>()
+  /** By log: how many of its decisions the last pass could not drop. */
+  readonly #staying = new Map<string, number>()
   readonly #retired = new Set<string>()
-  #wake = new AbortController()
   #running: Promise<RecoveryReport> | null = null
   #queued: Promise<RecoveryReport> | null = null
   #awayBefore: readonly string[] = []
-  #loop: Promise<void> | null = null
 
   constructor(parts: RecoveryParts) {
     this.#parts = parts
   }
 
   start(): void {
-    this.#loop ??= this.#run()
+    detach(this.#run())
   }
 
   /** The next pass begins now. */
   soon(): void {
-    this.#wake.abort()
+    this.#wakeup.wake()
   }
 
-  async stop(): Promise<void> {
-    this.#stop.abort()
-    this.#wake.abort()
-    await this.#loop
-    await this.#running
+  /** Begins no call any more, and waits for those under way. */
+  stop(): Promise<void> {
+    return this.#life.close()
   }
 
   /** One pass that begins after this call; callers that come meanwhile share it. */
   pass(): Promise<RecoveryReport> {
+    if (this.#queued !== null) return this.#queued
     if (this.#running === null) return this.#begin()
-    this.#queued ??= this.#running.then(() => {
+    const next = (): Promise<RecoveryReport> => {
       this.#queued = null
       return this.#begin()
-    })
+    }
+    this.#queued = this.#running.then(next, next)
     return this.#queued
   }
 
   #begin(): Promise<RecoveryReport> {
-    const running = this.#pass().finally(() => {
-      if (this.#running === running) this.#running = null
+    this.#running = this.#life.keep(this.#pass()).finally(() => {
+      this.#running = null
     })
-    this.#running = running
-    return running
+    return this.#running
   }
 
   async #run(): Promise<void> {
     const { clock, limits, random } = this.#parts
-    while (!this.#stop.signal.aborted) {
-      this.#wake = new AbortController()
+    const { signal } = this.#life
+    while (!signal.aborted) {
       await this.pass()
       // Databases that come and go wake recovery often: there is a pause all the same.
-      await clock.pause(limits.finishBaseMs, this.#stop.signal)
+      await clock.pause(limits.finishBaseMs, signal)
       // Spread, so that nodes that start together do not all look at once.
-      await clock.pause(limits.recoveryIntervalMs * (0.75 + random() / 2), this.#wake.signal)
+      const ms = limits.recoveryIntervalMs * (0.75 + random() / 2)
+      await this.#wakeup.wait({ signal, ms, pause: (...pause) => clock.pause(...pause) })
     }
   }
 
   async #pass(): Promise<RecoveryReport> {
     const { clock, phaseTwo, limits, deployment } = this.#parts
     const from = clock.now()
-    const pass: Pass = { resolved: [], heuristics: [], waiting: [], homeless: [], away: {}, seen: new Set(), forgotten: 0 }
+    const pass: Pass = {
+      resolved: [],
+      heuristics: [],
+      waiting: [],
+      homeless: [],
+      away: {},
+      seen: new Set(),
+      unlisted: new Set(),
+      silent: new Set(),
+      forgotten: 0,
+    }
     const calls = new Permits(limits.recoveryCallsMax)
     await this.#branches(pass, calls)
     await Promise.all([...deployment.logs.values()].map((log) => this.#decisions(log, pass, calls)))
-    for (const gid of this.#firstSeen.keys()) if (!pass.seen.has(gid)) this.#firstSeen.delete(gid)
-    for (const gid of this.#confirmed.keys()) if (!pass.seen.has(gid)) this.#confirmed.delete(gid)
-    for (const gid of this.#keptAborts) if (!pass.seen.has(gid)) this.#keptAborts.delete(gid)
+    // The grace of a gid goes on while its database is away, or one that comes and goes would renew it for ever.
+    for (const [gid, { where }] of this.#sightings) if (!pass.seen.has(gid) && !pass.unlisted.has(where)) this.#sightings.delete(gid)
     const away = Object.keys(pass.away)
     if (this.#awayBefore.some((name) => !away.includes(name))) this.soon()
     this.#awayBefore = away
-    const { seen: _, ...report } = pass
+    const { seen: _seen, unlisted: _unlisted, silent: _silent, ...report } = pass
     const now = clock.now()
     const doubted = [...pass.waiting, ...pass.homeless, ...pass.heuristics.map(({ gid }) => gid)]
-    const oldestMs = Math.max(0, ...doubted.map((gid) => now - (this.#firstSeen.get(gid) ?? now)))
+    const oldestMs = doubted.reduce((ms, gid) => Math.max(ms, now - (this.#sightings.get(gid)?.firstAt ?? now)), 0)
     tell('headrace:recovery-pass', () => ({
       deployment: deployment.name,
       inDoubt: new Set(doubted).size,
@@ -187,6 +211,7 @@ export class Recovery {
       [...deployment.participants.values()].map(async ({ name, canPrepare }) => {
         if (!canPrepare) return
         const list = await this.#asked(name, pass, () => deployment.participant(name).prepared(deployment.prefix))
+        if (list === undefined) pass.unlisted.add(name)
         for (const { gid } of list ?? []) prepared.set(gid, [...(prepared.get(gid) ?? []), name])
       }),
     )
@@ -195,10 +220,10 @@ export class Recovery {
         calls.use(async () => {
           const parts = parseGid(gid)
           // Other programs may use the prefix, and transactions that run here are not in doubt.
-          if (parts === null || live.has(gid) || this.#stop.signal.aborted) return
+          if (parts === null || live.has(gid)) return
           const log = deployment.homeOf(parts)
-          const early = this.#early(gid, parts, pass)
-          if (early) (log === null ? pass.homeless : pass.waiting).push(gid)
+          const { firstAt } = this.#see(gid, names[0] as string, pass)
+          if (this.#life.isOver || this.#inGrace(firstAt, parts)) (log === null ? pass.homeless : pass.waiting).push(gid)
           else await this.#resolve(gid, log, names, pass)
         }),
       ),
@@ -206,9 +231,9 @@ export class Recovery {
   }
 
   async #resolve(gid: string, log: DecisionLog | null, names: readonly string[], pass: Pass): Promise<void> {
-    const decision = log === null ? undefined : await this.#asked(log.name, pass, () => this.#decision(gid, log, names))
+    const decision = log === null ? undefined : await this.#asked(log.name, pass, () => this.#decision(gid, log, names, pass))
     if (decision === null) return
-    const verdict = decision?.verdict ?? (await askMarkers(this.#parts.deployment, gid, names))
+    const verdict = decision?.verdict ?? (await askMarkers(this.#parts.deployment, gid, [...names, ...pass.silent]))
     if (verdict === null) {
       ;(log === null ? pass.homeless : pass.waiting).push(gid)
       return
@@ -222,14 +247,14 @@ export class Recovery {
   }
 
   /** What holds for the gid; null when its branches have ended meanwhile. */
-  async #decision(gid: string, log: DecisionLog, names: readonly string[]): Promise<Decision | null> {
+  async #decision(gid: string, log: DecisionLog, names: readonly string[], pass: Pass): Promise<Decision | null> {
     const decision = await log.decision(gid)
     if (decision !== null) return decision
     // It may have been decided, finished and dropped since the branches were listed.
     const lists = await Promise.all(names.map((name) => this.#parts.deployment.participant(name).prepared(gid)))
     if (!lists.some((list) => list.some((each) => each.gid === gid))) return null
     // Home may have come back from a backup that is older than its decision.
-    if ((await askMarkers(this.#parts.deployment, gid, names)) === 'commit')
+    if ((await askMarkers(this.#parts.deployment, gid, [...names, ...pass.silent])) === 'commit')
       return { gid, verdict: 'commit', participants: names, decidedAt: Date.now() }
     crashPoint('recovery.before-decide')
     return log.decideAbort(gid, names)
@@ -255,43 +280,47 @@ export class Recovery {
     return ends.every(Boolean)
   }
 
-  /** Decisions that nobody here is working on: confirms their branches, then drops them. */
+  /** Decisions that stay come first in the list, so each page reaches beyond them. */
   async #decisions(log: DecisionLog, pass: Pass, calls: Permits): Promise<void> {
-    const { forgetter, gids, isRetired, limits, live, deployment } = this.#parts
-    // Decisions that are kept come first in the list: the page must reach beyond them.
-    const page = limits.decisionsPageMax + this.#keptAborts.size + this.#retired.size
-    const decisions = (await this.#asked(log.name, pass, () => log.decisions(deployment.prefix, page))) ?? []
-    const todo = decisions.flatMap((decision) => {
-      const parts = parseGid(decision.gid)
-      if (parts === null || parts.number === 0 || live.has(decision.gid) || forgetter.has(decision.gid)) return []
-      return [{ decision, parts }]
-    })
-    await Promise.all(
-      todo.map(({ decision, parts }) =>
-        calls.use(async () => {
-          const { gid, verdict, participants } = decision
-          if (this.#early(gid, parts, pass) || this.#stop.signal.aborted) return
-          const over = isRetired(parts)
-          if (this.#keptAborts.has(gid) && !over) return
-          const ending: Ending = { gid, verdict, participants, home: log.name, forgetHome: false }
-          if (!this.#confirmed.has(gid)) {
-            if (!(await this.#confirm(ending, pass))) return
-            this.#confirmed.set(gid, this.#parts.clock.now())
-          }
-          if (verdict === 'abort' && !over) {
-            this.#keptAborts.add(gid)
-            return
-          }
-          if (!gids.made(parts) && !over) {
-            // Its coordinator may be alive, and about to drop it itself.
-            if (this.#parts.clock.now() - (this.#confirmed.get(gid) ?? 0) < limits.graceMs) return
-            if ((await this.#asked(log.name, pass, () => this.#retire(log, parts))) === undefined) return
-          }
-          forgetter.add({ gid, home: log.name, participants })
-          pass.forgotten += 1
-        }),
-      ),
-    )
+    const { limits, deployment } = this.#parts
+    const staying = new Set<string>()
+    for (let limit = limits.decisionsPageMax + (this.#staying.get(log.name) ?? 0); ; limit *= 2) {
+      const page = await this.#asked(log.name, pass, () => log.decisions(deployment.prefix, limit))
+      if (page === undefined) {
+        pass.unlisted.add(log.name)
+        return
+      }
+      const fresh = page.filter(({ gid }) => !staying.has(gid))
+      const ends = await Promise.all(fresh.map((decision) => calls.use(() => this.#drop(decision, log, pass))))
+      for (const [index, { gid }] of fresh.entries()) if (ends[index] === 'stays') staying.add(gid)
+      if (page.length < limit || ends.includes('goes')) break
+    }
+    this.#staying.set(log.name, staying.size)
+  }
+
+  /** Confirms the branches of a decision that nobody here is working on, then drops it. 'goes': now, or after a grace. */
+  async #drop({ gid, verdict, participants }: Decision, log: DecisionLog, pass: Pass): Promise<'stays' | 'goes'> {
+    const { clock, forgetter, gids, limits, live } = this.#parts
+    const parts = parseGid(gid)
+    if (parts === null || parts.number === 0 || live.has(gid)) return 'stays'
+    if (forgetter.has(gid)) return 'goes'
+    const sighting = this.#see(gid, log.name, pass)
+    const over = this.#isRetired(parts)
+    const isKept = verdict === 'abort' && !over
+    if (this.#inGrace(sighting.firstAt, parts)) return isKept ? 'stays' : 'goes'
+    if (sighting.confirmedAt === null) {
+      if (!(await this.#confirm({ gid, verdict, participants, home: log.name, forgetHome: false }, pass))) return 'stays'
+      sighting.confirmedAt = clock.now()
+    }
+    if (isKept) return 'stays'
+    if (!gids.made(parts) && !over) {
+      // Its coordinator may be alive, and about to drop it itself.
+      if (clock.now() - sighting.confirmedAt < limits.graceMs) return 'goes'
+      if ((await this.#asked(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
+    }
+    forgetter.add({ gid, home: log.name, participants })
+    pass.forgotten += 1
+    return 'goes'
   }
 
   async #retire(log: DecisionLog, parts: GidParts): Promise<true> {
@@ -303,22 +332,42 @@ export class Recovery {
     return true
   }
 
-  /** Whether a gid of another coordinator is in its grace. */
-  #early(gid: string, parts: GidParts, pass: Pass): boolean {
-    const { clock, gids, isRetired, limits } = this.#parts
-    const now = clock.now()
-    const first = this.#firstSeen.get(gid) ?? now
-    this.#firstSeen.set(gid, first)
+  #see(gid: string, where: string, pass: Pass): Sighting {
+    const sighting = this.#sightings.get(gid) ?? { firstAt: this.#parts.clock.now(), where, confirmedAt: null }
+    sighting.where = where
+    this.#sightings.set(gid, sighting)
     pass.seen.add(gid)
-    return !gids.made(parts) && now - first < limits.graceMs && !isRetired(parts)
+    return sighting
+  }
+
+  /** Only a gid of another coordinator has a grace. */
+  #inGrace(firstAt: number, parts: GidParts): boolean {
+    const { clock, gids, limits } = this.#parts
+    return !gids.made(parts) && clock.now() - firstAt < limits.graceMs && !this.#isRetired(parts)
+  }
+
+  /** Code of the user: when it throws, it does not know. */
+  #isRetired(parts: GidParts): boolean {
+    try {
+      return this.#parts.isRetired(parts)
+    } catch {
+      return false
+    }
   }
 
   /** Undefined when the database does not answer; then the next pass asks again. */
   async #asked<T>(name: string, pass: Pass, call: () => Promise<T>): Promise<T | undefined> {
+    if (pass.silent.has(name)) return undefined
+    const { clock } = this.#parts
+    const from = clock.now()
     try {
+      this.#life.check()
       return await call()
     } catch (error) {
       pass.away[name] = error
+      // A database that says that one branch is busy has answered.
+      const isBusy = HeadraceError.is(error) && (error.code === 'sql-busy' || error.code === 'row-locked')
+      if (!isBusy && clock.now() - from >= silentMs) pass.silent.add(name)
       return undefined
     }
   }
