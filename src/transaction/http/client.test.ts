@@ -242,6 +242,31 @@ describe('a call of a service', () => {
     await expect(http.call(call(origin))).rejects.toMatchObject({ code: 'stopping' })
   })
 
+  it('calls a service that works while another one hangs', async () => {
+    const [dead, fine] = [await service(() => undefined), await service((_, response) => json(response, 200, {}))]
+    const http = client(dead.origin, { allow: [dead.origin, fine.origin], callsMax: 1, waitersMax: 0 })
+    http.call(call(dead.origin)).catch(() => undefined)
+    expect(await http.call(call(fine.origin))).toMatchObject({ status: 200 })
+  })
+
+  it('lets a caller go who waits for a connection', async () => {
+    const { origin, seen } = await service(() => undefined)
+    const http = client(origin, { connectionsMax: 1, timeoutMs: 3_600_000 })
+    http.call(call(origin)).catch(() => undefined)
+    await expect.poll(() => seen.length, { timeout: 30_000 }).toBe(1)
+    await expect(http.call(call(origin, { signal: AbortSignal.timeout(20) }))).rejects.toMatchObject({ code: 'service-failed' })
+  })
+
+  it('sends nothing once it is closed, and ends the pause before a retry', async () => {
+    const { origin, seen } = await service((_, response) => json(response, 503, {}))
+    const fresh = client(origin, { retriesMax: 0 })
+    await Promise.all([expect(fresh.call(call(origin))).rejects.toMatchObject({ code: 'stopping' }), fresh.close()])
+    const http = client(origin, { retryBaseMs: 3_600_000, retryMaxMs: 3_600_000 })
+    const refused = expect(http.call(call(origin))).rejects.toMatchObject({ code: 'service-failed' })
+    await expect.poll(() => seen.length, { timeout: 30_000 }).toBe(1)
+    await Promise.all([http.close(), refused])
+  })
+
   it('lets nobody set the headers that it sets itself', async () => {
     const { origin, seen } = await service((_, response) => json(response, 200, {}))
     await expect(client(origin, { retriesMax: 0 }).call(call(origin, { headers: { 'Headrace-Gid': 'other' } }))).rejects.toMatchObject({

@@ -9,18 +9,24 @@
  * - a redirect is refused, not followed: it would leave the list;
  * - an answer is bounded in bytes, in time from the first byte sent to the last
  *   one read, and in depth;
- * - calls under way, connections and retries are bounded.
+ * - calls under way, connections and retries are bounded, for each origin by itself:
+ *   a service that hangs holds up no other.
  */
 import type { Agent, request } from 'undici'
 import { answerLimit } from '../../std/answer-limit.ts'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { backoffMs, pause } from '../../std/backoff.ts'
+import { backoffMs } from '../../std/backoff.ts'
+import { isPassing } from '../../std/insist.ts'
 import { jsonDepth } from '../../std/json.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { callHeaders } from './barrier.ts'
 import { checkNames } from '../../std/bounds.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import { Permits } from '../permits.ts'
+import { unless } from '../../std/within.ts'
+import { processClock } from '../clock.ts'
+import { type Permits, PermitsByName } from '../permits.ts'
+import { linked, pauseUnless } from '../signals.ts'
 
 export interface HttpClientOptions {
   /** Origins that may be called: `https://wallet.internal:8443`. Nothing else is. */
@@ -33,9 +39,9 @@ export interface HttpClientOptions {
   readonly requestBytesMax?: number
   /** Connections to one origin. Default: 32. */
   readonly connectionsMax?: number
-  /** Calls under way at once. Default: 256. */
+  /** Calls to one origin that are under way at once. Default: 256. */
   readonly callsMax?: number
-  /** Calls that wait for their turn; past it 'overloaded'. Default: 1000. */
+  /** Calls to one origin that wait for their turn; past it 'overloaded'. Default: 1000. */
   readonly waitersMax?: number
   /** How often a call is repeated after a failure that may pass. Default: 3. Steps and participants repeat by themselves. */
   readonly retriesMax?: number
@@ -80,9 +86,10 @@ export interface HttpClient extends AsyncDisposable {
    * Throws 'service-forbidden', 'service-refused' (4xx: `details.status`, and
    * `details.code` when the answer names one), 'service-answer' (a redirect, no
    * JSON, too long), 'service-failed' (5xx, 408, 425, 429, lost, too late: may
-   * pass, and may have been done), 'overloaded'.
+   * pass, and may have been done), 'overloaded', 'stopping'.
    */
   call(call: HttpCall): Promise<HttpAnswer>
+  /** Ends the calls that are under way or wait, and the connections. */
   close(): Promise<void>
 }
 
@@ -141,48 +148,61 @@ class UndiciClient implements HttpClient {
   readonly #limits: Limits
   readonly #headers: Readonly<Record<string, string>>
   #connections: Promise<{ readonly agent: Agent; readonly send: typeof request }> | null = null
-  readonly #places: Permits
-  #closed = false
+  readonly #places: PermitsByName
+  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The HTTP client is closed.'))
 
   constructor(allowed: ReadonlySet<string>, limits: Limits, headers: Readonly<Record<string, string>>) {
     this.#allowed = allowed
     this.#limits = limits
     this.#headers = headers
-    this.#places = new Permits(limits.callsMax)
+    this.#places = new PermitsByName(limits.callsMax)
   }
 
   async call(call: HttpCall): Promise<HttpAnswer> {
     const { retriesMax = this.#limits.retriesMax, signal } = call
     const url = this.#allow(call.url)
     const body = this.#bodyOf(call)
-    const { retryBaseMs, retryMaxMs, callsMax, waitersMax } = this.#limits
-    if (this.#closed) throw new HeadraceError('stopping', 'The HTTP client is closed.')
-    if (this.#places.taken >= callsMax && this.#places.waiting >= waitersMax)
-      throw new HeadraceError('overloaded', `${callsMax} calls are under way and ${waitersMax} wait (callsMax, waitersMax).`)
-    if (!(await this.#places.take(signal))) throw aborted(signal)
+    const { retryBaseMs, retryMaxMs } = this.#limits
+    const places = this.#places.of(url.origin)
+    this.#life.check()
+    if (!places.takeNow()) await this.#turn(places, url, signal)
     try {
       for (let retry = 0; ; retry += 1) {
         try {
           return await this.#attempt(url, { ...call, attempt: call.attempt + retry }, body)
         } catch (error) {
-          if (!HeadraceError.is(error) || !error.retryable || retry >= retriesMax || isOver(signal)) throw error
-          await pause(Math.max(backoffMs(retry, retryBaseMs, retryMaxMs), Math.min(error.retryAfterMs ?? 0, retryMaxMs)), signal)
+          if (!isPassing(error) || retry >= retriesMax || isOver(signal)) throw error
+          const ms = Math.max(backoffMs(retry, retryBaseMs, retryMaxMs), Math.min(error.retryAfterMs ?? 0, retryMaxMs))
+          await pauseUnless(processClock, ms, [signal, this.#life.signal])
           if (isOver(signal)) throw aborted(signal)
+          if (this.#life.isOver) throw error
         }
       }
     } finally {
-      this.#places.give()
+      places.give()
     }
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    await (await this.#connections)?.agent.destroy()
+  /** Calls under way fail with their connections, and hand their places to calls that are refused at once. */
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      const connections = await this.#connections?.catch(() => undefined)
+      await connections?.agent.destroy()
+    })
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
+  }
+
+  async #turn(places: Permits, url: URL, signal: AbortSignal | undefined): Promise<void> {
+    const { callsMax, waitersMax } = this.#limits
+    if (places.waiting >= waitersMax)
+      throw new HeadraceError(
+        'overloaded',
+        `${callsMax} calls to ${url.origin} are under way and ${waitersMax} wait (callsMax, waitersMax).`,
+      )
+    if (!(await places.take(signal))) throw aborted(signal)
   }
 
   /** Loads undici with the first call: whoever coordinates databases alone does not need it. */
@@ -204,20 +224,16 @@ class UndiciClient implements HttpClient {
 
   async #attempt(url: URL, call: HttpCall, body: string): Promise<HttpAnswer> {
     const { timeoutMs } = this.#limits
-    const over = new AbortController()
+    this.#life.check()
+    const { controller: over, unlink } = linked([call.signal])
     let endLimit: (() => void) | undefined
-    const leave = (): void => over.abort(call.signal?.reason)
-    if (call.signal?.aborted === true) leave()
-    call.signal?.addEventListener('abort', leave, { once: true })
     try {
       this.#connections ??= this.#connect()
       const { agent, send } = await this.#connections
+      this.#life.check()
+      over.signal.throwIfAborted()
       endLimit = answerLimit(timeoutMs, () => over.abort(new Error(`no answer within ${timeoutMs} ms`)))
-      const {
-        statusCode,
-        headers,
-        body: stream,
-      } = await send(url, {
+      const sent = send(url, {
         dispatcher: agent,
         method: call.method ?? 'POST',
         headers: {
@@ -235,8 +251,9 @@ class UndiciClient implements HttpClient {
         body,
         signal: over.signal,
       })
-      const text = await this.#read(stream, url)
-      return answerOf(url, statusCode, headers, text)
+      // undici hears the signal only once the request has a connection.
+      const { statusCode, headers, body: stream } = await unless(sent, over.signal, () => Promise.reject<never>(over.signal.reason))
+      return answerOf(url, statusCode, headers, await this.#read(stream, url))
     } catch (error) {
       if (HeadraceError.is(error)) throw error
       if (call.signal?.aborted === true) throw aborted(call.signal)
@@ -244,7 +261,7 @@ class UndiciClient implements HttpClient {
       throw new HeadraceError('service-failed', `${url.origin} failed: ${why}. It may have been done.`, { cause: error })
     } finally {
       endLimit?.()
-      call.signal?.removeEventListener('abort', leave)
+      unlink()
     }
   }
 
