@@ -71,6 +71,15 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       }
     })
 
+    it('lets no name keep the runs of another waiting', async () => {
+      const log = participantSagaLog(participants[0] as Participant)
+      for (const id of ['few', 'many-1', 'many-2', 'many-3'])
+        await log.start({ id, name: `saga/${id.split('-')[0]}`, gid: 'test_1', input: '{}', owner: '' })
+      const claim = () => log.claim({ owner: 'me', from: [''], names: ['saga/many', 'saga/few'], limit: 1 })
+      expect([...(await claim()), ...(await claim())].map(({ id }) => id)).toContain('few')
+      await log.close()
+    })
+
     it('works for two orchestrators, and for runs that the app starts in its own commit', async () => {
       const did: string[] = []
       const saga = defineSaga('mail', {

@@ -7,7 +7,6 @@
  * and change what they may, in a handful of statements. A commit whose answer is
  * lost is asked for by its marker, so that no write is told a guess.
  */
-import { randomBytes } from 'node:crypto'
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
@@ -28,9 +27,10 @@ import {
   type StoredRun,
   storedRun,
 } from './log-contract.ts'
-import { checkWhole } from '../../std/bounds.ts'
-import { backoffMs, pause } from '../../std/backoff.ts'
-import { checkNames } from '../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../std/bounds.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { Commits } from './commits.ts'
 
 export interface ParticipantSagaLogOptions {
   /** Longest time of one statement, in milliseconds. Default: 5000. */
@@ -43,12 +43,6 @@ export interface ParticipantSagaLogOptions {
 
 /** Writes of one commit. */
 const batchMax = 256
-/** Markers of commits that are over, dropped together. */
-const forgetBatch = 50
-/** How often a transaction that was undone for another one is repeated. */
-const conflictsMax = 5
-const settleBaseMs = 10
-const settleMaxMs = 500
 
 type Answer = () => void
 
@@ -75,15 +69,12 @@ export function participantSagaLog(participant: Participant, options: Participan
 class ParticipantLog implements SagaLog {
   readonly engine: string
   readonly #participant: Participant
-  readonly #statementTimeoutMs: number
-  readonly #settleWaitMs: number
+  readonly #commits: Commits
   readonly #writesMax: number
-  readonly #prefix = `sagalog_${randomBytes(8).toString('hex')}`
-  #number = 0
+  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The saga log is closed.'))
   #writes: Write[] = []
-  #draining: Promise<void> | null = null
-  #over: string[] = []
-  #closed = false
+  #drains = false
+  #claims = 0
 
   constructor(participant: Participant, options: ParticipantSagaLogOptions) {
     checkNames('participantSagaLog', options, ['statementTimeoutMs', 'settleWaitMs', 'writesMax'])
@@ -93,8 +84,7 @@ class ParticipantLog implements SagaLog {
     checkWhole('writesMax', writesMax, 1, 1_000_000)
     this.engine = participant.engine
     this.#participant = participant
-    this.#statementTimeoutMs = statementTimeoutMs
-    this.#settleWaitMs = settleWaitMs
+    this.#commits = new Commits(participant, statementTimeoutMs, settleWaitMs)
     this.#writesMax = writesMax
   }
 
@@ -124,8 +114,10 @@ class ParticipantLog implements SagaLog {
   async claim({ owner, from, names, limit, except = [] }: ClaimRequest): Promise<StoredRun[]> {
     const known = new Set(except)
     const ids: string[] = []
+    // Each name has its turn at being first, or many runs of one would keep those of the others waiting.
+    const first = this.#claims++ % Math.max(1, names.length)
     for (const other of from) {
-      for (const name of names) {
+      for (const name of [...names.slice(first), ...names.slice(0, first)]) {
         const wanted = limit - ids.length
         if (wanted <= 0) break
         const rows = await this.#participant.reader.sql<{ id: string }>`select id from saga_run
@@ -228,20 +220,26 @@ class ParticipantLog implements SagaLog {
     })
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    await this.#draining
-    await this.#forget()
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      await this.#life.settled()
+      await this.#commits.forget()
+    })
+  }
+
+  #transaction<T>(run: (database: Database) => Promise<T>): Promise<T> {
+    return this.#life.call(() => this.#commits.run(run))
   }
 
   #write<T>(id: string, apply: (run: StoredRun | null) => Change): Promise<T> {
     return new Promise((resolve, reject) => {
-      if (this.#closed) throw new HeadraceError('stopping', 'The saga log is closed.')
+      this.#life.check()
       if (this.#writes.length >= this.#writesMax)
         throw new HeadraceError('overloaded', `${this.#writes.length} writes wait for the saga log; writesMax is ${this.#writesMax}.`)
       this.#writes.push({ id, apply, resolve: resolve as (value: unknown) => void, reject })
-      this.#draining ??= this.#drain()
+      if (this.#drains) return
+      this.#drains = true
+      detach(this.#life.keep(this.#drain()))
     })
   }
 
@@ -251,14 +249,16 @@ class ParticipantLog implements SagaLog {
     while (this.#writes.length > 0) {
       const batch = this.#nextBatch()
       try {
-        const answers = await this.#transaction((database) => this.#applyAll(database, batch))
+        const answers = await this.#commits.run((database) => this.#applyAll(database, batch))
         for (const answer of answers) answer()
       } catch (error) {
         for (const { reject } of batch) reject(error)
+        // close() does not wait for one failure after the other.
+        if (this.#life.isOver) for (const { reject } of this.#writes.splice(0)) reject(error)
       }
     }
     // In the turn in which nothing is left: a call of the next turn drains anew.
-    this.#draining = null
+    this.#drains = false
   }
 
   /** Of each run one write: the next one must see what it did. */
@@ -334,55 +334,6 @@ class ParticipantLog implements SagaLog {
     }
     if (records.length > 0) await database.insertMany(recordTable, records)
     return answers
-  }
-
-  /** One transaction; a commit whose answer is lost is asked for by its marker. */
-  async #transaction<T>(run: (database: Database) => Promise<T>): Promise<T> {
-    for (let attempt = 0; ; attempt += 1) {
-      this.#number += 1
-      const gid = `${this.#prefix}_${this.#number.toString(36)}`
-      const branch = await this.#participant.begin({ gid, statementTimeoutMs: this.#statementTimeoutMs })
-      let value: { readonly is: T } | null = null
-      try {
-        value = { is: await run(branch.database) }
-        await branch.commit()
-        await this.#ended(gid)
-        return value.is
-      } catch (error) {
-        await branch.abort()
-        if (!HeadraceError.is(error)) throw error
-        if (error.code === 'transaction-unknown') {
-          const end = await this.#settle(gid, error)
-          await this.#ended(gid)
-          if (end === 'committed' && value !== null) return value.is
-        } else if (error.code !== 'sql-conflict') throw error
-        if (attempt >= conflictsMax) throw error
-      }
-      await pause(backoffMs(attempt, settleBaseMs, settleMaxMs))
-    }
-  }
-
-  async #settle(gid: string, unknown: HeadraceError): Promise<'committed' | 'aborted'> {
-    const end = performance.now() + this.#settleWaitMs
-    for (let attempt = 0; ; attempt += 1) {
-      try {
-        return await this.#participant.settle(gid)
-      } catch (error) {
-        if (!HeadraceError.is(error) || !error.retryable || performance.now() >= end) throw unknown
-      }
-      await pause(backoffMs(attempt, settleBaseMs, settleMaxMs))
-    }
-  }
-
-  /** Markers that nobody asks for any more go in batches; those of a process that dies stay, a row each. */
-  async #ended(gid: string): Promise<void> {
-    this.#over.push(gid)
-    if (this.#over.length >= forgetBatch) await this.#forget()
-  }
-
-  async #forget(): Promise<void> {
-    const over = this.#over.splice(0)
-    await this.#participant.forget(over).catch(() => undefined)
   }
 }
 

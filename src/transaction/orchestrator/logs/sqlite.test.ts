@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it } from 'vitest'
+import { pause } from '../../../std/backoff.ts'
 import { sagaLogConformance } from '../log-conformance.ts'
 import { sqliteSagaLog } from './sqlite.ts'
 
@@ -35,6 +36,30 @@ describe('a saga log in a SQLite file', () => {
     await log.close()
     await expect(log.start(run)).rejects.toMatchObject({ code: 'stopping' })
     await expect(log.read(['a'])).rejects.toMatchObject({ code: 'stopping' })
+  })
+
+  it('counts the time that a call stands in line as time that it has tried', async () => {
+    const file = join(folder, 'line.sqlite')
+    const log = sqliteSagaLog({ file, timeoutMs: 50 })
+    const other = new DatabaseSync(file)
+    other.exec('begin immediate')
+    const calls = Array.from({ length: 600 }, () => log.beat('me').catch(() => 'refused'))
+    await Promise.all([calls[0], pause(60)])
+    // Each transaction of 256 calls takes a turn of the event loop, and has no time left to wait.
+    for (let turn = 0; turn < 3; turn += 1) await new Promise(setImmediate)
+    other.exec('commit')
+    expect(await calls.at(-1)).toBe('refused')
+    other.close()
+    await log.close()
+  })
+
+  it('lets every close() wait for the calls under way', async () => {
+    const log = sqliteSagaLog({ file: join(folder, 'twice.sqlite') })
+    let isWritten = false
+    const first = Promise.all([log.start(run).then(() => (isWritten = true)), log.close()])
+    await log.close()
+    expect(isWritten).toBe(true)
+    await first
   })
 
   it('refuses what it is given wrongly', () => {

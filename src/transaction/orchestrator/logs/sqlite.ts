@@ -11,7 +11,9 @@
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { checkWhole } from '../../../std/bounds.ts'
+import { detach } from '../../../std/detach.ts'
 import { HeadraceError } from '../../../std/errors.ts'
+import { Lifetime } from '../../../std/lifetime.ts'
 import {
   type ClaimRequest,
   type ListRequest,
@@ -91,6 +93,8 @@ type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstan
 
 interface Call {
   readonly run: () => unknown
+  /** When it stops waiting for other writers, on `performance.now()`. */
+  readonly until: number
   resolve(value: unknown): void
   reject(error: unknown): void
 }
@@ -107,9 +111,9 @@ class SqliteLog implements SagaLog {
   readonly #callsMax: number
   readonly #database: DatabaseSyncInstance
   readonly #sql: Statements
-  #calls: Call[] = []
-  #draining: Promise<void> | null = null
-  #closed = false
+  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The saga log is closed.'))
+  readonly #calls: Call[] = []
+  #drains = false
 
   constructor(options: SqliteSagaLogOptions) {
     const { file, timeoutMs = 5_000, callsMax = 10_000 } = options
@@ -211,15 +215,15 @@ class SqliteLog implements SagaLog {
     })
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    await this.#draining
-    this.#database.close()
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      await this.#life.settled()
+      this.#database.close()
+    })
   }
 
   #read<T>(run: () => T): T {
-    this.#mustBeOpen()
+    this.#life.check()
     try {
       return run()
     } catch (error) {
@@ -229,14 +233,16 @@ class SqliteLog implements SagaLog {
 
   #write<T>(run: () => T): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.#mustBeOpen()
+      this.#life.check()
       if (this.#calls.length >= this.#callsMax)
         throw new HeadraceError(
           'overloaded',
           `${this.#calls.length} calls wait for the saga log ${this.#file}; callsMax is ${this.#callsMax}.`,
         )
-      this.#calls.push({ run, resolve: resolve as (value: unknown) => void, reject })
-      this.#draining ??= this.#drain()
+      this.#calls.push({ run, until: performance.now() + this.#timeoutMs, resolve: resolve as (value: unknown) => void, reject })
+      if (this.#drains) return
+      this.#drains = true
+      detach(this.#life.keep(this.#drain()))
     })
   }
 
@@ -246,14 +252,14 @@ class SqliteLog implements SagaLog {
       await new Promise(setImmediate)
       const batch = this.#calls.splice(0, batchMax)
       try {
-        await retryWhileBusy('sagas', performance.now() + this.#timeoutMs, () => this.#sql.begin.run())
+        await retryWhileBusy('sagas', (batch.at(-1) as Call).until, () => this.#sql.begin.run())
         this.#commit(batch)
       } catch (error) {
         for (const { reject } of batch) reject(sqliteError('sagas', error))
       }
     }
     // In the turn in which nothing is left: a call of the next turn drains anew.
-    this.#draining = null
+    this.#drains = false
   }
 
   /** All or none, but for calls that were refused: those have changed nothing. */
@@ -275,9 +281,5 @@ class SqliteLog implements SagaLog {
       throw error
     }
     for (const answer of answers) answer()
-  }
-
-  #mustBeOpen(): void {
-    if (this.#closed) throw new HeadraceError('stopping', 'The saga log is closed.')
   }
 }
