@@ -14,18 +14,23 @@
  *   claimed again;
  * - no more runs are worked on, wait in line, or are waited for than the limits say.
  */
-import { setMaxListeners } from 'node:events'
 import { type DiagnosticEvents, tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { runOwnerPattern, type SagaLog, type StoredRun } from './log-contract.ts'
+import { runOwnerPattern, type NewRun, type SagaLog, type StoredRun } from './log-contract.ts'
 import { backoffMs } from '../../std/backoff.ts'
 import { clientName } from '../../std/client-name.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { inTime, processClock, type TransactionClock } from '../clock.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { Wakeup } from '../../std/wakeup.ts'
+import { unless } from '../../std/within.ts'
+import { ClosingTime, processClock, type TransactionClock } from '../clock.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { isInstance } from '../../std/thrown.ts'
 import { Permits } from '../permits.ts'
+import { linked } from '../signals.ts'
 import { Census } from './census.ts'
+import { Claims } from './claims.ts'
 import type { RunDefinition } from './definition.ts'
 import { redriveRun } from './inspect.ts'
 import { newRun } from './new-run.ts'
@@ -39,6 +44,8 @@ import { Waiters } from './waiters.ts'
 
 const listMax = 1_000
 
+const closed = (): HeadraceError => new HeadraceError('stopping', 'The orchestrator is closed.')
+
 /** Starts to work at once, unless `work` is false. The log stays open when it closes. Throws 'option-unknown', 'option-invalid'. */
 export function createOrchestrator(options: OrchestratorOptions): Orchestrator {
   const limits = checkOrchestratorOptions(options)
@@ -50,7 +57,6 @@ interface Entry {
   readonly epoch: number
   run: OwnedRun | null
   readonly leave: AbortController
-  work: Promise<void>
 }
 
 class LogOrchestrator implements Orchestrator {
@@ -66,16 +72,13 @@ class LogOrchestrator implements Orchestrator {
   readonly #permits: Permits
   readonly #census: Census
   readonly #entries = new Map<string, Entry>()
-  readonly #closing = new AbortController()
-  readonly #over = new AbortController()
-  readonly #loop: Promise<void>
-  #sleep = new AbortController()
-  /** When to ask the log for runs that it gave to this process, which does not know of them; null: there are none. */
-  #sweepAt: number | null = null
-  #logFailures = 0
+  readonly #claims: Claims
+  readonly #wakeup = new Wakeup()
+  /** Until `close()`: then no call is begun any more. */
+  readonly #life = new Lifetime(closed)
+  /** Until the runs are left: so long their ends are waited for. */
+  readonly #lastRuns = new Lifetime(closed)
   #starting = 0
-  #pruneAt: number
-  #closed: Promise<void> | null = null
 
   constructor(options: OrchestratorOptions, limits: OrchestratorLimits) {
     const { deployment, log, runs, node, work = true, clock = processClock, random = Math.random } = options
@@ -89,15 +92,19 @@ class LogOrchestrator implements Orchestrator {
     const earlier = node === undefined ? null : `${node}:`
     const owner = earlier === null ? clientName() : `${earlier}${clientName().split(':').at(-1)}`
     if (!runOwnerPattern.test(owner)) throw new HeadraceError('internal', `'${owner}' is no name of an owner.`)
-    // Each run, and each waiting caller, listens.
-    setMaxListeners(0, this.#closing.signal, this.#over.signal)
     this.#ownership = new Ownership({ owner, earlier, log, limits, clock, random, onFree: () => this.wake() })
     this.#waiters = new Waiters(log)
     this.#permits = new Permits(limits.runsMax)
-    this.#census = new Census(deployment, [...this.#definitions.keys()], limits.censusMs)
-    this.#pruneAt = clock.now() + limits.pruneEveryMs
+    const names = [...this.#definitions.keys()]
+    this.#census = new Census(deployment, names, limits.censusMs)
+    const onClaimed = (run: StoredRun): void => {
+      this.#tell(run, 'claimed', null)
+      this.#take(run)
+    }
+    this.#claims = new Claims({ owner, names, log, limits, clock, random, known: this.#entries, closing: this.#life.signal, onClaimed })
     if (work) this.#ownership.start()
-    this.#loop = this.#watch()
+    detach(this.#life.keep(this.#watch()))
+    detach(this.#life.keep(this.#pruneNowAndThen()))
   }
 
   get counts(): Orchestrator['counts'] {
@@ -105,7 +112,7 @@ class LogOrchestrator implements Orchestrator {
   }
 
   async start<Input, Results>(definition: RunDefinition<string, Input, Results>, id: string, input: unknown): Promise<StartedRun<Results>> {
-    this.#mustBeOpen()
+    this.#life.check()
     if (!this.#definitions.has(definition.storedName))
       throw new HeadraceError('saga-invalid', `This orchestrator does not run '${definition.storedName}': name it in runs.`)
     const { runsMax, startsMax, inputBytesMax } = this.#limits
@@ -118,16 +125,9 @@ class LogOrchestrator implements Orchestrator {
     try {
       const owner = this.#works ? this.#ownership.owner : ''
       const wanted = await newRun(definition as RunDefinition, this.#deployment, id, input, owner, inputBytesMax)
-      crashPoint('saga.before-start')
-      const { created, run } = await this.#log.start(wanted).catch((error: unknown) => {
-        this.#doubt()
-        throw error
-      })
-      crashPoint('saga.after-start')
+      const { created, run } = await this.#life.call(() => this.#store(wanted))
       if (run.name !== wanted.name || run.input !== wanted.input)
         throw new HeadraceError('id-reused', `The id '${id}' is that of another run: ${run.name}, or the same with another input.`)
-      if (created) this.#tell(run, 'started', null)
-      if (created && this.#works) this.#take(run)
       return { id, created, wait: (waitOptions) => this.wait(definition, id, waitOptions) }
     } finally {
       this.#starting -= 1
@@ -140,24 +140,21 @@ class LogOrchestrator implements Orchestrator {
     options: WaitOptions = {},
   ): Promise<RunEnd<Results>> {
     checkNames('wait', options, ['signal'])
-    this.#mustBeOpen()
+    this.#life.check()
     if (this.#waiters.count >= this.#limits.waitersMax)
       throw new HeadraceError('overloaded', `${this.#waiters.count} callers wait for runs; waitersMax is ${this.#limits.waitersMax}.`)
-    const end = new AbortController()
-    const leave = (): void => end.abort(options.signal?.reason)
-    const close = (): void => end.abort(new HeadraceError('stopping', 'The orchestrator is closed.'))
-    if (options.signal?.aborted === true) leave()
-    options.signal?.addEventListener('abort', leave, { once: true })
-    this.#over.signal.addEventListener('abort', close, { once: true })
+    const { controller: end, unlink } = linked([options.signal, this.#lastRuns.signal])
+    const unknown = () => new HeadraceError('saga-unknown', `There is no ${definition.kind} '${definition.name}' with the id '${id}'.`)
     try {
       const run = await this.#waiters.wait(id, end.signal)
-      if (run === null || run.name !== definition.storedName)
-        throw new HeadraceError('saga-unknown', `There is no ${definition.kind} '${definition.name}' with the id '${id}'.`)
+      if (run === null || run.name !== definition.storedName) throw unknown()
       if (run.status !== 'completed') return { status: run.status as 'undone' | 'parked', error: errorOf(run) }
-      return { status: 'completed', results: definition.results(RunState.of(await this.#log.records(id))) }
+      const records = await unless(this.#log.records(id), options.signal, () => Promise.reject<never>(options.signal?.reason))
+      // It was pruned meanwhile.
+      if (records.length === 0) throw unknown()
+      return { status: 'completed', results: definition.results(RunState.of(records)) }
     } finally {
-      options.signal?.removeEventListener('abort', leave)
-      this.#over.signal.removeEventListener('abort', close)
+      unlink()
     }
   }
 
@@ -182,16 +179,16 @@ class LogOrchestrator implements Orchestrator {
   }
 
   async redrive(id: string): Promise<boolean> {
-    this.#mustBeOpen()
-    if (!(await redriveRun(this.#log, id))) return false
-    const [run] = await this.#log.read([id])
+    if (!(await this.#life.call(() => redriveRun(this.#log, id)))) return false
+    // It is redriven, whether or not its name can be read.
+    const [run] = await this.#log.read([id]).catch(() => [])
     if (run !== undefined) this.#tell(run, 'redriven', null)
     this.wake()
     return true
   }
 
   wake(): void {
-    this.#sleep.abort()
+    this.#wakeup.wake()
   }
 
   async prune(): Promise<number> {
@@ -200,13 +197,12 @@ class LogOrchestrator implements Orchestrator {
     for (;;) {
       const count = await this.#log.prune(Date.now() - retentionMs, pruneBatchMax)
       pruned += count
-      if (count < pruneBatchMax || this.#over.signal.aborted) return pruned
+      if (count < pruneBatchMax || this.#life.isOver) return pruned
     }
   }
 
   close(): Promise<void> {
-    this.#closed ??= this.#close()
-    return this.#closed
+    return this.#life.close(() => this.#close())
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -214,103 +210,75 @@ class LogOrchestrator implements Orchestrator {
   }
 
   async #close(): Promise<void> {
-    this.#closing.abort()
-    this.wake()
-    const quiet = async (): Promise<void> => {
-      while (this.#entries.size > 0) await Promise.all([...this.#entries.values()].map(({ work }) => work))
-    }
+    const time = new ClosingTime(this.#clock, this.#limits.closeTimeoutMs)
     for (const entry of this.#entries.values()) if (entry.run === null) entry.leave.abort()
-    await inTime(this.#clock, quiet(), this.#limits.closeTimeoutMs, undefined)
+    await time.wait(this.#life.settled())
     for (const entry of this.#entries.values()) this.#leaveEntry(entry, new RunLeft('closing'))
-    this.#over.abort()
-    await quiet()
-    await this.#loop
-    await this.#ownership.leave()
+    this.#lastRuns.end()
+    // Starts and claims under way may yet give runs to this process, which its last sign must free.
+    await time.waitWithGrace(this.#life.settled())
+    await time.waitWithGrace(this.#ownership.leave())
   }
 
-  /** The one loop but for signs of life: runs that nobody owns, waiting callers, old runs. */
-  async #watch(): Promise<void> {
-    const { pollMs, logRetryBaseMs, logRetryMaxMs } = this.#limits
-    let failures = 0
-    while (!this.#closing.signal.aborted) {
-      // A wake that comes from here on is not missed.
-      this.#sleep = new AbortController()
-      let more = false
-      try {
-        more = await this.#look()
-        failures = 0
-      } catch {
-        failures += 1
-      }
-      if (this.#closing.signal.aborted) return
-      const idleMs = pollMs * (0.75 + this.#random() / 2)
-      const untilSweepMs = this.#sweepAt === null ? idleMs : Math.max(1, this.#sweepAt - this.#clock.now())
-      const ms =
-        failures > 0 ? backoffMs(failures - 1, logRetryBaseMs, logRetryMaxMs, this.#random) : more ? 0 : Math.min(idleMs, untilSweepMs)
-      await this.#clock.pause(ms, failures > 0 ? this.#closing.signal : this.#sleep.signal)
-    }
-  }
-
-  /** True when there may be more to take at once. */
-  async #look(): Promise<boolean> {
-    const now = this.#clock.now()
-    let more = false
-    if (this.#works) {
-      if (this.#sweepAt !== null && now >= this.#sweepAt) {
-        this.#sweepAt = null
-        if (await this.#claim(this.#ownership.owner)) this.#sweepAt = now
-      }
-      more = await this.#claim('')
-    }
-    await this.#waiters.ask((id) => this.#entries.has(id))
-    await this.#census.tellWhenDue(this.#log, now)
-    if (now >= this.#pruneAt) {
-      this.#pruneAt = now + this.#limits.pruneEveryMs
-      await this.prune()
-    }
-    return more
-  }
-
-  /** Takes runs of an owner, as many as can be worked on now. True when there may be more. */
-  async #claim(from: string): Promise<boolean> {
-    const { runsMax, claimBatchMax } = this.#limits
-    const limit = Math.min(claimBatchMax, runsMax - this.#entries.size)
-    if (limit <= 0 || this.#closing.signal.aborted) return false
-    const except = from === '' ? [] : [...this.#entries.keys()]
-    let claimed: StoredRun[]
-    try {
-      claimed = await this.#log.claim({ owner: this.#ownership.owner, from: [from], names: [...this.#definitions.keys()], limit, except })
-    } catch (error) {
+  async #store(wanted: NewRun): ReturnType<SagaLog['start']> {
+    crashPoint('saga.before-start')
+    const { created, run } = await this.#log.start(wanted).catch((error: unknown) => {
       this.#doubt()
       throw error
-    }
-    for (const run of claimed) {
-      this.#tell(run, 'claimed', null)
-      this.#take(run)
-    }
-    return claimed.length === limit
+    })
+    crashPoint('saga.after-start')
+    if (created) this.#tell(run, 'started', null)
+    if (created && this.#works) this.#take(run)
+    return { created, run }
   }
 
-  /** The log may have given this process runs that it does not know of: it asks for them, later and later while the log fails. */
+  /** Looks for runs to work on, and for the ends that callers wait for. */
+  async #watch(): Promise<void> {
+    const { pollMs, logRetryBaseMs, logRetryMaxMs } = this.#limits
+    const { signal } = this.#life
+    const pause = (ms: number, until: AbortSignal): Promise<void> => this.#clock.pause(ms, until)
+    for (let failures = 0; !signal.aborted; ) {
+      // Side by side: a log that refuses writes may still tell who has ended.
+      const looks = await Promise.allSettled([
+        this.#works && this.#claims.look(),
+        this.#waiters.ask((id) => this.#entries.has(id)),
+        this.#census.tellWhenDue(this.#log, this.#clock.now()),
+      ])
+      failures = looks.some(({ status }) => status === 'rejected') ? failures + 1 : 0
+      const more = looks[0].status === 'fulfilled' && looks[0].value
+      const idleMs = Math.min(pollMs * (0.75 + this.#random() / 2), this.#claims.untilSweepMs)
+      if (failures > 0) await pause(backoffMs(failures - 1, logRetryBaseMs, logRetryMaxMs, this.#random), signal)
+      else await this.#wakeup.wait({ signal, ms: more ? 0 : idleMs, pause })
+    }
+  }
+
+  /** In a loop of its own: it may take long, and no run must wait for it. */
+  async #pruneNowAndThen(): Promise<void> {
+    for (;;) {
+      await this.#clock.pause(this.#limits.pruneEveryMs, this.#life.signal)
+      if (this.#life.isOver) return
+      // What is left goes with the next round.
+      await this.prune().catch(() => undefined)
+    }
+  }
+
   #doubt(): void {
-    const { logRetryBaseMs, logRetryMaxMs } = this.#limits
-    this.#sweepAt = this.#clock.now() + backoffMs(this.#logFailures, logRetryBaseMs, logRetryMaxMs, this.#random)
-    this.#logFailures += 1
+    if (!this.#works) return
+    this.#claims.doubt()
     this.wake()
   }
 
   #take(stored: StoredRun): void {
+    // The last sign of this process frees it.
+    if (this.#life.isOver) return
     const known = this.#entries.get(stored.id)
     if (known !== undefined) {
       if (known.epoch >= stored.epoch) return
       this.#leaveEntry(known, new RunLeft('taken'))
     }
-    const entry: Entry = { epoch: stored.epoch, run: null, leave: new AbortController(), work: Promise.resolve() }
+    const entry: Entry = { epoch: stored.epoch, run: null, leave: new AbortController() }
     this.#entries.set(stored.id, entry)
-    if (this.#closing.signal.aborted) entry.leave.abort()
-    entry.work = this.#work(stored, entry).finally(() => {
-      if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
-    })
+    detach(this.#life.keep(this.#work(stored, entry)))
   }
 
   #leaveEntry(entry: Entry, why: RunLeft): void {
@@ -320,23 +288,27 @@ class LogOrchestrator implements Orchestrator {
 
   /** Never throws. */
   async #work(stored: StoredRun, entry: Entry): Promise<void> {
-    if (!(await this.#permits.take(entry.leave.signal))) return
+    const hasTurn = await this.#permits.take(entry.leave.signal)
     try {
-      await this.#drive(stored, entry)
+      if (hasTurn) await this.#drive(stored, entry)
     } catch (error) {
-      if (!(error instanceof RunLeft)) this.#doubt()
-      else if (error.why === 'log') {
-        this.#doubt()
-        this.#tell(stored, 'lost', runError(error.cause).code)
-      } else if (error.why === 'taken') this.#tell(stored, 'lost', 'saga-taken')
+      const left = error instanceof RunLeft ? error : null
+      // Whoever has taken it may be this process, by a claim whose answer was lost.
+      if (left?.why !== 'closing') this.#doubt()
+      if (left?.why === 'log') this.#tell(stored, 'lost', runError(left.cause).code)
+      if (left?.why === 'taken') this.#tell(stored, 'lost', 'saga-taken')
     } finally {
-      this.#permits.give()
+      // In the turn of the doubt: a sweep leaves out the runs that are known here.
+      if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
+      if (hasTurn) this.#permits.give()
     }
   }
 
   async #drive(stored: StoredRun, entry: Entry): Promise<void> {
     const definition = this.#definitions.get(stored.name)
     if (definition === undefined) return
+    // A sweep that finds it would take it away in the middle of its first call.
+    if (this.#claims.sweeping !== null) await unless(this.#claims.sweeping, entry.leave.signal)
     const records = stored.records === 0 ? [] : await this.#log.records(stored.id)
     if (entry.leave.signal.aborted) throw new RunLeft('closing')
     let run: OwnedRun
@@ -372,7 +344,7 @@ class LogOrchestrator implements Orchestrator {
   }
 
   #ended(stored: StoredRun, status: 'completed' | 'undone' | 'parked', error: RunError | null): void {
-    this.#logFailures = 0
+    this.#claims.ended()
     this.#waiters.tell({ ...stored, status, owner: '', error: error === null ? null : JSON.stringify(error) })
     this.#tell(stored, status, error?.code ?? null, Math.max(0, Date.now() - stored.startedAt))
     if (status !== 'parked' || error === null) return
@@ -382,14 +354,10 @@ class LogOrchestrator implements Orchestrator {
 
   #parts(): RunParts {
     const { recordsMax, resultBytesMax } = this.#limits
-    return { log: this.#log, clock: this.#clock, random: this.#random, recordsMax, resultBytesMax, closing: this.#closing.signal }
+    return { log: this.#log, clock: this.#clock, random: this.#random, recordsMax, resultBytesMax, closing: this.#life.signal }
   }
 
   #tell(run: StoredRun, event: DiagnosticEvents['headrace:saga']['event'], code: string | null, ms = 0): void {
     tell('headrace:saga', () => ({ ...namesOf(run), event, branch: '', operation: '', attempt: 0, code, ms }))
-  }
-
-  #mustBeOpen(): void {
-    if (this.#closed !== null) throw new HeadraceError('stopping', 'The orchestrator is closed.')
   }
 }

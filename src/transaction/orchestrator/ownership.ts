@@ -10,6 +10,8 @@
  *   run is left.
  */
 import { backoffMs } from '../../std/backoff.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import type { TransactionClock } from '../clock.ts'
 import type { OwnerBeat, SagaLog } from './log-contract.ts'
 import type { OrchestratorLimits } from './options.ts'
@@ -35,8 +37,8 @@ interface Seen {
 export class Ownership {
   readonly owner: string
   readonly #its: OwnershipOptions
-  readonly #left = new AbortController()
-  #beating: Promise<void> | null = null
+  readonly #life = new Lifetime()
+  #hasStarted = false
   #seen = new Map<string, Seen>()
   #lookedAt = 0
 
@@ -47,21 +49,22 @@ export class Ownership {
 
   /** Gives signs of life from now on, and frees the runs of those who give none. */
   start(): void {
-    this.#beating ??= this.#beat()
+    this.#hasStarted = true
+    detach(this.#life.keep(this.#beat()))
   }
 
   /** The last sign: others need not wait then. When the log is away, they do. */
-  async leave(): Promise<void> {
-    if (this.#beating === null) return
-    this.#left.abort()
-    await this.#beating
-    await this.#its.log.leave(this.owner).catch(() => undefined)
+  leave(): Promise<void> {
+    return this.#life.close(async () => {
+      await this.#life.settled()
+      if (this.#hasStarted) await this.#its.log.leave(this.owner).catch(() => undefined)
+    })
   }
 
   async #beat(): Promise<void> {
     const { log, limits, clock, random, onFree } = this.#its
     let failures = 0
-    while (!this.#left.signal.aborted) {
+    while (!this.#life.isOver) {
       try {
         const dead = this.#dead(await log.beat(this.owner))
         for (const each of dead) await log.leave(each)
@@ -72,7 +75,7 @@ export class Ownership {
       }
       const retryMs = backoffMs(Math.max(0, failures - 1), limits.logRetryBaseMs, limits.logRetryMaxMs, random)
       // Never later than usual: whoever comes back first looks for the others.
-      await clock.pause(failures === 0 ? limits.beatMs : Math.min(limits.beatMs, retryMs), this.#left.signal)
+      await clock.pause(failures === 0 ? limits.beatMs : Math.min(limits.beatMs, retryMs), this.#life.signal)
     }
   }
 

@@ -15,7 +15,9 @@ import type { RunWrite, SagaLog, StoredRun } from './log-contract.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { backoffMs } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import type { TransactionClock } from '../clock.ts'
+import { unless } from '../../std/within.ts'
+import { inTime, limitOn, type TransactionClock } from '../clock.ts'
+import { linked, pauseUnless } from '../signals.ts'
 import type { CallLimits } from './call-limits.ts'
 import { ParkRun, type RunError, runError, RunLeft, type RunRecord, RunState, StepRefused } from './records.ts'
 
@@ -102,13 +104,11 @@ export class OwnedRun {
     this.#left.abort(why)
   }
 
-  /** Calls back after `ms`, unless it is cancelled. */
+  /** Calls back after `ms`, unless it is cancelled; at once when there is no time to wait. */
   after(ms: number, callback: () => void): { cancel(): void } {
-    const stop = new AbortController()
-    void this.#parts.clock.pause(ms, stop.signal).then(() => {
-      if (!stop.signal.aborted) callback()
-    })
-    return { cancel: () => stop.abort() }
+    if (ms > 0) return { cancel: limitOn(this.#parts.clock, ms, callback) }
+    callback()
+    return { cancel: () => undefined }
   }
 
   /** Puts a record in line; it counts at once for this process, and is durable after `flush`. */
@@ -183,15 +183,8 @@ export class OwnedRun {
 
   async #attempt(spec: CallSpec, attempt: number): Promise<{ readonly value: unknown } | { readonly error: unknown }> {
     const { branch, operation, limits } = spec
-    const { clock } = this.#parts
-    const stop = new AbortController()
+    this.left.throwIfAborted()
     const over = linked([this.left, spec.signal])
-    const left = new Promise<never>((_, reject) => {
-      const leave = (): void => reject(this.left.reason as Error)
-      if (this.left.aborted) leave()
-      this.left.addEventListener('abort', leave, { once: true, signal: stop.signal })
-    })
-    left.catch(() => undefined)
     try {
       const idempotencyKey = `${this.gid}:${branch}:${operation}`
       const work = (async () =>
@@ -199,14 +192,13 @@ export class OwnedRun {
         (value) => this.#checked(value, branch),
         (error: unknown) => ({ error: error ?? new Error('nothing was thrown') }),
       )
-      const late = clock.pause(limits.timeoutMs, stop.signal).then(() => {
-        const error = new HeadraceError('saga-step-timeout', `${operation} of '${branch}' did not end within ${limits.timeoutMs} ms.`)
-        if (!stop.signal.aborted) over.controller.abort(error)
-        return { error }
-      })
-      return await Promise.race([work, late, left])
+      const owned = unless(work, this.left, () => Promise.reject<never>(this.left.reason))
+      const end = await inTime(this.#parts.clock, owned, limits.timeoutMs, null)
+      if (end !== null) return end
+      const error = new HeadraceError('saga-step-timeout', `${operation} of '${branch}' did not end within ${limits.timeoutMs} ms.`)
+      over.controller.abort(error)
+      return { error }
     } finally {
-      stop.abort()
       over.unlink()
     }
   }
@@ -230,9 +222,7 @@ export class OwnedRun {
     const { retryBaseMs, retryMaxMs } = spec.limits
     const asked = HeadraceError.is(error) ? (error.retryAfterMs ?? 0) : 0
     const ms = Math.max(backoffMs(tries, retryBaseMs, retryMaxMs, this.#parts.random), Math.min(asked, retryMaxMs))
-    const over = linked([this.left, this.#parts.closing, spec.signal])
-    await this.#parts.clock.pause(ms, over.controller.signal)
-    over.unlink()
+    await pauseUnless(this.#parts.clock, ms, [this.left, this.#parts.closing, spec.signal])
   }
 
   #failed({ branch, operation }: CallSpec, error: unknown, certain: boolean): CallEnd {
@@ -278,22 +268,6 @@ export class OwnedRun {
 }
 
 const isOver = ({ signal }: CallSpec): boolean => signal?.aborted === true
-
-/** Aborts with the first of the signals; `unlink` ends that. (AbortSignal.any keeps what it made alive as long as its sources.) */
-function linked(signals: readonly (AbortSignal | undefined)[]): { readonly controller: AbortController; unlink(): void } {
-  const controller = new AbortController()
-  const links = signals.flatMap((signal) => (signal === undefined ? [] : [{ signal, abort: () => controller.abort(signal.reason) }]))
-  for (const { signal, abort } of links) {
-    if (signal.aborted) abort()
-    signal.addEventListener('abort', abort, { once: true })
-  }
-  return {
-    controller,
-    unlink: () => {
-      for (const { signal, abort } of links) signal.removeEventListener('abort', abort)
-    },
-  }
-}
 
 /** Waits for all, then throws what the first one threw: nobody is left calling behind the back of the others. */
 export async function allSettled<T>(works: readonly Promise<T>[]): Promise<T[]> {

@@ -20,7 +20,6 @@ export class Waiters {
   /** The run when it goes on no longer; null when there is none. */
   async wait(id: string, signal: AbortSignal): Promise<StoredRun | null> {
     const waiter = deferred<StoredRun | null>()
-    waiter.promise.catch(() => undefined)
     const leave = (): void => waiter.reject(signal.reason)
     const waiting = this.#byId.get(id) ?? new Set()
     waiting.add(waiter)
@@ -30,8 +29,7 @@ export class Waiters {
       if (signal.aborted) leave()
       signal.addEventListener('abort', leave, { once: true })
       // It may have ended before anybody listened.
-      const known = await Promise.race([this.#read(id), waiter.promise])
-      if (known === null || known.status !== 'running') return known
+      this.#log.read([id]).then(([run]) => answer([waiter], run), waiter.reject)
       return await waiter.promise
     } finally {
       signal.removeEventListener('abort', leave)
@@ -42,7 +40,7 @@ export class Waiters {
   }
 
   tell(run: StoredRun): void {
-    for (const waiter of this.#byId.get(run.id) ?? []) waiter.resolve(run)
+    answer(this.#byId.get(run.id) ?? [], run)
   }
 
   /** Asks the log for all that are waited for. */
@@ -50,16 +48,15 @@ export class Waiters {
     const ids = [...this.#byId.keys()].filter((id) => !isOwn(id))
     for (let from = 0; from < ids.length; from += askedMax) {
       const asked = ids.slice(from, from + askedMax)
+      // Whoever comes later may wait for a run that was started or redriven after the log was read.
+      const askers = asked.map((id) => [id, [...(this.#byId.get(id) ?? [])]] as const)
       const found = new Map((await this.#log.read(asked)).map((run) => [run.id, run]))
-      for (const id of asked) {
-        const run = found.get(id)
-        if (run === undefined) for (const waiter of this.#byId.get(id) ?? []) waiter.resolve(null)
-        else if (run.status !== 'running') this.tell(run)
-      }
+      for (const [id, waiters] of askers) answer(waiters, found.get(id))
     }
   }
+}
 
-  async #read(id: string): Promise<StoredRun | null> {
-    return (await this.#log.read([id]))[0] ?? null
-  }
+function answer(waiters: Iterable<Deferred<StoredRun | null>>, run: StoredRun | undefined): void {
+  if (run?.status === 'running') return
+  for (const waiter of waiters) waiter.resolve(run ?? null)
 }

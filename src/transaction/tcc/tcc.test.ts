@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { z } from 'zod'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { createOrchestrator } from '../orchestrator/orchestrator.ts'
@@ -33,6 +33,12 @@ function participant(name: string, said: string[], faults: Faults = {}): TccPart
       return `${name}-1`
     }
   return { try: act('try'), confirm: act('confirm'), cancel: act('cancel'), tryLimits: quick, finishLimits: quick }
+}
+
+/** The date stands still there, so a machine that is busy uses up no deadline before a run begins. */
+function setDate(ms: number): void {
+  const now = vi.spyOn(Date, 'now').mockReturnValue(ms)
+  onTestFinished(() => now.mockRestore())
 }
 
 function order(said: string[], faults: Faults = {}, deadlineMs?: number) {
@@ -112,6 +118,7 @@ describe('a TCC', () => {
   })
 
   it('cancels when it is not decided within its deadline', async () => {
+    setDate(Date.now())
     const said: string[] = []
     const late = defineTcc('late', {
       input,
@@ -131,7 +138,18 @@ describe('a TCC', () => {
     expect(said).toEqual(['cancel'])
   })
 
+  it('begins no try when it is taken up after its deadline', async () => {
+    const said: string[] = []
+    const tcc = order(said)
+    const store = new MemorySagaStore()
+    await open({ runs: [tcc], work: false }, store).start(tcc, 'one', { sku: 'a' })
+    setDate(Date.now() + 61_000)
+    expect(await open({ runs: [tcc] }, store).wait(tcc, 'one')).toMatchObject({ status: 'undone', error: { code: 'transaction-timeout' } })
+    expect(said).toEqual([])
+  })
+
   it('waits for a try that is under way at its deadline, and takes its answer', async () => {
+    setDate(Date.now())
     const said: string[] = []
     const tcc = order(said, { 'try wallet': () => new Promise((resolve) => setTimeout(resolve, 60)) }, 20)
     expect(await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()).toMatchObject({ status: 'completed' })

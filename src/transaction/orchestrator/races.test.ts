@@ -1,0 +1,189 @@
+/** An orchestrator beside a log that fails or hangs, other callers, and its own close. On a clock of its own. */
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { VirtualClock } from '../../../test/support/virtual-clock.ts'
+import { memorySagaLog } from '../../entries/memory.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { defineSaga } from '../saga/saga.ts'
+import type { SagaLog } from './log-contract.ts'
+import type { SagaLogCall, SagaLogFault } from './logs/memory.ts'
+import { createOrchestrator } from './orchestrator.ts'
+import type { Orchestrator, OrchestratorOptions } from './orchestrator-contract.ts'
+
+const never = (): Promise<never> => new Promise(() => undefined)
+
+class World {
+  readonly clock = new VirtualClock(120_000)
+  /** What happens to the next calls of a kind. */
+  readonly faults: Partial<Record<SagaLogCall, (SagaLogFault | null)[]>> = {}
+  readonly log = memorySagaLog({ fault: (call) => this.faults[call]?.shift() ?? null })
+  /** The same log, without faults. */
+  readonly direct = memorySagaLog({ store: this.log.store })
+  readonly called: string[] = []
+  /** Its one step takes as many milliseconds as its input says. */
+  readonly saga = defineSaga('pay', {
+    input: z.number(),
+    steps: (steps) =>
+      steps.step('charge', {
+        do: async ({ id, input }) => {
+          this.called.push(id)
+          await this.clock.pause(input)
+        },
+        undo: () => undefined,
+      }),
+  })
+
+  open(options: Partial<OrchestratorOptions> = {}): Orchestrator {
+    return createOrchestrator({ deployment: 'test', log: this.log, runs: [this.saga], clock: this.clock, random: () => 0.5, ...options })
+  }
+
+  status(id: string): string | undefined {
+    return this.log.store.runs.get(id)?.status
+  }
+
+  /** Starts runs, more than can be worked on, for two seconds. */
+  async flood(orchestrator: Orchestrator): Promise<void> {
+    for (let number = 0; number < 50; number += 1) {
+      await orchestrator.start(this.saga, `other-${number}`, 100).catch(() => undefined)
+      await this.clock.pause(40)
+    }
+  }
+}
+
+function history(name: string, play: (world: World) => Promise<void>): void {
+  it(name, () => {
+    const world = new World()
+    return world.clock.run(play(world))
+  })
+}
+
+describe('a run that a failure of the log has left with this process', () => {
+  history('goes on while other runs take every place', async (world) => {
+    const orchestrator = world.open({ runsMax: 1, startsMax: 2 })
+    world.faults.append = [null, 'lost-before']
+    await orchestrator.start(world.saga, 'first', 100)
+    await world.flood(orchestrator)
+    expect(world.status('first')).toBe('completed')
+  })
+
+  history('goes on while starts keep failing', async (world) => {
+    const orchestrator = world.open()
+    world.faults.append = ['lost-before']
+    await orchestrator.start(world.saga, 'first', 0)
+    world.faults.start = Array.from({ length: 50 }, () => 'lost-before')
+    await world.flood(orchestrator)
+    expect(world.status('first')).toBe('completed')
+  })
+
+  history('goes on when this process has claimed it a second time, and the answer was lost', async (world) => {
+    const orchestrator = world.open({ leaseMs: 600_000 })
+    await orchestrator.start(world.saga, 'first', 1_000)
+    await world.clock.pause(10)
+    await world.direct.leave((await orchestrator.get('first'))?.owner ?? '')
+    world.faults.claim = ['lost-after']
+    await world.clock.pause(5_000)
+    expect(world.status('first')).toBe('completed')
+  })
+
+  history('goes on when its start takes effect long after it was given up', async (world) => {
+    const start = world.log.start.bind(world.log)
+    world.log.start = (run) => {
+      void world.clock.pause(2_000).then(() => start(run))
+      return Promise.reject(new HeadraceError('transaction-unknown'))
+    }
+    await expect(world.open().start(world.saga, 'first', 0)).rejects.toThrow()
+    await world.clock.pause(10_000)
+    expect(world.status('first')).toBe('completed')
+  })
+
+  history('is looked for without calling twice what is started meanwhile', async (world) => {
+    const claim = world.log.claim.bind(world.log)
+    world.log.claim = async (request) => {
+      if (request.from[0] !== '') await world.clock.pause(500)
+      return claim(request)
+    }
+    const orchestrator = world.open()
+    world.faults.start = ['lost-before']
+    await expect(orchestrator.start(world.saga, 'lost', 0)).rejects.toThrow()
+    await world.clock.pause(200)
+    await (await orchestrator.start(world.saga, 'first', 1_000)).wait()
+    expect(world.called).toEqual(['first'])
+  })
+})
+
+describe('a run that nobody owns', () => {
+  history('is taken while started runs take every place', async (world) => {
+    const orchestrator = world.open({ runsMax: 1, startsMax: 2 })
+    const flood = world.flood(orchestrator)
+    await world.clock.pause(200)
+    await world.open({ work: false }).start(world.saga, 'free', 0)
+    await flood
+    expect(world.status('free')).toBe('completed')
+  })
+
+  history('is taken while old runs are dropped', async (world) => {
+    world.log.prune = never
+    world.open({ pruneEveryMs: 100 })
+    await world.clock.pause(1_000)
+    await world.open({ work: false, log: world.direct }).start(world.saga, 'free', 0)
+    await world.clock.pause(1_000)
+    expect(world.status('free')).toBe('completed')
+  })
+})
+
+describe('a caller', () => {
+  history('is not told what the log answered before its run was started', async (world) => {
+    const slow: SagaLog = memorySagaLog({ store: world.log.store })
+    const asking = world.open({ work: false, log: slow })
+    let delayMs = 0
+    slow.read = async (ids) => {
+      const runs = await world.direct.read(ids)
+      await world.clock.pause(delayMs)
+      return runs
+    }
+    await world.clock.pause(1)
+    delayMs = 100
+    const early = asking.wait(world.saga, 'one').catch(() => undefined)
+    await world.clock.pause(10)
+    asking.wake()
+    await world.clock.pause(10)
+    await world.open().start(world.saga, 'one', 300)
+    expect(await asking.wait(world.saga, 'one')).toMatchObject({ status: 'completed' })
+    await early
+  })
+
+  history('hears the end of its run while claims fail', async (world) => {
+    const other = world.open({ log: world.direct })
+    await other.start(world.saga, 'one', 300)
+    world.faults.claim = Array.from({ length: 1_000 }, () => 'lost-before')
+    expect(await world.open().wait(world.saga, 'one')).toMatchObject({ status: 'completed' })
+  })
+
+  history('hears that a run is redriven, though the log fails right afterwards', async (world) => {
+    await world.direct.start({ id: 'one', name: 'saga/pay', gid: 'test_1', input: '0', owner: 'other' })
+    await world.direct.append({ id: 'one', epoch: 1, after: 0, records: [], end: { status: 'parked', error: null } })
+    world.faults.read = ['lost-before']
+    expect(await world.open().redrive('one')).toBe(true)
+  })
+})
+
+describe('close()', () => {
+  history('does not wait for a log that hangs', async (world) => {
+    const orchestrator = world.open({ closeTimeoutMs: 200 })
+    await orchestrator.start(world.saga, 'one', 10)
+    Object.assign(world.log, { append: never, beat: never, claim: never, leave: never })
+    await world.clock.pause(2_000)
+    await orchestrator.close()
+    expect(world.clock.now()).toBeLessThanOrEqual(2_000 + 2_200)
+  })
+
+  history('leaves no run to the closed process that was being started', async (world) => {
+    const start = world.log.start.bind(world.log)
+    world.log.start = (run) => world.clock.pause(100).then(() => start(run))
+    const orchestrator = world.open()
+    const started = orchestrator.start(world.saga, 'one', 0)
+    await world.clock.pause(10)
+    await Promise.all([orchestrator.close(), started])
+    expect(world.log.store.runs.get('one')).toMatchObject({ status: 'running', owner: '' })
+  })
+})
