@@ -1,0 +1,115 @@
+/** A saga that is struck at every step, from its start to its end, is ended by the next process; a log loses no write that it confirmed. */
+import { expect, test } from 'vitest'
+import { z } from 'zod'
+import { sampled } from '../../../test/support/sample.ts'
+import { type Engine, isServer, newFile, serverDatabase, servers, skipped, strikesOn } from '../../../test/support/struck-databases.ts'
+import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
+import { sqliteSagaLog } from '../../entries/sqlite.ts'
+import { atEveryStep, type Scene, type Strike } from '../../testing/every-step.ts'
+import { defineSaga } from '../saga/saga.ts'
+import type { SagaLog } from './log-contract.ts'
+import { createOrchestrator } from './orchestrator.ts'
+import { participantSagaLog } from './participant-log.ts'
+import { mysqlSagaSql, postgresSagaSql } from './tables.ts'
+
+interface Logs {
+  readonly port?: number
+  /** Without a port it reaches its server directly. */
+  open(port?: number): Promise<{ readonly log: SagaLog; close(): Promise<void> }>
+}
+
+async function logsOn(engine: Engine): Promise<Logs> {
+  if (!isServer(engine)) {
+    const [store, file] = [new MemorySagaStore(), newFile()]
+    return {
+      async open() {
+        const log = engine === 'memory' ? memorySagaLog({ store }) : sqliteSagaLog({ file })
+        return { log, close: () => log.close() }
+      },
+    }
+  }
+  const database = await serverDatabase(engine, 'sagas', engine === 'postgres' ? postgresSagaSql : mysqlSagaSql)
+  return {
+    port: database.port,
+    async open(port) {
+      const participant = await database.handle(port).connect()
+      const log = participantSagaLog(participant, port === undefined ? {} : { statementTimeoutMs: 2_000, settleWaitMs: 200 })
+      return { log, close: () => log.close().then(() => participant.close()) }
+    },
+  }
+}
+
+async function directly(logs: Logs, look: (log: SagaLog) => Promise<void>): Promise<void> {
+  const { log, close } = await logs.open()
+  await look(log).finally(close)
+}
+
+const scenes: Record<'orchestrator' | 'log', (logs: Logs, strike: Strike) => Scene['open']> = {
+  orchestrator(logs, strike) {
+    const charged = new Set<string>()
+    const saga = defineSaga('pay', {
+      input: z.null(),
+      steps: (steps) => steps.step('charge', { do: ({ id }) => void charged.add(id), undo: ({ id }) => void charged.delete(id) }),
+    })
+    const options = { deployment: 'test', runs: [saga], node: 'one', closeTimeoutMs: 0, logRetryMaxMs: 100 }
+    let count = 0
+    return async (port) => {
+      const { log, close } = await logs.open(port)
+      const orchestrator = createOrchestrator({ ...options, log })
+      const first = `run-${count + 1}`
+      return {
+        async call(signal) {
+          const run = await orchestrator.start(saga, `run-${++count}`, null)
+          // A wait has no limit of its own: it lasts until the log is back.
+          if (strike !== 'silence') await run.wait({ signal })
+        },
+        close: () => orchestrator.close().then(close),
+        check: (ending) =>
+          directly(logs, async (log) => {
+            await using next = createOrchestrator({ ...options, log, pollMs: 10 })
+            const isThere = (await next.get(first)) !== null
+            if (ending.status === 'fulfilled') expect(isThere).toBe(true)
+            if (!isThere) return
+            expect(await next.wait(saga, first, { signal: AbortSignal.timeout(30_000) })).toMatchObject({ status: 'completed' })
+            expect(charged.has(first)).toBe(true)
+          }),
+      }
+    }
+  },
+
+  log(logs) {
+    let count = 0
+    return async (port) => {
+      const { log, close } = await logs.open(port)
+      const first = `run-${count + 1}`
+      return {
+        async call() {
+          const id = `run-${++count}`
+          await log.start({ id, name: 'saga/pay', gid: 'test_1', input: 'null', owner: 'me' })
+          await log.append({ id, epoch: 1, after: 0, records: ['1', '2'] })
+        },
+        close,
+        check: (ending) =>
+          directly(logs, async (log) => {
+            expect(ending.status === 'fulfilled' ? [2] : [0, 2]).toContain((await log.records(first)).length)
+          }),
+      }
+    }
+  },
+}
+
+function casesOn(engines: readonly Engine[]) {
+  return engines
+    .flatMap((engine) => strikesOn(engine).map((strike) => ({ engine, strike })))
+    .flatMap((each) => (['orchestrator', 'log'] as const).map((subject) => ({ ...each, subject })))
+    .filter(({ subject, strike }) => !(subject === 'log' && strike === 'abort'))
+}
+
+const file = 'src/transaction/orchestrator/every-step'
+for (const { engine, strike, subject } of [...sampled(casesOn(['memory', 'sqlite']), 2, file), ...sampled(casesOn(servers), 1, file)]) {
+  const name = `the ${subject} of sagas bears '${strike}' at every step, on ${engine}${skipped(engine)}`
+  test.skipIf(skipped(engine) !== '')(name, { timeout: 900_000 }, async () => {
+    const logs = await logsOn(engine)
+    await atEveryStep(strike, { ...(logs.port === undefined ? {} : { port: logs.port }), open: scenes[subject](logs, strike) })
+  })
+}
