@@ -11,6 +11,7 @@ import { createOrchestrator } from './orchestrator.ts'
 import type { Orchestrator, OrchestratorOptions } from './orchestrator-contract.ts'
 
 const never = (): Promise<never> => new Promise(() => undefined)
+const lost = (count: number): SagaLogFault[] => Array.from({ length: count }, () => 'lost-before')
 
 class World {
   readonly clock = new VirtualClock(120_000)
@@ -57,10 +58,21 @@ function history(name: string, play: (world: World) => Promise<void>): void {
   })
 }
 
+describe('a write to the log that fails once', () => {
+  for (const fault of ['lost-before', 'lost-after'] as const) {
+    history(`costs no attempt and no result (${fault})`, async (world) => {
+      world.faults.append = [fault, null, fault]
+      const orchestrator = world.open()
+      expect(await (await orchestrator.start(world.saga, 'first', 0)).wait()).toMatchObject({ status: 'completed' })
+      expect(await orchestrator.history('first')).toMatchObject([{ kind: 'call', attempt: 1 }, { kind: 'done' }])
+    })
+  }
+})
+
 describe('a run that a failure of the log has left with this process', () => {
   history('goes on while other runs take every place', async (world) => {
     const orchestrator = world.open({ runsMax: 1, startsMax: 2 })
-    world.faults.append = [null, 'lost-before']
+    world.faults.append = [null, ...lost(4)]
     await orchestrator.start(world.saga, 'first', 100)
     await world.flood(orchestrator)
     expect(world.status('first')).toBe('completed')
@@ -68,9 +80,9 @@ describe('a run that a failure of the log has left with this process', () => {
 
   history('goes on while starts keep failing', async (world) => {
     const orchestrator = world.open()
-    world.faults.append = ['lost-before']
+    world.faults.append = lost(4)
     await orchestrator.start(world.saga, 'first', 0)
-    world.faults.start = Array.from({ length: 50 }, () => 'lost-before')
+    world.faults.start = lost(50)
     await world.flood(orchestrator)
     expect(world.status('first')).toBe('completed')
   })
@@ -155,7 +167,7 @@ describe('a caller', () => {
   history('hears the end of its run while claims fail', async (world) => {
     const other = world.open({ log: world.direct })
     await other.start(world.saga, 'one', 300)
-    world.faults.claim = Array.from({ length: 1_000 }, () => 'lost-before')
+    world.faults.claim = lost(1_000)
     expect(await world.open().wait(world.saga, 'one')).toMatchObject({ status: 'completed' })
   })
 

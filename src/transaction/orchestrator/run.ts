@@ -6,8 +6,8 @@
  * - A record of a call is in the log before the call is made. `note` puts records
  *   in line, `flush` writes what stands there; side by side, one append carries
  *   the records of all.
- * - When an append fails, nobody of this process goes on with the run: what is in
- *   the log is not known, so it is claimed anew, under a higher epoch, and read.
+ * - When an append keeps failing, nobody of this process goes on with the run: what is
+ *   in the log is not known, so it is claimed anew, under a higher epoch, and read.
  */
 import { setMaxListeners } from 'node:events'
 import { HeadraceError } from '../../std/errors.ts'
@@ -15,6 +15,7 @@ import type { RunWrite, SagaLog, StoredRun } from './log-contract.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { backoffMs } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
+import { insist, isPassing } from '../../std/insist.ts'
 import { unless } from '../../std/within.ts'
 import { inTime, limitOn, type TransactionClock } from '../clock.ts'
 import { linked, pauseUnless } from '../signals.ts'
@@ -60,6 +61,9 @@ export interface RunParts {
   /** Aborts when no call may be begun any more. */
   readonly closing: AbortSignal
 }
+
+/** How a write to the log is repeated before the run is left. Leaving forgets results, so their calls are made again. */
+const appendRetries = { max: 3, baseMs: 20, maxMs: 200 }
 
 export class OwnedRun {
   readonly id: string
@@ -240,7 +244,7 @@ export class OwnedRun {
     const records = this.#pending.splice(0)
     crashPoint('saga.before-append')
     try {
-      await this.#parts.log.append({
+      await this.#write({
         id: this.id,
         epoch: this.#epoch,
         after: this.#records,
@@ -248,12 +252,40 @@ export class OwnedRun {
         ...(end === undefined ? {} : { end }),
       })
     } catch (error) {
-      const left = new RunLeft(HeadraceError.is(error) && error.code === 'saga-taken' ? 'taken' : 'log', error)
+      const left = new RunLeft(isTaken(error) ? 'taken' : 'log', error)
       this.leave(left)
       throw left
     }
     this.#records += records.length
     crashPoint('saga.after-append')
+  }
+
+  /** Safe to repeat: the log refuses a write whose first try has arrived, since the run has more records then. */
+  async #write(write: RunWrite): Promise<void> {
+    const { log, clock, random } = this.#parts
+    const { max, baseMs, maxMs } = appendRetries
+    let mayHaveArrived = false
+    const passes = (error: unknown, tries: number): boolean => {
+      if (isTaken(error) || !isPassing(error)) return false
+      mayHaveArrived = true
+      return tries <= max
+    }
+    try {
+      await insist(() => log.append(write), {
+        passes,
+        signal: this.left,
+        baseMs,
+        maxMs,
+        random,
+        pause: (ms, signal) => clock.pause(ms, signal),
+      })
+    } catch (error) {
+      if (!mayHaveArrived || !isTaken(error)) throw error
+      // Under this epoch nobody else writes.
+      const [run] = await log.read([write.id])
+      const { epoch, after, records, end } = write
+      if (run?.epoch !== epoch || run.records !== after + records.length || run.status !== (end?.status ?? 'running')) throw error
+    }
   }
 
   #tell(
@@ -266,6 +298,8 @@ export class OwnedRun {
     tell('headrace:saga', () => ({ kind: this.kind, name: this.name, id: this.id, event, branch, operation, attempt, code, ms }))
   }
 }
+
+const isTaken = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'saga-taken'
 
 const isOver = ({ signal }: CallSpec): boolean => signal?.aborted === true
 
