@@ -1,8 +1,7 @@
 /** A transaction, struck at every step, is in all of its databases or in none, and its caller is told the truth. */
 import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
-import { sampled } from '../../test/support/sample.ts'
-import { type Engine, isServer, newFile, serverDatabase, servers, skipped, strikesOn } from '../../test/support/struck-databases.ts'
+import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipped } from '../../test/support/struck-databases.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
@@ -65,16 +64,12 @@ async function sceneOf(engine: Engine, role: Role): Promise<Scene> {
   }
 }
 
-function casesOn(engines: readonly Engine[]) {
-  return engines.flatMap((engine) =>
-    (Object.keys(roles) as Role[])
-      .filter((role) => !(engine === 'sqlite' && role === 'prepared'))
-      .flatMap((role) => strikesOn(engine).map((strike) => ({ engine, role, strike }))),
-  )
-}
-
-const file = 'src/transaction/every-step'
-for (const { engine, role, strike } of [...sampled(casesOn(['memory', 'sqlite']), 3, file), ...sampled(casesOn(servers), 1, file)]) {
+const cases = sampledCases('src/transaction/every-step', (struck) =>
+  (Object.keys(roles) as Role[])
+    .filter((role) => !(struck.engine === 'sqlite' && role === 'prepared'))
+    .map((role) => ({ ...struck, role })),
+)
+for (const { engine, role, strike } of cases) {
   const name = `a coordinator bears '${strike}' at every step, with ${engine} ${role}${skipped(engine)}`
   test.skipIf(skipped(engine) !== '')(name, { timeout: 900_000 }, async () => {
     await atEveryStep(strike, await sceneOf(engine, role))

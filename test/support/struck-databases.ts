@@ -8,16 +8,32 @@ import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import type { Strike } from '../../src/testing/every-step.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
+import { sampled } from './sample.ts'
 import { newDatabase } from './shared-servers.ts'
 
-export const servers = ['postgres', 'mariadb'] as const
-export type Server = (typeof servers)[number]
+const servers = ['postgres', 'mariadb'] as const
+type Server = (typeof servers)[number]
 export type Engine = Server | 'memory' | 'sqlite'
 
 export const isServer = (engine: Engine): engine is Server => engine === 'postgres' || engine === 'mariadb'
 
-export function strikesOn(engine: Engine): Strike[] {
-  return isServer(engine) ? ['close', 'abort', 'cut', 'silence', 'silence-and-close'] : ['close', 'abort']
+export interface Struck {
+  readonly engine: Engine
+  readonly strike: Strike
+}
+
+/**
+ * A sample of the cases that `casesOf` makes of each engine and strike. Close and abort
+ * have hundreds of steps, so they meet servers only with HEADRACE_CASES=all.
+ */
+export function sampledCases<Case>(file: string, casesOf: (struck: Struck) => Case[]): Case[] {
+  const on = (engines: readonly Engine[], strikes: readonly Strike[]): Case[] =>
+    engines.flatMap((engine) => strikes.flatMap((strike) => casesOf({ engine, strike })))
+  return [
+    ...sampled(on(['memory', 'sqlite'], ['close', 'abort']), 3, file),
+    ...sampled(on(servers, ['cut', 'silence', 'silence-and-close']), 1, file),
+    ...sampled(on(servers, ['close', 'abort']), 0, file),
+  ]
 }
 
 /** What the name of a test ends with: empty unless it is skipped. */
@@ -33,7 +49,7 @@ export function newFile(): string {
   return join(folder, 'data.sqlite')
 }
 
-export interface ServerDatabase {
+interface ServerDatabase {
   readonly port: number
   /** By this port with short time limits; without one directly, and patiently. */
   handle(port?: number): ParticipantHandle

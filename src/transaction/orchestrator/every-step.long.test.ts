@@ -1,8 +1,7 @@
 /** A saga that is struck at every step, from its start to its end, is ended by the next process; a log loses no write that it confirmed. */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { sampled } from '../../../test/support/sample.ts'
-import { type Engine, isServer, newFile, serverDatabase, servers, skipped, strikesOn } from '../../../test/support/struck-databases.ts'
+import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipped } from '../../../test/support/struck-databases.ts'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { sqliteSagaLog } from '../../entries/sqlite.ts'
 import { atEveryStep, type Scene, type Strike } from '../../testing/every-step.ts'
@@ -41,7 +40,11 @@ async function logsOn(engine: Engine): Promise<Logs> {
 
 async function directly(logs: Logs, look: (log: SagaLog) => Promise<void>): Promise<void> {
   const { log, close } = await logs.open()
-  await look(log).finally(close)
+  try {
+    await look(log)
+  } finally {
+    await close()
+  }
 }
 
 const scenes: Record<'orchestrator' | 'log', (logs: Logs, strike: Strike) => Scene['open']> = {
@@ -98,15 +101,12 @@ const scenes: Record<'orchestrator' | 'log', (logs: Logs, strike: Strike) => Sce
   },
 }
 
-function casesOn(engines: readonly Engine[]) {
-  return engines
-    .flatMap((engine) => strikesOn(engine).map((strike) => ({ engine, strike })))
-    .flatMap((each) => (['orchestrator', 'log'] as const).map((subject) => ({ ...each, subject })))
-    .filter(({ subject, strike }) => !(subject === 'log' && strike === 'abort'))
-}
-
-const file = 'src/transaction/orchestrator/every-step'
-for (const { engine, strike, subject } of [...sampled(casesOn(['memory', 'sqlite']), 2, file), ...sampled(casesOn(servers), 1, file)]) {
+const cases = sampledCases('src/transaction/orchestrator/every-step', (struck) =>
+  (['orchestrator', 'log'] as const)
+    .filter((subject) => !(subject === 'log' && struck.strike === 'abort'))
+    .map((subject) => ({ ...struck, subject })),
+)
+for (const { engine, strike, subject } of cases) {
   const name = `the ${subject} of sagas bears '${strike}' at every step, on ${engine}${skipped(engine)}`
   test.skipIf(skipped(engine) !== '')(name, { timeout: 900_000 }, async () => {
     const logs = await logsOn(engine)
