@@ -329,7 +329,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
   it('encrypts the request that cancels a statement of PostgreSQL', async () => {
     const { url, firsts } = await elsewhere(urls.postgres)
     const config = { connectionString: url, ssl: { ca: readFileSync(file('authority.crt')), checkServerIdentity: () => undefined } }
-    await using(Connections.open('stock', pg.Pool, config, { connectTimeoutMs: timeoutMs, plans: new Plans(0) }), async (connections) => {
+    await using(Connections.open('stock', pg, config, { connectTimeoutMs: timeoutMs, plans: new Plans(0) }), async (connections) => {
       const connection = await connections.take()
       const sleep = connection.client.query('select pg_sleep(60)').catch((error: unknown) => error)
       await expect.poll(async () => (await admin.query("select from pg_stat_activity where wait_event = 'PgSleep'")).rowCount).toBe(1)

@@ -42,7 +42,7 @@ export interface BranchStart {
    * counts in seconds, rounded down. Default: as long as the statement may take.
    */
   readonly lockTimeoutMs?: number | undefined
-  /** Ends the statement under way, where the engine can; a vote to abort. */
+  /** Ends the wait for a connection, and the statement under way where the engine can; a vote to abort. */
   readonly signal?: AbortSignal
 }
 
@@ -156,6 +156,7 @@ export interface Participant {
   migrate(): Promise<void>
   /** Reachable, rights, settings, tables: what would fail later, said now. Errors come first. `asHome`: for the home of an app, which is its only database. */
   check(asHome?: boolean): Promise<Finding[]>
+  /** Undoes open branches and refuses calls, also those under way. Waits for no server. Prepared branches stay. */
   close(): Promise<void>
 }
 
@@ -165,6 +166,8 @@ export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' 
 export interface ConnectOptions {
   /** Branches at the same time, at most. Default: the pool of the handle. */
   readonly branchesMax?: number
+  /** The caller may leave a branch without a statement for this long, in milliseconds: a lower idle limit of the server is raised to it. */
+  readonly idleMsMin?: number
 }
 
 /** The handle of a database that can take part: it knows how to connect. */

@@ -20,6 +20,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { databaseOf, type Verb } from '../sql/calls.ts'
 import { lentClient, postgresMethods } from '../../connections/lend.ts'
+import { givenUp } from '../sql/given-up.ts'
 import { epochOutdated } from '../sql/own-tables.ts'
 import { lostInCommit } from '../../connections/postgres-errors.ts'
 import { type Catalog, mayBeOutdated } from './catalog.ts'
@@ -256,12 +257,7 @@ export class PostgresBranch implements Branch {
 
   readonly #stop = (): void => {
     if (this.#stopped !== null || this.#isOver()) return
-    const reason: unknown = this.#signal?.reason
-    this.#stopped = HeadraceError.is(reason)
-      ? reason
-      : new HeadraceError('wait-aborted', `The transaction on PostgreSQL '${this.participant}' was given up by its signal.`, {
-          cause: reason,
-        })
+    this.#stopped = givenUp(`PostgreSQL '${this.participant}'`, this.#signal)
     this.#failed ??= this.#stopped
     if (this.#connection.pending > 0) this.#connection.cancel()
   }

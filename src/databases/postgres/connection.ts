@@ -10,11 +10,13 @@
  */
 import type { PoolClient } from 'pg'
 import { answerLimit } from '../../std/answer-limit.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { within } from '../../std/within.ts'
 import { connectionLost, type Doing, isPlanTrouble, postgresError, sqlState } from '../../connections/postgres-errors.ts'
 import { requestCancel } from './cancel.ts'
 import { flightClassOf, fly, type Part, type Result } from './flight.ts'
-import type { Plans, PreparedStatements } from './prepared-statements.ts'
+import type { PreparedStatements } from './prepared-statements.ts'
 import { columnTypes } from './values.ts'
 
 /** How long a cancel request may take, in milliseconds; then the connection is destroyed. */
@@ -47,20 +49,20 @@ export class Connection {
   readonly pipelined: boolean
   readonly #name: string
   readonly #memory: Memory
-  readonly #plans: Plans
   readonly #over: (connection: Connection) => void
   readonly #deadlines: number[] = []
   readonly #idle = new Set<() => void>()
   #watchdog: (() => void) | null = null
   #lost: HeadraceError | null = null
   #tainted = false
+  /** The server has refused a write as read-only. After a failover its address may lead to another server, and only a new connection gets there. */
+  #isReadOnly = false
   #done = false
 
-  constructor(name: string, client: PoolClient, memory: Memory, plans: Plans, over: (connection: Connection) => void) {
+  constructor(name: string, client: PoolClient, memory: Memory, over: (connection: Connection) => void) {
     this.#name = name
     this.client = client
     this.#memory = memory
-    this.#plans = plans
     this.pipelined = client.pipeline === true && flightClassOf(client) !== null
     this.#over = over
     client.on('error', this.#broke)
@@ -160,7 +162,8 @@ export class Connection {
           )
         throw late
       }
-      if (isPlanTrouble(error)) this.#plans.renew()
+      if (isPlanTrouble(error)) this.#memory.prepared.renewPlans()
+      if (sqlState(error) === '25006' && doing !== 'read') this.#isReadOnly = true
       if (sqlState(error) === '26000') this.#memory.prepared.doubtAll()
       const known = postgresError(this.#name, error, doing, doing === 'statement' || doing === 'read' ? text : undefined)
       if (connectionLost(error)) this.#lose(postgresError(this.#name, error, 'statement'))
@@ -189,14 +192,13 @@ export class Connection {
     if (this.#done || this.#lost !== null || this.#tainted) return
     this.#tainted = true
     requestCancel(this.client, cancelTimeoutMs)
-    const timer = setTimeout(() => this.#lose(late(this.#name)), cancelTimeoutMs)
-    void this.settled().then(() => clearTimeout(timer))
+    detach(within(this.settled(), cancelTimeoutMs, () => this.#lose(late(this.#name))))
   }
 
   /** Back to the pool when it is idle and clean; else it is closed. */
   release(): void {
     if (this.#done) return
-    if (this.#lost !== null || this.#tainted || this.#deadlines.length > 0 || (this.status ?? 'I') !== 'I') {
+    if (this.#lost !== null || this.#tainted || this.#isReadOnly || this.#deadlines.length > 0 || (this.status ?? 'I') !== 'I') {
       this.destroy()
       return
     }
@@ -209,8 +211,7 @@ export class Connection {
     if (this.#done) return
     this.#finish()
     this.client.release(true)
-    // The client would wait for answers that are under way.
-    ;(this.client as { readonly connection?: { readonly stream?: { destroy(): void } } }).connection?.stream?.destroy()
+    cutOff(this.client)
   }
 
   readonly #broke = (error?: Error): void => {
@@ -221,7 +222,7 @@ export class Connection {
     // Once it is given back, others may have it.
     if (this.#done || this.#lost !== null) return
     this.#lost = why
-    ;(this.client as { readonly connection?: { readonly stream?: { destroy(): void } } }).connection?.stream?.destroy()
+    cutOff(this.client)
   }
 
   /** The deadline of the oldest query runs from when it is the oldest. */
@@ -239,6 +240,12 @@ export class Connection {
     this.client.off('end', this.#broke)
     this.#over(this)
   }
+}
+
+/** Closes the socket. The client itself would wait for answers that are under way, and for the server to close its side. */
+export function cutOff(client: object): void {
+  const { connection } = client as { readonly connection?: { readonly stream?: { destroy(): void } } }
+  connection?.stream?.destroy()
 }
 
 const cancelled = (name: string): HeadraceError =>

@@ -7,11 +7,12 @@
  * others: a setting, or a prepared statement under a name that they use for
  * another one. So nothing is left there when a pooler is found.
  */
-import type { Pool, PoolClient, PoolConfig } from 'pg'
-import { type Deferred, deferred } from '../../std/deferred.ts'
+import type { Client, ClientConfig, Pool, PoolClient, PoolConfig } from 'pg'
 import { HeadraceError } from '../../std/errors.ts'
-import { within } from '../../std/within.ts'
-import { Connection, type Memory } from './connection.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { unless, within } from '../../std/within.ts'
+import { givenUp } from '../sql/given-up.ts'
+import { Connection, cutOff, type Memory } from './connection.ts'
 import { postgresError } from '../../connections/postgres-errors.ts'
 import { hearClients } from '../../connections/postgres-pool.ts'
 import { Plans, PreparedStatements } from './prepared-statements.ts'
@@ -42,62 +43,81 @@ export interface ConnectionsOptions {
 export class Connections {
   /** Whether the pool was made here, so that its sessions are nobody else's. */
   readonly own: boolean
+  /** Over when they are closed. */
+  readonly life: Lifetime
   readonly #name: string
   readonly #pool: Pool
   readonly #options: ConnectionsOptions
   readonly #taken = new Set<Connection>()
-  /** Who waits for a connection. */
-  readonly #asked = new Set<Deferred<PoolClient>>()
-  #closed = false
+  /** Every client of a pool of our own, from before it connects until its socket is closed. */
+  readonly #clients: ReadonlySet<Client> | null
 
-  constructor(name: string, pool: Pool, own: boolean, options: ConnectionsOptions) {
+  /** Without `clients` the pool is the user's. */
+  constructor(name: string, pool: Pool, options: ConnectionsOptions, clients: ReadonlySet<Client> | null = null) {
     this.#name = name
     this.#pool = pool
-    this.own = own
+    this.own = clients !== null
+    this.life = new Lifetime(() => new HeadraceError('engine-unavailable', `PostgreSQL '${name}' is closed: do not use it after close().`))
     this.#options = options
+    this.#clients = clients
     // A connection that breaks while it idles is gone from the pool; the next call opens another.
-    if (own) pool.on('error', () => {})
+    if (this.own) pool.on('error', () => {})
     hearClients(pool)
   }
 
   /** A pool of our own. */
-  static open(name: string, PoolClass: new (config: PoolConfig) => Pool, config: PoolConfig, options: ConnectionsOptions): Connections {
-    return new Connections(
-      name,
-      new PoolClass({
-        ...config,
-        connectionTimeoutMillis: options.connectTimeoutMs,
-        keepAlive: true,
-        // A process that has nothing else to do may end.
-        allowExitOnIdle: true,
-        idleTimeoutMillis: 60_000,
-      }),
-      true,
-      options,
-    )
+  static open(name: string, driver: typeof import('pg'), config: PoolConfig, options: ConnectionsOptions): Connections {
+    const clients = new Set<Client>()
+    class KnownClient extends driver.Client {
+      constructor(settings?: ClientConfig) {
+        super(settings)
+        clients.add(this)
+        this.once('end', () => clients.delete(this))
+      }
+    }
+    const pool = new driver.Pool({
+      ...config,
+      Client: KnownClient,
+      connectionTimeoutMillis: options.connectTimeoutMs,
+      keepAlive: true,
+      // A process that has nothing else to do may end.
+      allowExitOnIdle: true,
+      idleTimeoutMillis: 60_000,
+    })
+    return new Connections(name, pool, options, clients)
   }
 
-  async take(): Promise<Connection> {
-    if (this.#closed) throw closed(this.#name)
+  /** `signal` ends the wait. */
+  take(signal?: AbortSignal): Promise<Connection> {
+    const refuse = (): never => {
+      throw givenUp(`PostgreSQL '${this.#name}'`, signal)
+    }
+    return unless(this.#take(), signal, refuse, (unwanted) => unwanted.release())
+  }
+
+  close(): Promise<void> {
+    return this.life.close(async () => {
+      for (const connection of this.#taken) connection.destroy()
+      if (this.#clients === null) return
+      // A pool that ends forgets who waits for it, and leaves their timers running.
+      const { _pendingQueue: waiting = [] } = this.#pool as { _pendingQueue?: { callback(error: unknown): void }[] }
+      for (const waiter of waiting.splice(0)) waiter.callback(this.life.signal.reason)
+      // It tells the server of those that idle. It would wait for those that connect, and a silent server closes none.
+      const ended = this.#pool.end().catch(() => {})
+      for (const client of this.#clients) cutOff(client)
+      await within(ended, this.#options.connectTimeoutMs)
+    })
+  }
+
+  async #take(): Promise<Connection> {
+    this.life.check()
     const client = await this.#checkOut()
     const memory = memories.get(client) ?? (await this.#greet(client))
-    if (this.#closed) {
-      client.release()
-      throw closed(this.#name)
-    }
-    const connection = new Connection(this.#name, client, memory, this.#options.plans, (over) => this.#taken.delete(over))
+    if (this.life.isOver) client.release()
+    this.life.check()
+    const connection = new Connection(this.#name, client, memory, (over) => this.#taken.delete(over))
     this.#taken.add(connection)
     return connection
-  }
-
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    // A pool that ends forgets those who wait for one of its connections.
-    for (const asked of this.#asked) asked.reject(closed(this.#name))
-    this.#asked.clear()
-    for (const connection of this.#taken) connection.destroy()
-    if (this.own) await this.#pool.end().catch(() => {})
   }
 
   async #greet(client: PoolClient): Promise<Memory> {
@@ -113,41 +133,29 @@ export class Connections {
       return { greeting, prepared: new PreparedStatements(pooled ? unkept : plans), settings: null }
     }
     try {
-      const memory = await within(ask(), connectTimeoutMs, () => {
+      const memory = await within(this.life.during(ask()), connectTimeoutMs, () => {
         throw new Error(`no answer within ${connectTimeoutMs} ms`)
       })
       memories.set(client, memory)
       return memory
     } catch (error) {
       client.release(true)
-      ;(client as { readonly connection?: { readonly stream?: { destroy(): void } } }).connection?.stream?.destroy()
+      cutOff(client)
       throw postgresError(this.#name, error, 'connect')
     }
   }
 
   /** A pool of the user's own may wait for ever; here nobody does. */
   async #checkOut(): Promise<PoolClient> {
-    const asked = deferred<PoolClient>()
-    this.#asked.add(asked)
-    // A pool throws at once when it cannot read a certificate.
-    const connecting = (async () => this.#pool.connect())()
-    connecting.then((client) => {
-      if (this.#asked.has(asked)) asked.resolve(client)
-      else client.release()
-    }, asked.reject)
+    const giveBack = (unwanted: PoolClient): void => unwanted.release()
+    const refuse = (): never => {
+      throw new Error('timeout exceeded when trying to connect')
+    }
     try {
       // The pool's own words come first when it is bounded alike.
-      return await within(asked.promise, this.#options.connectTimeoutMs + 50, () => {
-        throw new Error('timeout exceeded when trying to connect')
-      })
+      return await within(this.life.during(this.#pool.connect(), giveBack), this.#options.connectTimeoutMs + 50, refuse, giveBack)
     } catch (error) {
-      if (this.#closed) throw closed(this.#name)
       throw postgresError(this.#name, error, 'connect')
-    } finally {
-      this.#asked.delete(asked)
     }
   }
 }
-
-const closed = (name: string): HeadraceError =>
-  new HeadraceError('engine-unavailable', `PostgreSQL '${name}' is closed: do not use it after close().`)

@@ -22,11 +22,12 @@ export function postgres<const Name extends string>(name: Name, options: Postgre
   })
 }
 
-async function connect(name: string, options: KnownOptions, { branchesMax }: ConnectOptions): Promise<Participant> {
+async function connect(name: string, known: KnownOptions, { branchesMax, idleMsMin = 0 }: ConnectOptions): Promise<Participant> {
+  const options = { ...known, idleTimeoutMs: Math.max(known.idleTimeoutMs, idleMsMin) }
   const { settings, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
   const bounds = { connectTimeoutMs, plans: new Plans(options.preparedStatementsMax) }
-  if (pool !== undefined) return new PostgresParticipant(name, options, new Connections(name, pool, false, bounds), null)
-  const { Pool } = await driver()
+  if (pool !== undefined) return new PostgresParticipant(name, options, new Connections(name, pool, bounds), null)
+  const pg = await driver()
   const config = (what: string): PoolConfig => ({
     ...settings?.(),
     application_name: `headrace:${name}:${what}`,
@@ -34,13 +35,13 @@ async function connect(name: string, options: KnownOptions, { branchesMax }: Con
   })
   const branches = Connections.open(
     name,
-    Pool,
+    pg,
     { ...config('transactions'), max: branchesMax === undefined ? poolMax : branchesMax + callsMax },
     bounds,
   )
   const readers = Connections.open(
     name,
-    Pool,
+    pg,
     { ...config('reads'), max: readersMax },
     { ...bounds, sessionSettings: `set default_transaction_read_only = on; set statement_timeout = ${statementTimeoutMs}` },
   )

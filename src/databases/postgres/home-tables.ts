@@ -69,7 +69,12 @@ create table if not exists headrace_command (
   units bigint not null,
   entry text not null
 );
-create index if not exists headrace_command_parked on headrace_command (key, position) where parked;
+-- CREATE INDEX blocks writes to its table until the migration ends, also when the index exists.
+do $index$ begin
+  if to_regclass(format('%I.headrace_command_parked', current_schema())) is null then
+    create index if not exists headrace_command_parked on headrace_command (key, position) where parked;
+  end if;
+end $index$;
 create table if not exists headrace_blocked_key (
   key text collate "C" primary key,
   retry_at bigint

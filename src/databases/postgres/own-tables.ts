@@ -21,9 +21,10 @@ const tables = ownTablesSql({
 /** Two that migrate at once wait for each other under this number. */
 const migrationLock = '4712061871090716'
 
-/** One transaction: all of it, or nothing. */
-export function migrationSql(schema: string | undefined): string {
-  return `begin;\nselect pg_advisory_xact_lock(${migrationLock});\n${withSchema(homeTablesSql + upgradeSql() + tables, schema)}commit;\n`
+/** One transaction: all of it, or nothing. `lockWaitMs`: how long it waits for a table; nobody is queued behind its wait for another migration. */
+export function migrationSql(schema: string | undefined, lockWaitMs?: number): string {
+  const impatient = lockWaitMs === undefined ? '' : `set local lock_timeout = ${lockWaitMs};\n`
+  return `begin;\nselect pg_advisory_xact_lock(${migrationLock});\n${impatient}${withSchema(homeTablesSql + upgradeSql() + tables, schema)}commit;\n`
 }
 
 /** What a migration adds to the first layout. It needs no more than the right to create tables. */

@@ -11,6 +11,8 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { BranchEnd, BranchStart, Decision, Finding, Participant, PartitionEpoch, PreparedBranch } from '../participant-contract.ts'
 import { checkWhole } from '../../std/bounds.ts'
 import { readerOf, type Verb } from '../sql/calls.ts'
+import { givenUp } from '../sql/given-up.ts'
+import { migrationMsMax, whenUnlocked } from '../sql/migration.ts'
 import { checkGid, decisionColumns, decisionOf, epochOutdated, tablesOutdated, tablesVersion } from '../sql/own-tables.ts'
 import { PostgresBranch } from './branch.ts'
 import { Catalog, mayBeOutdated } from './catalog.ts'
@@ -29,8 +31,8 @@ import { Verbs } from './verbs.ts'
 const timeoutMsMax = 3_600_000
 /** A shorter time for statements is set for one transaction, and not for its session, in milliseconds. */
 const settledTimeoutMsMin = 2_000
-/** How long `migrate` may take, in milliseconds. */
-const migrateTimeoutMs = 600_000
+/** How long a try of `migrate` waits for a table, in milliseconds: well below the time that a handler has by default. */
+const migrationLockWaitMs = 200
 /** Markers and decisions dropped in one statement, at most. */
 const forgetMax = 1_000
 
@@ -47,7 +49,7 @@ export class PostgresParticipant implements Participant {
   readonly #prepared: PreparedBranches
   readonly #callDeadlineMs: number
   #preparedMax: number | null = null
-  #verified: Promise<void> | null = null
+  #isVerified = false
   #isFirstLayout = false
 
   /** `readers`: connections that only read; null when the pool is the user's own. */
@@ -89,12 +91,12 @@ export class PostgresParticipant implements Participant {
       checkWhole('partition', partition, 0, 2_147_483_647)
       checkWhole('epoch', epoch, 0, Number.MAX_SAFE_INTEGER)
     }
-    const connection = await this.#branches.take()
+    const connection = await this.#branches.take(start.signal)
     this.#preparedMax = connection.greeting.preparedMax
     try {
-      await this.#verify(connection)
+      if (!this.#isVerified) await this.#verify(connection)
       if (this.#isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
-      // The signal may have been given while the connection was waited for.
+      // The signal may have been given meanwhile.
       refuseAborted(this.name, start.signal)
     } catch (error) {
       connection.release()
@@ -230,20 +232,22 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 
   async migrate(): Promise<void> {
-    await this.#with(async (connection) => {
+    const migrate = async (connection: Connection): Promise<void> => {
       try {
         if (!connection.greeting.pooled)
           await connection.settle(
             'reset statement_timeout; reset lock_timeout; reset idle_in_transaction_session_timeout',
             this.#callDeadlineMs,
           )
-        await connection.script(this.migration(), 'call', migrateTimeoutMs)
+        await connection.script(migrationSql(this.#options.schema, migrationLockWaitMs), 'call', migrationMsMax)
       } catch (error) {
         if (connection.lost === null) await connection.script('rollback', 'call', this.#callDeadlineMs).catch(() => connection.destroy())
         throw error
       }
-    })
-    this.#verified = null
+    }
+    const tries = { lockWaitMs: migrationLockWaitMs, patienceMs: migrationMsMax }
+    await whenUnlocked(() => this.#with(migrate), { database: `PostgreSQL '${this.name}'`, life: this.#branches.life, ...tries })
+    this.#isVerified = false
   }
 
   async check(asHome = false): Promise<Finding[]> {
@@ -277,21 +281,13 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
     )
   }
 
-  /** Once: that the tables are of the version that is worked with here. */
-  #verify(connection: Connection): Promise<void> {
-    if (this.#verified === null) {
-      const verified = (async (): Promise<void> => {
-        const { rows } = await connection.query(selectVersion, [], 'call', this.#callDeadlineMs)
-        const version = Number(rows[0]?.['value'] ?? 0)
-        if (version !== tablesVersion) throw tablesOutdated(`PostgreSQL '${this.name}'`, version)
-        this.#isFirstLayout = rows[0]?.['is_first'] === true
-      })()
-      this.#verified = verified
-      verified.catch(() => {
-        if (this.#verified === verified) this.#verified = null
-      })
-    }
-    return this.#verified
+  /** That the tables are of the version that is worked with here. Each branch asks for itself until one knows: the connection of another may be silent. */
+  async #verify(connection: Connection): Promise<void> {
+    const { rows } = await connection.query(selectVersion, [], 'call', this.#callDeadlineMs)
+    const version = Number(rows[0]?.['value'] ?? 0)
+    if (version !== tablesVersion) throw tablesOutdated(`PostgreSQL '${this.name}'`, version)
+    this.#isFirstLayout = rows[0]?.['is_first'] === true
+    this.#isVerified = true
   }
 
   /** Changes nothing unless the tables have the first layout. */
@@ -375,9 +371,5 @@ const selectVersion = `select value, ${isFirstLayout} as is_first from headrace_
 const selectDecision = `select ${decisionColumns} from headrace_decision`
 
 function refuseAborted(name: string, signal: AbortSignal | undefined): void {
-  if (signal?.aborted !== true) return
-  const reason: unknown = signal.reason
-  throw HeadraceError.is(reason)
-    ? reason
-    : new HeadraceError('wait-aborted', `The transaction on PostgreSQL '${name}' was given up by its signal.`, { cause: reason })
+  if (signal?.aborted === true) throw givenUp(`PostgreSQL '${name}'`, signal)
 }

@@ -72,6 +72,20 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await Promise.all(again.map((branch) => branch.commit()))
   })
 
+  it('a changed table is a conflict that passes on a connection that another participant has opened, too', async () => {
+    const pool = new pg.Pool({ connectionString: url, max: 1 })
+    await admin.query('create table shared (id text primary key)')
+    const [first, second] = [await open({ pool }), await open({ pool })]
+    const read = async (participant: Participant): Promise<string> => {
+      const branch = await participant.begin({ gid: 'shared', statementTimeoutMs: 20_000 })
+      return codeOf(branch.database.sql`select * from shared`).finally(() => branch.abort())
+    }
+    await read(first)
+    await admin.query('alter table shared add column note text')
+    expect([await read(second), await read(second)]).toEqual(['sql-conflict', 'nothing'])
+    await pool.end()
+  })
+
   it('a connection keeps as many as the option says, and the one used last longest', async () => {
     const one = await open({ url, poolMax: 1, preparedStatementsMax: 4 })
     const branch = await begin(one)

@@ -105,6 +105,11 @@ export class PreparedStatements {
     for (const { kept } of uses) if (kept !== null) kept.state = 'doubtful'
   }
 
+  /** A table has changed. Participants that share a pool share its connections, so the plans may be those of another one. */
+  renewPlans(): void {
+    this.#plans.renew()
+  }
+
   /** The server has forgotten some of them: somebody else has closed them on this connection. */
   doubtAll(): void {
     for (const kept of this.#byText.values()) if (kept.state === 'ready') kept.state = 'doubtful'

@@ -458,6 +458,30 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   }
 
+  it('a session that is read-only is not used again: the address may lead to a new primary', async () => {
+    await ready()
+    const one = await open('left', { url: urlOf(server, 'shop'), poolMax: 1 })
+    const write = async (): Promise<void> => {
+      const branch = await one.begin({ gid: newGid(), ...start })
+      await branch.database.insertMany('item', [{ id: branch.gid, n: 1 }]).finally(() => branch.abort())
+    }
+    const client = await admin.connect()
+    await client.query('alter database shop set default_transaction_read_only = on')
+    const { code } = await refusal(write())
+    await client.query('alter database shop reset default_transaction_read_only')
+    client.release()
+    expect(code).toBe('engine-refused')
+    await write()
+  })
+
+  it('a migration locks no table of home that is as it should be', async () => {
+    await ready()
+    const locks = `create table seen as select relation::regclass::text from pg_locks where pid = pg_backend_pid() and mode ~ '^(Share|Exclusive|AccessEx)'`
+    await ready({ schema: locks })
+    expect((await admin.query(`select * from seen where relation like 'headrace%'`)).rows).toEqual([])
+    expect((await admin.query(`select from pg_indexes where indexname = 'headrace_command_parked'`)).rowCount).toBe(1)
+  })
+
   it('a full pool keeps nobody waiting for ever', async () => {
     const theirs = new pg.Pool({ connectionString: urlOf(server, 'shop'), max: 1 })
     const one = await open('left', { pool: theirs, connectTimeoutMs: 200 })

@@ -1,0 +1,44 @@
+/**
+ * A migration beside running nodes. While it waits for the lock of a table, every
+ * statement on that table is queued behind it. So it waits for a moment only, lets
+ * the others pass, and begins anew: a migration is safe to run again.
+ */
+import { HeadraceError } from '../../std/errors.ts'
+import { insist } from '../../std/insist.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
+
+/** How long one try may take, in milliseconds: a large table may be rebuilt. */
+export const migrationMsMax = 600_000
+
+export interface MigrationTries {
+  /** How the database is called in messages, such as PostgreSQL 'stock'. */
+  readonly database: string
+  readonly life: Lifetime
+  /** How long the engine lets one try wait for a lock, in milliseconds. */
+  readonly lockWaitMs: number
+  /** No try begins after this time, in milliseconds. */
+  readonly patienceMs: number
+}
+
+const isLockedOut = (error: unknown): error is HeadraceError => HeadraceError.is(error) && lockedOut.has(error.code)
+const lockedOut: ReadonlySet<string> = new Set(['sql-busy', 'row-locked', 'sql-conflict'])
+
+/** Runs `migrate`, and again while other transactions have its tables. */
+export async function whenUnlocked(
+  migrate: () => Promise<void>,
+  { database, life, lockWaitMs, patienceMs }: MigrationTries,
+): Promise<void> {
+  const until = performance.now() + patienceMs
+  const passes = (error: unknown): boolean => isLockedOut(error) && performance.now() < until
+  try {
+    await insist(migrate, { passes, signal: life.signal, baseMs: 2 * lockWaitMs, maxMs: 10 * lockWaitMs })
+  } catch (error) {
+    life.check()
+    if (!isLockedOut(error)) throw error
+    throw new HeadraceError(
+      error.code,
+      `The migration of ${database} found a table in use for ${patienceMs / 1_000} s. End the long transaction, or the prepared one, that has the table, and run headrace migrate again.`,
+      { details: { ...error.details }, cause: error },
+    )
+  }
+}
