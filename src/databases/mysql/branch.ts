@@ -99,6 +99,7 @@ export class MysqlBranch implements Branch {
   /** A failure that no savepoint rescues. */
   #undone: unknown = null
   #client: object | null = null
+  #aborting: Promise<void> | undefined
 
   constructor(host: BranchHost, connection: Connection, start: BranchStart) {
     this.#host = host
@@ -172,6 +173,8 @@ export class MysqlBranch implements Branch {
         several,
         this.#finalOptions(),
       )
+      // An abort that came with the answer has the connection now.
+      this.#mustGoOn()
     } catch (error) {
       this.#failure ??= error
       // Without an answer it may be prepared, also when it was aborted meanwhile.
@@ -215,13 +218,19 @@ export class MysqlBranch implements Branch {
         { details: { database: name, gid: this.gid }, cause: error },
       )
     }
+    // An abort that came with the answer is too late, and has the connection now.
+    if (this.#isOver()) return
     this.#state = 'ended'
     this.#connection.release()
     this.#host.ended(this)
   }
 
   async abort(): Promise<void> {
-    if (this.#isOver()) return
+    if (!this.#isOver()) this.#aborting = this.#rollBack()
+    await this.#aborting
+  }
+
+  async #rollBack(): Promise<void> {
     this.#state = 'ended'
     this.#connection.interrupt()
     await this.#last

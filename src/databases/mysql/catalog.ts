@@ -98,6 +98,8 @@ export class Catalog {
   async writable(name: string, columns: readonly string[], connection: Connection, options: RunOptions): Promise<Table> {
     const table = await this.get(name, columns, connection, options)
     if (table.engine !== null && table.engine.toLowerCase() !== 'innodb') {
+      // The next write looks whether the advice was taken.
+      this.forget(name)
       throw new HeadraceError(
         'statement-refused',
         `The table '${name}' of MySQL '${this.#database}' has the engine ${table.engine}, whose changes no transaction can undo. Run: alter table ${name} engine=InnoDB.`,

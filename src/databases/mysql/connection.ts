@@ -9,8 +9,11 @@
  */
 import type { PoolConnection } from 'mysql2/promise'
 import { answerLimit } from '../../std/answer-limit.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { errno, type ErrorContext, isLost, type MysqlClientError, mysqlError } from './errors.ts'
+import { late, within } from '../../std/within.ts'
+import { coreOf, cutOff } from './driver.ts'
+import { errno, type ErrorContext, isLost, isReadOnly, type MysqlClientError, mysqlError } from './errors.ts'
 import { type Result, reading, resultsOf } from './values.ts'
 
 /** How long an interrupted statement may take to end before its connection is closed, in milliseconds. */
@@ -31,7 +34,8 @@ export interface RunOptions {
 
 /** What stays the same from one holder of a connection to the next. */
 export interface ConnectionState {
-  pinned: boolean
+  /** How long the server lets the session idle, in seconds; null until its settings are pinned. */
+  idleS: number | null
   readOnly: boolean
   lockWaitS: number | null
   /** The deployment whose session it is, as others can find out. */
@@ -77,8 +81,7 @@ export class Connection {
   }
 
   get foundRows(): boolean {
-    const { config } = (this.client as unknown as { connection: { config: { clientFlags: number } } }).connection
-    return (config.clientFlags & 2) !== 0
+    return (coreOf(this.client).config.clientFlags & 2) !== 0
   }
 
   /** Ends the statement under way, if there is one. */
@@ -93,7 +96,8 @@ export class Connection {
       ...(options.shape === undefined ? {} : { statement: options.shape }),
       own: options.own === true,
     }
-    if (this.#lost)
+    // Once it is given back, others may have it.
+    if (this.#lost || this.#given)
       throw new HeadraceError('engine-unavailable', `The connection to MySQL '${context.name}' at ${context.address} is lost.`)
     options.mustGoOn?.()
     if (options.signal?.aborted === true) throw stopped('wait-aborted', context, options)
@@ -106,6 +110,8 @@ export class Connection {
     } catch (error) {
       this.#doubtful ??= ahead
       if (!HeadraceError.is(error) && isLost(error)) this.#lost = true
+      // After a failover the address may lead to another server, and only a new connection gets there.
+      if (isReadOnly(error)) this.#tainted = true
       throw mysqlError(error, context)
     }
   }
@@ -138,28 +144,24 @@ export class Connection {
       const giveUp = (error: HeadraceError): void => {
         end()
         this.#lost = true
-        this.client.destroy()
+        cutOff(coreOf(this.client))
         reject(error)
       }
       const interrupt = (code: 'engine-timeout' | 'wait-aborted' | 'transaction-closed'): void => {
         if (why !== null) return
-        why = stopped(code, context, options)
+        const error = stopped(code, context, options)
+        why = error
         this.#tainted = true
-        if (options.interruptible === false) {
-          giveUp(why)
-          return
-        }
-        const late = setTimeout(() => giveUp(why as HeadraceError), interruptGraceMs)
+        if (options.interruptible === false) giveUp(error)
+        else detach(kill(error))
+      }
+      const kill = async (error: HeadraceError): Promise<void> => {
         // The statement may end by itself meanwhile; the kill must have come through all the same, or it would hit the next one.
-        void Promise.allSettled([this.#host.killQuery(this.id), running]).then(([killed]) => {
-          clearTimeout(late)
-          if (this.#lost) return
-          if (killed.status === 'rejected') giveUp(why as HeadraceError)
-          else {
-            end()
-            reject(why as HeadraceError)
-          }
-        })
+        const ends = await within(Promise.allSettled([this.#host.killQuery(this.id), running]), interruptGraceMs)
+        if (this.#lost) return
+        if (ends === late || ends[0].status === 'rejected') return giveUp(error)
+        end()
+        reject(error)
       }
       this.#interrupt = interrupt
       this.#drop = giveUp

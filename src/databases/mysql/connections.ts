@@ -8,24 +8,31 @@
  * connection of MariaDB for good.
  */
 import type { Pool, PoolConnection } from 'mysql2/promise'
+import { deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
+import { unless, within } from '../../std/within.ts'
+import { coreOf, cutOff } from './driver.ts'
 import { type ErrorContext, mysqlError } from './errors.ts'
 import { type Layout, layoutColumn, layoutOf } from './layout.ts'
 import { rowsOf } from './values.ts'
 import { type ConnectionState, Connection, type ConnectionHost } from './connection.ts'
 
-/** How long the server keeps a connection that says nothing, in seconds: one that is lost to the network holds its locks no longer. */
-const idleS = 300
+/** How long the server keeps a connection that says nothing, at least, in seconds: one that is lost to the network holds its locks no longer. */
+const idleSMin = 300
+/** How often the first waiter looks for a connection that can be spared, in milliseconds. */
+const spareEveryMs = 250
 /** How long a statement waits for a change of the schema, in seconds. */
 const schemaWaitS = 10
 
-const pin = [
-  "set session sql_mode = 'STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION'",
-  "session time_zone = '+00:00'",
-  `session wait_timeout = ${idleS}`,
-  `session lock_wait_timeout = ${schemaWaitS}`,
-  'session autocommit = 1',
-].join(', ')
+const pin = (idleS: number): string =>
+  [
+    "set session sql_mode = 'STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION'",
+    "session time_zone = '+00:00'",
+    `session wait_timeout = ${idleS}`,
+    `session lock_wait_timeout = ${schemaWaitS}`,
+    'session autocommit = 1',
+  ].join(', ')
 
 export interface Server {
   readonly version: string
@@ -41,14 +48,24 @@ export interface ConnectionsOptions {
   /** Connections in use at the same time, at most. */
   readonly max: number
   readonly context: ErrorContext
+  /** Its end closes the connections in use, and refuses whoever waits for one. */
+  readonly life: Lifetime
+  /** How long a connection may be left without a statement, in milliseconds. */
+  readonly idleMsMin: number
   killQuery(id: number): Promise<void>
-  /** Called when all are in use: closes one that can be spared; false when there is none. */
-  spare(): boolean
+  /** Called when all are in use: closes one that can be spared, if there is one. */
+  spare(): void
 }
 
-interface Waiter {
-  take(): void
-  readonly timer: NodeJS.Timeout
+/** What a connection is taken for. */
+export interface Use {
+  /** The longest wait for it. */
+  readonly timeoutMs: number
+  /** How long its statements wait for a row lock. */
+  readonly lockWaitS: number
+  readonly readOnly?: boolean
+  /** Ends the wait. */
+  readonly signal?: AbortSignal | undefined
 }
 
 const states = new WeakMap<object, ConnectionState>()
@@ -57,13 +74,20 @@ const noListener = (): void => {}
 export class Connections implements ConnectionHost {
   readonly context: ErrorContext
   readonly #options: ConnectionsOptions
-  readonly #waiting: Waiter[] = []
+  readonly #idleS: number
+  /** Each takes the place of a connection that is given back; the oldest first. */
+  readonly #waiting = new Set<() => void>()
+  readonly #taken = new Set<Connection>()
   #used = 0
   #server: Server | null = null
 
   constructor(options: ConnectionsOptions) {
     this.#options = options
     this.context = options.context
+    this.#idleS = Math.max(idleSMin, Math.ceil(options.idleMsMin / 1_000))
+    options.life.atClose(() => {
+      for (const connection of this.#taken) connection.destroy()
+    })
   }
 
   get server(): Server | null {
@@ -74,13 +98,33 @@ export class Connections implements ConnectionHost {
     return this.#options.killQuery(id)
   }
 
-  /** A connection within `timeoutMs`; `lockWaitS` is how long its statements wait for a row lock. */
-  async acquire(timeoutMs: number, lockWaitS: number, readOnly = false): Promise<Connection> {
+  acquire(use: Use): Promise<Connection> {
+    const refuse = (): never => {
+      throw new HeadraceError('wait-aborted', `The caller ended the wait for a connection to MySQL '${this.context.name}'.`)
+    }
+    return unless(this.#acquire(use), use.signal, refuse, (unwanted) => unwanted.release())
+  }
+
+  give(connection: Connection, whole: boolean): void {
+    this.#taken.delete(connection)
+    if (whole) connection.client.release()
+    else cutOff(coreOf(connection.client))
+    this.#free()
+  }
+
+  async #acquire({ timeoutMs, lockWaitS, readOnly = false, signal }: Use): Promise<Connection> {
+    const { life, max } = this.#options
     const deadline = performance.now() + timeoutMs
-    await this.#slot(timeoutMs)
+    life.check()
+    if (this.#used < max) this.#used += 1
+    else await this.#waitForPlace(timeoutMs, signal)
     let connection: Connection | null = null
     try {
-      connection = await this.#connect(Math.max(1, deadline - performance.now()))
+      life.check()
+      const client = await this.#connect(Math.max(1, deadline - performance.now()))
+      connection = new Connection(client, this.#stateOf(client), this)
+      life.check()
+      this.#taken.add(connection)
       await this.#ready(connection, Math.max(1, deadline - performance.now()), lockWaitS, readOnly)
       return connection
     } catch (error) {
@@ -90,70 +134,56 @@ export class Connections implements ConnectionHost {
     }
   }
 
-  give(connection: Connection, whole: boolean): void {
-    if (whole) connection.client.release()
-    else connection.client.destroy()
-    this.#free()
-  }
-
-  async #slot(timeoutMs: number): Promise<void> {
-    if (this.#used < this.#options.max) {
-      this.#used += 1
-      return
-    }
-    await new Promise<void>((resolve, reject) => {
-      const waiter: Waiter = {
-        take: () => {
-          clearTimeout(waiter.timer)
-          resolve()
-        },
-        timer: setTimeout(() => {
-          this.#waiting.splice(this.#waiting.indexOf(waiter), 1)
-          reject(
-            new HeadraceError(
-              'engine-timeout',
-              `None of the ${this.#options.max} connections to MySQL '${this.context.name}' was free within ${timeoutMs} ms: raise poolMax, or run fewer branches at once.`,
-            ),
-          )
-        }, timeoutMs),
-      }
-      this.#waiting.push(waiter)
-      this.#options.spare()
+  async #waitForPlace(timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
+    const { life, max, spare } = this.#options
+    const place = deferred<void>()
+    this.#waiting.add(place.resolve)
+    // A branch may be prepared later, and keep its connection for long.
+    const stopLooking = life.every(spareEveryMs, 'busy', () => {
+      const [first] = this.#waiting
+      if (first === place.resolve) spare()
     })
+    const refuse = (): never => {
+      throw new HeadraceError(
+        'engine-timeout',
+        `None of the ${max} connections to MySQL '${this.context.name}' was free within ${timeoutMs} ms: raise poolMax, or run fewer branches at once.`,
+      )
+    }
+    try {
+      spare()
+      await within(unless(life.during(place.promise), signal, refuse), timeoutMs, refuse)
+    } catch (error) {
+      // It may have got the place in this very turn.
+      if (!this.#waiting.delete(place.resolve)) this.#free()
+      // Ends the watches of its wait.
+      place.resolve()
+      throw error
+    } finally {
+      stopLooking()
+    }
   }
 
   #free(): void {
-    const next = this.#waiting.shift()
+    const [next] = this.#waiting
     if (next === undefined) this.#used -= 1
-    else next.take()
+    else {
+      this.#waiting.delete(next)
+      next()
+    }
   }
 
-  #connect(timeoutMs: number): Promise<Connection> {
-    return new Promise((resolve, reject) => {
-      let late = false
-      const timer = setTimeout(() => {
-        late = true
-        const { name, address } = this.context
-        reject(new HeadraceError('engine-timeout', `MySQL '${name}' at ${address} gave no connection within ${Math.round(timeoutMs)} ms.`))
-      }, timeoutMs)
-      this.#options.pool.getConnection().then(
-        (client) => {
-          clearTimeout(timer)
-          if (late) client.release()
-          else resolve(new Connection(client, this.#stateOf(client), this))
-        },
-        (error: unknown) => {
-          clearTimeout(timer)
-          reject(error as Error)
-        },
-      )
-    })
+  #connect(timeoutMs: number): Promise<PoolConnection> {
+    const { pool, life } = this.#options
+    const giveBack = (unwanted: PoolConnection): void => unwanted.release()
+    const refuse = (): never => {
+      const { name, address } = this.context
+      throw new HeadraceError('engine-timeout', `MySQL '${name}' at ${address} gave no connection within ${Math.round(timeoutMs)} ms.`)
+    }
+    return within(life.during(pool.getConnection(), giveBack), timeoutMs, refuse, giveBack)
   }
 
   #stateOf(client: PoolConnection): ConnectionState {
-    const { connection } = client as unknown as {
-      connection: NodeJS.EventEmitter & { config: { jsonStrings: boolean; decimalNumbers: boolean } }
-    }
+    const connection = coreOf(client)
     const known = states.get(connection)
     if (known !== undefined) return known
     // A connection that breaks while nobody waits for it must not end the process.
@@ -161,7 +191,7 @@ export class Connections implements ConnectionHost {
     // The two settings that the client takes per connection alone: values arrive the same whatever the pool says.
     connection.config.jsonStrings = true
     connection.config.decimalNumbers = false
-    const state: ConnectionState = { pinned: false, readOnly: false, lockWaitS: null, owner: null }
+    const state: ConnectionState = { idleS: null, readOnly: false, lockWaitS: null, owner: null }
     states.set(connection, state)
     return state
   }
@@ -169,10 +199,10 @@ export class Connections implements ConnectionHost {
   async #ready(connection: Connection, timeoutMs: number, lockWaitS: number, readOnly: boolean): Promise<void> {
     const { state } = connection
     const run = (text: string) => connection.run(text, { timeoutMs, shape: text, interruptible: false })
-    if (!state.pinned) {
-      await run(pin)
+    if (state.idleS === null || state.idleS < this.#idleS) {
+      await run(pin(this.#idleS))
       await run('set session transaction isolation level read committed')
-      state.pinned = true
+      state.idleS = this.#idleS
     }
     // The sessions of a pool that is handed over may have been pinned by an earlier participant.
     this.#server ??= await serverOf(connection, timeoutMs)

@@ -61,10 +61,10 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
     engine: 'mysql',
     // Without the url and the pool, which hold the password.
     options: Object.freeze(shown),
-    async connect({ branchesMax }: ConnectOptions = {}): Promise<Participant> {
+    async connect({ branchesMax, idleMsMin = 0 }: ConnectOptions = {}): Promise<Participant> {
       if (branchesMax !== undefined) checkWhole('branchesMax', branchesMax, 1, 10_000)
       const driver = await loadDriver()
-      const common = { name, address, driver, schema: schema ?? null, connectTimeoutMs, statementTimeoutMs }
+      const common = { name, address, driver, schema: schema ?? null, connectTimeoutMs, statementTimeoutMs, idleMsMin }
       if (pool !== undefined) {
         const limit = limitOf(pool)
         const aside = Math.min(asideMax, Math.max(1, Math.floor(limit / 4)))

@@ -1,5 +1,6 @@
-/** The client library `mysql2`: an optional peer dependency, loaded when the first participant connects. */
+/** The client library `mysql2`: an optional peer dependency, loaded when the first participant connects; and how its connections are closed. */
 import type { Connection, ConnectionOptions, Pool, PoolOptions } from 'mysql2/promise'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
 
@@ -7,6 +8,35 @@ export interface MysqlDriver {
   createPool(options: PoolOptions): Pool
   createConnection(options: ConnectionOptions): Promise<Connection>
   escape(value: unknown): string
+}
+
+/** A connection of `mysql2` itself, which the one with promises wraps. */
+export interface CoreConnection extends NodeJS.EventEmitter {
+  readonly config: { clientFlags: number; jsonStrings: boolean; decimalNumbers: boolean }
+  readonly stream: { destroy(error: Error): void }
+  destroy(): void
+}
+
+export const coreOf = (client: Connection): CoreConnection => (client as unknown as { connection: CoreConnection }).connection
+
+/**
+ * Closes a connection, and fails the calls on it. `mysql2` only ends its own side of
+ * the socket and forgets the calls: they would wait for ever, and a silent server
+ * would keep the process alive.
+ */
+export function cutOff(connection: CoreConnection): void {
+  connection.on('error', () => {})
+  connection.destroy()
+  connection.stream.destroy(Object.assign(new Error('The connection was closed'), { code: 'PROTOCOL_CONNECTION_LOST' }))
+}
+
+/** Ends a pool, and waits for no server. The pool itself would wait for connections that are being made, and a silent server closes none. */
+export function endPool(pool: Pool): void {
+  const { _allConnections: all } = pool.pool as unknown as { _allConnections?: { length: number; get(place: number): CoreConnection } }
+  const connections = all === undefined ? [] : Array.from({ length: all.length }, (_, place) => all.get(place))
+  // It tells the server of those that idle.
+  detach(pool.end().catch(() => undefined))
+  for (const connection of connections) cutOff(connection)
 }
 
 /** Throws 'engine-refused' with the command that installs the library when it is missing. */

@@ -74,6 +74,9 @@ const refusals: ReadonlyMap<number, string> = new Map([
   [3159, 'Encrypt the connection, by sslmode=require in the url.'],
 ])
 
+/** Whether the server has refused a write because it is read-only. */
+export const isReadOnly = (error: unknown): boolean => isError(error) && [1290, 1836].includes((error as MysqlClientError).errno ?? 0)
+
 /** Whether the connection is gone, so that nothing is known of what was under way on it. */
 export function isLost(error: unknown): boolean {
   if (!isError(error)) return false

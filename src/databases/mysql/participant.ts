@@ -10,6 +10,8 @@
 import type { Pool } from 'mysql2/promise'
 import type { ReadDatabase, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { insist, isPassing } from '../../std/insist.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import type {
   Branch,
   BranchEnd,
@@ -22,7 +24,7 @@ import type {
 } from '../participant-contract.ts'
 import { errnoOf, type BranchHost, MysqlBranch, runAll } from './branch.ts'
 import { checkDatabase } from './check.ts'
-import type { MysqlDriver } from './driver.ts'
+import { endPool, type MysqlDriver } from './driver.ts'
 import type { ErrorContext } from './errors.ts'
 import { currentLayout } from './layout.ts'
 import { migrateDatabase, migrationText } from './migrate.ts'
@@ -62,6 +64,8 @@ export interface MysqlParticipantOptions {
   readonly connectTimeoutMs: number
   /** For calls outside of branches. */
   readonly statementTimeoutMs: number
+  /** As in `ConnectOptions`. */
+  readonly idleMsMin: number
 }
 
 export class MysqlParticipant implements Participant {
@@ -81,7 +85,7 @@ export class MysqlParticipant implements Participant {
   readonly #attached = new Map<string, Connection>()
   readonly #open = new Set<MysqlBranch>()
   readonly #quote: (text: string) => string
-  #closed = false
+  readonly #life: Lifetime
 
   constructor(options: MysqlParticipantOptions) {
     this.#options = options
@@ -90,9 +94,15 @@ export class MysqlParticipant implements Participant {
     this.#quote = (text) => options.driver.escape(text)
     this.#catalog = new Catalog(options.name, this.#quote)
     this.#names = new Names(options.name, { quote: '`', lengthMax: 64 })
-    const killQuery = (id: number) => this.#killQuery(id)
-    this.#branches = new Connections({ ...options.branches, context: this.#context, killQuery, spare: () => this.#spare() })
-    this.#aside = new Connections({ ...options.aside, context: this.#context, killQuery, spare: () => false })
+    this.#life = new Lifetime(() => new HeadraceError('engine-unavailable', `MySQL '${options.name}' at ${options.address} is closed.`))
+    const common = {
+      context: this.#context,
+      life: this.#life,
+      idleMsMin: options.idleMsMin,
+      killQuery: (id: number) => this.#killQuery(id),
+    }
+    this.#branches = new Connections({ ...options.branches, ...common, spare: () => this.#spare() })
+    this.#aside = new Connections({ ...options.aside, ...common, spare: () => {} })
     this.#prepared = new PreparedBranches({
       name: options.name,
       timeoutMs: this.#lockingTimeoutMs,
@@ -117,7 +127,7 @@ export class MysqlParticipant implements Participant {
 
   async begin(start: BranchStart): Promise<Branch> {
     checkGid(start.gid)
-    this.#openOrThrow()
+    this.#life.check()
     const { gid, epochs = [], statementTimeoutMs, lockTimeoutMs, signal } = start
     if (!Number.isSafeInteger(statementTimeoutMs) || statementTimeoutMs < 1)
       throw new HeadraceError('option-invalid', `statementTimeoutMs must be a whole number from 1, not ${String(statementTimeoutMs)}.`)
@@ -125,22 +135,22 @@ export class MysqlParticipant implements Participant {
     // A lock is waited for a little shorter than the whole statement may take, where seconds are fine enough.
     const lockWaitS =
       lockTimeoutMs === undefined ? Math.max(1, Math.ceil(statementTimeoutMs / 1_000) - 1) : Math.floor(lockTimeoutMs / 1_000)
-    const connection = await this.#branches.acquire(Math.max(statementTimeoutMs, this.#options.connectTimeoutMs), lockWaitS)
-    if (this.#closed) connection.release()
-    this.#openOrThrow()
+    const timeoutMs = Math.max(statementTimeoutMs, this.#options.connectTimeoutMs)
+    const connection = await this.#branches.acquire({ timeoutMs, lockWaitS, signal })
+    this.#life.check()
     const branch = new MysqlBranch(this.#host(), connection, start)
     // From now on close() ends it, too.
     this.#open.add(branch)
     try {
       const options = { timeoutMs: statementTimeoutMs, signal, own: true, shape: 'the begin of a branch' }
-      if (epochs[0] !== undefined) await markSession(connection, epochs[0].deployment, { timeoutMs: statementTimeoutMs })
+      if (epochs[0] !== undefined) await markSession(connection, epochs[0].deployment, { timeoutMs: statementTimeoutMs, signal })
       connection.ahead = `xa start ${xidOf(gid, this.name)}`
       if (!this.#several) await connection.run('', options)
       if (epochs.length > 0) {
         const results = await runAll(connection, this.#epochStatements(epochs), this.#several, options)
         checkEpochs(epochs, rowsOf(results.at(-1)), this.name)
       }
-      this.#openOrThrow()
+      this.#life.check()
     } catch (error) {
       // One that was in a transaction already, or in a branch, is not ours to use.
       if (errnoOf(error) === 1399 || errnoOf(error) === 1400) connection.destroy()
@@ -255,8 +265,7 @@ export class MysqlParticipant implements Participant {
   }
 
   async migrate(): Promise<void> {
-    this.#openOrThrow()
-    await migrateDatabase(this.#options, this.#context)
+    await migrateDatabase(this.#options, this.#context, this.#life)
     this.#catalog.clear()
   }
 
@@ -264,14 +273,13 @@ export class MysqlParticipant implements Participant {
     return checkDatabase(this.name, this.#options.address, (run) => this.#asideOf(run), this.#options.statementTimeoutMs)
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    for (const branch of this.#open) branch.drop()
-    this.#open.clear()
-    for (const connection of this.#attached.values()) connection.destroy()
-    this.#attached.clear()
-    await Promise.all(this.#options.owned.map((pool) => endPool(pool, this.#options.connectTimeoutMs)))
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      for (const branch of this.#open) branch.drop()
+      this.#open.clear()
+      this.#attached.clear()
+      for (const pool of this.#options.owned) endPool(pool)
+    })
   }
 
   /** Longer than the wait for a lock, which tells who has it. */
@@ -281,10 +289,6 @@ export class MysqlParticipant implements Participant {
 
   get #several(): boolean {
     return this.#options.several
-  }
-
-  #openOrThrow(): void {
-    if (this.#closed) throw new HeadraceError('engine-unavailable', `MySQL '${this.name}' at ${this.#context.address} is closed.`)
   }
 
   #host(): BranchHost {
@@ -299,8 +303,7 @@ export class MysqlParticipant implements Participant {
       packetBytesMax,
       several: this.#several,
       attach: (gid, attached) => {
-        if (this.#closed) attached.destroy()
-        else this.#attached.set(gid, attached)
+        this.#attached.set(gid, attached)
       },
       undo: (gid) => this.#undo(gid),
       ended: (branch) => this.#open.delete(branch),
@@ -334,9 +337,9 @@ export class MysqlParticipant implements Participant {
 
   /** On a connection outside of any branch, which is given back. */
   async #asideOf<T>(run: (connection: Connection) => Promise<T>, readOnly = false): Promise<T> {
-    this.#openOrThrow()
     const { statementTimeoutMs, connectTimeoutMs } = this.#options
-    const connection = await this.#aside.acquire(Math.max(statementTimeoutMs, connectTimeoutMs), asideLockWaitS, readOnly)
+    const timeoutMs = Math.max(statementTimeoutMs, connectTimeoutMs)
+    const connection = await this.#aside.acquire({ timeoutMs, lockWaitS: asideLockWaitS, readOnly })
     try {
       return await run(connection)
     } finally {
@@ -346,7 +349,7 @@ export class MysqlParticipant implements Participant {
 
   /** Within a bound of its own: whoever interrupts waits for it. */
   async #killQuery(id: number): Promise<void> {
-    const connection = await this.#aside.acquire(this.#options.connectTimeoutMs, asideLockWaitS)
+    const connection = await this.#aside.acquire({ timeoutMs: this.#options.connectTimeoutMs, lockWaitS: asideLockWaitS })
     try {
       await connection.run(`kill query ${id}`, { timeoutMs: this.#options.connectTimeoutMs, interruptible: false })
     } finally {
@@ -361,28 +364,14 @@ export class MysqlParticipant implements Participant {
   }
 
   /** Lets the oldest prepared branch go: closing its connection keeps it prepared, for anybody to end. */
-  #spare(): boolean {
+  #spare(): void {
     const [oldest] = this.#attached.keys()
-    if (oldest === undefined) return false
-    this.#detach(oldest)?.destroy()
-    return true
+    if (oldest !== undefined) this.#detach(oldest)?.destroy()
   }
 
   async #undo(gid: string): Promise<void> {
-    for (let tries = 0; tries < undoTriesMax && !this.#closed; tries++) {
-      try {
-        await this.#prepared.rollback(gid)
-        return
-      } catch (error) {
-        if (!HeadraceError.is(error) || !error.retryable) return
-        await new Promise((resolve) => setTimeout(resolve, undoPauseMs))
-      }
-    }
+    const passes = (error: unknown, tries: number): boolean => isPassing(error) && tries < undoTriesMax
+    const how = { passes, signal: this.#life.signal, baseMs: undoPauseMs, maxMs: 2 * undoPauseMs }
+    await insist(() => this.#prepared.rollback(gid), how).catch(() => undefined)
   }
-}
-
-/** A pool whose server does not answer would end never. */
-async function endPool(pool: Pool, timeoutMs: number): Promise<void> {
-  const late = new Promise<void>((resolve) => setTimeout(resolve, timeoutMs).unref())
-  await Promise.race([pool.end().catch(() => undefined), late])
 }

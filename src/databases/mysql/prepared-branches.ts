@@ -138,6 +138,7 @@ export class PreparedBranches {
       if (number === errno.xaRolledBack) return false
       if (number !== errno.unknownXid) throw error
       if (!(await this.#isListed(connection, gid))) return false
+      if (await this.#isBeingEnded(connection, gid)) throw this.#busy(gid, 'another session is ending it')
       await this.#disconnectKeeper(connection, gid)
       throw this.#busy(gid, 'the session that prepared it is still connected, and keeps it to itself')
     }
@@ -154,7 +155,9 @@ export class PreparedBranches {
     try {
       await this.#run(connection, markerSettle(this.#host.layout(), gid, this.#host.name))
     } catch (error) {
-      if (errnoOf(error) === errno.lockWaitTimeout) await this.#disconnectKeeper(connection, gid)
+      // A prepared branch keeps the marker locked without any session.
+      if (errnoOf(error) === errno.lockWaitTimeout && !(await this.#isListed(connection, gid)))
+        await this.#disconnectKeeper(connection, gid)
       throw error
     }
     const ending = await this.#marker(connection, gid)
@@ -184,6 +187,9 @@ export class PreparedBranches {
   /**
    * Ends the session that keeps a branch to itself, for a process that is paused
    * or cut off: a prepared branch stays prepared, and any other is undone.
+   *
+   * Only for a branch that its session is known to have. A prepared one outlives a
+   * restart of the server, and the number in its marker is then that of a stranger.
    */
   async #disconnectKeeper(connection: Connection, gid: string): Promise<void> {
     if (this.#sinceOf(this.#keptSince, gid) < attachedGraceMs) return
@@ -191,6 +197,13 @@ export class PreparedBranches {
     // It may have ended by itself, or belong to an account that we may not touch.
     if (id !== connection.id && (await this.#marker(connection, gid)) === null)
       await this.#run(connection, `kill connection ${id}`).catch(() => undefined)
+  }
+
+  /** The server hides a branch from others while XA COMMIT or XA ROLLBACK runs, which may wait for a backup. */
+  async #isBeingEnded(connection: Connection, gid: string): Promise<boolean> {
+    const xid = xidOf(gid, this.#host.name).replaceAll("'", "''")
+    const text = `select 1 from information_schema.processlist where info in ('xa commit ${xid}', 'xa rollback ${xid}')`
+    return (await this.#run(connection, text)).length > 0
   }
 
   /** Whether its marker is written, and not committed. */

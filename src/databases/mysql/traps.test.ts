@@ -239,6 +239,40 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     for (const gid of gids) expect(await numberOf(gid)).toBe(1)
   })
 
+  it('a branch that is prepared while another one waits gives its connection up, too', async () => {
+    const one = await open({ poolMax: 1 })
+    const first = await begin(one)
+    const waiting = begin(one)
+    await first.prepare()
+    await (await waiting).abort()
+    await insist(() => one.rollbackPrepared(first.gid))
+  })
+
+  it('a connection to a server that is read-only is not used again: the address may lead to a new primary', async () => {
+    await admin.query(`create user if not exists plain@'%', plain@localhost; grant select, insert on test.* to plain@'%', plain@localhost`)
+    const one = await open({ url: `mysql://plain@127.0.0.1:${server.port}/test`, poolMax: 1 })
+    const refused = await begin(one)
+    const session = await sessionOf(refused)
+    await admin.query('set global read_only = on')
+    const code = await codeOf(refused.database.insertMany('item', [{ id: newId(), n: 1 }]))
+    await admin.query('set global read_only = off')
+    expect(code).toBe('engine-refused')
+    await refused.abort()
+    expect(await sessionOf(await begin(one))).not.toBe(session)
+  })
+
+  it('a table that was refused for its engine is written to once it is InnoDB', async () => {
+    await admin.query('create table converted (id int primary key) engine=MyISAM')
+    const one = await open()
+    const write = async (): Promise<string> => {
+      const branch = await begin(one)
+      return codeOf(branch.database.insertMany('converted', [{ id: 1 }])).finally(() => branch.abort())
+    }
+    expect(await write()).toBe('statement-refused')
+    await admin.query('alter table converted engine=InnoDB')
+    expect(await write()).toBe('nothing')
+  })
+
   it('KILL CONNECTION after XA PREPARE keeps the branch, and it is committed by another connection', async () => {
     const one = await open()
     const [gid, id] = [newGid(), newId()]
