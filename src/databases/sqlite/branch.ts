@@ -17,7 +17,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { type ClientMethods, lentClient } from '../../connections/lend.ts'
-import { givenUp } from './file-turn.ts'
+import { givenUp } from '../sql/given-up.ts'
 import { writeHandle } from './handle.ts'
 import type { RowSet } from './rows.ts'
 import type { Connections, Writing } from './connections.ts'
@@ -40,7 +40,8 @@ export class SqliteBranch implements Branch {
   readonly #file: Connections
   readonly #writing: Writing
   readonly #signal: AbortSignal | undefined
-  readonly #onEnd: (branch: SqliteBranch) => void
+  /** Takes back that the closing of the file undoes it. */
+  readonly #forget: () => void
   #open = true
   #wrote = false
   #savepoint = false
@@ -50,13 +51,13 @@ export class SqliteBranch implements Branch {
   /** A failure that no savepoint rescues. */
   #undone: HeadraceError | null = null
 
-  constructor(file: Connections, writing: Writing, { gid, signal }: BranchStart, onEnd: (branch: SqliteBranch) => void) {
+  constructor(file: Connections, writing: Writing, { gid, signal }: BranchStart) {
     this.participant = file.name
     this.gid = gid
     this.#file = file
     this.#writing = writing
     this.#signal = signal
-    this.#onEnd = onEnd
+    this.#forget = file.life.atClose(() => this.#undo())
     signal?.addEventListener('abort', this.#stop)
     holders.set(writing.writer, this)
     this.database = writeHandle(async (verb) => {
@@ -154,6 +155,10 @@ export class SqliteBranch implements Branch {
   }
 
   async abort(): Promise<void> {
+    this.#undo()
+  }
+
+  #undo(): void {
     if (!this.#open) return
     this.#end()
     this.#writing.rollback()
@@ -163,11 +168,11 @@ export class SqliteBranch implements Branch {
     this.#open = false
     this.#signal?.removeEventListener('abort', this.#stop)
     holders.delete(this.#writing.writer)
-    this.#onEnd(this)
+    this.#forget()
   }
 
   readonly #stop = (): void => {
-    this.#undone ??= givenUp(this.participant, this.#signal)
+    this.#undone ??= givenUp(`SQLite '${this.participant}'`, this.#signal)
   }
 
   #run(verb: Verb): RowSet | number {

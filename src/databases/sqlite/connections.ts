@@ -18,11 +18,13 @@ import { realpathSync } from 'node:fs'
 import { dirname } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { makeFolder } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
-import { givenUp, takeTurn, type TurnOptions } from './file-turn.ts'
+import { givenUp } from '../sql/given-up.ts'
+import { takeTurn, type TurnOptions } from './file-turn.ts'
 import { openDatabase } from '../../connections/sqlite.ts'
 import { isFirstLayout, OwnTables, refuseApps, tablesSql, upgradeSql, versionOf } from './own-tables.ts'
 import { tablesOutdated, tablesVersion } from '../sql/own-tables.ts'
@@ -65,15 +67,20 @@ export interface Writing extends Pick<Opened, 'writer' | 'writes' | 'own'> {
 
 export class Connections {
   readonly name: string
+  /** Over when they are closed. */
+  readonly life: Lifetime
   readonly #options: ConnectionsOptions
   #connections: Promise<Opened> | null = null
   #failure: HeadraceError | null = null
-  #closed = false
   #turnBegan = 0
 
   constructor(options: ConnectionsOptions) {
     this.#options = options
-    this.name = options.name
+    const { name } = options
+    this.name = name
+    this.life = new Lifetime(
+      () => new HeadraceError('engine-unavailable', `SQLite '${name}' is closed here.`, { details: { database: name } }),
+    )
   }
 
   /** Opens the file and makes its tables, once; what fails is tried again by the next call. */
@@ -92,18 +99,16 @@ export class Connections {
   /** Sets the tables up again, as a first opening does. */
   async migrate(): Promise<void> {
     const { path, writer } = await this.open()
-    await this.#setUp(path, writer)
+    await this.life.call(() => this.#setUp(path, writer))
   }
 
   /** Takes the turn and the lock. Throws 'sql-busy' when either takes longer than `waitMs`, and what the signal says. */
-  async begin(options: Omit<TurnOptions, 'name'>): Promise<Writing> {
+  async begin(options: Omit<TurnOptions, 'name' | 'life'>): Promise<Writing> {
     const deadline = performance.now() + options.waitMs
     const { path, writer, writes, own } = await this.open()
-    const end = await takeTurn(path, { ...options, name: this.name })
+    const end = await takeTurn(path, { ...options, name: this.name, life: this.life })
     try {
       await this.#poll(() => writer.exec('begin immediate'), deadline, options.signal)
-      // It may have been closed, or given up, while the lock was waited for.
-      await this.open()
     } catch (error) {
       this.#rollback(writer)
       end()
@@ -134,6 +139,7 @@ export class Connections {
     const writing = await this.begin({ gid: null, waitMs })
     let result: T
     try {
+      this.life.check()
       result = write(writing.own)
     } catch (error) {
       writing.rollback()
@@ -164,16 +170,17 @@ export class Connections {
     } else if (now - this.#turnBegan > turnMsMax) await new Promise(setImmediate)
   }
 
-  /** The caller has ended its transactions. */
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    const connections = await this.#connections?.catch(() => null)
-    if (connections === null || connections === undefined) return
-    // Closed with its transaction open, the driver would keep the lock.
-    this.#rollback(connections.writer)
-    connections.reader.close()
-    connections.writer.close()
+  /** Undoes the transaction that is open. */
+  close(): Promise<void> {
+    return this.life.close(async () => {
+      await this.life.settled()
+      const connections = await this.#connections?.catch(() => null)
+      if (connections === null || connections === undefined) return
+      // Closed with its transaction open, the driver would keep the lock.
+      this.#rollback(connections.writer)
+      connections.reader.close()
+      connections.writer.close()
+    })
   }
 
   async #open(): Promise<Opened> {
@@ -211,7 +218,7 @@ export class Connections {
   async #setUp(path: string, writer: DatabaseSyncInstance): Promise<void> {
     const { name, schema } = this.#options
     const deadline = performance.now() + openWaitMs
-    const end = await takeTurn(path, { name, gid: null, waitMs: openWaitMs })
+    const end = await takeTurn(path, { name, gid: null, waitMs: openWaitMs, life: this.life })
     try {
       const isBehind = await this.#poll(() => {
         refuseApps(name, path, writer)
@@ -280,7 +287,7 @@ export class Connections {
   /** Tries again while another process holds the lock. */
   #poll<T>(act: () => T, deadline: number, signal?: AbortSignal): Promise<T> {
     const actUnlessOver = (): T => {
-      if (signal?.aborted === true) throw givenUp(this.name, signal)
+      if (signal?.aborted === true) throw givenUp(`SQLite '${this.name}'`, signal)
       this.#mustBeOpen()
       return act()
     }
@@ -289,7 +296,6 @@ export class Connections {
 
   #mustBeOpen(): void {
     if (this.#failure !== null) throw this.#failure
-    if (this.#closed)
-      throw new HeadraceError('engine-unavailable', `SQLite '${this.name}' is closed here.`, { details: { database: this.name } })
+    this.life.check()
   }
 }

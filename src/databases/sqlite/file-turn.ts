@@ -6,7 +6,11 @@
  * The turn belongs to the file, not to the handle: two handles of one file
  * share it. Other processes are waited for by polling, with the turn held.
  */
+import { deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
+import { unless, within } from '../../std/within.ts'
+import { givenUp } from '../sql/given-up.ts'
 
 /** Writers that wait for one file, at most. */
 const waitersMax = 10_000
@@ -18,6 +22,8 @@ export interface TurnOptions {
   readonly gid: string | null
   readonly waitMs: number
   readonly signal?: AbortSignal | undefined
+  /** Its end ends the wait. */
+  readonly life: Lifetime
 }
 
 interface Waiter {
@@ -40,42 +46,41 @@ const lines = new Map<string, Line>()
  * signal says; 'protocol-unavailable' when the same transaction holds the file
  * under another name, since it would wait for itself.
  */
-export function takeTurn(file: string, { name, gid, waitMs, signal }: TurnOptions): Promise<() => void> {
-  if (signal?.aborted === true) return Promise.reject(givenUp(name, signal))
+export async function takeTurn(file: string, options: TurnOptions): Promise<() => void> {
+  const { name, gid, signal } = options
+  if (signal?.aborted === true) throw givenUp(`SQLite '${name}'`, signal)
   const line = lines.get(file)
-  if (line === undefined) {
-    lines.set(file, { holder: gid, waiting: new Set() })
-    return Promise.resolve(once(() => next(file)))
-  }
+  if (line === undefined) lines.set(file, { holder: gid, waiting: new Set() })
+  else await waitInLine(file, line, options)
+  return once(() => next(file))
+}
+
+async function waitInLine(file: string, line: Line, { name, gid, waitMs, signal, life }: TurnOptions): Promise<void> {
   if (gid !== null && line.holder === gid)
-    return Promise.reject(
-      new HeadraceError(
-        'protocol-unavailable',
-        `SQLite '${name}' is the file ${file}, which this transaction uses under another name: name each file once.`,
-        { details: { database: name, gid } },
-      ),
+    throw new HeadraceError(
+      'protocol-unavailable',
+      `SQLite '${name}' is the file ${file}, which this transaction uses under another name: name each file once.`,
+      { details: { database: name, gid } },
     )
-  if (line.waiting.size >= waitersMax) return Promise.reject(busy(name, `${waitersMax} writers wait for it already`))
-  return new Promise((resolve, reject) => {
-    const leave = (error: unknown): void => {
-      clearTimeout(timer)
-      signal?.removeEventListener('abort', onSignal)
-      line.waiting.delete(waiter)
-      reject(error)
-    }
-    const onSignal = (): void => leave(givenUp(name, signal))
-    const waiter: Waiter = {
-      gid,
-      go: () => {
-        clearTimeout(timer)
-        signal?.removeEventListener('abort', onSignal)
-        resolve(once(() => next(file)))
-      },
-    }
-    const timer = setTimeout(() => leave(busy(name, `others of this process wrote to it for longer than ${waitMs} ms`)), waitMs)
-    signal?.addEventListener('abort', onSignal, { once: true })
-    line.waiting.add(waiter)
-  })
+  if (line.waiting.size >= waitersMax) throw busy(name, `${waitersMax} writers wait for it already`)
+  const turn = deferred<void>()
+  const waiter: Waiter = { gid, go: turn.resolve }
+  line.waiting.add(waiter)
+  const whenAborted = (): never => {
+    throw givenUp(`SQLite '${name}'`, signal)
+  }
+  const whenLate = (): never => {
+    throw busy(name, `others of this process wrote to it for longer than ${waitMs} ms`)
+  }
+  try {
+    await within(unless(life.during(turn.promise), signal, whenAborted), waitMs, whenLate)
+  } catch (error) {
+    // Its turn may have come at the same moment.
+    if (!line.waiting.delete(waiter)) next(file)
+    // Ends the watches of its wait.
+    turn.resolve()
+    throw error
+  }
 }
 
 function busy(name: string, why: string): HeadraceError {
@@ -83,12 +88,6 @@ function busy(name: string, why: string): HeadraceError {
     details: { database: name },
     retryAfterMs: 100,
   })
-}
-
-export function givenUp(name: string, signal: AbortSignal | undefined): HeadraceError {
-  const reason: unknown = signal?.reason
-  if (HeadraceError.is(reason)) return reason
-  return new HeadraceError('wait-aborted', `The transaction on SQLite '${name}' was given up by its signal.`, { cause: reason })
 }
 
 function next(file: string): void {

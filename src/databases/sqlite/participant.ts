@@ -23,7 +23,7 @@ import type {
 } from '../participant-contract.ts'
 import { SqliteBranch } from './branch.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
-import { givenUp } from './file-turn.ts'
+import { givenUp } from '../sql/given-up.ts'
 import { readHandle } from './handle.ts'
 import { tablesSql } from './own-tables.ts'
 import { checkGid, tablesVersion, withSchema } from '../sql/own-tables.ts'
@@ -45,7 +45,6 @@ export class SqliteParticipant implements Participant {
   readonly reader: ReadDatabase
   readonly #file: Connections
   readonly #options: ConnectionsOptions
-  readonly #branches = new Set<SqliteBranch>()
 
   constructor(options: ConnectionsOptions) {
     this.name = options.name
@@ -69,17 +68,17 @@ export class SqliteParticipant implements Participant {
     const { gid, statementTimeoutMs, signal } = start
     checkGid(gid)
     checkWhole('statementTimeoutMs', statementTimeoutMs, 1, timeoutMsMax)
-    if (signal?.aborted === true) throw givenUp(this.name, signal)
+    if (signal?.aborted === true) throw givenUp(`SQLite '${this.name}'`, signal)
     checkEpochNumbers(epochs)
     const writing = await this.#file.begin({ gid, waitMs: statementTimeoutMs, signal })
     try {
+      this.#file.life.check()
       writing.own.raiseEpochs(epochs)
     } catch (error) {
       writing.rollback()
       throw sqliteError(this.name, error)
     }
-    const branch = new SqliteBranch(this.#file, writing, start, (ended) => this.#branches.delete(ended))
-    this.#branches.add(branch)
+    const branch = new SqliteBranch(this.#file, writing, start)
     await this.#file.breathe()
     return branch
   }
@@ -184,9 +183,8 @@ export class SqliteParticipant implements Participant {
     }
   }
 
-  async close(): Promise<void> {
-    await Promise.all([...this.#branches].map((branch) => branch.abort()))
-    await this.#file.close()
+  close(): Promise<void> {
+    return this.#file.close()
   }
 
   #heuristic(gid: string, what: string): HeadraceError {

@@ -7,6 +7,7 @@
 import { checkWhole } from '../../std/bounds.ts'
 import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
 import { fieldOf, isError } from '../../std/thrown.ts'
 import { openDatabase } from '../../connections/sqlite.ts'
@@ -27,6 +28,7 @@ export interface SqliteTransactionsOptions {
 export interface SqliteTransactions {
   /** Runs one transaction and commits it with `synchronous=FULL`; rolls back when `run`, or a statement in it, fails. */
   transact<T>(run: (database: Database) => Promise<T>): Promise<T>
+  /** Undoes the transaction that is open. That one, those that wait and later ones fail with 'sql-failed'. */
   close(): void
 }
 
@@ -38,18 +40,35 @@ export function sqliteTransactions({ file, schema, timeoutMs = 5_000 }: SqliteTr
   const turn = new Mutex()
   const database = openDatabase(file, file, { synchronous: 'full', busyTimeoutMs: busyMs, schema: schema ?? '' })
   const verbs = new Verbs(file, database)
+  const life = new Lifetime(() => new HeadraceError('sql-failed', `SQLite '${file}' is closed: do not use it after close().`))
+  const rollBack = (): void => {
+    try {
+      if (database.isOpen && database.isTransaction) database.exec('rollback')
+    } catch {
+      // What made it necessary is the error to tell. The next BEGIN fails, and tries again.
+    }
+  }
+  life.atClose(() => {
+    // Closed with its transaction open, the driver would keep the lock.
+    rollBack()
+    database.close()
+  })
 
   return {
     async transact(run) {
-      await turn.acquire()
+      await life.during(turn.acquire(), () => turn.release())
       let over = false
       let failed: unknown = null
       try {
-        await retryWhileBusy(file, performance.now() + timeoutMs, () => database.exec('begin immediate'))
+        await retryWhileBusy(file, performance.now() + timeoutMs, () => {
+          life.check()
+          database.exec('begin immediate')
+        })
         const handle = writeHandle(async (verb) => {
           if (over) throw new HeadraceError('transaction-closed')
+          life.check()
           // SQLite undoes the whole transaction on some errors: a statement after that would be true at once, and alone.
-          if (database.isOpen && !database.isTransaction) throw failed
+          if (!database.isTransaction) throw failed
           try {
             return verbs.run(verb)
           } catch (error) {
@@ -59,17 +78,18 @@ export function sqliteTransactions({ file, schema, timeoutMs = 5_000 }: SqliteTr
         })
         const result = await run(handle)
         if (failed !== null) throw failed as Error
+        life.check()
         database.exec('commit')
         return result
       } catch (error) {
-        if (database.isOpen && database.isTransaction) database.exec('rollback')
+        rollBack()
         throw HeadraceError.is(error) || !isSqlite(error) ? error : sqliteError(file, error)
       } finally {
         over = true
         turn.release()
       }
     },
-    close: () => database.close(),
+    close: () => life.end(),
   }
 }
 

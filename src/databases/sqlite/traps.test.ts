@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Database } from '../contract.ts'
 import type { Branch, BranchStart, Participant } from '../participant-contract.ts'
@@ -490,5 +491,16 @@ describe('transactions on a file of the user', () => {
       await database.insertMany('free', [{ n: 1 }])
     })
     expect(await codeOf(told)).toBe('sql-failed')
+  })
+
+  it('refuse those that wait behind one that hangs when they are closed, also twice', async () => {
+    const store = sqliteTransactions({ file: path(), schema })
+    const hanging = deferred<void>()
+    const told = [store.transact(() => hanging.promise), store.transact(async () => {})].map(codeOf)
+    store.close()
+    store.close()
+    expect(await told[1]).toBe('sql-failed')
+    hanging.resolve()
+    expect(await told[0]).toBe('sql-failed')
   })
 })
