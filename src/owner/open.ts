@@ -1,4 +1,6 @@
 /** Opens the owner of an app: home first, then what an earlier owner has left. */
+import type { DatabaseHandle } from '../databases/contract.ts'
+import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
 import type { Home, HomeOptions, OpenHome } from '../home/contract.ts'
 import { awayMsMax, type PastOwner } from '../link/contract.ts'
 import { Owner, type OwnerParts } from './owner.ts'
@@ -29,9 +31,26 @@ export function homeOptions({
   stopping,
   past,
 }: Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'past'>): HomeOptions {
-  const { name, options, databases, home, queue } = definition
+  const { name, options, home, queue } = definition
+  const databases = withTimeForHandlers(definition)
   const from = queue === null ? null : `${queue.engine}, topic '${commandTopic(name)}'`
   return { ...options, app: name, dataDir, databases, home, stopping, isRestart: past !== null, queue: { name: from, leave: leaveQueue } }
+}
+
+/** The calls of one command that may follow each other without a statement: its check, load, decide and save. */
+const callsInARowMax = 4
+/** For the work of the owner between them, in milliseconds. */
+const idleSlackMs = 1_000
+
+/** The databases of an app, whose servers end no transaction as idle while its handlers are within their time. */
+function withTimeForHandlers({ databases, commands, options }: OpenOwnerOptions['definition']): DatabaseHandle[] {
+  const timeoutMs = Math.max(options.handlerTimeoutMs, ...[...commands.values()].map((command) => command.options.timeoutMs ?? 0))
+  const idleMsMin = callsInARowMax * timeoutMs + idleSlackMs
+  return databases.map((handle) =>
+    'connect' in handle
+      ? { ...handle, connect: (given?: ConnectOptions) => (handle as ParticipantHandle).connect({ ...given, idleMsMin }) }
+      : handle,
+  )
 }
 
 /** Throws what home refuses with. */

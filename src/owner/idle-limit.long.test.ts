@@ -1,0 +1,37 @@
+/** A handler that leaves its transaction alone for longer than the idle limit of its database. */
+import { expect, it, onTestFinished } from 'vitest'
+import { z } from 'zod'
+import { newDatabase } from '../../test/support/shared-servers.ts'
+import { postgres } from '../databases/postgres/database.ts'
+import { accept, command, defineApp } from '../index.ts'
+import { pause } from '../std/backoff.ts'
+import { serverMissing } from '../testing/servers/index.ts'
+
+const missing = serverMissing('postgres')
+
+it.skipIf(missing !== null)(
+  `is committed at its first try while it is within its own time${missing === null ? '' : ` (skipped: ${missing})`}`,
+  async () => {
+    const shop = postgres('shop', { url: await newDatabase('postgres'), idleTimeoutMs: 100 })
+    const participant = await shop.connect()
+    await participant.migrate()
+    await participant.close()
+    let tries = 0
+    const report = command('report', {
+      input: z.object({}),
+      key: () => 'report',
+      databases: { shop },
+      timeoutMs: 20_000,
+      async run() {
+        tries += 1
+        await pause(400)
+        return accept()
+      },
+    })
+    const app = defineApp({ name: 'patient', commands: [report] })
+    onTestFinished(() => app.stop())
+    await app.start()
+    expect(await app.submit(report, {})).toMatchObject({ status: 'committed' })
+    expect(tries).toBe(1)
+  },
+)
