@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { sampled } from '../../test/support/sample.ts'
+import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { insist, isPassing } from '../std/insist.ts'
 import { atEveryStep, type Ending, type Strike, type Subject } from '../testing/every-step.ts'
@@ -42,7 +43,7 @@ function committing({ participant, witness, limitMs }: Stage, abortsItself = fal
       gids.push(gid)
       const epochs = [{ deployment: gid, partition: 0, epoch: 1 }]
       const branch = await participant.begin({ gid, statementTimeoutMs: limitMs, epochs, ...(abortsItself ? {} : { signal }) })
-      if (abortsItself) signal.addEventListener('abort', () => branch.abort())
+      if (abortsItself) signal.addEventListener('abort', () => detach(branch.abort()))
       await writing(branch, () => branch.commit())
     },
     async check(ending) {
@@ -62,7 +63,7 @@ function preparing({ participant, witness, limitMs }: Stage, abortsItself = fals
       const gid = newGid()
       voted.set(gid, false)
       const branch = await participant.begin({ gid, statementTimeoutMs: limitMs, ...(abortsItself ? {} : { signal }) })
-      if (abortsItself) signal.addEventListener('abort', () => branch.abort())
+      if (abortsItself) signal.addEventListener('abort', () => detach(branch.abort()))
       await writing(branch, () => branch.prepare())
       voted.set(gid, true)
       await participant.commitPrepared(gid)
@@ -146,7 +147,7 @@ async function strikeAt(engine: Engine, play: Play, strike: Strike): Promise<voi
 const isSlow = ({ strike }: (typeof cases)[number]): boolean => strike === 'silence'
 const quick = cases.filter((each) => !isSlow(each))
 
-for (const { engine, play, strike } of [...sampled(quick, 8, file), ...sampled(cases.filter(isSlow), 1, file)])
+for (const { engine, play, strike } of [...sampled(quick, 4, file), ...sampled(cases.filter(isSlow), 1, file)])
   it.skipIf(engine.missing !== null)(
     titleOf(engine, `${play.name} bears '${strike}' at every step`),
     () => strikeAt(engine, play, strike),

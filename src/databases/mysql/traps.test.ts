@@ -266,7 +266,9 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const one = await open()
     const write = async (): Promise<string> => {
       const branch = await begin(one)
-      return codeOf(branch.database.insertMany('converted', [{ id: 1 }])).finally(() => branch.abort())
+      const code = await codeOf(branch.database.insertMany('converted', [{ id: 1 }]))
+      await branch.abort()
+      return code
     }
     expect(await write()).toBe('statement-refused')
     await admin.query('alter table converted engine=InnoDB')

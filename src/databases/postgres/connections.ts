@@ -66,7 +66,12 @@ export class Connections {
   }
 
   /** A pool of our own. */
-  static open(name: string, driver: typeof import('pg'), config: PoolConfig, options: ConnectionsOptions): Connections {
+  static open(
+    name: string,
+    driver: Pick<typeof import('pg'), 'Client' | 'Pool'>,
+    config: PoolConfig,
+    options: ConnectionsOptions,
+  ): Connections {
     const clients = new Set<Client>()
     class KnownClient extends driver.Client {
       constructor(settings?: ClientConfig) {

@@ -78,7 +78,9 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     const [first, second] = [await open({ pool }), await open({ pool })]
     const read = async (participant: Participant): Promise<string> => {
       const branch = await participant.begin({ gid: 'shared', statementTimeoutMs: 20_000 })
-      return codeOf(branch.database.sql`select * from shared`).finally(() => branch.abort())
+      const code = await codeOf(branch.database.sql`select * from shared`)
+      await branch.abort()
+      return code
     }
     await read(first)
     await admin.query('alter table shared add column note text')

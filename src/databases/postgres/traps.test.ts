@@ -463,7 +463,11 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const one = await open('left', { url: urlOf(server, 'shop'), poolMax: 1 })
     const write = async (): Promise<void> => {
       const branch = await one.begin({ gid: newGid(), ...start })
-      await branch.database.insertMany('item', [{ id: branch.gid, n: 1 }]).finally(() => branch.abort())
+      try {
+        await branch.database.insertMany('item', [{ id: branch.gid, n: 1 }])
+      } finally {
+        await branch.abort()
+      }
     }
     const client = await admin.connect()
     await client.query('alter database shop set default_transaction_read_only = on')
