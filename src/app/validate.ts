@@ -3,6 +3,7 @@ import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../std/errors.ts'
 import { isThenable } from '../std/thenable.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { answerOf } from './answer-of-schema.ts'
 import type { AnyCommand } from './command.ts'
 import { withinTime } from './within-time.ts'
 
@@ -39,7 +40,7 @@ function ask<Output>(
   }
   let answer: ReturnType<(typeof schema)['~standard']['validate']>
   try {
-    answer = schema['~standard'].validate(value)
+    answer = answerOf(schema, value)
   } catch (error) {
     return failed(error)
   }

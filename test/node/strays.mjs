@@ -43,9 +43,9 @@ const fails = async (name) => {
   throw new Error(`the service of ${name} is away`)
 }
 
-/** Its schema begins its check twice, and awaits the second one alone. */
+/** Nothing tells beforehand that its check takes time: zod begins it twice, and awaits the second one alone. */
 const checked = command('checked', {
-  input: z.object({ round: z.string().refine(fails) }),
+  input: z.object({ round: z.string().refine((name) => fails(name)) }),
   key: () => 'checked',
   run: () => accept(),
 })

@@ -1,0 +1,36 @@
+import { expect, it } from 'vitest'
+import { z } from 'zod'
+import { codeOf, errorOf } from '../../test/support/apps.ts'
+import { validated } from './validate.ts'
+
+const check = async (schema: z.ZodType, input: unknown): Promise<unknown> => validated('the test', schema, input, 10_000)
+
+it('runs an async check of zod once, so that no rejection of it is left unheard', async () => {
+  let calls = 0
+  const known = async (): Promise<boolean> => {
+    calls += 1
+    throw new Error('the service is away')
+  }
+  expect(await codeOf(check(z.object({ to: z.array(z.string().refine(known)).optional() }), { to: ['x'] }))).toBe('handler-failed')
+  expect(calls).toBe(1)
+})
+
+it('runs any other check that takes time once, from its second input on', async () => {
+  const seen: string[] = []
+  const schema = z.object({ to: z.string().refine((to) => Promise.resolve(seen.push(to) > 0 && to !== 'bad')) })
+  await check(schema, { to: 'first' })
+  expect(await check(schema, { to: 'second' })).toEqual({ to: 'second' })
+  expect((await errorOf(check(schema, { to: 'bad' }))).details).toMatchObject({ issues: [{ path: 'to' }] })
+  expect(seen.filter((to) => to !== 'first')).toEqual(['second', 'bad'])
+})
+
+it('answers at once for a schema without such checks, also one that contains itself or has thrown', async () => {
+  const tree = z.object({
+    name: z.string().refine((name) => JSON.parse(name) !== null),
+    get children() {
+      return z.array(tree)
+    },
+  })
+  expect(await codeOf(check(tree, { name: '{', children: [] }))).toBe('handler-failed')
+  expect(validated('the test', tree, { name: '1', children: [] }, 10_000)).toEqual({ name: '1', children: [] })
+})
