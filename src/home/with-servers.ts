@@ -15,16 +15,20 @@
  * - a prepared branch is rolled back only when home can never decide to commit it;
  * - while a database does not show what was decided for it, no batch begins on
  *   it: a handler would decide by what is old;
+ * - a database that is away holds up no batch: `begin` says so at once (presence.ts);
  * - no command is blamed for a database that does not answer: a statement that
  *   ran out of time is the command's own only when the database answers others.
  */
 import type { Database } from '../databases/contract.ts'
 import type { PartitionEpoch, Participant, ParticipantHandle } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isPassing } from '../std/insist.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { within } from '../std/within.ts'
 import { type CommitReceipt, type Coordinator, createCoordinator, type GlobalTransaction } from '../transaction/index.ts'
 import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from './contract.ts'
 import { awayRetryMs, Failures, orAway, rowWaitMs } from './failures.ts'
+import { Presence } from './presence.ts'
 import { deploymentOf, takeOver } from './take-over.ts'
 
 /** Longest time of a batch until it is decided; what ends it sooner are the bounds of its handlers and statements. */
@@ -82,11 +86,21 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
   const [begin, close] = [home.begin.bind(home), home.close.bind(home)]
   /** Decided transactions whose phase 2 goes on, with their databases. */
   const unfinished = new Map<string, readonly string[]>()
-  let closing = false
+  const life = new Lifetime()
+  const presence = new Presence(participants, life)
+  const shows = async (name: string, gid: string): Promise<boolean> => {
+    try {
+      return (await participants.get(name)?.marker(gid)) === 'committed'
+    } catch (error) {
+      presence.doubt(name)
+      throw orAway(error)
+    }
+  }
   const mustShow = async (name: string): Promise<void> => {
+    await presence.check(name)
     for (const [gid, names] of unfinished) {
       // Another of its databases may be the one that is away.
-      if (!names.includes(name) || (await participants.get(name)?.marker(gid)) === 'committed') continue
+      if (!names.includes(name) || (await shows(name, gid))) continue
       throw new HeadraceError(
         'engine-unavailable',
         `Database '${name}' does not show yet what was committed: it was away when a batch was decided. Try again later.`,
@@ -105,11 +119,16 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
       if (remote.length === 0) return inner
       try {
         const global = await coordinator.begin({ databases: remote, epochs: [epoch], lockTimeoutMs: rowWaitMs })
-        return new WideBatch(inner, global, participants, async ({ gid, plan, finishing }) => {
-          unfinished.set(gid, plan.prepare)
-          // What the end of this process leaves, the next start finishes: nobody may be told here.
-          if (!(await finishing) && closing) await new Promise(() => {})
-          unfinished.delete(gid)
+        return new WideBatch(inner, global, participants, {
+          async unfinished({ gid, plan, finishing }) {
+            unfinished.set(gid, plan.prepare)
+            // What the end of this process leaves, the next start finishes: nobody may be told here.
+            if (!(await finishing) && life.isOver) await new Promise(() => {})
+            unfinished.delete(gid)
+          },
+          troubled() {
+            for (const name of remote) presence.doubt(name)
+          },
         })
       } catch (error) {
         await inner.abort()
@@ -117,16 +136,25 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
       }
     },
     /** What is decided and not finished is finished by the next start. */
-    async close(): Promise<void> {
-      closing = true
-      await within(coordinator.close(), closeMsMax.worked)
-      await close()
+    close(): Promise<void> {
+      return life.close(async () => {
+        try {
+          await within(coordinator.close(), closeMsMax.worked)
+        } finally {
+          await close()
+        }
+      })
     },
   })
 }
 
-/** Takes note of a transaction whose phase 2 goes on; resolves when every database shows it. */
-type Unfinished = (receipt: CommitReceipt<Committed>) => Promise<void>
+/** What a batch tells of its end. */
+interface Ends {
+  /** Takes note of a transaction whose phase 2 goes on; resolves when every database shows it. */
+  unfinished(receipt: CommitReceipt<Committed>): Promise<void>
+  /** One of its databases may be away. */
+  troubled(): void
+}
 
 class WideBatch implements Batch {
   readonly outcomes: Batch['outcomes']
@@ -134,24 +162,26 @@ class WideBatch implements Batch {
   readonly #inner: DecidingBatch
   readonly #global: GlobalTransaction
   readonly #servers: ReadonlyMap<string, Participant>
-  readonly #unfinished: Unfinished
+  readonly #ends: Ends
   readonly #failures = new Failures()
 
-  constructor(inner: DecidingBatch, global: GlobalTransaction, servers: ReadonlyMap<string, Participant>, unfinished: Unfinished) {
+  constructor(inner: DecidingBatch, global: GlobalTransaction, servers: ReadonlyMap<string, Participant>, ends: Ends) {
     this.outcomes = inner.outcomes
     this.waiting = inner.waiting
     this.#inner = inner
     this.#global = global
     this.#servers = servers
-    this.#unfinished = unfinished
+    this.#ends = ends
   }
 
   get failure(): unknown {
     return this.#failures.first ?? this.#inner.failure
   }
 
-  stalled(ms: number): Promise<boolean> {
-    return this.#failures.stalled(ms)
+  async stalled(ms: number): Promise<boolean> {
+    const isStalled = await this.#failures.stalled(ms)
+    if (isStalled) this.#ends.troubled()
+    return isStalled
   }
 
   database(name: string): Database {
@@ -205,15 +235,17 @@ class WideBatch implements Batch {
       const { decided } = receipt
       if (decided === undefined) throw refused
       if (receipt.finished) return decided
-      const shown = this.#unfinished(receipt)
+      const shown = this.#ends.unfinished(receipt)
       return { ...decided, shown: decided.shown === null ? shown : bothOf(decided.shown, shown) }
     } catch (error) {
       await this.#inner.abort()
+      if (refused === null) this.#ends.troubled()
       throw refused ?? orAway(error)
     }
   }
 
   async abort(): Promise<void> {
+    if (isPassing(this.#failures.first)) this.#ends.troubled()
     await Promise.all([this.#inner.abort(), this.#global.abort()])
   }
 }

@@ -17,7 +17,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { type Given, givenOf } from './accept.ts'
 import type { Command } from './command.ts'
 import { callHandlers, Culprits, type Failure, type HandlerContext, type Work } from './handlers.ts'
-import { isOfStorage, isRowLocked, type Judged } from './judgement.ts'
+import { isOfStorage, isRowLocked, type Judged, postponed } from './judgement.ts'
 import { segmentsOf } from './segments.ts'
 import { whole } from './strays.ts'
 
@@ -29,6 +29,10 @@ export interface BatchPlan {
   readonly held: readonly Command[]
   /** Failed before: they are not applied again. */
   readonly failed: readonly Judged[]
+  /** The same as `held`, but it is for them that their keys are blocked, for a while. */
+  readonly aside: readonly Command[]
+  /** Called when some of `ready` have no outcome yet, before their handlers. */
+  readonly calling: () => void
 }
 
 export interface BatchResult {
@@ -64,19 +68,21 @@ export interface BatchContext extends HandlerContext {
   readonly applied: (commands: readonly Command[]) => void
 }
 
-export async function applyBatch(context: BatchContext, { ready, held, failed }: BatchPlan): Promise<BatchResult> {
+export async function applyBatch(context: BatchContext, plan: BatchPlan): Promise<BatchResult> {
+  const { ready, held, aside, failed } = plan
   crashPoint('apply.before-load')
   const batch = await context.home.begin(
     databasesOf(ready),
-    [...ready, ...held].map(({ entry }) => entry.id),
+    [...ready, ...held, ...aside].map(({ entry }) => entry.id),
   )
   try {
-    const { fresh, outcomes, repeated, elsewhere, waiting } = lookUp(batch, { ready, held, failed })
+    const { fresh, outcomes, repeated, elsewhere, waiting, delayed } = lookUp(batch, plan)
+    if (fresh.length > 0) plan.calling()
     const inputs = await inputsOf(context, fresh)
     const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs))
     context.applied(fresh)
 
-    const { verdicts, behind } = inTurn([...failed, ...work.failed])
+    const { verdicts, behind } = inTurn([...failed, ...work.failed, ...delayed.map((each) => postponed(each, context.limits))])
     for (const { command, outcome } of verdicts) if (outcome !== null) work.outcomes.set(command, outcome)
     const parked = new Map<string, { command: Command; entry: Entry }>()
     const retried = verdicts.filter(({ outcome }) => outcome === null)
@@ -133,6 +139,8 @@ interface Found {
   readonly fresh: Command[]
   /** To be parked. */
   readonly waiting: Command[]
+  /** To be parked, and to block their keys. */
+  readonly delayed: Command[]
   readonly outcomes: Map<Command, StoredOutcome>
   /** Second copies of an id within the batch. */
   readonly repeated: Command[]
@@ -140,8 +148,8 @@ interface Found {
 }
 
 /** Commands that have an outcome or wait in home, and second copies of an id within the batch, are not applied. */
-function lookUp(batch: Batch, { ready, held, failed }: BatchPlan): Found {
-  const found: Found = { fresh: [], waiting: [], outcomes: new Map(), repeated: [], elsewhere: new Map() }
+function lookUp(batch: Batch, { ready, held, aside, failed }: BatchPlan): Found {
+  const found: Found = { fresh: [], waiting: [], delayed: [], outcomes: new Map(), repeated: [], elsewhere: new Map() }
   const ids = new Set(failed.map(({ command }) => command.entry.id))
   const look = (command: Command, otherwise: Command[]): void => {
     const { id } = command.entry
@@ -156,6 +164,7 @@ function lookUp(batch: Batch, { ready, held, failed }: BatchPlan): Found {
     }
   }
   for (const command of ready) look(command, found.fresh)
+  for (const command of aside) look(command, found.delayed)
   for (const command of held) look(command, found.waiting)
   return found
 }

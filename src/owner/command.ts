@@ -77,6 +77,10 @@ export class CommandState extends Awaiting implements Command, Taken {
   }
 }
 
+export function usesDatabase(definition: AnyCommand | null, name: string): boolean {
+  return Object.values(definition?.options.databases ?? {}).some((handle) => handle.name === name)
+}
+
 /** A command that has just come, in its place in the order. */
 export function entryOf(checked: Omit<Accepted, 'command'>, message: CommandMessage, position: number): Entry {
   return {

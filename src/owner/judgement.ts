@@ -49,6 +49,9 @@ const passing: readonly ErrorCode[] = [
 /** Errors after which this owner must not go on. */
 const fatal: readonly ErrorCode[] = ['storage-failed', 'fenced', 'data-corrupt']
 
+/** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */
+const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
+
 /** These ask only about errors of home and of the databases, never about what a handler threw: that may be any error. */
 export function isPassing(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && passing.includes(error.code)
@@ -61,6 +64,24 @@ export function isFatal(error: unknown): error is HeadraceError {
 /** Another program holds a row. It is asked about errors of home and of the databases alone, like those above. */
 export function isRowLocked(error: unknown): boolean {
   return HeadraceError.is(error) && error.code === 'row-locked'
+}
+
+/** One statement has filled the disk with what it sorts or groups. Servers say so by the name of the file alone, which is the same in every language. */
+export function isOfTemporaryFile({ code, message }: HeadraceError): boolean {
+  return code === 'disk-full' && /pgsql_tmp|#sql/.test(message)
+}
+
+/**
+ * Whether a command can bring this failure about on a server that is well: it has
+ * ended its session, or needs more locks, memory or temporary files than there are.
+ * A server that is slow, or whose tables cannot grow, is like that for everybody.
+ */
+export function mayBeItsOwn(error: HeadraceError): boolean {
+  if (error.code !== 'engine-unavailable') return isOfTemporaryFile(error)
+  const { cause, details } = error
+  if (crowded.includes(details?.['errno'] ?? details?.['sqlState'])) return false
+  if (!HeadraceError.is(cause)) return true
+  return cause.code === 'transaction-unknown' || mayBeItsOwn(cause)
 }
 
 export function isOfStorage(error: unknown): boolean {

@@ -13,17 +13,20 @@
 import type { Definition } from '../app/definition.ts'
 import type { Home } from '../home/contract.ts'
 import type { BatchWatch } from '../link/contract.ts'
-import { backoffMs, pause } from '../std/backoff.ts'
+import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
-import { deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { insist } from '../std/insist.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
-import { type ApplyContext, applyCommands, waitForStorage } from './apply.ts'
+import { within } from '../std/within.ts'
+import { type ApplyContext, applyCommands } from './apply.ts'
 import { type BatchResult, decidedIn } from './batch.ts'
 import type { Answer } from './callers.ts'
-import type { Command } from './command.ts'
+import { type Command, usesDatabase } from './command.ts'
 import { crowded } from './crowd.ts'
-import { isFatal, isPassing } from './judgement.ts'
+import { isFatal, isOfTemporaryFile, isPassing } from './judgement.ts'
+import { Outage, type OutageContext } from './outage.ts'
 import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
@@ -47,11 +50,8 @@ export interface LoopParts {
 export class Loop {
   readonly #parts: LoopParts
   readonly #context: ApplyContext
-  /** Aborts when the loop is to end: nothing is waited for any more. */
-  readonly #stopping = new AbortController()
-  readonly #running: Promise<void>
-  /** Batches that are committed, and of which nobody is told until every database shows them. */
-  readonly #unshown = new Set<Promise<void>>()
+  /** Over when the loop is to end: nothing is waited for any more. It keeps the loop, and batches of which nobody is told until every database shows them. */
+  readonly #life = new Lifetime()
   /** While the app is called: the time that it was given, in milliseconds. */
   #givenMs: number | null = null
   #signedAt = 0
@@ -61,27 +61,26 @@ export class Loop {
   constructor(parts: LoopParts) {
     this.#parts = parts
     this.#context = this.#makeContext()
-    this.#running = this.#run()
+    detach(this.#life.keep(this.#run()))
   }
 
   /** Brings to an end what only this process knows, within so many milliseconds. What is in home stays there. */
-  async stop(withinMs: number): Promise<void> {
-    this.#stopping.abort()
-    const late = deferred<void>()
-    const timer = setTimeout(late.resolve, withinMs)
-    this.#parts.waiting.wake()
-    // A handler that does not come to its end is left behind, with its batch.
-    await Promise.race([this.#running.then(() => Promise.all(this.#unshown)), late.promise])
-    clearTimeout(timer)
+  stop(withinMs: number): Promise<void> {
+    return this.#life.close(() => {
+      this.#parts.waiting.wake()
+      // A handler that does not come to its end is left behind, with its batch.
+      return within(this.#life.settled(), withinMs)
+    })
   }
 
   async #run(): Promise<void> {
     const { definition, waiting, watch, fail } = this.#parts
     const { name: app } = definition
     // Whoever watches ends a process that does not get here. A wait for a database is no reason.
-    const living = watch === null ? undefined : setInterval(() => this.#givenMs !== null && watch.alive(this.#givenMs), signEveryMs)
+    const living = new Lifetime()
+    if (watch !== null) living.every(signEveryMs, 'busy', () => this.#givenMs !== null && watch.alive(this.#givenMs))
     try {
-      while (!this.#stopping.signal.aborted) {
+      while (!this.#life.isOver) {
         await waiting.work()
         // Whatever else this turn of the event loop brings belongs in the batch.
         await new Promise(setImmediate)
@@ -98,17 +97,17 @@ export class Loop {
       for (let rest = waiting.takeBatch(); rest.length > 0; rest = waiting.takeBatch()) await this.#apply(rest, false)
     } catch (error) {
       // What was not applied is left in its order, to the next owner and to those who send it again.
-      if (this.#stopping.signal.aborted && (isPassing(error) || isClosed(error))) return
+      if (this.#life.isOver && (isPassing(error) || isClosed(error))) return
       fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner ended: ${errorMessage(error)}`, { cause: error }))
     } finally {
-      clearInterval(living)
+      living.end()
     }
   }
 
   async #keep(): Promise<void> {
     const { definition, home, waiting } = this.#parts
     let commands = waiting.takeToKeep()
-    for (let attempt = 1; commands.length > 0; attempt++) {
+    for (const outage = new Outage(this.#context); commands.length > 0; ) {
       const startedAt = performance.now()
       try {
         const known = await home.append(commands.map(({ entry }) => entry))
@@ -119,7 +118,8 @@ export class Loop {
         return
       } catch (error) {
         if (!isPassing(error)) throw error
-        commands = commands.filter(await waitForStorage(this.#context, commands, attempt, error))
+        const { refused } = await outage.after(error, { ready: [], all: commands, wasCalled: false })
+        commands = commands.filter((command) => !refused.has(command))
       }
     }
   }
@@ -143,16 +143,9 @@ export class Loop {
   }
 
   /** Nothing can go on without what is asked here: a home on a server that is away is waited for. */
-  async #patient<T>(ask: () => Promise<T>): Promise<T> {
+  #patient<T>(ask: () => Promise<T>): Promise<T> {
     const { retryBaseMs, retryMaxMs } = this.#parts.definition.options
-    for (let attempt = 0; ; attempt++) {
-      try {
-        return await ask()
-      } catch (error) {
-        if (!isPassing(error) || this.#stopping.signal.aborted) throw error
-        await pause(backoffMs(attempt, retryBaseMs, retryMaxMs), this.#stopping.signal)
-      }
-    }
+    return insist(ask, { passes: isPassing, signal: this.#life.signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
   }
 
   async #apply(commands: readonly Command[], due: boolean): Promise<void> {
@@ -204,8 +197,18 @@ export class Loop {
         if (way === 'whole' && isPassing(error)) this.impair(error)
         tell('headrace:retry', () => ({ app, commands, way, error }))
       },
-      stopped: this.#stopping.signal,
+      othersWait: (database) => this.#othersWait(database),
+      stopped: this.#life.signal,
     }
+  }
+
+  #othersWait(database: string): ReturnType<OutageContext['othersWait']> {
+    const { definition, waiting, queues } = this.#parts
+    const others = new Set([...definition.commands.values()].filter((each) => !usesDatabase(each, database)))
+    if (others.size === 0) return 'no'
+    for (const commands of waiting.everywhere)
+      for (const { place, definition: its } of commands) if (place === 'ready' && its !== null && others.has(its)) return 'yes'
+    return waiting.hasMore || queues.commands !== null ? 'perhaps' : 'no'
   }
 
   async #committed(result: BatchResult, ms: number): Promise<void> {
@@ -221,13 +224,12 @@ export class Loop {
     reportBatch(definition.name, result, ms)
     this.#tell(answers)
     if (shown === null) return
-    const told: Promise<void> = shown.then(async () => {
+    const told = shown.then(async () => {
       // What was loaded until now may be from before the batch.
       await queries.drop(result.invalidated)
       for (const outcome of decidedIn(result)) waiting.callers.show(outcome)
-      this.#unshown.delete(told)
     })
-    this.#unshown.add(told)
+    detach(this.#life.keep(told))
   }
 
   /**
@@ -246,7 +248,8 @@ export class Loop {
 
   /** A full disk does not pass in the time that a caller waits: callers are refused at once, and the node is not ready, until a write goes through. */
   impair(error: HeadraceError): void {
-    if (error.code === 'disk-full') this.impaired = new HeadraceError(error.code, error.message, { retryAfterMs: 1_000, cause: error })
+    if (error.code === 'disk-full' && !isOfTemporaryFile(error))
+      this.impaired = new HeadraceError(error.code, error.message, { retryAfterMs: 1_000, cause: error })
   }
 
   /** Whether home takes writes again. Throws what ends the owner. */

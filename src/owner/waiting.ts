@@ -28,7 +28,6 @@ import { Crowd, crowded } from './crowd.ts'
 import { Gate, isItsOwn } from './gate.ts'
 import { idReused } from './outcome.ts'
 import { Ready, type Wanted } from './ready.ts'
-import type { Told } from './waiter.ts'
 
 export interface WaitingStart {
   readonly limits: Limits
@@ -78,14 +77,19 @@ export class Waiting {
   has(id: string): boolean {
     // First what is found by the id: what is in memory is walked through only for the rest.
     if (this.callers.has(id) || this.#gate.has(id)) return true
-    for (const commands of this.#everywhere)
+    for (const commands of this.everywhere)
       for (const { entry, place, inHome } of commands) if (entry.id === id && !inHome && place !== 'over') return true
     return false
   }
 
   /** Every command that was let in; some twice, and some that have their end. */
-  get #everywhere(): readonly Iterable<CommandState>[] {
+  get everywhere(): readonly Iterable<CommandState>[] {
     return [this.#batch, this.#keeping, this.#ready, this.#toKeep]
+  }
+
+  /** Whether home may keep commands that are to be applied, and are not in memory. */
+  get hasMore(): boolean {
+    return this.#unread || this.#keys.anyDue
   }
 
   isBlocked(key: string): boolean {
@@ -131,7 +135,7 @@ export class Waiting {
     const { suspect, input } = command.entry
     this.load.callers += 1
     // What the queue has delivered stays in memory: after a crash it comes again, and must not come behind a later one that home has.
-    if (command.delivered || (!suspect && !this.#unread && this.#ready.hasRoom(input.length))) {
+    if (!suspect && (command.delivered || (!this.#unread && this.#ready.hasRoom(input.length)))) {
       this.#push(command)
       if (command.keepAsked) this.#toKeep.push(command)
     } else {
@@ -186,15 +190,14 @@ export class Waiting {
 
   /** Resolves when there is something to do. */
   work(): Promise<void> {
-    if (this.#ready.length > 0 || this.#toKeep.length > 0 || this.#keys.anyDue || this.#unread) return Promise.resolve()
+    if (this.#ready.length > 0 || this.#toKeep.length > 0 || this.hasMore) return Promise.resolve()
     return new Promise((resolve) => (this.#wake = resolve))
   }
 
   /** Ends a wait for work. */
   wake(): void {
-    const wake = this.#wake
+    this.#wake?.()
     this.#wake = null
-    wake?.()
   }
 
   /** Commands that are to be refused, since too many callers wait. */
@@ -294,7 +297,8 @@ export class Waiting {
   refuse(commands: readonly Command[], error: HeadraceError): void {
     for (const command of commands as readonly CommandState[]) {
       if (command.place === 'home' && !command.inHome) this.#spilling -= 1
-      this.#end(command, error)
+      command.place = 'over'
+      this.callers.tell([{ to: command, told: error }])
       this.callers.refuse(command.entry.id, null, error)
     }
   }
@@ -330,12 +334,6 @@ export class Waiting {
     return answers
   }
 
-  /** A command that has its end, and no batch of its own that told of it. */
-  #end(command: CommandState, told: Told): void {
-    command.place = 'over'
-    this.callers.tell([{ to: command, told }])
-  }
-
   #decided(answers: Answer[], command: CommandState, outcome: StoredOutcome): void {
     if (this.callers.hides(outcome.id)) return this.#stand(command)
     command.place = 'over'
@@ -344,8 +342,9 @@ export class Waiting {
 
   /** Home keeps a command under the id of this one already: this one stands for it, or is refused. */
   #follow(command: CommandState, known: KnownId): void {
-    if (known.digest !== command.entry.digest) this.#end(command, idReused(command.entry))
-    else this.#stand(command)
+    if (known.digest === command.entry.digest) return this.#stand(command)
+    command.place = 'over'
+    this.callers.tell([{ to: command, told: idReused(command.entry) }])
   }
 
   /** What home has under its id stands for it. */
@@ -395,6 +394,6 @@ export class Waiting {
     this.#keys.stop()
     this.callers.close(error)
     for (const command of this.#gate.clear()) this.#turnAway(command, error)
-    for (const commands of this.#everywhere) this.refuse([...commands], error)
+    for (const commands of this.everywhere) this.refuse([...commands], error)
   }
 }

@@ -1,0 +1,72 @@
+/**
+ * Which databases on servers are away, so that no batch waits for one of them while
+ * others could be applied.
+ *
+ *   there ──a batch on it fails──> doubted ──no answer──> away
+ *     ▲─────────────── it answers ────┴────────────────────┘
+ */
+import type { Participant } from '../databases/participant-contract.ts'
+import { deferred } from '../std/deferred.ts'
+import { detach } from '../std/detach.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { insist, isPassing } from '../std/insist.ts'
+import type { Lifetime } from '../std/lifetime.ts'
+import { within } from '../std/within.ts'
+import { awayRetryMs } from './failures.ts'
+
+/** How long a batch waits for the first answer of a database that is doubted, in milliseconds. */
+const answerMsMax = 1_000
+/** Pauses between two questions, in milliseconds. */
+const askPauses = { baseMs: 5, maxMs: 100 }
+
+interface Doubt {
+  /** Resolves when the first question has ended, or has taken too long. */
+  readonly asked: Promise<unknown>
+  /** What it said last. */
+  reason: HeadraceError | null
+}
+
+export class Presence {
+  readonly #servers: ReadonlyMap<string, Pick<Participant, 'reader'>>
+  readonly #life: Lifetime
+  readonly #doubts = new Map<string, Doubt>()
+
+  constructor(servers: ReadonlyMap<string, Pick<Participant, 'reader'>>, life: Lifetime) {
+    this.#servers = servers
+    this.#life = life
+  }
+
+  /** Asks a database beside the batches, until it answers. */
+  doubt(name: string): void {
+    const server = this.#servers.get(name)
+    if (server === undefined || this.#doubts.has(name) || this.#life.isOver) return
+    const first = deferred<void>()
+    const doubt: Doubt = { asked: within(first.promise, answerMsMax), reason: null }
+    this.#doubts.set(name, doubt)
+    const passes = (error: unknown): boolean => {
+      // A refusal is an answer, too: the next batch meets it.
+      if (!isPassing(error)) return false
+      doubt.reason = error
+      first.resolve()
+      return true
+    }
+    const over = (): void => {
+      this.#doubts.delete(name)
+      first.resolve()
+    }
+    detach(insist(() => server.reader.sql`select 1`, { ...askPauses, passes, signal: this.#life.signal }).then(over, over))
+  }
+
+  /** Throws 'engine-unavailable', with the name as `away` among its details, while a database does not answer. */
+  async check(name: string): Promise<void> {
+    const doubt = this.#doubts.get(name)
+    if (doubt === undefined) return
+    await doubt.asked
+    if (!this.#doubts.has(name)) return
+    throw new HeadraceError('engine-unavailable', doubt.reason?.message ?? `Database '${name}' does not answer. Try again later.`, {
+      retryAfterMs: awayRetryMs,
+      details: { database: name, away: name },
+      cause: doubt.reason,
+    })
+  }
+}

@@ -1,0 +1,156 @@
+/**
+ * What becomes of commands whose batch meets a failure of the storage that passes by
+ * itself. As a rule the batch is repeated whole, with pauses: commands that nobody was
+ * told of are refused when the tries are used up, and those that home keeps go on
+ * being tried. While the owner stops the failure is thrown: what comes later must
+ * not be applied.
+ *
+ * Nothing else is applied meanwhile. That is wrong where others could be:
+ *
+ *   one database beside   as soon as other commands wait, those that use it make way:
+ *   home is away          they are refused, or set aside when home or a queue keeps them.
+ *   the batch fails       it is split. A lone command that ends its session, or uses up
+ *   again and again, and  the locks, memory or temporary files of the server, is judged.
+ *   home takes writes     One that meets anything else is set aside, and not blamed.
+ */
+import type { Limits } from '../app/options.ts'
+import type { Home } from '../home/contract.ts'
+import { backoffMs, pause } from '../std/backoff.ts'
+import type { ErrorCode } from '../std/error-table.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { type Command, usesDatabase } from './command.ts'
+import { isFatal, isOfTemporaryFile, mayBeItsOwn } from './judgement.ts'
+
+/** Failures in a row, with a write that went through after each, until a batch is split; and until a lone command is blamed. */
+const splitFailuresMin = 3
+const blameFailuresMin = 6
+/** Between two looks for other commands during a pause, in milliseconds. */
+const lookMs = 20
+/** Failures that may depend on what the commands do. */
+const ofStatements: readonly ErrorCode[] = ['engine-unavailable', 'disk-full', 'sql-conflict', 'transaction-aborted']
+
+export interface OutageContext {
+  readonly home: Home
+  readonly limits: Limits
+  /** The storage did not take these, and nobody was told of them. */
+  readonly refuse: (commands: readonly Command[], error: HeadraceError) => void
+  readonly retried: (commands: number, way: 'whole' | 'split' | 'alone', error: unknown) => void
+  /** Whether a command that does not use this database waits in memory, or may wait where nobody sees it. */
+  readonly othersWait: (database: string) => 'yes' | 'perhaps' | 'no'
+  /** Aborts when the owner stops: then nothing is waited for. */
+  readonly stopped: AbortSignal
+}
+
+export interface FailedTry {
+  /** Those that were to be applied. */
+  readonly ready: readonly Command[]
+  /** With those that were to be parked or buried. */
+  readonly all: readonly Command[]
+  /** Whether it came as far as to a handler. */
+  readonly wasCalled: boolean
+}
+
+/** What is different at the next try. */
+export interface NextTry {
+  readonly refused: ReadonlySet<Command>
+  readonly aside: readonly Command[]
+  /** The cause is one of the commands. */
+  readonly isAmongThem: boolean
+}
+
+const unchanged: NextTry = { refused: new Set(), aside: [], isAmongThem: false }
+
+export class Outage {
+  readonly #context: OutageContext
+  #failures = 0
+  /** Failures in a row after which home took a write. */
+  #lone = 0
+  /** The batch was split for such failures: its halves need not show them as often. */
+  #isSplit = false
+
+  constructor(context: OutageContext) {
+    this.#context = context
+  }
+
+  /** For the first half of a batch that is split. This one goes on with the second half. */
+  ofPart(): Outage {
+    const part = new Outage(this.#context)
+    part.#isSplit = this.#isSplit
+    return part
+  }
+
+  /** Resolves when it is time for the next try. Throws the error when the owner stops, and what ends the owner. */
+  async after(error: HeadraceError, tried: FailedTry): Promise<NextTry> {
+    const { retried, stopped } = this.#context
+    retried(tried.all.length, 'whole', error)
+    if (stopped.aborted) throw error
+    const away = error.details?.['away']
+    if (typeof away === 'string') return this.#without(away, error, tried)
+    if (await this.#failsAlone(error, tried)) return this.#narrow(error, tried.ready)
+    this.#lone = 0
+    return this.#repeat(error, tried.all, (ms) => pause(ms, stopped))
+  }
+
+  async #repeat(error: HeadraceError, commands: readonly Command[], wait: (ms: number) => Promise<void>): Promise<NextTry> {
+    const { batchRetriesMax, retryBaseMs, retryMaxMs } = this.#context.limits
+    this.#failures += 1
+    // A full disk does not pass in the time that a caller waits.
+    if (error.code !== 'disk-full' && this.#failures <= batchRetriesMax) {
+      await wait(backoffMs(this.#failures - 1, retryBaseMs, retryMaxMs))
+      return unchanged
+    }
+    const refused = this.#refuse(error, commands)
+    if (refused.size < commands.length) await wait(retryMaxMs)
+    return { ...unchanged, refused }
+  }
+
+  /** Refuses those that may still be refused. */
+  #refuse(error: HeadraceError, commands: readonly Command[]): Set<Command> {
+    const { refuse, limits } = this.#context
+    const refused = commands.filter(({ safe }) => !safe)
+    refuse(refused, new HeadraceError(error.code, error.message, { retryAfterMs: limits.retryMaxMs, cause: error }))
+    return new Set(refused)
+  }
+
+  async #without(database: string, error: HeadraceError, { ready, all }: FailedTry): Promise<NextTry> {
+    const { othersWait, limits, stopped } = this.#context
+    this.#lone = 0
+    const users = ready.filter(({ definition }) => usesDatabase(definition, database))
+    const others = users.length < ready.length ? 'yes' : othersWait(database)
+    if (others === 'yes' || (others === 'perhaps' && this.#failures >= limits.batchRetriesMax))
+      return { ...unchanged, refused: this.#refuse(error, users), aside: users }
+    return this.#repeat(error, all, async (ms) => {
+      for (let left = ms; left > 0 && !stopped.aborted && othersWait(database) !== 'yes'; left -= lookMs)
+        await pause(Math.min(left, lookMs), stopped)
+    })
+  }
+
+  /** Whether the commands may have caused a failure, since home takes another write. */
+  async #failsAlone(error: HeadraceError, { ready, wasCalled }: FailedTry): Promise<boolean> {
+    if (!wasCalled || !ofStatements.includes(error.code)) return false
+    // The others end by themselves: they are refused.
+    if (!mayBeItsOwn(error) && !ready.every(({ safe }) => safe)) return false
+    try {
+      await this.#context.home.probe()
+      return true
+    } catch (trouble) {
+      if (isFatal(trouble)) throw trouble
+      return false
+    }
+  }
+
+  async #narrow(error: HeadraceError, ready: readonly Command[]): Promise<NextTry> {
+    const { limits, stopped } = this.#context
+    const isBlamed = ready.length === 1 && mayBeItsOwn(error)
+    // To fill a disk takes long, and harms whoever else writes to it.
+    const failuresMin = isOfTemporaryFile(error) ? 1 : isBlamed ? blameFailuresMin : this.#isSplit ? 1 : splitFailuresMin
+    this.#lone += 1
+    if (this.#lone < failuresMin) {
+      await pause(backoffMs(this.#lone - 1, limits.retryBaseMs, limits.retryMaxMs), stopped)
+      return unchanged
+    }
+    this.#lone = 0
+    this.#isSplit = true
+    return isBlamed || ready.length > 1 ? { ...unchanged, isAmongThem: true } : { ...unchanged, aside: ready }
+  }
+}
