@@ -1,7 +1,7 @@
 /** The bound on the time of the app's own code. */
-import { answerLimit } from '../std/answer-limit.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isThenable } from '../std/thenable.ts'
+import { within } from '../std/within.ts'
 
 /** Runs `action` and waits at most `ms` for it; its signal aborts when the time is up. Throws 'handler-timeout'. */
 export async function withinTime<T>(
@@ -13,17 +13,10 @@ export async function withinTime<T>(
   const control = new AbortController()
   const running = action(control.signal)
   if (!isThenable(running)) return running
-  let end = (): void => {}
-  const late = new Promise<never>((_, reject) => {
-    end = answerLimit(ms, () => {
-      const error = new HeadraceError(code, `The ${what} did not end within ${ms} ms. Bound its waits, or allow it more time.`)
-      control.abort(error)
-      reject(error)
-    })
+  // A thenable of the app, such as a query that runs when it is awaited, may have nothing else of a promise.
+  return within(Promise.resolve(running), ms, () => {
+    const error = new HeadraceError(code, `The ${what} did not end within ${ms} ms. Bound its waits, or allow it more time.`)
+    control.abort(error)
+    throw error
   })
-  try {
-    return await Promise.race([running, late])
-  } finally {
-    end()
-  }
 }

@@ -19,8 +19,13 @@ import { newLife } from '../members/life.ts'
 import { openApp, type RunningApp } from '../members/open.ts'
 import { warnDeprecated } from '../std/deprecation.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { within } from '../std/within.ts'
 import { version } from './package.ts'
+
+/** Longest wait for the connections of queries to close, in milliseconds: a server may be silent. */
+const readersCloseMsMax = 500
 
 interface Running {
   readonly owner: RunningApp
@@ -43,8 +48,7 @@ export class HeadraceApp implements App {
   #dataDir: string
   #starting: Promise<Running> | null = null
   #running: Running | null = null
-  #stopping: Promise<void> | null = null
-  readonly #stops = new AbortController()
+  readonly #life = new Lifetime(() => new HeadraceError('stopping', `The app '${this.name}' was stopped.`))
   #failure: unknown = null
   readonly #addresses = new Set<NodeAddress>()
   readonly #parts: AppParts
@@ -90,7 +94,7 @@ export class HeadraceApp implements App {
   }
 
   async start(options: StartOptions = {}): Promise<void> {
-    const before = this.#stopping !== null ? 'stopped' : this.#starting !== null ? 'started' : null
+    const before = this.#life.isOver ? 'stopped' : this.#starting !== null ? 'started' : null
     if (before !== null) throw new HeadraceError('app-invalid', `The app '${this.name}' was ${before} before; define a new one.`)
     this.definition.deprecations.forEach(warnDeprecated)
     this.#starting = this.#start(options)
@@ -116,7 +120,7 @@ export class HeadraceApp implements App {
       all.find(([, operationsUrl, own]) => operationsUrl === undefined || own) ??
       all.find(([, operationsUrl]) => operationsUrl !== null) ??
       all[0]
-    if (address !== undefined) void this.#running?.owner.operations.reached(...address).catch(() => undefined)
+    if (address !== undefined) this.#running?.owner.operations.reached(...address).catch(() => undefined)
   }
 
   async #start({ dataDir: named, queue }: StartOptions): Promise<Running> {
@@ -136,7 +140,7 @@ export class HeadraceApp implements App {
         life: newLife(),
         version,
         leaveQueue: queue === 'none',
-        stopping: this.#stops.signal,
+        stopping: this.#life.signal,
         past: null,
         services: {},
         watch: null,
@@ -148,27 +152,31 @@ export class HeadraceApp implements App {
       })
       return { owner, readers: readers as unknown as Readers }
     } catch (error) {
-      await (readers as Readers | null)?.close()
+      // Why it did not start must not be hidden by how this ends.
+      await closeReaders(readers).catch(() => undefined)
       throw error
     }
   }
 
   stop(): Promise<void> {
-    this.#stopping ??= this.#stop()
-    return this.#stopping
+    return this.#life.close(() => this.#stop())
   }
 
   async #stop(): Promise<void> {
-    this.#stops.abort()
     // At once where it runs: what is sent from here on is refused.
     const running = this.#running ?? (await this.#starting?.catch(() => null)) ?? null
-    await running?.owner.stop()
-    await running?.readers.close()
+    try {
+      await running?.owner.stop()
+    } finally {
+      await closeReaders(running?.readers ?? null)
+    }
   }
 
   async status(): Promise<AppStatus> {
     if (this.#running !== null) return withOldCounts(await this.#running.owner.status())
-    const [state, reason] = this.#failure === null ? (['starting', this.#notStarted()] as const) : (['failed', this.#failure] as const)
+    const isStopped = this.#life.isOver
+    const state = this.#failure !== null ? 'failed' : isStopped ? 'stopped' : 'starting'
+    const reason: unknown = this.#failure ?? (isStopped ? this.#life.signal.reason : this.#notStarted())
     return withOldCounts({
       state,
       reason: errorMessage(reason),
@@ -243,6 +251,10 @@ export class HeadraceApp implements App {
   #notStarted(): HeadraceError {
     return new HeadraceError('app-not-started', `The app '${this.name}' is not started: await app.start() first.`)
   }
+}
+
+async function closeReaders(readers: Readers | null): Promise<void> {
+  if (readers !== null) await within(readers.close(), readersCloseMsMax)
 }
 
 function senderOf({ tenant = 'default', caller }: Omit<SubmitOptions, 'id'>): Sender {

@@ -16,6 +16,9 @@ import type { Logger } from '../observe/log.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { errorMessage } from '../std/thrown.ts'
+import { late, within } from '../std/within.ts'
 import { packageRoot } from './package.ts'
 import { type Sign, SignReader } from './signs.ts'
 
@@ -97,7 +100,7 @@ export class Child<Order> {
   readonly #signs: readonly SignReader[]
   readonly #loaded: Deferred<boolean> = deferred()
   readonly #ready: Deferred<Listening> = deferred()
-  readonly #over = new AbortController()
+  readonly #lifetime = new Lifetime()
   readonly #running: Promise<void>
   #process: ChildProcess | null = null
   #killedByUs = false
@@ -115,22 +118,22 @@ export class Child<Order> {
   }
 
   /** Asks it to end, and ends it after `ms`; at once while the app is read for the first time. */
-  async stop(ms: number): Promise<void> {
-    this.#over.abort()
-    const timer = setTimeout(() => this.#kill(), this.#hasRead ? ms : 0)
-    if (this.#process?.connected === true) this.#process.send({ kind: 'stop' } satisfies ToChild<Order>)
-    await this.#running
-    clearTimeout(timer)
+  stop(ms: number): Promise<void> {
+    return this.#lifetime.close(async () => {
+      if (this.#process?.connected === true) this.#process.send({ kind: 'stop' } satisfies ToChild<Order>)
+      if ((await within(this.#running, this.#hasRead ? ms : 0)) === late) this.#kill()
+      await this.#running
+    })
   }
 
   async #run(): Promise<void> {
     let past: Ended | null = null
     let failures = 0
     let shortLives = 0
-    while (!this.#over.signal.aborted) {
+    while (!this.#lifetime.isOver) {
       const startedAt = performance.now()
       const { ran, error, ended }: Life = await this.#live(this.#options.order(past))
-      if (this.#over.signal.aborted) break
+      if (this.#lifetime.isOver) break
       const everRan = ran || past !== null
       if (ran) past = ended
       failures = error === null ? 0 : failures + 1
@@ -147,22 +150,32 @@ export class Child<Order> {
         this.#options.cannotStart(error)
       }
       const delay = error === null ? shortLives - shortLivesMax : failures
-      if (delay > 0) await pause(backoffMs(delay, pauseBaseMs, pauseMaxMs), this.#over.signal)
+      if (delay > 0) await pause(backoffMs(delay, pauseBaseMs, pauseMaxMs), this.#lifetime.signal)
     }
     for (const sign of this.#signs) sign.close()
+    const stopped = new HeadraceError('stopping', `The ${this.#options.name} was stopped before it was ready.`)
+    this.#loaded.reject(stopped)
+    this.#ready.reject(stopped)
   }
 
   async #live(order: Order): Promise<Life> {
     const { log, name } = this.#options
     for (const sign of this.#signs) sign.reset()
-    const child = this.#options.fork()
+    let child: ChildProcess
+    try {
+      child = this.#options.fork()
+    } catch (cause) {
+      // Node.js throws when there is no memory for a process, and tells of most other reasons by an event.
+      const error = new HeadraceError('app-failed', `The ${name} cannot be started: ${errorMessage(cause)}`, { cause })
+      return { ran: false, error, ended: { killed: false, signs: [] } }
+    }
     this.#process = child
     this.#killedByUs = false
     let ran = false
     let error: HeadraceError | null = null
     child.on('message', (message: ToParent) => {
       if (message.kind === 'here') {
-        if (this.#over.signal.aborted) child.kill('SIGKILL')
+        if (this.#lifetime.isOver) child.kill('SIGKILL')
         else child.send({ kind: 'start', order } satisfies ToChild<Order>)
       } else if (message.kind === 'loaded') {
         this.#hasRead = true
@@ -183,7 +196,7 @@ export class Child<Order> {
     alive.add(child)
     const [code, signal] = await ending
     alive.delete(child)
-    clearInterval(watching)
+    watching.end()
     this.#process = null
     const ended = {
       killed: signal !== null && !this.#killedByUs && !ownSignals.has(signal),
@@ -193,19 +206,21 @@ export class Child<Order> {
     // It may have begun with what waited in home, and ended by that: no reason not to start.
     if (error === null && ended.signs.some(({ turn }) => turn > 0)) ran = true
     if (!ran) error ??= new HeadraceError('app-failed', `The ${name} ${how} before it was ready.`)
-    if (error === null && !this.#over.signal.aborted) log.error({ pid: child.pid }, `The ${name} ${how}; it is started again.`)
+    if (error === null && !this.#lifetime.isOver) log.error({ pid: child.pid }, `The ${name} ${how}; it is started again.`)
     return { ran, error, ended }
   }
 
-  #watch(): NodeJS.Timeout {
+  #watch(): Lifetime {
+    const watching = new Lifetime()
     let lookedAt = performance.now()
-    return setInterval(() => {
+    watching.every(lookMs, 'busy', () => {
       const now = performance.now()
       // When this process did not get its turn, the other one may not have got its own either.
       const passedMs = Math.min(now - lookedAt, 2 * lookMs)
       lookedAt = now
       if (this.#signs.some((sign) => sign.late(passedMs, lateMsMax))) this.#kill()
-    }, lookMs)
+    })
+    return watching
   }
 
   #kill(): void {

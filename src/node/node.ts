@@ -16,8 +16,10 @@ import { awayMsMax, type NodeAddress } from '../link/contract.ts'
 import { newLife } from '../members/life.ts'
 import { type Logger, wantsCommands } from '../observe/log.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
+import { detach } from '../std/detach.ts'
 import type { HeadraceError } from '../std/errors.ts'
-import { Child, mainModule } from './child.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { Child, type Ended, mainModule } from './child.ts'
 import type { AppOrder } from './order.ts'
 import type { OwnerOrder } from './owner-main.ts'
 import { pastOwner } from './owner-watch.ts'
@@ -55,7 +57,9 @@ export class Node implements Served {
   #address: NodeAddress | null = null
   readonly #removeFolder = (): void => rmSync(this.places.folder, { recursive: true, force: true })
   #reader: Child<ReaderOrder> | null = null
-  #stopping: Promise<void> | null = null
+  readonly #lifetime = new Lifetime()
+  /** What the last owner was told of the one before. */
+  #past: OwnerOrder['past'] = null
 
   constructor(options: NodeOptions) {
     const { log, ...app } = options
@@ -74,7 +78,7 @@ export class Node implements Served {
         life: this.#life,
         address: this.#address,
         logCommands: wantsCommands(log),
-        past: past === null ? null : pastOwner(past),
+        past: this.#remember(past),
       }),
       cannotStart: (error) => this.link.lose(error),
       failed: (error) => this.#fail(error),
@@ -83,6 +87,11 @@ export class Node implements Served {
     this.#started = this.#start()
     // Whoever starts the node hears it.
     this.#started.catch(() => undefined)
+  }
+
+  #remember(ended: Ended | null): OwnerOrder['past'] {
+    if (ended !== null) this.#past = pastOwner(ended, this.#past?.sent)
+    return this.#past
   }
 
   async load(): Promise<void> {
@@ -95,7 +104,7 @@ export class Node implements Served {
 
   async #start(): Promise<void> {
     const reads = await this.#owner.loaded
-    if (reads && this.#stopping === null) this.#reader = this.#startReader()
+    if (reads && !this.#lifetime.isOver) this.#reader = this.#startReader()
     await Promise.all([this.#owner.ready, this.#reader?.ready])
     await this.link.describe()
   }
@@ -122,16 +131,18 @@ export class Node implements Served {
     this.link.close(error)
     this.#failure.resolve(error)
     // Whoever started it heard why it cannot start; of a later end only the log tells.
-    void this.#started.then(
-      () => this.#options.log.error({}, `The node has failed: ${error.message}`),
-      () => undefined,
+    detach(
+      this.#started.then(
+        () => this.#options.log.error({}, `The node has failed: ${error.message}`),
+        () => undefined,
+      ),
     )
   }
 
   listens(...address: NodeAddress): void {
     this.#address = address
     // An owner that is started anew hears it with its order.
-    void this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)
+    this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)
   }
 
   counts(figures: () => Promise<string>): void {
@@ -139,8 +150,7 @@ export class Node implements Served {
   }
 
   stop(): Promise<void> {
-    this.#stopping ??= this.#stop()
-    return this.#stopping
+    return this.#lifetime.close(() => this.#stop())
   }
 
   async #stop(): Promise<void> {

@@ -60,7 +60,7 @@ export function obey<Order extends { readonly places: Places }>(start: (order: O
       }, failed)
       return
     }
-    void started?.then((running) => running.stop()).then(() => process.exit(0), failed)
+    started?.then((running) => running.stop()).then(() => process.exit(0), failed)
   })
   tell({ kind: 'here' })
 }

@@ -9,10 +9,12 @@ import { LinkServer } from '../link/server.ts'
 import { createMetrics } from '../observe/metrics.ts'
 import { openApp, type RunningApp } from '../members/open.ts'
 import { blame } from '../owner/strays.ts'
-import { pause } from '../std/backoff.ts'
 import { warnDeprecated } from '../std/deprecation.ts'
+import { detach } from '../std/detach.ts'
 import { listen } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { insist } from '../std/insist.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { leaveWarningsOfOpenFiles } from '../std/open-files.ts'
 import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
@@ -31,6 +33,9 @@ export interface OwnerOrder extends AppOrder {
   readonly past: (PastOwner & { readonly sent: PastSent }) | null
 }
 
+/** Between two signs that the event loop turns, in milliseconds. */
+const turnEveryMs = 1_000
+
 obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const { places, past, life, address, logCommands } = order
   if (past !== null) leaveWarningsOfOpenFiles()
@@ -43,7 +48,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   strayRejections(definition.name, blame)
   const metrics = createMetrics(definition)
   const reader = new ReaderLink(places.reader)
-  const watch = new OwnerWatch(places, definition.options.handlerTimeoutMs)
+  const watch = new OwnerWatch(places, definition, past?.sent)
   const links = { watch, ...(past === null ? {} : { past: pastMessages(past) }) }
   const owner: RunningApp = await openApp({
     definition,
@@ -69,16 +74,23 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
     server.flush()
     owner.flush?.()
   })
+  const giveUpIfFailed = async (code: unknown, message?: string): Promise<void> => {
+    // One that has failed always answers; the others may ask a home that is away.
+    const status = await owner.status().catch(() => null)
+    if (status?.state !== 'failed') return
+    server.flush()
+    failed(new HeadraceError(code === 'fenced' ? 'fenced' : 'storage-failed', message ?? status.reason ?? undefined))
+  }
   listen('headrace:notice', ({ level, message, details }) => {
-    if (level !== 'error') return
-    void owner.status().then(({ state }) => {
-      if (state !== 'failed') return
-      server.flush()
-      failed(new HeadraceError(details?.['code'] === 'fenced' ? 'fenced' : 'storage-failed', message))
-    })
+    if (level === 'error') detach(giveUpIfFailed(details?.['code'], message))
   })
+  // It has applied what waited in home before anybody listened.
+  detach(giveUpIfFailed(undefined))
+  const turning = new Lifetime()
+  turning.every(turnEveryMs, 'idle', () => watch.turns())
   return {
     async stop() {
+      turning.end()
       await owner.stop()
       await server.close()
     },
@@ -87,18 +99,12 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
 
 /** Longest wait, in milliseconds, for the owner of a node that was killed: it needs a moment to notice (see `obey.ts`). */
 const inheritMsMax = 1_000
-const inheritPauseMs = 50
+const inheritPauseMs = 64
 
 function patiently(open: OpenHome): OpenHome {
-  return async (options) => {
+  return (options) => {
     const deadline = performance.now() + inheritMsMax
-    for (;;) {
-      try {
-        return await open(options)
-      } catch (error) {
-        if (!HeadraceError.is(error) || error.code !== 'data-in-use' || performance.now() > deadline) throw error
-        await pause(inheritPauseMs)
-      }
-    }
+    const passes = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'data-in-use' && performance.now() <= deadline
+    return insist(() => open(options), { passes, signal: options.stopping, baseMs: inheritPauseMs, maxMs: inheritPauseMs })
   }
 }

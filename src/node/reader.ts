@@ -6,6 +6,7 @@ import { openReaders } from '../home/open.ts'
 import type { Link } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
 import { loaderIn } from '../owner/loader.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { phases, type SignWriter } from './signs.ts'
 
 export interface ReaderParts {
@@ -18,6 +19,8 @@ export interface ReaderParts {
 
 /** How often the reader shows that it gives queries their turn, in milliseconds. */
 const signMs = 100
+/** How long its event loop may stand at least while no query runs, in milliseconds. */
+const idleMsMin = 5_000
 
 /** Resolves when the owner can ask, with what ends it. */
 export async function openReader({ definition, dataDir, path, signs }: ReaderParts): Promise<{ stop(): Promise<void> }> {
@@ -34,12 +37,13 @@ export async function openReader({ definition, dataDir, path, signs }: ReaderPar
   }
   /** The times that those may take that run. */
   const running = new Map<symbol, number>()
+  // A query that has run out of its time goes on, and may take the thread when nobody asks.
+  const idleMs = Math.max(idleMsMin, options.queryTimeoutMs, ...[...queries.values()].map((query) => query.definition.timeoutMs ?? 0))
   const sign = (): void => {
-    if (running.size === 0) signs.say(phases.idle)
+    if (running.size === 0) signs.say(phases.idle, idleMs)
     // Nobody knows which of them has the thread: each gets the time that it may take.
     else signs.say(phases.busy, Math.max(...running.values()))
   }
-  setInterval(() => running.size > 0 && sign(), signMs)
 
   const watched = async <Answer>(timeoutMs: number, run: () => Promise<Answer>): Promise<Answer> => {
     const id = Symbol('running')
@@ -70,10 +74,13 @@ export async function openReader({ definition, dataDir, path, signs }: ReaderPar
   // The owner asks for nothing else.
   const link = { describe, ask, identify } as Link
   const server = await LinkServer.open(link, { at: { path } })
+  const life = new Lifetime()
+  life.every(signMs, 'busy', sign)
   return {
-    async stop() {
-      await server.close()
-      await (await opening?.catch(() => undefined))?.close()
-    },
+    stop: () =>
+      life.close(async () => {
+        await server.close()
+        await (await opening?.catch(() => undefined))?.close()
+      }),
   }
 }

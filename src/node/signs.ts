@@ -27,7 +27,7 @@ export type Sent = readonly [client: number, number: number]
 export interface Sign {
   readonly turn: number
   readonly phase: number
-  /** How long the process may take until its next sign, in milliseconds. */
+  /** How long the process may take until its next sign, in milliseconds; 0 for as long as it needs. */
   readonly ms: number
   readonly sent: readonly Sent[]
   readonly positions: readonly number[]
@@ -101,7 +101,8 @@ export class SignReader {
     const turn = this.#head.readUInt32LE(0)
     this.#stoodMs = turn === this.#turn ? this.#stoodMs + passedMs : 0
     this.#turn = turn
-    return this.#head.readUInt32LE(4) === phases.busy && this.#stoodMs > this.#head.readUInt32LE(8) + lateMsMax
+    const ms = this.#head.readUInt32LE(8)
+    return ms > 0 && this.#stoodMs > ms + lateMsMax
   }
 
   read(): Sign {

@@ -8,6 +8,7 @@
  * Those of one name are let in in the order in which they came.
  */
 import type { Caller, CommandAddress, CommandMessage, Settled, Taken } from '../link/contract.ts'
+import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Checked } from './accept.ts'
 import { isFatal } from './judgement.ts'
@@ -88,16 +89,18 @@ export class Arrivals {
     const arrival = this.#arrive(message, caller)
     const gone = this.#letIn(arrival, checking, this.#checking.get(message.command))
     this.#checking.set(message.command, gone)
-    void gone.then(() => {
-      if (this.#checking.get(message.command) === gone) this.#checking.delete(message.command)
-    })
+    detach(
+      gone.then(() => {
+        if (this.#checking.get(message.command) === gone) this.#checking.delete(message.command)
+      }),
+    )
     return arrival
   }
 
   /** Refuses a command; if it was sent before, not until it is known that no earlier owner has taken it. */
   refuse(message: CommandMessage, caller: Caller, cause: unknown): Taken {
     const arrival = message.again ? this.#arrive(message, caller) : new Arrival(message, caller)
-    void this.#refuse(arrival, cause)
+    detach(this.#refuse(arrival, cause))
     return arrival
   }
 
@@ -122,7 +125,7 @@ export class Arrivals {
       this.#here.delete(arrival)
     } catch (error) {
       await before
-      void this.#refuse(arrival, error)
+      detach(this.#refuse(arrival, error))
     }
   }
 

@@ -10,6 +10,7 @@
 import type { Limits } from '../app/options.ts'
 import type { BlockedKey, Entry } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 
 /**
  * How long after a start what is parked waits, in milliseconds: until edges have
@@ -22,8 +23,8 @@ interface Block {
   /** Milliseconds since 1970, or null. */
   retryAt: number | null
   parked: number
-  /** Runs until the time has come. */
-  timer: NodeJS.Timeout | null
+  /** Cancels the timer that runs until the time has come. */
+  cancel: (() => void) | null
 }
 
 export class BlockedKeys {
@@ -31,6 +32,7 @@ export class BlockedKeys {
   readonly #due = new Set<string>()
   readonly #limits: Pick<Limits, 'keyParkedMax' | 'retryMaxMs'>
   readonly #onDue: () => void
+  readonly #life = new Lifetime()
 
   /** `blocked`: the keys that were blocked when home was opened. */
   constructor(limits: Pick<Limits, 'keyParkedMax' | 'retryMaxMs'>, blocked: readonly BlockedKey[], onDue: () => void) {
@@ -62,21 +64,21 @@ export class BlockedKeys {
 
   /** Blocks a key until a time, or changes the time. */
   block(key: string, retryAt: number | null, parked = 0): void {
-    const block = this.#blocks.get(key) ?? { retryAt, parked: 0, timer: null }
+    const block = this.#blocks.get(key) ?? { retryAt, parked: 0, cancel: null }
     this.#blocks.set(key, block)
     block.parked += parked
     block.retryAt = retryAt
-    if (block.timer !== null) clearTimeout(block.timer)
-    block.timer = null
+    block.cancel?.()
+    block.cancel = null
     this.#due.delete(key)
     if (retryAt === null) return
     // Wall clocks jump: no key waits longer than the longest pause.
     const ms = Math.min(retryAt - Date.now(), this.#limits.retryMaxMs)
     if (ms <= 0) return this.#becomeDue(key)
-    block.timer = setTimeout(() => {
-      block.timer = null
+    block.cancel = this.#life.after(ms, 'busy', () => {
+      block.cancel = null
       this.#becomeDue(key)
-    }, ms)
+    })
   }
 
   /** One more command is parked behind the others of its key. */
@@ -102,20 +104,19 @@ export class BlockedKeys {
   /** After some of its commands were applied: the next of them are due, or the key is free, unless one has failed meanwhile. */
   goOn(key: string): void {
     const block = this.#blocks.get(key)
-    if (block === undefined || block.retryAt === null || block.timer !== null) return
+    if (block === undefined || block.retryAt === null || block.cancel !== null) return
     if (block.parked > 0) this.#becomeDue(key)
     else this.free(key)
   }
 
   free(key: string): void {
-    const timer = this.#blocks.get(key)?.timer ?? null
-    if (timer !== null) clearTimeout(timer)
+    this.#blocks.get(key)?.cancel?.()
     this.#blocks.delete(key)
     this.#due.delete(key)
   }
 
   stop(): void {
-    for (const { timer } of this.#blocks.values()) if (timer !== null) clearTimeout(timer)
+    this.#life.end()
   }
 
   #becomeDue(key: string): void {

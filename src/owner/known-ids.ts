@@ -16,6 +16,7 @@ import type { Home, Redriven } from '../home/contract.ts'
 import type { Caller, CommandAddress, OutcomeState, Settled } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
+import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { abortable } from './abortable.ts'
 import { checkAddress, knownCommand } from './accept.ts'
@@ -70,7 +71,7 @@ export class KnownIds {
 
   /** Waits for the outcome. Throws 'wait-aborted', what the owner ends with, and 'outcome-missing' for an id that nobody knows. */
   async outcome(address: CommandAddress, signal: AbortSignal): Promise<Settled> {
-    const outcome = await this.#wait(idOf(address), () => this.state(address), signal)
+    const outcome = await this.#wait(idOf(address), () => abortable(this.state(address), signal), signal)
     if (outcome === null) throw new HeadraceError('outcome-missing')
     return outcome
   }
@@ -78,7 +79,7 @@ export class KnownIds {
   /** Waits for the outcome of a command that an earlier owner has taken; null when none has. */
   past(address: CommandAddress): Promise<Settled | null> {
     const id = idOf(address)
-    return this.#wait(id, () => this.#taken(id), new AbortController().signal)
+    return this.#wait(id, () => this.#taken(id), undefined)
   }
 
   /** A command under this id was refused: whoever waits by the id alone looks again. */
@@ -125,7 +126,7 @@ export class KnownIds {
     return this.#taken(id)
   }
 
-  async #wait(id: string, look: Look, signal: AbortSignal): Promise<Settled | null> {
+  async #wait(id: string, look: Look, signal: AbortSignal | undefined): Promise<Settled | null> {
     for (;;) {
       const known = await look()
       if (known.state === 'done') return known
@@ -136,7 +137,7 @@ export class KnownIds {
   }
 
   /** Waits to be told; null when it is time to look again. */
-  async #hear(id: string, look: Look, signal: AbortSignal): Promise<Settled | null> {
+  async #hear(id: string, look: Look, signal: AbortSignal | undefined): Promise<Settled | null> {
     const { callers } = this.#parts.waiting
     const { promise, resolve, reject } = deferred<Settled | null>()
     // It may be refused before anybody listens.
@@ -154,9 +155,9 @@ export class KnownIds {
       // It may have come between the look and the wait.
       const known = await look()
       if (known.state !== 'pending') return known.state === 'done' ? known : null
-      const heard = abortable(promise, signal)
       // Nobody tells of what never comes.
-      return await (mayCome ? Promise.race([heard, this.#cannotCome(id, over.signal)]) : heard)
+      if (mayCome) detach(this.#cannotCome(id, over.signal).then(resolve))
+      return await abortable(promise, signal)
     } finally {
       over.abort()
       callers.unawait(id, caller)

@@ -165,6 +165,12 @@ describe('the life of an app', () => {
     expect((await app.status()).state).not.toBe('ready')
   })
 
+  it('says that it is stopped, also when it never ran', async () => {
+    const { app } = notes()
+    await app.stop()
+    expect((await app.status()).state).toBe('stopped')
+  })
+
   it('answers nothing after its stop, and says why', async () => {
     const ask = query('thing.get', { input: z.object({}), load: () => 1 })
     const app = await started(defineApp({ name: 'a', commands: [put], queries: [ask], dataDir: temporaryFolder() }))

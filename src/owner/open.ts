@@ -65,7 +65,7 @@ export async function openOwner({ openHome, openQueries, leaveQueue, stopping, p
     const blocked = await home.blockedKeys()
     const waiting = new Waiting({ limits, commands, firstPosition: home.firstPosition, counts, blocked })
     const isFirst = past === null && !others
-    const queues = await openQueues(definition, waiting, home, parts.lookForNext, isFirst)
+    const queues = await openQueues({ definition, waiting, home, lookForNext: parts.lookForNext, watch: parts.watch?.queue }, isFirst)
     const lateMs = isFirst ? 0 : awayMsMax
     return new Owner({ ...parts, home, queries, queues, lateMs }, waiting)
   } catch (error) {

@@ -10,7 +10,7 @@
  */
 import type { Definition } from '../app/definition.ts'
 import { identityRule } from '../app/identify.ts'
-import { type Home, noCounts } from '../home/contract.ts'
+import { type Home, type HomeCounts, noCounts } from '../home/contract.ts'
 import type {
   AppDescription,
   BatchWatch,
@@ -27,17 +27,21 @@ import type {
   Settled,
   Taken,
 } from '../link/contract.ts'
+import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { late, within } from '../std/within.ts'
 import { check, type Checked } from './accept.ts'
 import { Arrivals } from './arrivals.ts'
-import { isPassing } from './judgement.ts'
+import { isFatal, isPassing } from './judgement.ts'
 import type { Identifier } from './identifier.ts'
 import { KnownIds } from './known-ids.ts'
 import { Loop } from './loop.ts'
 import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
+import type { QueueWatch } from './queue/watch.ts'
 import { RateCounts } from './rates.ts'
 import type { Waiting } from './waiting.ts'
 
@@ -45,6 +49,8 @@ import type { Waiting } from './waiting.ts'
 const tickMs = 1_000
 /** Clients of links that are known at once. Past it the one that was known first is forgotten. */
 const clientsMax = 10_000
+/** What a stop gives a home on a server to close when stopTimeoutMs is used up, in milliseconds. */
+const leaveMsMin = 500
 
 export interface OwnerParts {
   readonly definition: Definition
@@ -53,7 +59,7 @@ export interface OwnerParts {
   readonly queries: Queries
   readonly queues: Queues
   /** Who watches this process; null when nobody does. */
-  readonly watch: BatchWatch | null
+  readonly watch: (BatchWatch & { readonly queue?: QueueWatch }) | null
   readonly identifier: Identifier
   /** What only the process that serves the app can tell. */
   readonly services: Partial<Pick<Operations, 'metrics' | 'openapi' | 'nodes' | 'drain' | 'reached'>>
@@ -74,7 +80,7 @@ export class Owner implements Link {
   readonly #home: Home
   readonly #waiting: Waiting
   readonly #loop: Loop
-  readonly #ticking: NodeJS.Timeout
+  readonly #life = new Lifetime(stoppingError)
   readonly #recovered: AppDescription['recovered']
   readonly #rates: RateCounts
   /** The last number of each client that was let in: up to there, rates have counted what is sent again. */
@@ -83,8 +89,6 @@ export class Owner implements Link {
   readonly #ids: KnownIds
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
-  #ticks = false
-  #stopped: Promise<void> | null = null
 
   constructor(parts: OwnerParts, waiting: Waiting) {
     const { definition, home, services } = parts
@@ -111,7 +115,7 @@ export class Owner implements Link {
     })
     this.#recovered = { waiting: waiting.load.inHome, redone: home.redone }
     this.operations = operationsOf(this, { home, waiting, ids: this.#ids }, services)
-    this.#ticking = setInterval(() => void this.#tick(), tickMs).unref()
+    this.#life.every(tickMs, 'idle', () => this.#tick())
   }
 
   async describe(): Promise<AppDescription> {
@@ -180,7 +184,7 @@ export class Owner implements Link {
 
   async status(): Promise<OwnerStatus> {
     const { callers, expectedWaitMs, inQueue } = this.#waiting.load
-    const counts = this.#state === 'stopped' || this.#state === 'failed' ? noCounts : await this.#home.counts()
+    const counts = await this.#counts()
     const times = [counts.oldestAcceptedAt, this.#parts.queues.commands?.oldestPublishedAt ?? null].filter((time) => time !== null)
     return {
       state: this.#state,
@@ -192,26 +196,41 @@ export class Owner implements Link {
     }
   }
 
+  async #counts(): Promise<HomeCounts> {
+    if (this.#state === 'stopped' || this.#state === 'failed') return noCounts
+    try {
+      return await this.#home.counts()
+    } catch (error) {
+      // Home was closed or lost meanwhile, and the state says so.
+      if (this.#state === 'ready') throw error
+      return noCounts
+    }
+  }
+
   /** Takes nothing more, brings what only this process knows to its end, and closes home, or leaves it to the node that is named. */
   stop(successor?: string): Promise<void> {
-    this.#stopped ??= this.#stop(successor)
-    return this.#stopped
+    return this.#life.close(() => this.#stop(successor))
   }
 
   async #stop(successor: string | undefined): Promise<void> {
     if (this.#state === 'ready') this.#state = 'stopping'
-    const { queues } = this.#parts
+    const { definition, queues, queries } = this.#parts
+    const { stopTimeoutMs } = definition.options
+    const startedAt = performance.now()
     queues.commands?.stop()
-    await this.#loop.stop(this.#parts.definition.options.stopTimeoutMs)
-    clearInterval(this.#ticking)
+    await this.#loop.stop(stopTimeoutMs)
     this.#close(stoppingError())
     await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
     // A node that stands by from now on goes on answering queries.
-    if (this.#state === 'stopping' && successor === undefined) await this.#parts.queries.close()
+    if (!this.#home.shared || (this.#state === 'stopping' && successor === undefined)) await queries.close()
     // Every promise that was made is on disk already.
-    await this.#home
+    const closing = this.#home
       .close(successor)
       .catch((error: unknown) => this.#warn(`Home did not close cleanly; the next start recovers: ${errorMessage(error)}`))
+    // A file is waited for, since the next start needs its lock. On a server the next owner shuts this one out.
+    const leftMs = Math.max(leaveMsMin, startedAt + stopTimeoutMs - performance.now())
+    if ((await (this.#home.shared ? within(closing, leftMs) : closing)) === late)
+      this.#warn('Home did not answer within stopTimeoutMs; the next start recovers.')
     if (this.#state === 'stopping') this.#state = 'stopped'
   }
 
@@ -228,8 +247,7 @@ export class Owner implements Link {
   }
 
   async #tick(): Promise<void> {
-    if (this.#ticks || this.#state !== 'ready') return
-    this.#ticks = true
+    if (this.#state !== 'ready') return
     try {
       await this.#loop.probe()
       this.#waiting.openGate()
@@ -241,9 +259,8 @@ export class Owner implements Link {
         await new Promise(setImmediate)
       }
     } catch (error) {
-      if (!isPassing(error)) this.#fail(headraceErrorOf(error, 'internal'))
-    } finally {
-      this.#ticks = false
+      // A stop may have closed home under it: that is no failure of the app.
+      if (!isPassing(error) && (isFatal(error) || !this.#life.isOver)) this.#fail(headraceErrorOf(error, 'internal'))
     }
   }
 
@@ -260,7 +277,7 @@ export class Owner implements Link {
     if (this.#state === 'failed' || this.#state === 'stopped') return
     this.#state = 'failed'
     this.#failure = error
-    const { definition, failed } = this.#parts
+    const { definition, failed, queues } = this.#parts
     tell('headrace:notice', () => ({
       app: definition.name,
       level: failed === undefined ? 'error' : 'warn',
@@ -274,6 +291,9 @@ export class Owner implements Link {
         `The storage failed before this command was known to be decided: ${error.message} Send it again with the same id after the restart.`,
       ),
     )
+    // What is still taken from a queue or from home would be applied, and nobody would hear of it.
+    queues.commands?.stop()
+    detach(this.#loop.stop(definition.options.stopTimeoutMs))
   }
 }
 

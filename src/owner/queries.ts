@@ -13,6 +13,7 @@ import { type Cache, createCache } from '../cache/index.ts'
 import type { QueryLoader, QueryMessage } from '../link/contract.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { nearest } from '../std/nearest.ts'
 import { abortable } from './abortable.ts'
 
@@ -24,7 +25,7 @@ export class Queries {
   readonly #cache: Cache
   readonly #current: () => Promise<void> | null
   #running = 0
-  #closed = false
+  readonly #life = new Lifetime()
 
   /** How often answers were dropped: the version of what a drop lets stand. */
   #drops = 0
@@ -62,7 +63,7 @@ export class Queries {
   /** Drops cached answers that a commit has made old; a load that began before is neither kept nor joined. */
   async drop(keys: ReadonlySet<string>): Promise<void> {
     // The last batch may end after the cache has.
-    if (keys.size === 0 || this.#closed) return
+    if (keys.size === 0 || this.#life.isOver) return
     // Numbers of batches do not serve: a batch may drop its keys twice, and after a failover of home its number may come again.
     const version = ++this.#drops
     await this.#cache.change([...keys].map((name) => ({ kind: 'key', name, version })))
@@ -74,8 +75,7 @@ export class Queries {
   }
 
   close(): Promise<void> {
-    this.#closed = true
-    return this.#cache.close()
+    return this.#life.close(() => this.#cache.close())
   }
 
   /** Counts as running until it ends, also when its caller has left before. */
@@ -97,8 +97,11 @@ export class Queries {
     const timeoutMs = definition.timeoutMs ?? this.#limits.queryTimeoutMs
     if (definition.key === undefined) return this.#loader.load(message, timeoutMs)
     // Before the cache is looked at: an answer is there for whoever may ask.
-    const caller = (await validCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)) as never
-    const input = await validated(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
+    // Nothing is awaited that is no promise: the process is watched for a schema that hangs only until this call returns.
+    const who = validCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
+    const caller = (who instanceof Promise ? await who : who) as never
+    const checked: unknown = validated(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
+    const input: unknown = checked instanceof Promise ? await checked : checked
     const key = definition.key(input, { tenant: message.tenant, caller })
     const current = this.#current()
     if (current !== null) await withinTime(`query '${name}'`, timeoutMs, () => current, 'query-timeout')

@@ -82,4 +82,24 @@ const long = query('note.long', {
   },
 })
 
-export default defineApp({ name: 'notes', commands: [add, slow], queries: [count, long] })
+/** Its schema runs where commands are applied, since its answers are cached. */
+const cached = query('note.cached', {
+  input: z.object({ fault }).refine((input) => faults[input.fault]?.() ?? true),
+  key: () => 'cached',
+  load: () => 1,
+})
+
+/** Takes the thread when it has been answered. */
+const later = query('note.later', {
+  input: z.object({}),
+  load: () => {
+    setTimeout(faults.loop, 50)
+    return process.pid
+  },
+})
+
+export default defineApp({
+  name: 'notes',
+  commands: [add, slow],
+  queries: process.env.SHORT_QUERIES === undefined ? [count, long, cached] : [later],
+})

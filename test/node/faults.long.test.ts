@@ -1,6 +1,7 @@
 /** A node whose owner or reader is killed, hangs or runs out of memory: callers wait a little longer, and get their answers. */
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
+import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { get, outsideNpm, type Node, post, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { nextPart, partsOf } from './processes.ts'
 
@@ -72,6 +73,46 @@ describe('a command that ends the process of the owner', () => {
     expect(Object.keys(answers)).toEqual(['200 committed'])
     expect(await notesOf(node)).toBe(answers['200 committed'])
   })
+})
+
+describe('messages of the queue in front that never give the thread back', () => {
+  async function sent(...inputs: object[]): Promise<Node> {
+    const file = `${folder.path}/queue-${nodes}.sqlite`
+    const node = await start(['--queue', `sqlite:${file}`, '--queue-partitions', '1', '--queue-lease-ttl-ms', '1000'])
+    const engine = sqliteQueue({ file })
+    const common = { partition: 0, key: 'loop', headers: { type: 'note.add' }, publishedAt: Date.now(), availableAt: null }
+    const topic = await engine.open('notes.commands')
+    await topic?.append(inputs.map((input, index) => ({ ...common, id: `m${index}`, body: JSON.stringify(input) })))
+    await engine.close()
+    return node
+  }
+  const outcome = (node: Node, id: string) =>
+    expect.poll(async () => (await get(`${node.url}/outcomes/note.add/${id}`)).body, { timeout: 60_000 })
+
+  test('while they are checked are given up, and what comes behind them is applied', async () => {
+    const node = await sent({ fault: 'loop', at: 'check' }, { fault: 'loop', at: 'check' }, {})
+    await outcome(node, 'm2').toMatchObject({ status: 'committed' })
+  })
+
+  test('in their handler become dead letters, and the others of their batch are applied', async () => {
+    const node = await sent({}, { fault: 'loop', at: 'load' }, {})
+    await outcome(node, 'm1').toMatchObject({ code: 'handler-died' })
+    await outcome(node, 'm2').toMatchObject({ status: 'committed' })
+    expect(await notesOf(node)).toBe(2)
+  })
+})
+
+test('a cached query whose schema never ends is refused, and commands go on', async () => {
+  const node = await start()
+  expect((await get(`${node.url}/queries/note.cached?fault=loop`)).body['code']).toBe('handler-failed')
+  expect(await post(node.url, 'note.add', 'good', {})).toMatchObject({ status: 200 })
+})
+
+test('a reader whose thread is taken while no query runs is started anew', async () => {
+  const node = await startNode(app, `${folder.path}/later`, ['--query-timeout-ms', '5000'], { environment: { SHORT_QUERIES: '1' } })
+  running.push(node)
+  const reader = Number((await get(`${node.url}/queries/note.later`)).body)
+  expect(await nextPart(node.child.pid as number, 'reader', reader)).not.toBe(reader)
 })
 
 test('a command that was answered 202 and leaves a rejected promise behind does not end the node', async () => {

@@ -17,7 +17,7 @@ import { accept, type App, command, defineApp, HeadraceError } from '../../index
 import type { CommandMessage, Settled } from '../../link/contract.ts'
 import type { QueueEngine, QueueTopic } from '../../queue/contract.ts'
 import { partitionOf } from '../../queue/partition.ts'
-import { deferred } from '../../std/deferred.ts'
+import { type Deferred, deferred } from '../../std/deferred.ts'
 import { late, within } from '../../std/within.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { check } from '../accept.ts'
@@ -318,6 +318,18 @@ describe('a command in a queue', () => {
     expect(underWay.has('sent')).toBe(false)
   })
 
+  it('is looked up in home anew when it is repeated during a look', async () => {
+    const looks: Deferred<Map<string, never>>[] = []
+    const outcomes = () => looks[looks.push(deferred()) - 1]?.promise
+    const home = { waiting: async () => null, outcomes } as unknown as Home
+    const underWay = new UnderWay({ home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped: new AbortController().signal })
+    underWay.repeated('sent')
+    await expect.poll(() => looks.length).toBe(1)
+    underWay.repeated('sent')
+    looks[0]?.resolve(new Map<string, never>())
+    await expect.poll(() => looks.length).toBe(2)
+  })
+
   it('is given up when its check fails although it goes through for others, and holds up nobody', async () => {
     const at = await place()
     const { applied } = await checking(at, async (text) => {
@@ -411,7 +423,7 @@ describe('a command in a queue', () => {
     const waiting = new Waiting({ limits: options, commands, firstPosition: 1, counts: await home.counts(), blocked: [] })
     // Nothing is delivered: the queue has the command, and home its outcome.
     await at.topic.setPaused('apply', true)
-    const queue = await CommandQueue.open(at.engine(), definition, waiting, failing)
+    const queue = await CommandQueue.open(at.engine(), { definition, waiting, home: failing, lookForNext: undefined, watch: undefined })
     afterTest(() => queue.close())
     const sent: CommandMessage = {
       command: 'note',

@@ -20,43 +20,40 @@ import { backoffMs, pause } from '../../std/backoff.ts'
 import { tell } from '../../std/diagnostics.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
-import { type Accepted, type Checked, check } from '../accept.ts'
+import type { Accepted, Checked } from '../accept.ts'
 import { retriesDefault } from '../judgement.ts'
 import type { Waiting } from '../waiting.ts'
+import { type Checker, checker, hopeless } from './checker.ts'
 import { FailedChecks } from './failed-checks.ts'
 import { acceptedIn, commandGroup, commandIn, commandTopic, messageOf } from './message.ts'
 import { CommandPartition, type Delivery } from './partition.ts'
 import { SharedFeed } from './shared-feed.ts'
 import { StillOwner } from './still-owner.ts'
 import { UnderWay } from './under-way.ts'
+import { nameOf, type QueueWatch } from './watch.ts'
 
 /** Between two looks at the depth of the queue, in milliseconds; and how many times as long as a look took at least. */
 const depthEveryMs = 500
 const depthPauseTimes = 10
 /** Errors that come before anything was sent. */
 const untouched: readonly ErrorCode[] = ['overloaded', 'queue-full', 'queue-closed', 'message-too-large']
-/** Errors that a message meets again however often it is tried: it can never be a command. */
-const hopeless: readonly ErrorCode[] = [
-  'message-invalid',
-  'message-too-large',
-  'body-not-json',
-  'body-too-deep',
-  'body-too-large',
-  'tenant-invalid',
-  'id-invalid',
-  'caller-unknown',
-  'caller-refused',
-  'input-invalid',
-  'key-invalid',
-  'command-unknown',
-]
 /** Longest wait of a message for room in the partition of its key, in milliseconds; then it is published anew. */
 const forwardMsMax = 3_600_000
 /** Messages on their way to the partition of their key; past it each is waited for. */
 const forwardingMax = 2_000
 /** Longest wait of `close` for the queue, in milliseconds: the next owner gets home after it. */
 const closeMsMax = 2_000
+
+export interface CommandQueueParts {
+  readonly definition: Definition
+  readonly waiting: Waiting
+  readonly home: Home
+  /** As `OwnerParts` has it. */
+  readonly lookForNext: (() => Promise<void>) | undefined
+  readonly watch: QueueWatch | undefined
+}
 
 export class CommandQueue {
   readonly #definition: Definition
@@ -72,8 +69,10 @@ export class CommandQueue {
   readonly #underWay: UnderWay
   /** Null where nobody else can own home. */
   readonly #still: StillOwner | null
-  readonly #stopped = new AbortController()
-  #depthTimer: NodeJS.Timeout
+  readonly #watch: QueueWatch | undefined
+  readonly #check: Checker
+  /** Over when nothing more is taken. */
+  readonly #life = new Lifetime()
   /** Whoever holds partitions that are asked for here has been told of. */
   #heldTold = false
   #lookedAt = Number.NEGATIVE_INFINITY
@@ -83,31 +82,28 @@ export class CommandQueue {
   oldestPublishedAt: number | null = null
 
   /** Makes the topic, and begins to deliver. Throws what the engine refuses with. */
-  static async open(
-    engine: QueueEngine,
-    definition: Definition,
-    waiting: Waiting,
-    home: Home,
-    lookForNext?: () => Promise<void>,
-  ): Promise<CommandQueue> {
+  static async open(engine: QueueEngine, parts: CommandQueueParts): Promise<CommandQueue> {
+    const { definition } = parts
     const topic = await engine.declare({
       name: commandTopic(definition.name),
       partitions: definition.options.queuePartitions,
       groups: [commandGroup],
       messagesMax: definition.options.waitingCommandsMax,
     })
-    const queue = new CommandQueue(topic, definition, waiting, home, lookForNext)
+    const queue = new CommandQueue(topic, parts)
     await queue.#look()
     return queue
   }
 
-  private constructor(topic: QueueTopic, definition: Definition, waiting: Waiting, home: Home, lookForNext?: () => Promise<void>) {
+  private constructor(topic: QueueTopic, { definition, waiting, home, lookForNext, watch }: CommandQueueParts) {
     const { name: app, options } = definition
     const { queueTimeoutMs, inFlightMax, inputBytesMax, memoryBytesMax, queueLeaseTtlMs, retryBaseMs, retryMaxMs } = options
     this.#definition = definition
     this.#waiting = waiting
     this.#topic = topic
-    this.#underWay = new UnderWay({ home, callers: waiting.callers, retryBaseMs, retryMaxMs, stopped: this.#stopped.signal })
+    this.#underWay = new UnderWay({ home, callers: waiting.callers, retryBaseMs, retryMaxMs, stopped: this.#life.signal })
+    this.#watch = watch
+    this.#check = checker(definition, watch, (id) => this.#underWay.has(id))
     this.#producer = new TopicProducer(
       topic,
       checkQueueLimits({ inFlightMax, inFlightBytesMax: Math.max(memoryBytesMax, inputBytesMax), publishTimeoutMs: queueTimeoutMs }),
@@ -118,7 +114,7 @@ export class CommandQueue {
       checkQueueLimits({ messageBytesMax: messageBytesLimit, publishTimeoutMs: forwardMsMax }),
       'wait',
     )
-    this.#still = lookForNext === undefined ? null : new StillOwner(home, lookForNext, this.#stopped.signal, () => this.#partitions)
+    this.#still = lookForNext === undefined ? null : new StillOwner(home, lookForNext, this.#life, () => this.#partitions)
     const admission = {
       ttlMs: queueLeaseTtlMs,
       retryBaseMs,
@@ -141,7 +137,7 @@ export class CommandQueue {
         }),
     )
     this.#shared = new SharedFeed({ ...admission, topic })
-    this.#depthTimer = setTimeout(() => void this.#looks(), depthEveryMs).unref()
+    this.#life.after(depthEveryMs, 'idle', () => this.#looks())
   }
 
   /** Puts a command into the queue. Its caller waits for it by its id. Throws 'overloaded', 'queue-full' and 'queue-slow'. */
@@ -204,7 +200,7 @@ export class CommandQueue {
 
   /** Takes nothing more from the queue. What was taken goes on. */
   stop(): void {
-    this.#stopped.abort()
+    this.#life.end()
     this.#shared.stop()
     for (const partition of this.#partitions) partition.stop()
   }
@@ -212,7 +208,6 @@ export class CommandQueue {
   /** Acknowledges what is done, and gives the partitions back. A server that is silent is not waited for: the leases run out, and what was done is known when it comes again. */
   async close(): Promise<void> {
     this.stop()
-    clearTimeout(this.#depthTimer)
     await within(this.#close(), closeMsMax)
   }
 
@@ -224,12 +219,11 @@ export class CommandQueue {
 
   /** As `admit` of a partition. */
   #admit(message: QueueMessage, delivery: Delivery): Promise<unknown> | null {
-    const { commands, options } = this.#definition
     let command: CommandMessage | null = null
     let checked: Checked | Promise<Checked>
     try {
-      command = commandIn(message, options)
-      checked = check(commands, options, command)
+      command = commandIn(message, this.#definition.options)
+      checked = this.#check(message, command)
     } catch (error) {
       return this.#refuse(message, command, error, delivery)
     }
@@ -243,10 +237,9 @@ export class CommandQueue {
   }
 
   async #probe(message: QueueMessage): Promise<void> {
-    const { commands, options } = this.#definition
     try {
-      const command = commandIn(message, options)
-      await check(commands, options, command)
+      const command = commandIn(message, this.#definition.options)
+      await this.#check(message, command)
       this.#checks.passed(command.command, message.id)
     } catch {
       // That says nothing of the others.
@@ -255,7 +248,7 @@ export class CommandQueue {
 
   #deliver(message: QueueMessage, command: CommandMessage, checked: Checked, delivery: Delivery): Promise<void> | null {
     this.#checks.passed(command.command, message.id)
-    if (this.#stopped.signal.aborted) {
+    if (this.#life.isOver) {
       // Nobody may be there any more who applies it.
       delivery.leave()
       return null
@@ -281,7 +274,10 @@ export class CommandQueue {
       this.#underWay.end(id)
       delivery.end()
     }
-    this.#waiting.deliver(checked, command, {
+    const sent = this.#watch === undefined ? undefined : nameOf(message.id)
+    const suspect = sent !== undefined && this.#watch?.isSuspect(sent) === true
+    this.#waiting.deliver(checked, suspect ? { ...command, suspect } : command, {
+      sent,
       settled: ended,
       kept: ended,
       refused: (error) => {
@@ -313,7 +309,7 @@ export class CommandQueue {
     this.#checks.forget(message.id)
     const accepted = acceptedIn(message, command)
     if (accepted === null) return this.#bury(message, known, delivery)
-    if (this.#stopped.signal.aborted) return delivery.leave()
+    if (this.#life.isOver) return delivery.leave()
     this.#underWay.begin(accepted.id)
     this.#apply(message, command, { ...accepted, command: definition }, delivery)
   }
@@ -356,9 +352,8 @@ export class CommandQueue {
   async #looks(): Promise<void> {
     const startedAt = performance.now()
     await this.#look()
-    if (this.#stopped.signal.aborted) return
     const pauseMs = Math.max(depthEveryMs, (performance.now() - startedAt) * depthPauseTimes)
-    this.#depthTimer = setTimeout(() => void this.#looks(), pauseMs).unref()
+    this.#life.after(pauseMs, 'idle', () => this.#looks())
   }
 
   /** How much waits, for admission. */

@@ -48,6 +48,33 @@ it('forgets each event that is published, also one that is published while other
   await expect.poll(() => [events, forgotten]).toEqual([[], 2])
 })
 
+it('lets no event pass an earlier one of its key that has failed', async () => {
+  let events = [eventOf(1, 'placed')]
+  const home: Pick<Home, 'events' | 'forgetEvents'> = {
+    events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
+    async forgetEvents(numbers) {
+      events = events.filter(({ n }) => !numbers.includes(n))
+    },
+  }
+  const first = deferred<void>()
+  const published: string[] = []
+  let calls = 0
+  const append = async (messages: readonly NewMessage[]) => {
+    if (calls++ === 0) await first.promise
+    return messages.map(({ id }) => published.push(id) && 'kept')
+  }
+  const engine = { declare: async () => ({ append }) } as unknown as QueueEngine
+  const relay = await EventRelay.open({ app: 'shop', engine, topics: { placed: {} }, mayRefuse: true }, home, () => {})
+  onTestFinished(() => relay.close())
+  await expect.poll(() => calls).toBe(1)
+  const read = vi.spyOn(home, 'events')
+  events.push(eventOf(2, 'placed'))
+  relay.wake()
+  await expect.poll(() => read.mock.calls.some(([, after]) => after === 2)).toBe(true)
+  first.reject(new HeadraceError('engine-failed'))
+  await expect.poll(() => published).toEqual(['1', '2'])
+})
+
 describe('while the queue of the events cannot be opened', () => {
   /** A relay with one event, whose topic is refused with these errors, and then declared. */
   async function begun(mayRefuse: boolean, ...refusals: ErrorCode[]) {

@@ -4,7 +4,8 @@
  *
  * Each is published until its queue has it, and then not again, whatever becomes
  * of others: a topic that is full or away holds up its own events alone. What has
- * failed is published again in the order of the commits.
+ * failed is published again in the order of the commits, and so is all that was on
+ * its way behind it.
  *
  *   in home ──> on its way ──> published ──> forgotten
  *      └──── refused ─┘
@@ -12,19 +13,28 @@
  * Home is read once, from the first event to the newest. The events of a topic that
  * takes no more at the moment stay there, and are read again from where it stopped.
  */
-import { setMaxListeners } from 'node:events'
 import { checkBounds } from '../../std/bounds.ts'
 import { tell } from '../../std/diagnostics.ts'
+import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors.ts'
 import type { EventOptions } from '../../app/definition.ts'
 import type { Home, QueuedEvent } from '../../home/contract.ts'
-import { type MessageHeaders, messageBytesLimit, type NewMessage, type QueueEngine, standardGroup } from '../../queue/contract.ts'
+import {
+  type Appended,
+  type MessageHeaders,
+  messageBytesLimit,
+  type NewMessage,
+  type QueueEngine,
+  standardGroup,
+} from '../../queue/contract.ts'
 import { checkQueueLimits, topicLimitTable } from '../../queue/options.ts'
 import { placeOf } from '../../queue/partition.ts'
 import { TopicProducer } from '../../queue/producer.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
-import { type Deferred, deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
+import { Wakeup } from '../../std/wakeup.ts'
 import { within } from '../../std/within.ts'
 import { DeclaredTopic } from './declared-topic.ts'
 
@@ -43,6 +53,10 @@ const retryMaxMs = 1_000
 
 /** Longest wait for the topics before commands are applied, in milliseconds. */
 const declareMsMax = 2_000
+/** Longest wait of `close` for a home that is silent, in milliseconds. */
+const closeMsMax = 500
+/** Refusals of one event alone: to hold others back for it would stop its topic for good. */
+const ofOneEvent: readonly ErrorCode[] = ['message-too-large', 'message-invalid']
 
 type Feed = Pick<Home, 'events' | 'forgetEvents'>
 
@@ -54,8 +68,15 @@ export interface EventQueue {
   readonly mayRefuse: boolean
 }
 
-interface Topic {
+/** Publishing to one topic, until something fails. */
+interface Run {
+  readonly life: Lifetime
   readonly producer: TopicProducer
+}
+
+interface Topic {
+  readonly target: DeclaredTopic
+  run: Run
   readonly partitions: number
   /** Refusals since something was published last. */
   failures: number
@@ -73,7 +94,7 @@ export class EventRelay {
   readonly #home: Feed
   readonly #topics: ReadonlyMap<string, Topic>
   readonly #forgotten: (events: number) => void
-  readonly #stop: AbortController
+  readonly #life: Lifetime
   /** Numbers of the events that are on their way, or published and not forgotten. */
   readonly #begun = new Set<number>()
   /** Of those, the ones that are published. */
@@ -83,8 +104,7 @@ export class EventRelay {
   #pageMax = pageMax
   /** Topics that events wait for, and that the app does not declare any more. */
   readonly #unknown = new Set<string>()
-  readonly #running: Promise<void>
-  #wake: Deferred<void> = deferred()
+  readonly #wakeup = new Wakeup()
 
   /**
    * Declares the topics, and begins with what an earlier life has left. While the queue is
@@ -92,12 +112,12 @@ export class EventRelay {
    * refuses for good.
    */
   static async open({ app, engine, topics, mayRefuse }: EventQueue, home: Feed, forgotten: (events: number) => void): Promise<EventRelay> {
-    const stop = new AbortController()
+    const life = new Lifetime()
     const declared = Object.entries(topics).map(([name, options]) => {
       const { partitions, messagesMax } = checkBounds(topicLimitTable, options)
-      return new DeclaredTopic(engine, { name, partitions, groups: options.groups ?? [standardGroup], messagesMax }, stop.signal)
+      return new DeclaredTopic(engine, { name, partitions, groups: options.groups ?? [standardGroup], messagesMax }, life.signal)
     })
-    const relay = new EventRelay(app, home, new Map(declared.map((topic) => [topic.name, towards(topic)])), forgotten, stop)
+    const relay = new EventRelay(app, home, new Map(declared.map((topic) => [topic.name, towards(topic, life)])), forgotten, life)
     const late = (): never => {
       throw new HeadraceError('engine-timeout')
     }
@@ -113,49 +133,38 @@ export class EventRelay {
     return relay
   }
 
-  private constructor(
-    app: string,
-    home: Feed,
-    topics: ReadonlyMap<string, Topic>,
-    forgotten: (events: number) => void,
-    stop: AbortController,
-  ) {
+  private constructor(app: string, home: Feed, topics: ReadonlyMap<string, Topic>, forgotten: (events: number) => void, life: Lifetime) {
     this.#app = app
     this.#home = home
     this.#topics = topics
     this.#forgotten = forgotten
-    this.#stop = stop
-    // Each event on its way listens.
-    setMaxListeners(0, this.#stop.signal)
-    this.#running = this.#run()
+    this.#life = life
+    detach(life.keep(this.#run()))
   }
 
   /** Events were committed. */
   wake(): void {
-    this.#wake.resolve()
+    this.#wakeup.wake()
   }
 
   /** Publishes nothing more. What is not forgotten is published by the next start, under the same ids. */
-  async close(): Promise<void> {
-    this.#stop.abort()
-    this.#wake.resolve()
-    await this.#running
+  close(): Promise<void> {
+    return this.#life.close(() => within(this.#life.settled(), closeMsMax))
   }
 
   async #run(): Promise<void> {
-    for (let failures = 0; !this.#stop.signal.aborted; ) {
+    for (let failures = 0; !this.#life.isOver; ) {
       try {
         let found = await this.#readOn()
         for (const [name, topic] of this.#topics) if (await this.#catchUp(name, topic)) found = true
         const forgotten = await this.#forget()
         failures = 0
         if (found || forgotten > 0) continue
-        await this.#wake.promise
-        this.#wake = deferred()
+        await this.#wakeup.wait({ signal: this.#life.signal })
       } catch (error) {
         failures += 1
         if (failures === 2) this.#warn(`Events cannot be read, and wait: ${errorMessage(error)}`)
-        await pause(backoffMs(failures - 1, retryBaseMs, retryMaxMs), this.#stop.signal)
+        await pause(backoffMs(failures - 1, retryBaseMs, retryMaxMs), this.#life.signal)
       }
     }
   }
@@ -221,7 +230,7 @@ export class EventRelay {
   /** Puts an event on its way, unless it is. False when its topic takes nothing now. */
   #begin(event: QueuedEvent, topic: Topic, publishing: Promise<void>[]): boolean {
     if (this.#begun.has(event.n)) return true
-    if (topic.pauses || !hasRoom(topic, 1) || this.#stop.signal.aborted) return false
+    if (topic.pauses || !hasRoom(topic, 1) || this.#life.isOver) return false
     this.#begun.add(event.n)
     publishing.push(this.#publish(event, topic))
     return true
@@ -243,16 +252,18 @@ export class EventRelay {
       publishedAt: at,
       availableAt: null,
     }
+    const { life, producer } = topic.run
     topic.underWay += 1
     topic.characters += body.length
     try {
-      await topic.producer.publish(message, this.#stop.signal)
+      await producer.publish(message, life.signal)
       topic.failures = 0
       this.#published.push(n)
     } catch (error) {
       this.#begun.delete(n)
       topic.behind = Math.min(topic.behind ?? n, n - 1)
-      if (!topic.pauses) void this.#pause(name, topic, error)
+      if (!HeadraceError.is(error) || !ofOneEvent.includes(error.code)) life.end()
+      if (!topic.pauses) detach(this.#pause(name, topic, error))
     }
     topic.underWay -= 1
     topic.characters -= body.length
@@ -261,11 +272,12 @@ export class EventRelay {
 
   /** All that the topic has refused comes after that, in order. */
   async #pause(name: string, topic: Topic, error: unknown): Promise<void> {
-    if (this.#stop.signal.aborted) return
+    if (this.#life.isOver) return
     topic.pauses = true
     topic.failures += 1
     if (topic.failures === 2) this.#warn(`Events cannot be published to '${name}', and wait: ${errorMessage(error)}`)
-    await pause(backoffMs(topic.failures - 1, retryBaseMs, retryMaxMs), this.#stop.signal)
+    await pause(backoffMs(topic.failures - 1, retryBaseMs, retryMaxMs), this.#life.signal)
+    if (topic.run.life.isOver) topic.run = runTo(topic.target, this.#life)
     topic.pauses = false
     this.wake()
   }
@@ -275,11 +287,24 @@ export class EventRelay {
   }
 }
 
-function towards(topic: DeclaredTopic): Topic {
+function runTo(topic: DeclaredTopic, relay: Lifetime): Run {
+  const life = new Lifetime(() => new HeadraceError('queue-closed'))
+  life.atClose(relay.atClose(() => life.end()))
+  const append = async (messages: readonly NewMessage[]): Promise<Appended[]> => {
+    // The producer goes on at once with what came behind an event that it has refused. After a turn that refusal has ended the run.
+    await new Promise(setImmediate)
+    life.check()
+    return topic.append(messages)
+  }
   const limits = checkQueueLimits({ messageBytesMax: messageBytesLimit, publishTimeoutMs: publishMsMax })
+  // A full topic is waited for: the events are safe where they are.
+  return { life, producer: new TopicProducer({ name: topic.name, partitions: topic.partitions, append }, limits, 'wait') }
+}
+
+function towards(topic: DeclaredTopic, relay: Lifetime): Topic {
   return {
-    // A full topic is waited for: the events are safe where they are.
-    producer: new TopicProducer(topic, limits, 'wait'),
+    target: topic,
+    run: runTo(topic, relay),
     partitions: topic.partitions,
     failures: 0,
     pauses: false,

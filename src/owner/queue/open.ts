@@ -1,9 +1,7 @@
 /** The queues of a running app: the one that commands come through, and the one that events go to. */
 import type { Definition } from '../../app/definition.ts'
-import type { Home } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { Waiting } from '../waiting.ts'
-import { CommandQueue } from './command-queue.ts'
+import { CommandQueue, type CommandQueueParts } from './command-queue.ts'
 import { EventRelay } from './event-relay.ts'
 
 export interface Queues {
@@ -19,13 +17,8 @@ export async function closeEngines({ queue, events }: Definition): Promise<void>
 }
 
 /** Opens both, or neither. Throws what the queue in front refuses with, and with `isFirst` what that of events refuses for good. */
-export async function openQueues(
-  definition: Definition,
-  waiting: Waiting,
-  home: Home,
-  lookForNext: (() => Promise<void>) | undefined,
-  isFirst: boolean,
-): Promise<Queues> {
+export async function openQueues(parts: CommandQueueParts, isFirst: boolean): Promise<Queues> {
+  const { definition, waiting, home } = parts
   const { name, queue, events } = definition
   let commands: CommandQueue | null = null
   let relay: EventRelay | null = null
@@ -46,7 +39,7 @@ export async function openQueues(
         waiting.load.events -= count
       })
     }
-    if (queue !== null) commands = await CommandQueue.open(queue, definition, waiting, home, lookForNext)
+    if (queue !== null) commands = await CommandQueue.open(queue, parts)
     return { commands, relay, close }
   } catch (error) {
     await close().catch(() => undefined)

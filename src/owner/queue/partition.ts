@@ -17,15 +17,16 @@
  *
  * No harm is done by two holders: home and the databases refuse the older owner.
  */
-import { setMaxListeners } from 'node:events'
 import { tell } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors.ts'
 import type { QueueLease, QueueMessage, QueueTopic } from '../../queue/contract.ts'
 import { endsLease, keepLease } from '../../queue/keep-lease.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import { abortable } from '../abortable.ts'
+import { unless, within } from '../../std/within.ts'
 import { commandGroup } from './message.ts'
 import { HeldBack } from './held-back.ts'
 import { Progress } from './progress.ts'
@@ -99,7 +100,7 @@ const heldPauseMs = 500
 interface Turn {
   readonly lease: QueueLease
   readonly progress: Progress
-  readonly over: AbortController
+  readonly life: Lifetime
   readonly heldBack: HeldBack
   /** When it began, on the monotonic clock. */
   readonly since: number
@@ -118,8 +119,10 @@ interface Turn {
 
 export class CommandPartition {
   readonly #context: CommandPartitionContext
-  readonly #stop = new AbortController()
-  readonly #close = new AbortController()
+  /** Over when nothing more is taken. */
+  readonly #life = new Lifetime()
+  /** Over when what was taken is waited for no longer. */
+  readonly #draining = new Lifetime()
   readonly #running: Promise<void>
   #turn: Turn | null = null
   #settled = false
@@ -146,30 +149,30 @@ export class CommandPartition {
 
   /** Gives the lease back, with what is not done. It is asked for again as soon as `mayHold` says so. */
   giveBack(): void {
-    this.#turn?.over.abort()
+    this.#turn?.life.end()
   }
 
   /** Takes nothing more. */
   stop(): void {
-    this.#stop.abort()
+    this.#life.end()
   }
 
   /** Acknowledges what is done, and gives the lease back. */
   async close(): Promise<void> {
     this.stop()
-    const timer = setTimeout(() => this.#close.abort(), drainMsMax)
+    await within(this.#running, drainMsMax)
+    this.#draining.end()
     await this.#running
-    clearTimeout(timer)
   }
 
   async #run(): Promise<void> {
     const { topic, partition, ttlMs, mayHold, onHeld } = this.#context
-    for (let failures = 0; !this.#stop.signal.aborted; ) {
+    for (let failures = 0; !this.#life.isOver; ) {
       try {
         const lease = mayHold() ? await topic.lease({ group: commandGroup, partition, ttlMs }) : null
         if (lease === null) {
           if (mayHold()) onHeld(partition)
-          await pause(heldPauseMs, this.#stop.signal)
+          await pause(heldPauseMs, this.#life.signal)
           continue
         }
         failures = 0
@@ -177,20 +180,18 @@ export class CommandPartition {
       } catch (error) {
         failures += 1
         if (failures === 2) this.#note('warn', `The queue cannot be read: ${errorMessage(error)}`)
-        await pause(backoffMs(failures - 1, this.#context.retryBaseMs, this.#context.retryMaxMs), this.#stop.signal)
+        await pause(backoffMs(failures - 1, this.#context.retryBaseMs, this.#context.retryMaxMs), this.#life.signal)
       }
     }
   }
 
   async #consume(lease: QueueLease): Promise<void> {
     const { ttlMs, retryBaseMs, retryMaxMs, probe } = this.#context
-    const over = new AbortController()
-    // Each message that is held back listens.
-    setMaxListeners(0, over.signal)
+    const life = new Lifetime()
     const turn: Turn = {
       lease,
       progress: new Progress(),
-      over,
+      life,
       heldBack: new HeldBack({ retryBaseMs, retryMaxMs, probe, admit: async (message) => void (await this.#admit(turn, message)) }),
       since: performance.now(),
       open: 0,
@@ -203,11 +204,14 @@ export class CommandPartition {
     }
     this.#turn = turn
     this.#settled = false
-    const lose = (): void => over.abort()
+    const lose = (): void => life.end()
     lease.lost.addEventListener('abort', lose)
     const beat = keepLease(lease, ttlMs, lose)
+    const taking = new Lifetime()
+    life.atClose(() => taking.end())
+    life.atClose(this.#life.atClose(() => taking.end()))
     try {
-      if (!lease.lost.aborted) await this.#take(turn)
+      if (!lease.lost.aborted) await this.#take(turn, taking.signal)
       // Graceful: those who wait get their outcomes before the owner has stopped.
       await this.#drained(turn)
       // A lost one, too: it may still keep everybody out, this process included.
@@ -215,17 +219,14 @@ export class CommandPartition {
     } finally {
       beat.stop()
       lease.lost.removeEventListener('abort', lose)
-      over.abort()
+      life.end()
       this.#turn = null
       this.#settled = false
     }
   }
 
-  async #take(turn: Turn): Promise<void> {
+  async #take(turn: Turn, ended: AbortSignal): Promise<void> {
     const { room, retryBaseMs, retryMaxMs } = this.#context
-    const ended = AbortSignal.any([this.#stop.signal, turn.over.signal])
-    // Each key that is held back listens.
-    setMaxListeners(0, ended)
     for (let failures = 0; !ended.aborted; ) {
       const free = turn.heldBack.bytes > heldBackBytesMax ? 0 : Math.min(room(), takeMessagesMax, undoneMax - turn.progress.span)
       if (free <= 0) {
@@ -243,12 +244,12 @@ export class CommandPartition {
           if (ended.aborted) return
           turn.progress.begin(message.position)
           if (turn.heldBack.follows(message)) continue
-          const admitting = this.#admit(turn, message)?.catch(() => void turn.heldBack.hold(message, ended))
-          if (admitting !== undefined) await abortable(admitting, ended)
+          const admitting = this.#admit(turn, message)?.catch(() => detach(turn.heldBack.hold(message, ended)))
+          if (admitting !== undefined) await unless(admitting, ended)
         }
         crashPoint('queue.delivered')
       } catch (error) {
-        if (endsLease(error)) return turn.over.abort()
+        if (endsLease(error)) return turn.life.end()
         await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), ended)
       }
     }
@@ -276,13 +277,13 @@ export class CommandPartition {
     let ended = false
     turn.open += 1
     const delivery: Delivery = {
-      over: turn.over.signal,
+      over: turn.life.signal,
       isInTheWay: () => turn.progress.doneBehind > doneBehindMax,
       end: (refusal) => {
-        if (ended || turn.over.signal.aborted) return
+        if (ended || turn.life.isOver) return
         ended = true
         if (refusal === undefined) this.#done(turn, message.position)
-        else void this.#bury(turn, message, refusal)
+        else detach(this.#bury(turn, message, refusal))
       },
       leave: () => {
         if (!ended) turn.open -= 1
@@ -300,19 +301,19 @@ export class CommandPartition {
   /** Tries until the letter is durable, or the lease over. */
   async #bury(turn: Turn, message: QueueMessage, refusal: HeadraceError): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
-    for (let failures = 0; !turn.over.signal.aborted; ) {
+    for (let failures = 0; !turn.life.isOver; ) {
       try {
         await turn.lease.bury(message, { code: refusal.code, message: refusal.message, attempts: 1 })
         return this.#done(turn, message.position)
       } catch (error) {
-        if (endsLease(error)) return turn.over.abort()
-        await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), turn.over.signal)
+        if (endsLease(error)) return turn.life.end()
+        await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), turn.life.signal)
       }
     }
   }
 
   #done(turn: Turn, position: number): void {
-    if (turn.over.signal.aborted) return
+    if (turn.life.isOver) return
     turn.open -= 1
     turn.doneSince ??= performance.now()
     if (turn.progress.finish(position)) turn.acknowledging ??= this.#acknowledge(turn)
@@ -323,7 +324,7 @@ export class CommandPartition {
     const { retryBaseMs, retryMaxMs } = this.#context
     // What else this turn of the event loop ends goes with it.
     await new Promise(setImmediate)
-    for (let failures = 0; turn.acknowledged < turn.progress.reached && !turn.over.signal.aborted; ) {
+    for (let failures = 0; turn.acknowledged < turn.progress.reached && !turn.life.isOver; ) {
       const position = turn.progress.reached
       const since = performance.now()
       try {
@@ -334,8 +335,8 @@ export class CommandPartition {
         turn.doneSince = turn.progress.reached > position || turn.progress.span > 0 ? since : null
         failures = 0
       } catch (error) {
-        if (endsLease(error)) turn.over.abort()
-        else await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), turn.over.signal)
+        if (endsLease(error)) turn.life.end()
+        else await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), turn.life.signal)
       }
     }
     turn.acknowledging = null
@@ -343,8 +344,8 @@ export class CommandPartition {
 
   /** Until everything that was admitted has ended or stays in the queue, or the lease is over. */
   async #drained(turn: Turn): Promise<void> {
-    const over = AbortSignal.any([turn.over.signal, this.#close.signal])
-    while ((turn.open > 0 || turn.acknowledging !== null) && !over.aborted) await pause(drainLookMs, over)
+    const isOver = (): boolean => turn.life.isOver || this.#draining.isOver
+    while ((turn.open > 0 || turn.acknowledging !== null) && !isOver()) await pause(drainLookMs, turn.life.signal)
   }
 
   #note(level: 'warn' | 'error', message: string): void {

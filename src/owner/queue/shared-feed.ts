@@ -3,13 +3,14 @@
  * the topic, and go into the partition of their key, in the order in which they
  * came: which key that is, only their check tells.
  */
-import { setMaxListeners } from 'node:events'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../queue/contract.ts'
 import { keepLease } from '../../queue/keep-lease.ts'
 import { LeaseCalls } from '../../queue/lease-calls.ts'
 import { checkConsumerLimits, type ConsumerLimits } from '../../queue/options.ts'
 import { deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { abortable } from '../abortable.ts'
 import { alikeBehind } from './held-back.ts'
 import { commandGroup } from './message.ts'
@@ -26,7 +27,7 @@ const holdMsMax = 5_000
 export class SharedFeed {
   readonly #context: SharedFeedContext
   readonly #limits: ConsumerLimits
-  readonly #stop = new AbortController()
+  readonly #life = new Lifetime()
   readonly #running: Promise<void>
   /** Since when the checks of a command fail, by its name. */
   readonly #failing = new Map<string | undefined, number>()
@@ -40,7 +41,7 @@ export class SharedFeed {
 
   /** Takes nothing more. */
   stop(): void {
-    this.#stop.abort()
+    this.#life.end()
   }
 
   async close(): Promise<void> {
@@ -50,27 +51,29 @@ export class SharedFeed {
 
   async #run(): Promise<void> {
     const { topic, ttlMs, retryBaseMs, retryMaxMs } = this.#context
-    for (let failures = 0; !this.#stop.signal.aborted; failures++) {
+    for (let failures = 0; !this.#life.isOver; failures++) {
       try {
         const lease = await topic.lease({ group: commandGroup, partition: sharedPartition, ttlMs })
         if (lease !== null) await this.#feed(lease, () => (failures = 0))
       } catch {
         // That the queue is away is told by those who take from the other partitions.
       }
-      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), this.#stop.signal)
+      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), this.#life.signal)
     }
   }
 
   async #feed(lease: QueueLease, taken: () => void): Promise<void> {
-    const over = new AbortController()
-    const lose = (): void => over.abort()
+    const held = new Lifetime()
+    /** Keeps the messages that are on their way to their partitions. */
+    const taking = new Lifetime()
+    const lose = (): void => held.end()
+    held.atClose(() => taking.end())
+    const forget = this.#life.atClose(() => taking.end())
+    lease.lost.addEventListener('abort', lose)
+    if (lease.lost.aborted) lose()
     const beat = keepLease(lease, this.#context.ttlMs, lose)
-    const lost = AbortSignal.any([over.signal, lease.lost])
-    const signal = AbortSignal.any([this.#stop.signal, lost])
-    // Each message that is on its way to its partition listens.
-    setMaxListeners(0, signal)
-    const calls = new LeaseCalls({ lease, limits: this.#limits, random: Math.random, stop: this.#stop.signal, lost, lose })
-    const moving = new Set<Promise<void>>()
+    const { signal } = taking
+    const calls = new LeaseCalls({ lease, limits: this.#limits, random: Math.random, stop: this.#life.signal, lost: held.signal, lose })
     try {
       while (!signal.aborted) {
         const messages = await lease.take({ ...takeOptions, signal })
@@ -78,8 +81,7 @@ export class SharedFeed {
         for (let index = 0; index < messages.length && !signal.aborted; index++) {
           const message = messages[index] as QueueMessage
           const ended = deferred<void>()
-          moving.add(ended.promise)
-          void ended.promise.then(() => moving.delete(ended.promise))
+          detach(taking.keep(ended.promise))
           const delivery = deliveryOf(lease, calls, message, signal, ended.resolve)
           if (!(await this.#isAdmitted(message, delivery, alikeBehind(messages, index)))) {
             const tries = { attempts: message.attempts + 1, crashes: message.crashes }
@@ -89,9 +91,11 @@ export class SharedFeed {
         }
       }
     } finally {
-      await Promise.all(moving)
+      await taking.settled()
       await calls.settled()
       beat.stop()
+      forget()
+      lease.lost.removeEventListener('abort', lose)
       await lease.release().catch(() => undefined)
     }
   }
@@ -128,7 +132,7 @@ function deliveryOf(lease: QueueLease, calls: LeaseCalls, message: QueueMessage,
         return ended()
       }
       const { code, message: reason } = refusal
-      void calls.insist(() => lease.bury(message, { code, message: reason, attempts: 1 })).then(ended)
+      detach(calls.insist(() => lease.bury(message, { code, message: reason, attempts: 1 })).finally(ended))
     },
     leave: ended,
   }

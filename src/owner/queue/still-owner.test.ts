@@ -7,6 +7,7 @@ import { connected, countingApp, database, nodes, started } from '../../members/
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { StillOwner } from './still-owner.ts'
 
@@ -17,8 +18,8 @@ const settled = async (): Promise<void> => {
 describe('what other nodes send', () => {
   /** An owner whose looks at home end when the test says so. */
   function owner() {
-    const stop = new AbortController()
-    onTestFinished(() => stop.abort())
+    const stop = new Lifetime()
+    onTestFinished(() => stop.end())
     const looks: Deferred<void>[] = []
     const still = new StillOwner(
       { outcomes: async () => new Map() },
@@ -27,7 +28,7 @@ describe('what other nodes send', () => {
         looks.push(look)
         return look.promise
       },
-      stop.signal,
+      stop,
       () => [],
     )
     const published: string[] = []
@@ -62,7 +63,7 @@ describe('what other nodes send', () => {
   it('is not published when home answers that another node owns it', async () => {
     const { stop, looks, published, send } = owner()
     send('a', 'b')
-    stop.abort()
+    stop.end()
     looks[0]?.resolve()
     await settled()
     expect(published).toEqual(['a queue-closed', 'b queue-closed'])
@@ -87,13 +88,13 @@ it.each([
 ])('partitions %s', async (_, answers) => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
-  const stop = new AbortController()
-  onTestFinished(() => stop.abort())
+  const stop = new Lifetime()
+  onTestFinished(() => stop.end())
   const refuse = async (): Promise<never> => {
     throw new HeadraceError('engine-unavailable')
   }
   const giveBack = vi.fn()
-  new StillOwner({ outcomes: answers ? async () => new Map() : refuse }, refuse, stop.signal, () => [{ giveBack }])
+  new StillOwner({ outcomes: answers ? async () => new Map() : refuse }, refuse, stop, () => [{ giveBack }])
   for (let look = 0; look < 20; look++) {
     vi.advanceTimersByTime(250)
     await settled()

@@ -15,7 +15,9 @@
 import type { Home } from '../../home/contract.ts'
 import { pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
 import { late, within } from '../../std/within.ts'
 import type { CommandPartition } from './partition.ts'
 
@@ -28,26 +30,25 @@ const readMsMax = 1_000
 export class StillOwner {
   readonly #home: Pick<Home, 'outcomes'>
   readonly #lookForNext: () => Promise<void>
-  readonly #stopped: AbortSignal
+  readonly #life: Lifetime
   readonly #partitions: () => readonly Pick<CommandPartition, 'giveBack'>[]
   /** Looks that were due since home has answered last. No clock: this process may have stood still. */
   #missed = 0
-  #looks = false
   readonly #asking: Deferred<void>[] = []
 
-  /** `lookForNext` is that of `OwnerParts`; the signal aborts when this owner ends. */
+  /** `lookForNext` is that of `OwnerParts`; `life` is over when this owner ends. */
   constructor(
     home: Pick<Home, 'outcomes'>,
     lookForNext: () => Promise<void>,
-    stopped: AbortSignal,
+    life: Lifetime,
     partitions: () => readonly Pick<CommandPartition, 'giveBack'>[],
   ) {
     this.#home = home
     this.#lookForNext = lookForNext
-    this.#stopped = stopped
+    this.#life = life
     this.#partitions = partitions
-    const timer = setInterval(() => this.#due(), lookEveryMs).unref()
-    stopped.addEventListener('abort', () => clearInterval(timer), { once: true })
+    life.every(lookEveryMs, 'idle', () => this.#due())
+    life.every(lookEveryMs, 'idle', () => this.#hear())
   }
 
   get isSilent(): boolean {
@@ -58,9 +59,6 @@ export class StillOwner {
     this.#missed += 1
     // Each time: a lease may have been on its way.
     if (this.isSilent) for (const partition of this.#partitions()) partition.giveBack()
-    if (this.#looks) return
-    this.#looks = true
-    void this.#hear().then(() => (this.#looks = false))
   }
 
   async #hear(): Promise<void> {
@@ -87,7 +85,7 @@ export class StillOwner {
   /** Resolves, in the order of the calls, when there is no other owner. Rejects with 'queue-closed' when this one has ended. */
   confirmed(): Promise<void> {
     const call = deferred<void>()
-    if (this.#asking.push(call) === 1) void this.#confirm()
+    if (this.#asking.push(call) === 1) detach(this.#confirm())
     return call.promise
   }
 
@@ -95,9 +93,9 @@ export class StillOwner {
     while (this.#asking.length > 0) {
       const asked = this.#asking.length
       const isOwner = await this.#look()
-      if (this.#stopped.aborted) for (const { reject } of this.#asking.splice(0)) reject(new HeadraceError('queue-closed'))
+      if (this.#life.isOver) for (const { reject } of this.#asking.splice(0)) reject(new HeadraceError('queue-closed'))
       else if (isOwner) for (const { resolve } of this.#asking.splice(0, asked)) resolve()
-      else await pause(lookEveryMs, this.#stopped)
+      else await pause(lookEveryMs, this.#life.signal)
     }
   }
 }

@@ -13,6 +13,7 @@
  */
 import type { Home } from '../../home/contract.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
+import { detach } from '../../std/detach.ts'
 import { hash53 } from '../../std/hash.ts'
 import type { Callers } from '../callers.ts'
 
@@ -86,7 +87,7 @@ export class UnderWay {
   /** The queue had a command before that it was given again. Whoever waits for it is told its outcome, if there is one. */
   repeated(id: string): void {
     this.#repeated.add(id)
-    if (!this.#asking) void this.#ask()
+    if (!this.#asking) detach(this.#ask())
   }
 
   /** One question at a time, until home has answered for all: it may be away for longer than it tries by itself. */
@@ -95,18 +96,20 @@ export class UnderWay {
     this.#asking = true
     for (let failures = 0; this.#repeated.size > 0 && !stopped.aborted; ) {
       const ids = [...this.#repeated].slice(0, askedMax)
+      // Now: one that is repeated once more meanwhile needs a newer answer.
+      for (const id of ids) this.#repeated.delete(id)
       try {
         // In the order in which a command goes. What is in neither place yet ends by its delivery.
         const waiting = await Promise.all(ids.map((id) => home.waiting(id)))
         const outcomes = await home.outcomes(ids)
         for (const [index, id] of ids.entries()) {
-          this.#repeated.delete(id)
           const outcome = outcomes.get(id)
           if (outcome !== undefined) callers.tell(callers.answersTo(outcome))
           if (outcome !== undefined || waiting[index] !== null) this.end(id)
         }
         failures = 0
       } catch {
+        for (const id of ids) this.#repeated.add(id)
         await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), stopped)
       }
     }
