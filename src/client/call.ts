@@ -1,10 +1,9 @@
 /** One call of an app: a command until its outcome, or a query. */
 import type { Outcome } from '../app/contract.ts'
 import { pause } from '../std/backoff.ts'
-import { ClientError } from './error.ts'
+import { ClientError, type ClientErrorOptions } from './error.ts'
 import type { Reply } from './exchange.ts'
 import { reasonOf } from './network-error.ts'
-import { parametersOf } from './parameters.ts'
 import { documentOf, type Problem, problemOf } from './problem.ts'
 import type { Effort, Ended, Requests } from './requests.ts'
 import type { HeaderFields } from './types.ts'
@@ -12,23 +11,23 @@ import type { HeaderFields } from './types.ts'
 export interface Call extends Effort {
   /** The name of the command or query. */
   readonly name: string
-  readonly input: unknown
   readonly headers: HeaderFields
 }
 
 const pollMs = 1_000
 
-/** Throws ClientError. */
-export async function sendCommand(requests: Requests, call: Call, id: string): Promise<Outcome> {
-  const { name, input, headers, timeoutMs, signal } = call
+/** `body` is the input as JSON. Throws ClientError. */
+export async function sendCommand(requests: Requests, call: Call, id: string, body: string | null): Promise<Outcome> {
+  const { name, headers, timeoutMs, signal } = call
+  const read = (reply: Reply): ReturnType<typeof outcomeIn> => outcomeIn(reply, id)
   const endAt = performance.now() + timeoutMs
   let ended = await requests.send(
     {
       method: 'POST',
       path: `/commands/${name}`,
       headers: { ...headers, 'content-type': 'application/json', 'idempotency-key': id },
-      body: JSON.stringify(input) ?? null,
-      read: outcomeIn,
+      body,
+      read,
       prefersWait: true,
     },
     call,
@@ -37,7 +36,7 @@ export async function sendCommand(requests: Requests, call: Call, id: string): P
   const kept = ended.answer === 'pending'
   while (ended.answer === 'pending') {
     await pause(Math.min(ended.reply.retryAfterMs ?? pollMs, endAt - performance.now()), signal)
-    const request = { method: 'GET', path: `/outcomes/${name}/${encodeURIComponent(id)}`, headers, body: null, read: outcomeIn } as const
+    const request = { method: 'GET', path: `/outcomes/${name}/${encodeURIComponent(id)}`, headers, body: null, read } as const
     const left = endAt - performance.now()
     if (left <= 0 || signal?.aborted === true) break
     ended = await requests.send(request, { timeoutMs: left, signal })
@@ -47,8 +46,7 @@ export async function sendCommand(requests: Requests, call: Call, id: string): P
 }
 
 /** Throws ClientError. */
-export async function sendQuery(requests: Requests, call: Call): Promise<unknown> {
-  const parameters = parametersOf(call.input)
+export async function sendQuery(requests: Requests, call: Call, parameters: string): Promise<unknown> {
   const ended = await requests.send(
     {
       method: 'GET',
@@ -64,9 +62,11 @@ export async function sendQuery(requests: Requests, call: Call): Promise<unknown
 }
 
 /** 'refused' stands for a final no; why is in the reply. */
-function outcomeIn(reply: Reply): Outcome | 'pending' | 'refused' | undefined {
+function outcomeIn(reply: Reply, id: string): Outcome | 'pending' | 'refused' | undefined {
+  if (reply.hadOutcome === true) return 'pending'
   const document = documentOf(reply.text)
-  const status = document?.['status']
+  // The error page of a gateway may have a `status`, too.
+  const status = document?.['id'] === id ? document['status'] : undefined
   if (status === 'committed' || status === 'rejected' || status === 'failed') return document as unknown as Outcome
   return status === 'pending' ? status : refusalIn(reply)
 }
@@ -92,13 +92,16 @@ function errorOf({ name, signal }: Call, { reply, inDoubt }: Ended<unknown>, id?
   const options = { id, status, problem: problem ?? undefined, cause: error }
   const why = reasonIn(reply, problem)
   const again = 'Call it again with the same input and id to learn its outcome.'
-  if (signal?.aborted === true)
-    return new ClientError('wait-aborted', `The wait for ${name} was ended.`, { ...options, cause: signal.reason })
+  if (signal?.aborted === true) return waitAborted(name, signal, options)
   if (kept) return new ClientError('outcome-pending', `${name} is safe, and not applied yet. ${again} (${why})`, options)
   if (id !== undefined && inDoubt)
     return new ClientError('outcome-unknown', `${name} may have been applied or not: ${why} ${again}`, options)
   const code = problem?.code ?? (status === 0 ? 'node-unreachable' : status < 500 && status >= 400 ? 'refused' : 'answer-unreadable')
   return new ClientError(code, `${name}: ${why}`, options)
+}
+
+export function waitAborted(name: string, signal: AbortSignal, options: ClientErrorOptions): ClientError {
+  return new ClientError('wait-aborted', `The wait for ${name} was ended.`, { ...options, cause: signal.reason })
 }
 
 /** Characters of a strange reply that an error quotes. */

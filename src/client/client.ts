@@ -1,9 +1,11 @@
 /** `createClient`: an app as an object, whose calls go to its nodes over HTTP. */
 import type { App } from '../app/contract.ts'
-import { errorMessage } from '../std/thrown.ts'
-import { sendCommand, sendQuery } from './call.ts'
+import { errorMessage, fieldOf } from '../std/thrown.ts'
+import { type Call, sendCommand, sendQuery, waitAborted } from './call.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './exchange.ts'
+import { Limit } from './limit.ts'
+import { parametersOf } from './parameters.ts'
 import { platformFetch } from './platform-fetch.ts'
 import { Requests } from './requests.ts'
 import type { CallOptions, Client, CommandOptions, HeaderFields } from './types.ts'
@@ -11,7 +13,7 @@ import type { CallOptions, Client, CommandOptions, HeaderFields } from './types.
 export interface ClientOptions {
   /** Where the app is, with the prefix of its routes: one url, or one for each node. In a browser a path such as '/shop' will do. */
   readonly urls: string | readonly string[]
-  /** Header fields of every call, such as `authorization`; or a function that is asked before each call. */
+  /** Header fields of every call, such as `authorization`; or a function that is asked before each call, within the time of that call. */
   readonly headers?: HeaderFields | (() => HeaderFields | Promise<HeaderFields>)
   /** Longest time for a call, with all its tries, in milliseconds. Default: 30,000. */
   readonly timeoutMs?: number
@@ -44,18 +46,49 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
   })
   if (typeof headers === 'object') checkHeaders(headers)
 
-  const callOf = async (name: string, input: unknown, { timeoutMs, signal, headers: own }: CallOptions) => {
-    const general = typeof headers === 'function' ? await headers() : headers
-    const fields = own === undefined ? general : { ...general, ...own }
-    if (fields !== headers) checkHeaders(fields)
+  const callOf = async (name: string, { timeoutMs, signal, headers: given }: CallOptions, id?: string): Promise<Call> => {
+    const own = given === undefined ? undefined : { ...given }
     const limitMs = timeoutMs === undefined ? timeoutMsDefault : checked('timeoutMs', timeoutMs, 1, timeoutMsMax)
-    return { name, input, headers: fields, timeoutMs: limitMs, signal }
+    const bounds = { name, timeoutMs: limitMs, signal }
+    const call = typeof headers === 'function' ? await withAskedHeaders(headers, bounds, id) : { ...bounds, headers }
+    const fields = own === undefined ? call.headers : { ...call.headers, ...own }
+    if (fields !== headers) checkHeaders(fields)
+    return own === undefined ? call : { ...call, headers: fields }
   }
-  const command = async (name: string, input: unknown, options: CommandOptions = {}): Promise<unknown> =>
-    sendCommand(requests, await callOf(name, input, options), options.id === undefined ? newId() : checkedId(options.id))
-  const query = async (name: string, input: unknown, options: CallOptions = {}): Promise<unknown> =>
-    sendQuery(requests, await callOf(name, input, options))
+  // Input and options are read before the first await: the caller may change them for its next call.
+  const command = async (name: string, input: unknown, options: CommandOptions = {}): Promise<unknown> => {
+    const id = options.id === undefined ? newId() : checkedId(options.id)
+    const body = JSON.stringify(input) ?? null
+    return sendCommand(requests, await callOf(name, options, id), id, body)
+  }
+  const query = async (name: string, input: unknown, options: CallOptions = {}): Promise<unknown> => {
+    const parameters = parametersOf(input)
+    return sendQuery(requests, await callOf(name, options), parameters)
+  }
   return callsOf(command, '', new Map([['query', callsOf(query, '')]])) as Client<Of>
+}
+
+/** The call with the fields that `ask` gives, and the time that is left then. Throws 'request-timeout', 'wait-aborted', and what `ask` does. */
+async function withAskedHeaders(ask: () => HeaderFields | Promise<HeaderFields>, call: Omit<Call, 'headers'>, id?: string): Promise<Call> {
+  const { name, timeoutMs, signal } = call
+  const asked = ask()
+  if (!isThenable(asked)) return { ...call, headers: asked }
+  const endAt = performance.now() + timeoutMs
+  const limit = new Limit(timeoutMs, signal)
+  try {
+    const headers = await limit.on(asked)
+    return { ...call, headers, timeoutMs: Math.max(1, endAt - performance.now()) }
+  } catch (error) {
+    if (signal?.aborted === true) throw waitAborted(name, signal, { id })
+    if (!limit.late) throw error
+    throw new ClientError('request-timeout', `${name} was not sent: the function for headers gave none in ${timeoutMs} ms.`, { id })
+  } finally {
+    limit.end()
+  }
+}
+
+function isThenable(fields: HeaderFields | Promise<HeaderFields>): fields is Promise<HeaderFields> {
+  return typeof fieldOf(fields, 'then') === 'function'
 }
 
 type Send = (name: string, input: unknown, options?: CallOptions) => Promise<unknown>

@@ -1,5 +1,6 @@
 /** A request on a dispatcher of undici, and its whole reply: no streams, and no objects of `fetch`. */
 import type { FetchInit, FetchReply } from './exchange.ts'
+import { wasNeverSent } from './network-error.ts'
 
 export interface Dispatcher {
   dispatch(request: Dispatched, handler: ReturnType<typeof handlerOf>): unknown
@@ -20,12 +21,18 @@ interface Abortable {
 export function dispatch(dispatcher: Dispatcher, request: Dispatched, signal: AbortSignal | null, bytesMax: number): Promise<FetchReply> {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted()
-    dispatcher.dispatch(request, handlerOf(resolve, reject, signal, bytesMax))
+    dispatcher.dispatch(request, handlerOf(resolve, reject, request.method, signal, bytesMax))
   })
 }
 
 /** A plain object, as that of `fetch`: an interceptor may copy it. */
-function handlerOf(resolve: (reply: FetchReply) => void, reject: (error: unknown) => void, signal: AbortSignal | null, bytesMax: number) {
+function handlerOf(
+  resolve: (reply: FetchReply) => void,
+  reject: (error: unknown) => void,
+  method: Dispatched['method'],
+  signal: AbortSignal | null,
+  bytesMax: number,
+) {
   const reply = new WholeReply()
   let bytes = 0
   let request: Abortable | undefined
@@ -35,6 +42,7 @@ function handlerOf(resolve: (reply: FetchReply) => void, reject: (error: unknown
     request?.abort(signal.reason)
   })
   const start = (started: Abortable): void => {
+    reply.repeated = request !== undefined
     request = started
     if (signal?.aborted === true) started.abort(signal.reason)
   }
@@ -51,18 +59,23 @@ function handlerOf(resolve: (reply: FetchReply) => void, reject: (error: unknown
     return false
   }
   const end = (): void => resolve(reply)
+  // A dispatcher that tries again tells of its last try alone, and an earlier one may have had its effect.
+  const fail = (error: unknown): void => {
+    const hidesTry = method === 'POST' && request !== undefined && (reply.repeated || wasNeverSent(error))
+    reject(hidesTry ? new Error('the dispatcher has sent the request, and its further tries failed') : error)
+  }
   return {
     onRequestStart: start,
     onResponseStart: (_request: unknown, status: number, fields: Fields) => head(status, fields),
     onResponseData: (_request: unknown, piece: Uint8Array) => data(piece),
     onResponseEnd: end,
-    onResponseError: (_request: unknown, error: Error) => reject(error),
+    onResponseError: (_request: unknown, error: Error) => fail(error),
     // The same under the names that undici had before version 7, as in Node.js 20 and 22.
     onConnect: (abort: (reason?: Error) => void) => start({ abort }),
     onHeaders: (status: number, namesAndValues: readonly unknown[]) => head(status, fieldsOf(namesAndValues)),
     onData: data,
     onComplete: end,
-    onError: reject,
+    onError: fail,
   }
 }
 
@@ -77,6 +90,7 @@ let decoder: InstanceType<typeof TextDecoder> | undefined
 
 class WholeReply implements FetchReply {
   status = 0
+  repeated = false
   fields: Fields = {}
   body: FetchReply['body'] = null
   readonly pieces: Uint8Array[] = []

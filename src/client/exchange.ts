@@ -1,5 +1,6 @@
 /** One request, and one whole reply within limits of time and length. Never rejects: what went wrong is in the reply. */
-import { answerLimit } from '../std/answer-limit.ts'
+import { Limit } from './limit.ts'
+import { withheldIn } from './network-error.ts'
 
 /** As much of `fetch` as the client needs, so that another one may take its place. */
 export type Fetch = (url: string, init: FetchInit) => Promise<FetchReply>
@@ -18,6 +19,8 @@ export interface FetchReply {
   /** Null when `text` gives a reply whose length is limited already. */
   readonly body: { getReader(): FetchReader } | null
   text(): Promise<string>
+  /** The request went out more than once. */
+  readonly repeated?: boolean
 }
 
 interface FetchReader {
@@ -37,6 +40,10 @@ export interface Reply {
   readonly error?: unknown
   /** None came in time: the node may be slow, or hang. */
   readonly late?: boolean
+  /** A dispatcher has sent the request more than once, and this is the reply to the last. */
+  readonly repeated?: boolean
+  /** It had the outcome of a command, and a dispatcher has dropped its text. */
+  readonly hadOutcome?: boolean
 }
 
 /** Longest reply that is taken, in bytes. */
@@ -52,48 +59,25 @@ export async function exchange(
 ): Promise<Reply> {
   const limit = limitMs === Number.POSITIVE_INFINITY && outer === undefined ? null : new Limit(limitMs, outer)
   try {
-    const reply = await fetch(url + path, { method, headers, body, signal: limit?.signal ?? null })
-    const text = await textOf(reply)
-    if (text === null)
-      return { url, status: reply.status, text: '', retryAfterMs: null, error: new Error(`more than ${replyBytesMax} bytes`) }
-    const retryAfter = reply.status === 200 ? null : reply.headers.get('retry-after')
-    return { url, status: reply.status, text, retryAfterMs: retryAfter === null ? null : retryAfterOf(retryAfter) }
+    const reply = replyOf(fetch(url + path, { method, headers, body, signal: limit?.signal ?? null }), url)
+    return await (limit?.on(reply) ?? reply)
   } catch (error) {
-    const late = limit?.late === true
-    return { url, status: 0, text: '', retryAfterMs: null, error: late ? new Error(`no answer in ${Math.round(limitMs)} ms`) : error, late }
+    if (limit?.late === true)
+      return { url, status: 0, text: '', retryAfterMs: null, error: new Error(`no answer in ${Math.round(limitMs)} ms`), late: true }
+    const { status, field } = withheldIn(error)
+    return { url, status, text: '', retryAfterMs: retryAfterOf(field('retry-after')), error, hadOutcome: field('headrace-status') !== null }
   } finally {
     limit?.end()
   }
 }
 
-/** Aborts a request when its time is over, or with another signal. */
-class Limit {
-  readonly #controller = new AbortController()
-  readonly #outer: AbortSignal | undefined
-  readonly #endLimit: (() => void) | undefined
-  late = false
-
-  constructor(limitMs: number, outer: AbortSignal | undefined) {
-    this.#outer = outer
-    if (outer?.aborted === true) this.#abort()
-    outer?.addEventListener('abort', this.#abort)
-    if (limitMs === Number.POSITIVE_INFINITY) return
-    this.#endLimit = answerLimit(limitMs, () => {
-      this.late = true
-      this.#abort()
-    })
-  }
-
-  get signal(): AbortSignal {
-    return this.#controller.signal
-  }
-
-  readonly #abort = (): void => this.#controller.abort(this.#outer?.reason)
-
-  end(): void {
-    this.#endLimit?.()
-    this.#outer?.removeEventListener('abort', this.#abort)
-  }
+async function replyOf(fetched: Promise<FetchReply>, url: string): Promise<Reply> {
+  const reply = await fetched
+  const { status } = reply
+  const text = await textOf(reply)
+  if (text === null) return { url, status, text: '', retryAfterMs: null, error: new Error(`more than ${replyBytesMax} bytes`) }
+  const retryAfterMs = status === 200 ? null : retryAfterOf(reply.headers.get('retry-after'))
+  return { url, status, text, retryAfterMs, repeated: reply.repeated === true }
 }
 
 /** Piece by piece, since a reply may have no end. Null when it is too long. */
@@ -118,7 +102,8 @@ async function textOf(reply: FetchReply): Promise<string | null> {
 }
 
 /** Retry-After in seconds; the form with a date is taken as well (RFC 9110, section 10.2.3). */
-function retryAfterOf(value: string): number | null {
+function retryAfterOf(value: string | null): number | null {
+  if (value === null) return null
   const ms = /^\d+(\.\d+)?$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - Date.now()
   return Number.isFinite(ms) ? Math.max(0, ms) : null
 }

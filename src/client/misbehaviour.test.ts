@@ -2,10 +2,19 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { type AddressInfo, createServer as createRawServer, type LookupFunction, type Server, type Socket } from 'node:net'
-import { Agent, type buildConnector, fetch as undiciFetch } from 'undici'
+import {
+  Agent,
+  type buildConnector,
+  getGlobalDispatcher,
+  RetryAgent,
+  type RetryHandler,
+  setGlobalDispatcher,
+  fetch as undiciFetch,
+} from 'undici'
 import { describe, expect, test } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
+import { deferred } from '../std/deferred.ts'
 import { standStill } from '../testing/stand-still.ts'
 import { ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
 
@@ -74,6 +83,8 @@ describe('a command is sent again, under the same id', () => {
     ],
     ['half an answer without a length', (request, response) => response.writeHead(200).write('{"id":', () => request.socket.destroy())],
     ['the error page of a gateway', (_request, response) => response.writeHead(502).end('<html>Bad gateway</html>')],
+    ['JSON of a gateway that looks like an outcome', refuse(500, { status: 'failed', message: 'upstream reset' })],
+    ['the outcome of another command', refuse(200, { id: 'other', status: 'committed' })],
     ['the answer that nobody knows', refuse(503, { code: 'outcome-unknown' })],
     ['a page that is no answer', (_request, response) => response.end('<html>')],
   ])('after %s', async (_what, fail) => {
@@ -149,6 +160,92 @@ test('an answer that came while the process stood still is heard', async () => {
   })
   expect(await send(url, { timeoutMs: 400 })).toMatchObject({ status: 'committed' })
   expect(asked).toBe(1)
+})
+
+test('a slow request that tries a node after a failure holds no other call up', async () => {
+  const tried = deferred<ServerResponse>()
+  const url = await serve((request, response, number) => {
+    if (number === 0) request.socket.destroy()
+    else if (request.url === '/queries/report') tried.resolve(response)
+    else response.end('1')
+  })
+  const client = createClient({ urls: url, timeoutMs: 10_000 })
+  const report = client.query.report({}, { timeoutMs: 60_000 })
+  const held = await tried.promise
+  expect(await Promise.all([client.query.quick({}), client.query.quick({})])).toEqual([1, 1])
+  held.end('2')
+  expect(await report).toBe(2)
+})
+
+test('input and options are sent as they were at the call', async () => {
+  const sent: unknown[] = []
+  const fetch: Fetch = async (url, { headers, body }) => {
+    const id = headers['idempotency-key']
+    sent.push([id, body ?? new URL(url).search])
+    return new Response(JSON.stringify({ id, status: 'committed' }))
+  }
+  const client = createClient({ urls: unused, fetch })
+  const [input, options] = [{ n: 1 }, { id: 'a' }]
+  const calls = [client.do.it(input, options), client.query.it(input)]
+  input.n = 2
+  options.id = 'b'
+  await Promise.all(calls)
+  expect(sent).toEqual([
+    ['a', '{"n":1}'],
+    [undefined, '?n=1'],
+  ])
+})
+
+describe('code of the user that never answers', () => {
+  const never = (): Promise<never> => new Promise(() => {})
+
+  test.each([
+    ['headers', 'request-timeout'],
+    ['fetch', 'outcome-unknown'],
+  ])('as %s is bound by the time and by the signal', async (option, code) => {
+    expect(await errorOf(send(unused, { [option]: never, timeoutMs: 20 }))).toMatchObject({ code })
+    const call = createClient({ urls: unused, [option]: never, timeoutMs: 600_000 }).do.it({}, { id: 'a', signal: AbortSignal.timeout(5) })
+    expect(await errorOf(call)).toMatchObject({ code: 'wait-aborted', id: 'a' })
+  })
+})
+
+describe('with a RetryAgent as the global dispatcher', () => {
+  function retrying(options: RetryHandler.RetryOptions = {}): void {
+    const before = getGlobalDispatcher()
+    afterTest(() => setGlobalDispatcher(before))
+    setGlobalDispatcher(new RetryAgent(new Agent(), { minTimeout: 1, maxRetries: 1, ...options }))
+  }
+
+  test('a node that refuses is not called unreachable', async () => {
+    retrying()
+    const url = await serve(refuse(429, { code: 'overloaded' }, { 'retry-after': '60' }))
+    expect(await errorOf(send(url))).toMatchObject({ code: 'refused', status: 429 })
+  })
+
+  test('the outcome of a command that failed is heard', async () => {
+    retrying()
+    const outcome = JSON.stringify({ id: 'a', status: 'failed' })
+    const url = await serve(({ method }, response) =>
+      response.writeHead(method === 'POST' ? 500 : 200, { 'headrace-status': 'failed', 'retry-after': '0' }).end(outcome),
+    )
+    expect(await createClient({ urls: url, timeoutMs: 10_000 }).do.it({}, { id: 'a' })).toMatchObject({ status: 'failed' })
+  })
+
+  test('a command whose node died after it was sent is in doubt', async () => {
+    retrying({ methods: ['POST'] })
+    const server = createServer(() => server.close().closeAllConnections())
+    const { code } = await errorOf(send(await listen(server), { timeoutMs: 300 }))
+    // On a busy machine the time may be over before it was sent.
+    if (!server.listening) expect(code).toBe('outcome-unknown')
+  })
+
+  test('a command that was lost once and refused later is in doubt', async () => {
+    retrying({ methods: ['POST'] })
+    const url = await serve((request, response, number) =>
+      number === 0 ? request.socket.destroy() : refuse(401, { code: 'caller-unknown' })(request, response, number),
+    )
+    expect(await errorOf(send(url))).toMatchObject({ code: 'outcome-unknown' })
+  })
 })
 
 describe('a wrong address is named soon', () => {

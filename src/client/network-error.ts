@@ -26,6 +26,7 @@ const explained: ReadonlyMap<string, string> = new Map([
   ['ECONNREFUSED', 'nothing listens there (ECONNREFUSED)'],
   ['ENOTFOUND', 'there is no such host (ENOTFOUND)'],
   ['CERT_HAS_EXPIRED', 'its certificate has expired (CERT_HAS_EXPIRED)'],
+  ['UND_ERR_REQ_RETRY', 'a text that the RetryAgent of undici has dropped (UND_ERR_REQ_RETRY)'],
   ['ERR_SSL_WRONG_VERSION_NUMBER', 'it speaks http, not https (ERR_SSL_WRONG_VERSION_NUMBER)'],
 ])
 
@@ -40,4 +41,12 @@ export function isLasting(error: unknown): boolean {
 
 export function wasNeverSent(error: unknown): boolean {
   return isLasting(error) || unconnected.test(signOf(error))
+}
+
+/** The head of a reply that a dispatcher has made an error of, as the RetryAgent of undici does with 429 and 5xx. Status 0 for other errors. */
+export function withheldIn(error: unknown): { readonly status: number; readonly field: (name: string) => string | null } {
+  const root = rootOf(error)
+  const status = fieldOf(root, 'statusCode')
+  if (!signOf(error).startsWith('UND_ERR_') || typeof status !== 'number' || status < 400) return { status: 0, field: () => null }
+  return { status, field: (name) => textFieldOf(fieldOf(root, 'headers'), name) || null }
 }

@@ -85,6 +85,15 @@ describe('a node that fails', () => {
     expect(rests.at(-1)).toBe(1_000)
   })
 
+  test('is not tried by a request whose time ran out while it waited', async () => {
+    const clock = { time: 0, now: () => clock.time, random: () => 0 }
+    const nodes = new Nodes(['a'], clock)
+    nodes.failed((await nodes.take(1e9, undefined)) as Node, broken)
+    const waiting = nodes.take(5, undefined)
+    clock.time = 1_000
+    expect(await waiting).toBeNull()
+  })
+
   test('makes those wait who have no other, and gives up at once where no time can help', async () => {
     const clock = { now: () => performance.now(), random: () => 0 }
     const nodes = new Nodes(['a'], clock)

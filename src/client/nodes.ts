@@ -10,7 +10,8 @@
  * The load is what waits there, times the latency in a moving average.
  *
  * While every node rests, requests wait here, and one at a time finds out whether
- * a node is back.
+ * a node is back. A request may be slow by itself, so after `trialAloneMs` without an
+ * answer the next one tries, too.
  */
 import { backoffMs } from '../std/backoff.ts'
 import type { Reply } from './exchange.ts'
@@ -20,6 +21,7 @@ import { isLasting } from './network-error.ts'
 const latencyWindowMs = 10_000
 const restMsMin = 20
 const restMsMax = 2_000
+const trialAloneMs = 250
 
 export class Node {
   readonly url: string
@@ -29,6 +31,7 @@ export class Node {
   failure: Reply | null = null
   /** Failures since the last answer. */
   failures = 0
+  /** When it gets its next trial. */
   restUntil = 0
   onTrial = false
 
@@ -65,16 +68,17 @@ export class Nodes {
 
   /** A node for one request, which must come to `answered`, `failed` or `left`. Null when there was none until `endAt`, or none will be. */
   async take(endAt: number, signal: AbortSignal | undefined): Promise<Node | null> {
-    for (;;) {
-      const now = this.#clock.now()
+    for (let now = this.#clock.now(); ; ) {
       const node = this.#choose(now)
       if (node !== null) {
         node.inFlight += 1
         return node
       }
       if (now >= endAt || signal?.aborted === true || this.#all.every(({ failure }) => isLasting(failure?.error))) return null
-      const next = Math.min(...this.#all.map(({ onTrial, restUntil }) => (onTrial ? endAt : restUntil)), endAt)
-      await this.#change(next - now, signal)
+      await this.#change(Math.min(...this.#all.map(({ restUntil }) => restUntil), endAt) - now, signal)
+      now = this.#clock.now()
+      // A request that nobody waits for would only leave its command in doubt.
+      if (now >= endAt || signal?.aborted) return null
     }
   }
 
@@ -108,14 +112,16 @@ export class Nodes {
     if (ms > (node.latency.value(this.#clock.now()) ?? 0)) node.latency.observe(ms, this.#clock.now())
     if (!node.onTrial) return
     node.onTrial = false
+    node.restUntil = 0
     this.#wake()
   }
 
   #choose(now: number): Node | null {
     if (this.#inUse.length < this.#all.length) {
-      const due = this.#all.find(({ failure, onTrial, restUntil }) => failure !== null && !onTrial && restUntil <= now)
+      const due = this.#all.find(({ failure, onTrial, restUntil }) => failure !== null && restUntil <= now && !(onTrial && this.anyInUse))
       if (due !== undefined) {
         due.onTrial = true
+        due.restUntil = now + trialAloneMs
         return due
       }
     }

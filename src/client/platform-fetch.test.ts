@@ -85,9 +85,9 @@ test('a query asks for compression, and a server that compresses is understood, 
   expect(zipping.heard.map(wasFetched)).toEqual([false, true, true])
   expect(zipping.heard[0]?.headers['accept-encoding']).toBe('gzip')
 
-  const outcome = brotliCompressSync('{"status":"committed"}')
+  const outcome = brotliCompressSync('{"id":"a","status":"committed"}')
   const { url } = await serve((_request, response) => response.writeHead(200, { 'content-encoding': 'br' }).end(outcome))
-  expect(await createClient({ urls: url }).a({})).toEqual({ status: 'committed' })
+  expect(await createClient({ urls: url }).a({}, { id: 'a' })).toEqual({ id: 'a', status: 'committed' })
 })
 
 test('the client loads where there is no TextDecoder', async () => {

@@ -27,6 +27,7 @@ const unwritten: ReadonlySet<unknown> = new Set(['queue-full', 'queue-slow', 'ke
 /** Whether a request that brought this reply, and no outcome, may have had its effect all the same. */
 export function leavesDoubt(reply: Reply): boolean {
   const { status, error } = reply
+  if (reply.repeated === true) return true
   if (status === 0) return !wasNeverSent(error)
   return status < 400 || (status >= 500 && !unwritten.has(problemOf(reply)?.code))
 }

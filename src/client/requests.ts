@@ -127,6 +127,7 @@ export class Requests {
       request.onRetry?.(reply)
       last = reply
       if (pauseMs > 0) await pause(pauseMs, signal)
+      if (signal?.aborted) return { answer: undefined, reply, inDoubt }
     }
   }
 

@@ -1,0 +1,67 @@
+/** The client against a real server: at each step its caller leaves, its connection is cut, or the server falls silent. */
+import { Agent, getGlobalDispatcher, setGlobalDispatcher } from 'undici'
+import { expect, test } from 'vitest'
+import { type Shop, type shop, startShop } from '../../test/http/fixture.ts'
+import { afterTest } from '../../test/support/apps.ts'
+import { sampled } from '../../test/support/sample.ts'
+import { atEveryStep, type Ending, type Scene } from '../testing/every-step.ts'
+import { type Client, ClientError, createClient } from './index.ts'
+
+type ShopClient = Client<ReturnType<typeof shop>>
+
+const timeoutMs = 600
+const patient = { timeoutMs: 20_000 }
+const mayHaveEffect = ['outcome-unknown', 'outcome-pending', 'wait-aborted']
+const stock = 10
+
+/** A client has no `close()`: its connections are those of the dispatcher. */
+function sceneOf({ url }: Shop, kind: 'command' | 'query', isSilent: boolean): Scene {
+  const direct: ShopClient = createClient({ urls: url, ...patient })
+  const before = getGlobalDispatcher()
+  afterTest(() => setGlobalDispatcher(before))
+  let runs = 0
+  return {
+    port: Number(new URL(url).port),
+    mayThrow: (error) => error instanceof ClientError,
+    servesWhenClosed: true,
+    async open(port) {
+      const sku = `sku-${runs++}`
+      await direct.stock.fill({ sku, left: stock })
+      const agent = new Agent()
+      setGlobalDispatcher(agent)
+      const client: ShopClient = createClient({ urls: `http://127.0.0.1:${port}`, headers: async () => ({ 'x-page': 'a' }) })
+      let isClosed = false
+      // The first run has no fault, and must not fail on a busy machine.
+      const bounds = isSilent && runs > 1 ? { timeoutMs } : patient
+      const call = (signal: AbortSignal) =>
+        kind === 'query'
+          ? client.query.stock.left({ sku }, { ...bounds, signal })
+          : client.stock.buy({ sku }, { ...bounds, id: sku, signal })
+      return {
+        call: async (signal) => isClosed || call(signal),
+        again: () => client.query.stock.left({ sku }, patient),
+        close() {
+          isClosed = true
+          setGlobalDispatcher(before)
+          return agent.destroy()
+        },
+        async check(ending: Ending) {
+          if (kind === 'query') return void (ending.status === 'fulfilled' && expect(ending.value).toBe(stock))
+          if (ending.status === 'rejected' && !mayHaveEffect.includes((ending.reason as ClientError).code))
+            expect(await direct.query.stock.left({ sku })).toBe(stock)
+          const outcome = await direct.stock.buy({ sku }, { id: sku })
+          if (ending.status === 'fulfilled') expect(ending.value).toEqual(outcome)
+          expect(await direct.query.stock.left({ sku })).toBe(stock - 1)
+        },
+      }
+    },
+  }
+}
+
+const cases = (['command', 'query'] as const).flatMap((kind) =>
+  (['abort', 'cut', 'silence'] as const).map((strike) => [kind, strike] as const),
+)
+
+test.each(sampled(cases, 3, 'src/client/every-step'))('a %s bears %s at every step', async (kind, strike) => {
+  expect(await atEveryStep(strike, sceneOf(await startShop(), kind, strike === 'silence'))).toBeGreaterThan(0)
+})
