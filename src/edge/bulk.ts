@@ -23,11 +23,14 @@ import { Readable } from 'node:stream'
 import type { Caller, Sender, Settled, Taken } from '../link/contract.ts'
 import { deferred } from '../std/deferred.ts'
 import { Deque } from '../std/deque.ts'
+import { detach } from '../std/detach.ts'
 import { refuseNamedTenant } from '../deprecated/edge/tenant.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { jsonText } from '../std/json.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { logThrown } from '../std/thrown.ts'
 import { traceparentIn } from '../std/traceparent.ts'
+import { Wakeup } from '../std/wakeup.ts'
 import { pendingDocument } from './answers.ts'
 import type { Edge } from './edge.ts'
 import { lineTooLong, readLine } from './bulk-line.ts'
@@ -48,8 +51,10 @@ export interface BulkOrder {
 /** Answers that are ready go out together, in writes of about this size. */
 const writeBytes = 64 * 1024
 
-/** Starts a bulk answer, and resolves at its first line. Rejects with 'streams-full', 'body-too-large' and 'body-not-json'. */
+/** Starts a bulk answer, and resolves at its first line. Rejects with 'stopping', 'streams-full', 'body-too-large' and 'body-not-json'. */
 export async function answerBulk(edge: Edge, body: LineBody, reply: Reply, order: BulkOrder): Promise<Readable> {
+  // Streams that are open were drained while this one waited for the app.
+  edge.refuseWhenDraining()
   const { headers } = reply.request.raw
   if (Number(headers['content-length']) > edge.limits.bulkBytesMax) {
     reply.header('connection', 'close')
@@ -74,8 +79,8 @@ class Line implements Caller {
   taken: Taken | undefined
   text: string | null = null
   bytes: number
-  /** True once its wait is over, and it is asked for no more than that it is kept. */
-  expired = false
+  /** When its wait was over: since then it is asked for no more than that it is kept. */
+  expiredAt: number | null = null
 
   constructor(answer: BulkAnswer, number: number, id: string | undefined, bytes: number) {
     this.#answer = answer
@@ -108,7 +113,9 @@ class BulkAnswer extends Readable {
   readonly #startedAt = performance.now()
   readonly #traceparent: string | undefined
   readonly #tickMs: number
-  readonly #ticker: NodeJS.Timeout
+  readonly #life = new Lifetime()
+  /** Of the reading loop, which waits for bytes or for room. */
+  readonly #wakeup = new Wakeup()
   /** Null once a line is accepted; the refusal while the rest of a body of another form is read and dropped. */
   #form: LineForm | HeadraceError | null = new LineForm('The body')
   #answered = false
@@ -125,8 +132,6 @@ class BulkAnswer extends Readable {
   #starving = false
   #progressAt = performance.now()
   #giveUp: HeadraceError | undefined
-  /** Wakes the reading loop, which waits for bytes or for room. */
-  #wake: (() => void) | undefined
 
   constructor(edge: Edge, body: LineBody, reply: Reply, order: BulkOrder) {
     super({ highWaterMark: writeBytes })
@@ -138,12 +143,12 @@ class BulkAnswer extends Readable {
     this.#tickMs = Math.max(5, Math.min(250, edge.limits.bulkIdleMs / 4))
     body.open(this, reply)
     // In the turn after the timer, what came while the process stood still has been read.
-    this.#ticker = setInterval(() => setImmediate(() => this.#tick()), this.#tickMs)
-    void this.#pump()
+    this.#life.every(this.#tickMs, 'busy', () => setImmediate(() => this.#tick()))
+    detach(this.#pump())
   }
 
   wake(): void {
-    this.#wake?.()
+    this.#wakeup.wake()
   }
 
   /** No line is read any more, and the taken ones get their answers. */
@@ -159,11 +164,11 @@ class BulkAnswer extends Readable {
   }
 
   override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
-    clearInterval(this.#ticker)
+    this.#life.end()
     this.#edge.bulkRequests.leave(this)
     this.#body.close()
     this.#over = true
-    this.#wake?.()
+    this.#wakeup.wake()
     this.begun.resolve()
     callback(error)
   }
@@ -172,7 +177,7 @@ class BulkAnswer extends Readable {
     if (this.#readAll || this.#giveUp !== undefined) return
     this.#giveUp = reason
     this.#over = true
-    this.#wake?.()
+    this.#wakeup.wake()
   }
 
   async #pump(): Promise<void> {
@@ -217,7 +222,7 @@ class BulkAnswer extends Readable {
       }
       if (this.#body.state !== 'open' || this.#over) return null
       this.#starving = true
-      await this.#sleep()
+      await this.#wakeup.wait()
       this.#starving = false
     }
   }
@@ -227,21 +232,12 @@ class BulkAnswer extends Readable {
       const found = this.#splitter.next()
       if (found === 'more') return
       this.#takeLine(found === 'line')
-      while (this.#full() && !this.#over) await this.#sleep()
+      while (this.#full() && !this.#over) await this.#wakeup.wait()
     }
   }
 
   #full(): boolean {
     return this.#lines.length >= this.#edge.limits.bulkInFlightMax || this.#bytes >= this.#edge.limits.bulkInFlightBytesMax
-  }
-
-  #sleep(): Promise<void> {
-    return new Promise((resolve) => {
-      this.#wake = () => {
-        this.#wake = undefined
-        resolve()
-      }
-    })
   }
 
   #takeLine(whole: boolean): void {
@@ -275,7 +271,7 @@ class BulkAnswer extends Readable {
         line,
       )
       // The outcome is not asked for: what nobody waits for need not stay in memory.
-      if (this.#order.preference.waitMs === 0) this.#expire(line)
+      if (this.#order.preference.waitMs === 0) this.#expire(line, line.takenAt)
     } catch (error) {
       const refusal = this.#form instanceof LineForm ? this.#form.refusal(text, this.#number, whole) : null
       if (refusal === null) this.#answer(this.#number, id, asHeadraceError(error))
@@ -289,8 +285,8 @@ class BulkAnswer extends Readable {
     if (this.#answered) this.#answer(this.#number, undefined, refusal)
   }
 
-  #expire(line: Line): void {
-    line.expired = true
+  #expire(line: Line, now: number): void {
+    line.expiredAt = now
     line.taken?.keep()
   }
 
@@ -342,7 +338,7 @@ class BulkAnswer extends Readable {
       this.#ended = true
       this.push(null)
     } else if (!this.#starving && !this.#full()) {
-      this.#wake?.()
+      this.#wakeup.wake()
     }
   }
 
@@ -367,11 +363,13 @@ class BulkAnswer extends Readable {
     const { bulkIdleMs, bulkMsMax, keepMsMax } = this.#edge.limits
     const { waitMs } = this.#order.preference
     for (const line of this.#lines) {
-      const waited = now - line.takenAt
-      if (waited < waitMs) break
+      if (now - line.takenAt < waitMs) break
       if (line.text !== null) continue
-      if (!line.expired) this.#expire(line)
-      else if (waited > waitMs + keepMsMax) line.refused(new HeadraceError('outcome-unknown'))
+      if (line.expiredAt === null) this.#expire(line, now)
+      else {
+        line.expiredAt = Math.min(now, line.expiredAt + stillMs)
+        if (now - line.expiredAt > keepMsMax) line.refused(new HeadraceError('outcome-unknown'))
+      }
     }
     if (now - this.#startedAt > bulkMsMax)
       this.#stop(new HeadraceError('request-timeout', `A bulk request is read for ${bulkMsMax} ms at most. Send the rest in another one.`))

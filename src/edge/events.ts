@@ -11,6 +11,8 @@
  */
 import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
+import { detach } from '../std/detach.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { singleValue } from '../std/repeated-field.ts'
 import type { CommandAddress, OutcomeState } from '../link/contract.ts'
 import { pendingDocument } from './answers.ts'
@@ -41,20 +43,18 @@ export function outcomeEvents(edge: Edge, reply: FastifyReply, which: CommandAdd
 class OutcomeEvents extends Readable {
   readonly #edge: Edge
   readonly #which: CommandAddress
-  readonly #gone = new AbortController()
-  readonly #heartbeat: NodeJS.Timeout
-  readonly #deadline: NodeJS.Timeout
-  #ended = false
+  /** Over with the last event, or when the client has gone. */
+  readonly #life = new Lifetime()
 
   constructor(edge: Edge, which: CommandAddress, known: OutcomeState) {
     super()
     this.#edge = edge
     this.#which = which
-    this.#heartbeat = setInterval(() => this.push(': waiting\n\n'), edge.limits.heartbeatMs)
-    this.#deadline = setTimeout(() => this.#stillPending(), edge.limits.eventStreamMsMax)
+    this.#life.every(edge.limits.heartbeatMs, 'busy', () => this.push(': waiting\n\n'))
+    this.#life.after(edge.limits.eventStreamMsMax, 'busy', () => this.#stillPending())
     this.push(`retry: 1000\n: outcome of ${which.command}\n\n`)
     if (known.state === 'done') this.#finish('outcome', known.body)
-    else void this.#wait()
+    else detach(this.#wait())
   }
 
   drain(): void {
@@ -64,18 +64,16 @@ class OutcomeEvents extends Readable {
   override _read(): void {}
 
   override _destroy(error: Error | null, callback: (error?: Error | null) => void): void {
-    clearInterval(this.#heartbeat)
-    clearTimeout(this.#deadline)
+    this.#life.end()
     this.#edge.eventStreams.leave(this)
-    this.#gone.abort()
     callback(error)
   }
 
   async #wait(): Promise<void> {
     try {
-      this.#finish('outcome', (await this.#edge.link.awaitOutcome(this.#which, this.#gone.signal)).body)
+      this.#finish('outcome', (await this.#edge.link.awaitOutcome(this.#which, this.#life.signal)).body)
     } catch (cause) {
-      if (this.#ended || this.destroyed) return
+      if (this.#life.isOver) return
       const { command } = this.#which
       this.#finish(
         'problem',
@@ -89,9 +87,8 @@ class OutcomeEvents extends Readable {
   }
 
   #finish(event: 'outcome' | 'pending' | 'problem', data: string): void {
-    if (this.#ended || this.destroyed) return
-    this.#ended = true
-    clearInterval(this.#heartbeat)
+    if (this.#life.isOver) return
+    this.#life.end()
     const id = event === 'outcome' ? `id: ${outcomeEventId}\n` : ''
     this.push(`event: ${event}\n${id}data: ${data.replace(/\r\n|\r|\n/g, '\ndata: ')}\n\n`)
     this.push(null)

@@ -24,13 +24,14 @@ import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import fastifyPlugin from 'fastify-plugin'
 import type { App } from '../app/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { logThrown } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { shown } from '../std/shown.ts'
 import { onListening } from './address.ts'
 import type { Served } from './contract.ts'
 import { checkOperations, openOperations, type OperationsOptions } from './operations.ts'
-import { type EdgeOptions, resolveEdgeOptions } from './options.ts'
+import { type EdgeLimits, type EdgeOptions, resolveEdgeOptions } from './options.ts'
 import { registerRoutes } from './routes.ts'
 import { servedBy } from './served.ts'
 
@@ -46,10 +47,30 @@ export interface HeadraceOptions extends EdgeOptions {
 const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, prefix, operations, ...given }) => {
   const limits = resolveEdgeOptions(given, process.env)
   if (operations !== undefined) checkOperations(operations)
+  const served = servedBy(app, fastify.log)
+  const life = new Lifetime()
+  const release = (): Promise<void> => life.close(() => served.release())
+  fastify.addHook('onClose', release)
+  try {
+    await mount(fastify, { served, life, limits, prefix, operations })
+  } catch (error) {
+    // Nobody closes a server that did not start, and the processes of the app would keep this one alive.
+    await release()
+    throw error
+  }
+}
+
+interface Mounted {
+  readonly served: Served
+  readonly life: Lifetime
+  readonly limits: EdgeLimits
+  readonly prefix: string | undefined
+  readonly operations: OperationsOptions | undefined
+}
+
+async function mount(fastify: FastifyInstance, { served, life, limits, prefix, operations }: Mounted): Promise<void> {
   const callersOnly = operations?.exclusive === true
   const ours = prefix !== undefined && prefix !== '' && prefix !== '/'
-  const served = servedBy(app, fastify.log)
-  fastify.addHook('onClose', () => served.release())
   if (served.apart) await loadedInTime(served, fastify)
   const edge = registerRoutes(fastify, { served, limits, bulkSockets: new WeakSet(), index: ours, callersOnly, notFound: ours })
   if (served.apart) {
@@ -58,7 +79,9 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
       () => {
         edge.started = true
       },
-      (error: unknown) => logThrown(error, (err) => fastify.log.error({ err }, 'the app cannot start')),
+      (error: unknown) => {
+        if (!life.isOver) logThrown(error, (err) => fastify.log.error({ err }, 'the app cannot start'))
+      },
     )
   }
   const port = operations === undefined ? null : await openOperations(edge, operations, { pluginPrefix: edge.prefix })
@@ -75,16 +98,20 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
 async function loadedInTime(served: Served, fastify: FastifyInstance): Promise<void> {
   const { pluginTimeout = 0 } = fastify.initialConfig
   const loaded = served.load()
-  if (pluginTimeout === 0) return void (await loaded)
+  if (pluginTimeout === 0) return loaded
   if ((await within(loaded, pluginTimeout / 3)) !== late) return
   // Other plugins may take their time, too: the start is still refused when the file has failed by then.
-  fastify.addHook('onReady', async () => void (await Promise.race([loaded, Promise.resolve()])))
+  fastify.addHook('onReady', async () => {
+    await within(loaded, 0)
+  })
   const close = (error: unknown): Promise<void> => {
     // The server may have no logger, and its process would end without a word.
     if (HeadraceError.is(error)) process.emitWarning(`The server closes: ${shown(error.message)}`, { code: error.code })
     return fastify.close()
   }
-  fastify.addHook('onListen', async () => void loaded.catch(close).catch(() => {}))
+  fastify.addHook('onListen', async () => {
+    loaded.catch(close).catch(() => {})
+  })
 }
 
 /**

@@ -1,5 +1,8 @@
 /** POST /commands/:name with application/x-ndjson: what bounds it, and how it ends early. */
 import { describe, expect, test, vi } from 'vitest'
+import type { Caller } from '../../src/link/contract.ts'
+import { pause } from '../../src/std/backoff.ts'
+import { deferred } from '../../src/std/deferred.ts'
 import { standStill } from '../../src/testing/stand-still.ts'
 import { afterTest } from '../support/apps.ts'
 import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'
@@ -185,6 +188,25 @@ describe('limits of size and time', () => {
     client.send('0\r\n\r\n')
     await client.until(/\r\n0\r\n\r\n$/)
     expect(client.received).toMatch(/"id":"b".*"status":"committed"/)
+  })
+
+  test('a line has its whole keepMsMax after the process stood still', async () => {
+    const [taken, asked] = [deferred<Caller>(), deferred<void>()]
+    const take = (_message: unknown, caller: Caller) => {
+      taken.resolve(caller)
+      return { keep: asked.resolve }
+    }
+    const { url } = await countingShop({ server: { keepMsMax: 30_000 }, change: () => ({ take }) })
+    const answering = bulk(url, 'echo.any', [{ id: 'a', input: 1 }], { prefer: 'wait=10' })
+    const caller = await taken.promise
+    const now = performance.now.bind(performance)
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + 50_000)
+    afterTest(() => clock.mockRestore())
+    await asked.promise
+    // Longer than between two looks at the lines.
+    await pause(350)
+    caller.kept()
+    expect((await answering).lines).toMatchObject([{ id: 'a', status: 'pending' }])
   })
 
   test('a line that is not kept within keepMsMax is answered with outcome-unknown', async () => {

@@ -1,8 +1,10 @@
 /** The life of a server: start, graceful close, and what it does when it cannot. */
 import { createServer as createTcpServer } from 'node:net'
-import { describe, expect, test } from 'vitest'
+import { once } from 'node:events'
+import { describe, expect, test, vi } from 'vitest'
 import { closeOnSignals, createServer } from '../../src/edge/index.ts'
 import { deferred } from '../../src/std/deferred.ts'
+import { bulk, countingShop } from './bulk-client.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
@@ -97,6 +99,57 @@ describe('closing', () => {
     gates.open('never')
   })
 
+  test('stops the app when a hook throws, and then tells what it threw', async () => {
+    const broken = new Error('the pool was closed before')
+    const app = shop({ dataDir: temporaryFolder() })
+    const { url, operationsUrl, close } = await serve(app, {
+      port: 0,
+      logLevel: 'silent',
+      operations: { port: 0 },
+      register: (fastify) => fastify.addHook('onClose', () => Promise.reject(broken)),
+    })
+    await expect(close()).rejects.toBe(broken)
+    expect((await app.status()).state).toBe('stopped')
+    for (const closed of [url, operationsUrl]) await expect(fetch(`${closed}/livez`)).rejects.toThrow()
+  })
+
+  test('lets an answer leave whole that its client reads slowly', async () => {
+    const answer = JSON.stringify('x'.repeat(16 * 1024 ** 2))
+    const { url, server } = await countingShop({ app: { stopTimeoutMs: 60_000 }, change: () => ({ ask: async () => answer }) })
+    const client = await rawClient(url)
+    client.send('GET /queries/stock.left?sku=a HTTP/1.1\r\nhost: a\r\n\r\n')
+    await once(client.socket, 'data')
+    client.socket.pause().on('end', () => client.socket.end())
+    // However busy the machine is, the client is in time.
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+    afterTest(() => clock.mockRestore())
+    const closing = server.close()
+    await expect.poll(() => server.fastify.server.listening).toBe(false)
+    client.socket.resume()
+    await Promise.all([closing, client.closed])
+    expect(client.received.length).toBeGreaterThan(answer.length)
+  })
+
+  test('refuses a bulk request that waited for the app when it began', async () => {
+    const [asked, told] = [deferred<void>(), deferred<void>()]
+    const { url, server } = await countingShop({
+      change: (app) => ({
+        describe: () => {
+          asked.resolve()
+          return told.promise.then(() => app.link.describe())
+        },
+      }),
+      server: { statusTimeoutMs: 30_000 },
+    })
+    const answering = bulk(url, 'echo.any', [{ id: 'a', input: 1 }])
+    await asked.promise
+    const closing = server.close()
+    await expect.poll(() => server.fastify.server.listening).toBe(false)
+    told.resolve()
+    expect(await answering).toMatchObject({ status: 503, json: { code: 'stopping' } })
+    await closing
+  })
+
   test('twice is closing once', async () => {
     const { server } = await startShop()
     const [one, two] = [server.close(), server.close()]
@@ -148,6 +201,17 @@ describe('starting', () => {
     expect(url).not.toBe(first.url)
     await expect(fetch(`${url}/livez`)).rejects.toThrow()
     expect((await call(`${first.url}/livez`)).status).toBe(200)
+  })
+
+  test('that fails tells why, also when a hook throws at the close', async () => {
+    const dataDir = temporaryFolder()
+    await startShop({ app: { dataDir } })
+    const starting = serve(shop({ dataDir }), {
+      port: 0,
+      logLevel: 'silent',
+      register: (fastify) => fastify.addHook('onClose', () => Promise.reject(new Error('no'))),
+    })
+    await expect(starting).rejects.toMatchObject({ code: 'data-in-use' })
   })
 
   test('with an app that is started already serves it', async () => {

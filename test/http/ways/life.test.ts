@@ -108,7 +108,7 @@ describe.each([
     expect(client.received.match(/keep-alive\r/g)).toHaveLength(1)
   })
 
-  test('a stop does not wait for a client to read an answer that is complete, and finishes an order behind one that is under way', async () => {
+  test('a stop soon gives up a client that does not read an answer that is complete, and finishes an order behind one that is under way', async () => {
     const { server, gates, lines, sockets, readByNode, client: deaf } = await open(start)
     deaf.send(echo('a'))
     await deaf.until(/committed/)
