@@ -117,14 +117,16 @@ export class Nodes {
 
   async #ask(): Promise<NodesDocument> {
     if (this.#source !== null) {
-      const source = this.#source
-      this.#source = null
-      const answer = await this.#askOne(source).catch(() => null)
+      const answer = await this.#askOne(this.#source).catch(() => null)
       if (answer !== null) return answer
+      this.#source = null
     }
     const known = [...new Set([...this.#given, ...this.#tellers])]
     try {
-      return await Promise.any(known.map((url) => this.#askOne(url)))
+      // Those that answer later are not heard: the list is read with the address of its source.
+      const [source, document] = await Promise.any(known.map(async (url) => [url, await this.#askOne(url)] as const))
+      this.#source = source
+      return document
     } catch (error) {
       const { errors } = error as AggregateError
       // One that answers and refuses says more than one that is away.
@@ -155,7 +157,6 @@ export class Nodes {
         'nodes-unreachable',
         `${url}/admin/nodes answers ${status}, and no list of nodes. Is it a node of Headrace? Name its port for operators, if it has one.`,
       )
-    this.#source = url
     return document
   }
 }

@@ -3,9 +3,10 @@ import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { accessSync, constants } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import type { Writable } from 'node:stream'
 import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 
 /** Longest time for a check, in milliseconds. */
@@ -18,6 +19,8 @@ const startTimeoutMs = 15_000
 const startLookMs = 20
 /** Longest time in which a program finishes what it has; then it is killed. */
 const stopTimeoutMs = 30_000
+/** Longest wait for the last output of a program that has ended, in milliseconds. */
+const outputMsMax = 1_000
 /** What it has written last is kept, to explain why it ended. */
 const outputLengthMax = 4_000
 
@@ -51,9 +54,9 @@ export function ask(program: string, args: readonly string[], what: string): Pro
 
 /**
  * A shell becomes the program, and leaves a watcher behind that ends it when the
- * pipe from this process closes, also after SIGKILL. A line on the pipe sends the
- * watcher home: then the program has ended already.
+ * pipe from this process closes, also after SIGKILL.
  * It has a group of its own: Ctrl-C is for this process, which then asks it to finish.
+ * The group ends with the program: workers of nginx would keep the port without their master.
  */
 const leash = '(read -r _ <&3 || kill -TERM $$) >/dev/null 2>&1 & exec "$@" 3<&-'
 
@@ -63,8 +66,9 @@ export class RunningProgram {
   readonly #name: string
   readonly #child: ChildProcess
   readonly #ended: Promise<unknown>
+  readonly #life = new Lifetime()
   #output = ''
-  #stopping = false
+  #hasEnded = false
 
   constructor(path: string, name: string, args: readonly string[]) {
     this.#name = name
@@ -75,15 +79,30 @@ export class RunningProgram {
         this.#output = (this.#output + text).slice(-outputLengthMax)
       })
     }
-    const rope = child.stdio[3] as Writable
-    rope.on('error', () => {})
-    this.#ended = once(child, 'exit').finally(() => rope.end('\n'))
+    child.stdio[3]?.on('error', () => {})
+    this.#ended = this.#end()
     this.failure = new Promise((resolve) => {
       const tell = (): void => {
-        if (!this.#stopping) resolve(new HeadraceError('balancer-refused', `${name} has ended:\n${this.#output.trim()}`))
+        if (!this.#life.isOver) resolve(new HeadraceError('balancer-refused', `${name} has ended:\n${this.#output.trim()}`))
       }
       this.#ended.then(tell, tell)
     })
+  }
+
+  /** Resolves when nothing of it runs, and its output is read. */
+  async #end(): Promise<void> {
+    const child = this.#child
+    const closed = new Promise((resolve) => child.once('close', resolve))
+    try {
+      await once(child, 'exit')
+      // The watcher is in the group, so its number is not that of another one yet.
+      process.kill(-Number(child.pid), 'SIGKILL')
+    } catch (error) {
+      // It could not be started, or its group has ended.
+      this.#output ||= errorMessage(error)
+    }
+    await within(closed, outputMsMax)
+    this.#hasEnded = true
   }
 
   /** Sends a signal, such as the one that loads a configuration. */
@@ -93,25 +112,33 @@ export class RunningProgram {
 
   /** Resolves as soon as `isReady` says so. Throws 'balancer-refused' when the program ends before, or takes too long. */
   async ready(isReady: () => Promise<boolean> | boolean): Promise<void> {
-    const giveUp = new AbortController()
-    const look = async (): Promise<void> => {
-      while (!giveUp.signal.aborted && !(await isReady())) await pause(startLookMs, giveUp.signal)
-    }
-    try {
-      const end = await within(Promise.race([look(), this.failure]), startTimeoutMs)
-      if (end instanceof Error) throw end
-      if (end === late)
+    const endAt = performance.now() + startTimeoutMs
+    while (!(await isReady())) {
+      if (this.#hasEnded) throw await this.failure
+      if (performance.now() > endAt)
         throw new HeadraceError('balancer-refused', `${this.#name} takes no requests after ${startTimeoutMs} ms:\n${this.#output.trim()}`)
-    } finally {
-      giveUp.abort()
+      await pause(startLookMs)
     }
   }
 
   /** Asks it to finish what it has, by the signal that means this to the program, and waits for its end. */
-  async stop(signal: NodeJS.Signals): Promise<void> {
-    this.#stopping = true
-    this.#child.kill(signal)
-    if ((await within(this.#ended, stopTimeoutMs)) === late) this.#child.kill('SIGKILL')
-    await this.#ended
+  stop(signal: NodeJS.Signals): Promise<void> {
+    return this.#life.close(async () => {
+      this.#child.kill(signal)
+      if ((await within(this.#ended, stopTimeoutMs)) === late) this.#child.kill('SIGKILL')
+      await this.#ended
+    })
   }
+}
+
+/** Sees to it that a file goes when this process ends, also by SIGKILL. Returns what ends the watch. */
+export function removeAtEnd(file: string): () => void {
+  const watcher = spawn('/bin/sh', ['-c', 'trap "" HUP INT TERM; read -r _ || rm -f -- "$0"', file], {
+    stdio: ['pipe', 'ignore', 'ignore'],
+    detached: true,
+  })
+  // Without a watcher the file is still removed in the usual way.
+  watcher.on('error', () => {})
+  watcher.stdin?.on('error', () => {})
+  return () => watcher.stdin?.end('\n')
 }

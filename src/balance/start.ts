@@ -10,8 +10,8 @@
  */
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { addressOf, type Algorithm, type Balancer, type Place, type Shape, type Target } from './contract.ts'
 import { type ListedNode, Nodes } from './nodes.ts'
 
@@ -56,19 +56,16 @@ export async function startBalancer(options: BalanceOptions): Promise<Balance> {
   const { nodes: first } = await nodes.list()
   const place = running === undefined ? (given ?? { host: '127.0.0.1', port: await freePort() }) : null
   const balancer = await open(options, place, targetsOf(first, options.weights))
-  options.onNodes?.(first)
-  const closing = new AbortController()
-  const following = follow(balancer, nodes, first, options, closing.signal)
-  let closed: Promise<void> | undefined
-  return {
-    url: place === null ? null : `http://${addressOf(place)}`,
-    failure: balancer.failure,
-    close: () => {
-      closing.abort()
-      closed ??= following.then(() => balancer.close())
-      return closed
-    },
+  const life = new Lifetime()
+  const close = (): Promise<void> => life.close(() => life.settled().then(() => balancer.close()))
+  try {
+    options.onNodes?.(first)
+  } catch (error) {
+    await close()
+    throw error
   }
+  life.every(lookMs, 'busy', rounds(balancer, nodes, first, options, life))
+  return { url: place === null ? null : `http://${addressOf(place)}`, failure: balancer.failure, close }
 }
 
 /**
@@ -123,17 +120,18 @@ async function taken(balancer: Balancer, targets: readonly Target[]): Promise<Ba
   }
 }
 
-async function follow(
+/** Gives what makes one round: it asks for the nodes, and tells the balancer. */
+function rounds(
   balancer: Balancer,
   nodes: Nodes,
   first: readonly ListedNode[],
   { weights, onNodes, onTrouble }: BalanceOptions,
-  signal: AbortSignal,
-): Promise<void> {
+  life: Lifetime,
+): () => Promise<void> {
   let known = first
   let taken = first
   let trouble: string | null = null
-  for (await pause(lookMs, signal); !signal.aborted; await pause(lookMs, signal)) {
+  return async () => {
     let error: Error | null = null
     try {
       const listing = await nodes.list()
@@ -142,6 +140,7 @@ async function follow(
     } catch (cause) {
       error = cause as Error
     }
+    if (life.isOver) return
     try {
       // Also when no node answers: the balancer may have been started anew by others, or a node have died.
       await balancer.follow(targetsOf(known, weights))
@@ -150,7 +149,7 @@ async function follow(
     } catch (cause) {
       error = cause as Error
     }
-    if ((error?.message ?? null) === trouble) continue
+    if ((error?.message ?? null) === trouble) return
     trouble = error?.message ?? null
     onTrouble?.(error)
   }

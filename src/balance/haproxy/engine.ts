@@ -28,11 +28,13 @@ export function adoptHaproxy(socket: string, name: string): Balancer {
 export async function startHaproxy(shape: Shape, place: Place, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('haproxy')
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'))
+  let started: RunningProgram | undefined
   try {
     const [file, socket] = [join(folder, 'haproxy.cfg'), join(folder, 'admin.sock')]
     writeFile(file, configuration(shape, place, socket, []))
     await ask(path, ['-c', '-q', '-f', file], 'HAProxy refuses the configuration')
     const program = new RunningProgram(path, 'haproxy', ['-db', '-f', file])
+    started = program
     const runtime = new Runtime(socket, shape.name)
     await program.ready(() =>
       runtime.slots().then(
@@ -51,6 +53,7 @@ export async function startHaproxy(shape: Shape, place: Place, targets: readonly
       },
     }
   } catch (error) {
+    await started?.stop('SIGKILL')
     await rm(folder, { recursive: true, force: true })
     throw error
   }

@@ -14,7 +14,7 @@ import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { makeTemporaryFolder, publishFile, writeFile } from '../../std/private-files.ts'
 import type { Balancer, Place, Shape, Target } from '../contract.ts'
-import { ask, findProgram, RunningProgram } from '../program.ts'
+import { ask, findProgram, RunningProgram, removeAtEnd } from '../program.ts'
 import { configuration, leavingMark, upstream } from './configuration.ts'
 import { Readiness } from './readiness.ts'
 
@@ -55,6 +55,7 @@ export async function startNginx(shape: Shape, place: Place, targets: readonly T
   // The workers of root's nginx are another user: they look for the mark, and keep large bodies in folders of their own here.
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'), { passable: process.geteuid?.() === 0 })
   const drop = (): Promise<void> => rm(folder, { recursive: true, force: true })
+  let started: RunningProgram | undefined
   try {
     const [file, include] = [join(folder, 'nginx.conf'), join(folder, 'nodes.conf')]
     const first = upstream(
@@ -68,6 +69,7 @@ export async function startNginx(shape: Shape, place: Place, targets: readonly T
     const which = ['-p', folder, '-c', file]
     await ask(path, ['-t', ...which], 'nginx refuses the configuration')
     const program = new RunningProgram(path, 'nginx', which)
+    started = program
     // It writes its number there when it listens; a test leaves the file empty.
     await program.ready(() => (statSync(join(folder, 'nginx.pid'), { throwIfNoEntry: false })?.size ?? 0) > 0)
     const control: Control = {
@@ -88,6 +90,7 @@ export async function startNginx(shape: Shape, place: Place, targets: readonly T
       },
     }
   } catch (error) {
+    await started?.stop('SIGKILL')
     await drop()
     throw error
   }
@@ -133,6 +136,8 @@ class Include {
       if (!whole.includes(text)) {
         throw new HeadraceError('balancer-refused', `nginx does not read ${this.#file}. Add to http { … }:  include ${this.#file};`)
       }
+      // A load that fails may have happened.
+      this.#loaded = null
       await this.#load()
       this.#loaded = text
     } catch (error) {
@@ -144,14 +149,16 @@ class Include {
 
   async #load(): Promise<void> {
     const mark = leavingMark(this.#file)
-    // With open_file_cache, the workers of nginx open it.
-    publishFile(mark, '')
+    // A mark that stays would have nginx close every connection after one answer.
+    const endWatch = removeAtEnd(mark)
     try {
+      // With open_file_cache, the workers of nginx open it.
+      publishFile(mark, '')
       await pause(leaveMs)
       await this.#control.load()
       await pause(leaveMs)
     } finally {
-      await rm(mark, { force: true })
+      await rm(mark, { force: true }).finally(endWatch)
     }
   }
 }
