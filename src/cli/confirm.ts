@@ -26,10 +26,7 @@ export async function confirmed(terminal: Terminal, { what, yes }: Question, inp
   terminal.note(`${what}? That cannot be taken back. [y/N]`)
   const lines = createInterface({ input })
   try {
-    const line = await Promise.race([
-      new Promise<string>((resolve) => lines.once('line', resolve)),
-      new Promise<string>((resolve) => lines.once('close', () => resolve(''))),
-    ])
+    const line = await new Promise<string>((resolve) => lines.once('line', resolve).once('close', () => resolve('')))
     if (/^y(es)?$/i.test(line.trim())) return true
     terminal.note('Nothing was done.')
     return false

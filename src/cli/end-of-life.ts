@@ -5,7 +5,7 @@
  * it on or ends by it. Neither counts as a second signal.
  */
 import { Socket } from 'node:net'
-import { deferred } from '../std/deferred.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { watched, watcherFd } from './watch/watched.ts'
 
 /** How often the process is looked for that started this one. */
@@ -16,20 +16,27 @@ const echoMs = underNpm ? 200 : 0
 /** A parent that goes within so many milliseconds after a signal has had that signal, too. */
 const sameCauseMs = 2_000
 
+export interface EndOfLife {
+  /** Asks for a graceful end. Its reason is a text, such as 'SIGTERM'. */
+  readonly first: AbortSignal
+  /** Asks for the end at once. */
+  readonly second: AbortSignal
+}
+
 /** Signals, and the end of the process that started this one and was to stop it. */
-export function endOfLife(): { readonly first: Promise<string>; readonly second: Promise<void> } {
-  const [first, second] = [deferred<string>(), deferred<void>()]
+export function endOfLife(): EndOfLife {
+  const [first, second] = [new AbortController(), new AbortController()]
   let firstAt: number | null = null
   const heard = (signal: string): void => {
-    if (firstAt !== null && performance.now() - firstAt >= echoMs) second.resolve()
+    if (firstAt !== null && performance.now() - firstAt >= echoMs) second.abort()
     firstAt ??= performance.now()
-    first.resolve(signal)
+    first.abort(signal)
   }
   process.on('SIGINT', () => heard('SIGINT'))
   process.on('SIGTERM', () => heard('SIGTERM'))
-  if (process.connected) process.once('disconnect', () => first.resolve('parent gone'))
-  whenOrphaned(() => first.resolve('parent gone'))
-  return { first: first.promise, second: second.promise }
+  if (process.connected) process.once('disconnect', () => first.abort('parent gone'))
+  whenOrphaned(() => first.abort('parent gone'))
+  return { first: first.signal, second: second.signal }
 }
 
 /** For a program of the user: it gets SIGTERM when its parent has gone, unless it has just had a signal. */
@@ -62,10 +69,11 @@ function whenOrphaned(tell: () => void): void {
     watcher.resume().unref()
   } else if (underNpm) {
     const { ppid } = process
-    const look = setInterval(() => {
+    const looking = new Lifetime()
+    looking.every(parentEveryMs, 'idle', () => {
       if (process.ppid === ppid) return
-      clearInterval(look)
+      looking.end()
       tell()
-    }, parentEveryMs).unref()
+    })
   }
 }

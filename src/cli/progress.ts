@@ -1,4 +1,5 @@
 /** A line that shows how far a run is: drawn in place on a terminal, now and then a new one elsewhere. Always on standard error. */
+import { Lifetime } from '../std/lifetime.ts'
 import { count, duration, rendered, type Terminal, widthOf } from './terminal.ts'
 
 export interface ProgressState {
@@ -49,10 +50,11 @@ export function showProgress(terminal: Terminal, label: string, total: number | 
     const { lines = [] } = state
     process.stderr.write(`${[line(state), ...lines].map((each) => again + rendered(each)).join('\n')}${wrapped}${up(lines.length)}`)
   }
-  const timer = setInterval(draw, terminal.live ? drawMs : lineMs)
+  const life = new Lifetime()
+  life.every(terminal.live ? drawMs : lineMs, 'busy', draw)
   return {
     stop() {
-      clearInterval(timer)
+      life.end()
       if (terminal.live) process.stderr.write(erased)
     },
   }

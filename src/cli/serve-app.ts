@@ -7,9 +7,12 @@ import type { FastifyBaseLogger } from 'fastify'
 import { environmentName, limitTable } from '../app/options.ts'
 import { shownUrl } from '../connections/url.ts'
 import { withoutOldFlags } from '../deprecated/cli/flags.ts'
-import { resolveServerOptions } from '../edge/options.ts'
+import { resolveServerOptions, serverTable } from '../edge/options.ts'
 import { Child } from '../node/child.ts'
 import { Node } from '../node/node.ts'
+import { deferred } from '../std/deferred.ts'
+import type { HeadraceError } from '../std/errors.ts'
+import { aborted, unless } from '../std/within.ts'
 import type { EdgeOrder } from './edge-main.ts'
 import { checkServerFlags, logOf, serveEdge, type ServerFlags } from './edge-server.ts'
 import { endOfLife } from './end-of-life.ts'
@@ -52,16 +55,20 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
     ...(queue === undefined || queue === '' ? {} : { queue }),
     log,
   })
+  const failure = deferred<HeadraceError>()
+  node.failure.then(failure.resolve, failure.reject)
   // A start may wait for long, for its file or its database: it is ended by a signal, too.
-  const opened = await Promise.race([edges === 1 ? serveEdge(node, options, log) : openEdges(node, options, edges, log), end.first])
-  const door = typeof opened === 'string' ? { close: () => node.stop() } : opened
-  if (typeof opened !== 'string') await announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : shownUrl(queue))
+  const opening: Promise<Door> = edges === 1 ? serveEdge(node, options, log) : openEdges(node, options, edges, log, failure.resolve)
+  const opened = await unless(opening, end.first)
+  const door = opened === aborted ? { close: () => node.stop() } : opened
+  if (opened !== aborted)
+    await unless(announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : shownUrl(queue)), end.first)
 
-  const reason = await Promise.race([end.first, node.failure])
+  const reason = await unless(failure.promise, end.first, () => String(end.first.reason))
   terminal.document({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
   if (typeof reason !== 'string') noteTrouble(terminal, 'error', reason.message)
   else if (watched === null) terminal.note(terminal.style('dim', `${reason}: finishing what is in flight; a second signal stops at once`))
-  const stopped = await Promise.race([door.close().then(() => true), end.second.then(() => false)])
+  const stopped = (await unless(door.close(), end.second)) !== aborted
   terminal.document({ event: 'stopped', graceful: stopped })
   if (typeof reason !== 'string') return exitCodes.failed
   return stopped ? exitCodes.ok : exitCodes.interrupted
@@ -70,17 +77,25 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
 /**
  * Several edges on one port: processes of `node:cluster` that accept from one
  * socket (`SCHED_NONE`), so that no request passes through another process.
+ * `failed` hears when the last of them cannot be started anew.
  */
 async function openEdges(
   node: Node,
   { json, host, port, logLevel, adminToken, ...rest }: StartOptions,
   edges: number,
   log: FastifyBaseLogger,
+  failed: (error: HeadraceError) => void,
 ): Promise<Door> {
   await node.start()
   cluster.schedulingPolicy = cluster.SCHED_NONE
   cluster.setupPrimary({ exec: join(dirname(fileURLToPath(import.meta.url)), 'edge-main.js'), args: [] })
   const flags = { json, host, port, logLevel, adminToken, ...rest } as ServerFlags
+  const { host: given, drainDelayMs } = resolveServerOptions(
+    { ...givenLimits(flags, { drainDelayMs: serverTable.drainDelayMs }), ...(host === undefined ? {} : { host }) },
+    process.env,
+  )
+  let left = edges
+  let hasServed = false
   const children = Array.from(
     { length: edges },
     (_, index) =>
@@ -91,16 +106,21 @@ async function openEdges(
         log,
         order: () => ({ places: node.places, flags, edges }),
         cannotStart: () => {},
-        failed: () => {},
+        failed: (error) => {
+          // Of a first start the caller hears.
+          if (hasServed) log.error({}, `The edge ${index + 1} cannot be started again, and is given up: ${error.message}`)
+          left -= 1
+          if (left === 0) failed(error)
+        },
       }),
   )
   const close = async (): Promise<void> => {
-    await Promise.all(children.map((child) => child.stop(2 * node.limits.stopTimeoutMs)))
+    await Promise.all(children.map((child) => child.stop(drainDelayMs + 2 * node.limits.stopTimeoutMs)))
     await node.stop()
   }
   try {
     const [{ url = '', operationsUrl } = {}] = await Promise.all(children.map(({ ready }) => ready))
-    const given = resolveServerOptions(host === undefined ? {} : { host }, process.env).host
+    hasServed = true
     const told = given === '0.0.0.0' || given === '::' ? url.replace(/\/\/.*:/, '//0.0.0.0:') : url
     if (operationsUrl === undefined) node.listens(told)
     else node.listens(told, operationsUrl, true)

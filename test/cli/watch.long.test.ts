@@ -200,7 +200,7 @@ test.each(['SIGINT', 'SIGTERM'])('a %s that npm hands on, too, is no second sign
       const { first, second } = endOfLife()
       process.emit('${signal}')
       process.emit('${signal}')
-      console.log(await Promise.race([second, first]))`,
+      console.log(second.aborted ? 'second' : first.reason)`,
   })
   expect((await headrace(['run', 'probe.ts'], { cwd, environment: { npm_lifecycle_event: 'dev' } })).stdout).toBe(`${signal}\n`)
 })

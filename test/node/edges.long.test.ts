@@ -1,8 +1,11 @@
 /** Several edges on one port, and the end of a node under load. */
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
+import { createServer } from 'node:net'
 import { fileURLToPath } from 'node:url'
-import { afterAll, describe, expect, test } from 'vitest'
+import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
 import { post, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { freePort } from '../../src/testing/servers/index.ts'
 import { nextPart, partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -35,6 +38,30 @@ describe('--edges 2', () => {
     expect(await nextPart(pid, 'edge', other)).not.toBe(killed)
     expect(await node.stop()).toMatchObject({ code: 0 })
   })
+
+  test('gives its edges the whole delay before they drain', async () => {
+    const node = await startNode(app, `${folder.path}/delay`, ['--edges', '2', '--drain-delay-ms', '2000', '--stop-timeout-ms', '100'])
+    const toldAt = performance.now()
+    await node.stop()
+    expect(performance.now() - toldAt).toBeGreaterThan(1_900)
+  })
+
+  // Each edge is tried for about 20 seconds.
+  const isWanted = process.env['HEADRACE_CASES'] === 'all'
+  test.runIf(isWanted)(
+    `ends with 1 when no edge can be started anew${isWanted ? '' : ' (skipped: only with HEADRACE_CASES=all)'}`,
+    { timeout: 180_000 },
+    async () => {
+      const port = await freePort()
+      const node = await startNode(app, `${folder.path}/lost`, ['--edges', '2', '--port', String(port)])
+      onTestFinished(() => void node.child.kill('SIGKILL'))
+      for (const edge of partsOf(node.child.pid as number, 'edge')) process.kill(edge, 'SIGKILL')
+      const other = createServer()
+      onTestFinished(() => void other.close())
+      await expect.poll(() => once(other.listen(port, '127.0.0.1'), 'listening'), { interval: 1 }).toEqual([])
+      expect(await node.ended).toMatchObject({ code: 1, stdout: expect.stringContaining('is given up') })
+    },
+  )
 })
 
 test('no process of a node is left when it is killed, not even one whose handler never ends', async () => {

@@ -2,6 +2,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { Algorithm } from '../../balance/contract.ts'
 import type { BalanceOptions } from '../../balance/start.ts'
+import { aborted, late, unless, within } from '../../std/within.ts'
 import { act } from '../action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { address, wholeNumber } from '../flags.ts'
@@ -21,6 +22,9 @@ interface Flags {
   readonly config?: string
   readonly print?: boolean
 }
+
+/** Longest wait for a start that a signal has met, in milliseconds. The program ends with this process in any case. */
+const startEndMsMax = 3_000
 
 const help = `
 Name one node or more: any of them tells the others, and later nodes are found by
@@ -79,15 +83,26 @@ async function balance(terminal: Terminal, flags: Flags): Promise<number> {
   }
   const { endOfLife } = await import('../end-of-life.ts')
   const end = endOfLife()
-  const running = await startBalancer({ ...options, place })
+  const starting = startBalancer({ ...options, place })
+  const running = await unless(starting, end.first)
+  if (running === aborted) {
+    const closed = starting.then(
+      (started) => started.close(),
+      () => undefined,
+    )
+    const ended = await unless(within(closed, startEndMsMax), end.second)
+    const graceful = ended !== late && ended !== aborted
+    terminal.document({ event: 'stopped', graceful })
+    return graceful ? exitCodes.ok : exitCodes.interrupted
+  }
   terminal.document({ event: 'ready', url: running.url, pid: process.pid })
   terminal.print(
     running.url === null ? `${flags.with} follows the nodes.` : `${flags.with} takes requests at ${terminal.style('cyan', running.url)}`,
   )
   terminal.print(terminal.style('dim', 'Ctrl-C stops it.'))
-  const reason = await Promise.race([end.first, running.failure])
+  const reason = await unless(running.failure, end.first, () => String(end.first.reason))
   if (typeof reason !== 'string') noteTrouble(terminal, 'error', reason.message)
-  const stopped = await Promise.race([running.close().then(() => true), end.second.then(() => false)])
+  const stopped = (await unless(running.close(), end.second)) !== aborted
   terminal.document({ event: 'stopped', graceful: stopped })
   return typeof reason !== 'string' ? exitCodes.failed : stopped ? exitCodes.ok : exitCodes.interrupted
 }

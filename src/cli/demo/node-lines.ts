@@ -1,5 +1,6 @@
 /** A live line for each of several nodes: how many requests it answers, and its part. */
 import type { NodeStatus } from '../../link/contract.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { samplesIn } from '../metrics-text.ts'
 import { rateMeter } from '../progress.ts'
 import { askNode } from '../remote.ts'
@@ -18,16 +19,12 @@ export function showNodes(terminal: Terminal, nodes: SaleNodes): NodeLines {
   if (!terminal.live || nodes.all.length === 1) return { read: () => [], stop: () => {} }
   let known: readonly NodeStatus[] = []
   const answered = new Map<string, number>()
-  let looking = false
-  const timer = setInterval(() => {
-    if (looking) return
-    looking = true
-    const requests = nodes.all.map(async ({ name, url }) => void answered.set(name, await requestsOf(url)))
-    void Promise.all([nodes.look(), ...requests]).then(([seen]) => {
-      known = seen
-      looking = false
-    })
-  }, lookMs)
+  const life = new Lifetime()
+  life.every(lookMs, 'busy', async () => {
+    const requests = nodes.all.map(async ({ name, url }) => answered.set(name, await requestsOf(url)))
+    const [seen] = await Promise.all([nodes.look(), Promise.all(requests)])
+    known = seen
+  })
   const rates = new Map(nodes.all.map(({ name }) => [name, rateMeter()]))
   return {
     read: () =>
@@ -39,7 +36,7 @@ export function showNodes(terminal: Terminal, nodes: SaleNodes): NodeLines {
         ]),
         ['left', 'right'],
       ),
-    stop: () => clearInterval(timer),
+    stop: () => life.end(),
   }
 }
 

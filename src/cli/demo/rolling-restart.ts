@@ -5,6 +5,7 @@
  * that heeds /readyz. Then no request may fail.
  */
 import { pause } from '../../std/backoff.ts'
+import { unless } from '../../std/within.ts'
 import type { Answer } from '../load/answer.ts'
 import type { NodeProcess } from './node-process.ts'
 import type { SaleNodes } from './sale-nodes.ts'
@@ -78,11 +79,12 @@ export class RollingRestart {
       for (const node of nodes.all) {
         if (signal.aborted) return
         await nodes.drain(node)
-        await leaveOut(node, true)
+        // A balancer that has ended never hears of it.
+        await unless(leaveOut(node, true), signal)
         await pause(arrivedMs)
         await node.stop()
         await node.start()
-        await leaveOut(node, false)
+        await unless(leaveOut(node, false), signal)
         this.restarted += 1
       }
     } finally {

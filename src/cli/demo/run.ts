@@ -9,6 +9,7 @@ import { count, counted, duration, type Terminal } from '../terminal.ts'
 import { type FlashSaleOptions, type FlashSaleResult, type FlashSaleSteps, runFlashSale } from './flash-sale.ts'
 import { type NodeLines, showNodes } from './node-lines.ts'
 import { printInvitation, printVerdict, processesOf, summaryOf } from './report.ts'
+import { unless } from '../../std/within.ts'
 import { makeTemporaryFolder } from '../../std/private-files.ts'
 
 export interface FlashSaleFlags {
@@ -77,10 +78,7 @@ export async function flashSale(terminal: Terminal, options: FlashSaleFlags): Pr
 
 async function stayUp(terminal: Terminal, result: FlashSaleResult, signal: AbortSignal): Promise<void> {
   printInvitation(terminal, result)
-  await new Promise<void>((resolve) => {
-    if (signal.aborted) resolve()
-    else signal.addEventListener('abort', () => resolve(), { once: true })
-  })
+  await unless(new Promise(() => {}), signal)
 }
 
 function dataFolder(given: string | undefined): { readonly path: string; readonly temporary: boolean } {

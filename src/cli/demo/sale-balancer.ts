@@ -1,5 +1,6 @@
 /** HAProxy or nginx in front of the nodes of the sale. */
 import { startBalancer } from '../../balance/start.ts'
+import { detach } from '../../std/detach.ts'
 import type { CliError } from '../exit.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
@@ -27,7 +28,7 @@ export async function openBalancer(
       for (const look of waiting) look()
     },
   })
-  void balance.failure.then(onCrash)
+  detach(balance.failure.then(onCrash))
   return {
     url: balance.url as string,
     heard: (name, state) =>

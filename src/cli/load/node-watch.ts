@@ -2,6 +2,7 @@
  * Watches a node during a run through its /metrics: once before, now and then
  * while it goes on, once after. A node that does not answer there is not watched.
  */
+import { Lifetime } from '../../std/lifetime.ts'
 import { type MetricSample, samplesIn } from '../metrics-text.ts'
 import type { Transport } from './transport.ts'
 
@@ -62,9 +63,7 @@ export class NodeWatch {
   readonly #first: NodeSample
   #between: NodeSample[] = []
   #pauseMs = everyMs
-  #timer: NodeJS.Timeout | undefined
-  #scrape: Promise<void> = Promise.resolve()
-  #over = false
+  readonly #life = new Lifetime()
 
   private constructor(transport: Transport, first: NodeSample) {
     this.#transport = transport
@@ -81,22 +80,18 @@ export class NodeWatch {
   /** Null when the node stopped telling. */
   async end(): Promise<Observation | null> {
     this.stop()
-    await this.#scrape
+    await this.#life.settled()
     const last = await scrape(this.#transport)
     return last === null ? null : { first: this.#first, last, between: this.#between }
   }
 
   /** Looks no more. */
   stop(): void {
-    this.#over = true
-    clearTimeout(this.#timer)
+    this.#life.end()
   }
 
   #next(): void {
-    if (this.#over) return
-    this.#timer = setTimeout(() => {
-      this.#scrape = this.#look().finally(() => this.#next())
-    }, this.#pauseMs)
+    this.#life.after(this.#pauseMs, 'busy', () => this.#look().finally(() => this.#next()))
   }
 
   async #look(): Promise<void> {

@@ -13,7 +13,7 @@ import { existing } from '../../node/app-file.ts'
 import { mainFile } from '../../node/package.ts'
 import { pause } from '../../std/backoff.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import { late, within } from '../../std/within.ts'
+import { late, unless, within } from '../../std/within.ts'
 import { endOfLife } from '../end-of-life.ts'
 import { exitCodes } from '../exit.ts'
 import type { Terminal } from '../terminal.ts'
@@ -31,11 +31,9 @@ const stopMsMax = 5_000
 export async function watch(terminal: Terminal, file: string): Promise<number> {
   const sources = new Sources(existing(file))
   const end = endOfLife()
-  const over = new AbortController()
-  void end.first.then(() => over.abort())
-  for (let again = false; !over.signal.aborted; ) {
+  for (let again = false; !end.first.aborted; ) {
     const program = new Program(terminal, again)
-    const changed = await nextChange(sources, over.signal)
+    const changed = await nextChange(sources, end.first)
     again = program.runs
     if (changed !== null) {
       terminal.document({ event: 'changed', file: changed })
@@ -87,12 +85,12 @@ class Program {
   }
 
   /** Resolves when it has ended. */
-  async stop(why: 'restart' | 'watcher ends', atOnce: Promise<void>): Promise<void> {
+  async stop(why: 'restart' | 'watcher ends', atOnce: AbortSignal): Promise<void> {
     this.#stopping = true
     // The signal that ends the watcher may have reached the program, too: only the program can know.
     if (why === 'restart') this.#process.kill('SIGTERM')
     else this.#pipe()?.destroy()
-    if ((await within(Promise.race([this.#ended, atOnce]), stopMsMax)) === late)
+    if ((await within(unless(this.#ended, atOnce), stopMsMax)) === late)
       this.#terminal.note(this.#terminal.style('dim', `It has not stopped within ${stopMsMax / 1000} s, and is killed.`))
     this.#process.kill('SIGKILL')
     await this.#ended

@@ -1,0 +1,14 @@
+import { expect, test } from 'vitest'
+import { RollingRestart } from './rolling-restart.ts'
+import type { SaleNodes } from './sale-nodes.ts'
+
+test('a rolling restart ends with its signal, also when the balancer never hears of the node', async () => {
+  const stop = new AbortController()
+  const node = { stop: async () => {}, start: async () => 0 }
+  const nodes = { all: [node, node], drain: async () => {} } as unknown as SaleNodes
+  const leaveOut = (): Promise<void> => new Promise(() => stop.abort())
+  const restart = new RollingRestart({ nodes, leaveOut, at: 0, calm: async () => {}, signal: stop.signal })
+  restart.answered(1)
+  await restart.settled()
+  expect(restart.restarted).toBe(1)
+})

@@ -1,0 +1,105 @@
+/** What stays when a balancer does not start, or when it or `headrace balance` is ended at a bad moment: nothing. */
+import { once } from 'node:events'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { type AddressInfo, connect } from 'node:net'
+import { join } from 'node:path'
+import { describe, expect, it, vi } from 'vitest'
+import { startHaproxy } from '../../src/balance/haproxy/engine.ts'
+import { Nodes } from '../../src/balance/nodes.ts'
+import { configurationOf, startBalancer } from '../../src/balance/start.ts'
+import { pause } from '../../src/std/backoff.ts'
+import { freePort, serverMissing, startBalancerProgram } from '../../src/testing/servers/index.ts'
+import { spawnHeadrace } from '../cli/headrace.ts'
+import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { Answerers } from './answering.ts'
+import { balanced, urls } from './in-front.ts'
+
+const host = '127.0.0.1'
+
+function listens(port: number): Promise<boolean> {
+  const socket = connect(port, host)
+  return once(socket, 'connect')
+    .then(
+      () => true,
+      () => false,
+    )
+    .finally(() => socket.destroy())
+}
+
+describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('haproxy') ?? []].flat().join('; '), () => {
+  it('has ended when it does not take its nodes', async () => {
+    const port = await freePort()
+    const node = await freePort()
+    const targets = Array.from({ length: 200 }, () => ({ host, port: node, open: true, weight: 1 }))
+    await expect(startHaproxy({ name: 'headrace', algorithm: 'round-robin' }, { host, port }, targets)).rejects.toThrow()
+    expect(await listens(port)).toBe(false)
+  })
+
+  it('has ended when who hears of the first nodes throws', async () => {
+    const port = await freePort()
+    const onNodes = (): never => {
+      throw new Error('no')
+    }
+    await expect(
+      startBalancer({ program: 'haproxy', nodes: urls(await Answerers.start(1)), place: { host, port }, onNodes }),
+    ).rejects.toThrow('no')
+    expect(await listens(port)).toBe(false)
+  })
+})
+
+describe.skipIf(serverMissing('nginx') !== null)(['nginx', serverMissing('nginx') ?? []].flat().join('; '), () => {
+  it('leaves no worker on its port when its master is killed', async () => {
+    const folder = temporaryFolder()
+    vi.stubEnv('TMPDIR', folder)
+    afterTest(() => vi.unstubAllEnvs())
+    const { url, failure } = await balanced({ program: 'nginx', nodes: urls(await Answerers.start(1)) })
+    await (await fetch(url)).text()
+    process.kill(Number(readFileSync(join(folder, readdirSync(folder)[0] ?? '', 'nginx.pid'), 'utf8')), 'SIGKILL')
+    await failure
+    await expect.poll(() => listens(Number(new URL(url).port))).toBe(false)
+  })
+
+  it('keeps connections again when headrace balance is killed during a reload', async () => {
+    const nodes = await Answerers.start(1)
+    const include = join(temporaryFolder(), 'nodes.conf')
+    writeFileSync(include, `upstream headrace { server ${nodes.all[0]?.address}; }\n`)
+    const text = await configurationOf({ program: 'nginx', nodes: [], running: { include } }, { host, port: 54_321 })
+    const server = await startBalancerProgram('nginx', (_directory, port) => text.replace('54321', String(port)))
+    afterTest(() => server.stop())
+    const config = join(server.directory, 'balancer.conf')
+    const { child } = spawnHeadrace(['balance', '--with', 'nginx', '--node', ...urls(nodes), '--include', include, '--config', config])
+    afterTest(() => child.kill('SIGKILL'))
+    await expect.poll(() => existsSync(`${include}.loading`)).toBe(true)
+    child.kill('SIGKILL')
+    await expect.poll(() => existsSync(`${include}.loading`)).toBe(false)
+  })
+})
+
+it('a signal ends headrace balance while its program does not come up', async () => {
+  const folder = temporaryFolder()
+  const started = join(folder, 'started')
+  writeFileSync(join(folder, 'haproxy'), `#!/bin/sh\n[ "$1" = -c ] && exit\n: >'${started}'\nexec sleep 600\n`, { mode: 0o755 })
+  const { child, ended } = spawnHeadrace(['balance', '--node', ...urls(await Answerers.start(1))], {
+    environment: { PATH: `${folder}:${process.env['PATH']}`, TMPDIR: folder },
+  })
+  await expect.poll(() => existsSync(started)).toBe(true)
+  child.kill('SIGTERM')
+  expect(await ended).toMatchObject({ code: 130 })
+})
+
+it('a node that answers after another one is not taken for the source of the list', async () => {
+  const nodes = await Answerers.start(1)
+  const slow = createServer().listen(0, host)
+  await once(slow, 'listening')
+  afterTest(() => slow.close().closeAllConnections())
+  const asked = once(slow, 'request')
+  const list = new Nodes([...urls(nodes), `http://${host}:${(slow.address() as AddressInfo).port}`], undefined)
+  const first = await list.list()
+  const [, response] = await asked
+  response.end('{"nodes":[]}')
+  slow.on('request', (_request, again) => again.end('{"nodes":[]}'))
+  // Nothing tells that the late answer has arrived.
+  await pause(100)
+  expect(await list.list()).toEqual(first)
+})
