@@ -51,6 +51,14 @@ describe('a test app', () => {
     })
   })
 
+  test('opens no database after its stop', async () => {
+    const test = await createTestApp(app)
+    const before = test.database(notes)
+    await test.stop()
+    expect(() => test.database(notes)).toThrow(expect.objectContaining({ code: 'stopping' }))
+    await expect(before.sql`select * from note`).rejects.toMatchObject({ code: 'stopping' })
+  })
+
   test('is one of many from the same definition: each begins with nothing, and leaves nothing', async ({ onTestFinished }) => {
     const folder = temporaryFolder()
     vi.stubEnv('TMPDIR', folder)

@@ -17,6 +17,7 @@ import { whenFree } from '../home/sqlite/file.ts'
 import { HeadraceApp } from '../node/app.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { makeTemporaryFolder } from '../std/private-files.ts'
 
 /** An event that a command has emitted. */
@@ -39,7 +40,7 @@ export interface TestApp extends App {
   readonly outcomes: readonly Outcome[]
   /** What the committed commands have emitted, in the order of their commits. */
   readonly events: readonly TestEvent[]
-  /** A database of the app, to look at its rows and to fill it. Each call is a transaction of its own. */
+  /** A database of the app, to look at its rows and to fill it. Each call is a transaction of its own. Throws 'stopping' after `stop()`. */
   database(handle: DatabaseHandle): Database
   /** Stops the app, and forgets everything. */
   stop(): Promise<void>
@@ -70,6 +71,7 @@ class AppInTest extends HeadraceApp implements TestApp {
   readonly outcomes: Outcome[]
   readonly events: TestEvent[]
   readonly #folder: string
+  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The app of this test is stopped, and its databases are gone.'))
   readonly #databases = new Map<string, { readonly database: Database; close(): void }>()
 
   constructor(definition: Definition, folder: string, options: TestAppOptions) {
@@ -86,22 +88,30 @@ class AppInTest extends HeadraceApp implements TestApp {
   }
 
   database({ name }: DatabaseHandle): Database {
+    this.#life.check()
     const known = this.#databases.get(name)
     if (known !== undefined) return known.database
     if (!this.definition.databases.some((each) => each.name === name))
       throw new HeadraceError('app-invalid', `The app '${this.name}' has no database '${name}'.`)
     const file = openDatabase(name, join(this.#folder, `${name}.sqlite`), { synchronous: 'normal', busyTimeoutMs: 0 })
     const verbs = new Verbs(name, file)
-    const database = writeHandle((verb) => whenFree(name, () => verbs.run(verb)))
+    const database = writeHandle((verb) =>
+      whenFree(name, () => {
+        this.#life.check()
+        return verbs.run(verb)
+      }),
+    )
     this.#databases.set(name, { database, close: () => file.close() })
     return database
   }
 
-  override async stop(): Promise<void> {
-    await super.stop()
-    for (const { close } of this.#databases.values()) close()
-    this.#databases.clear()
-    rmSync(this.#folder, { recursive: true, force: true })
+  override stop(): Promise<void> {
+    return this.#life.close(() =>
+      super.stop().finally(() => {
+        for (const { close } of this.#databases.values()) close()
+        rmSync(this.#folder, { recursive: true, force: true })
+      }),
+    )
   }
 }
 
