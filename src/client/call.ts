@@ -19,7 +19,8 @@ const pollMs = 1_000
 /** `body` is the input as JSON. Throws ClientError. */
 export async function sendCommand(requests: Requests, call: Call, id: string, body: string | null): Promise<Outcome> {
   const { name, headers, timeoutMs, signal } = call
-  const read = (reply: Reply): ReturnType<typeof outcomeIn> => outcomeIn(reply, id)
+  const storedId = unquoted(id)
+  const read = (reply: Reply): ReturnType<typeof outcomeIn> => outcomeIn(reply, storedId)
   const endAt = performance.now() + timeoutMs
   let ended = await requests.send(
     {
@@ -36,7 +37,7 @@ export async function sendCommand(requests: Requests, call: Call, id: string, bo
   const kept = ended.answer === 'pending'
   while (ended.answer === 'pending') {
     await pause(Math.min(ended.reply.retryAfterMs ?? pollMs, endAt - performance.now()), signal)
-    const request = { method: 'GET', path: `/outcomes/${name}/${encodeURIComponent(id)}`, headers, body: null, read } as const
+    const request = { method: 'GET', path: `/outcomes/${name}/${encodeURIComponent(storedId)}`, headers, body: null, read } as const
     const left = endAt - performance.now()
     if (left <= 0 || signal?.aborted === true) break
     ended = await requests.send(request, { timeoutMs: left, signal })
@@ -59,6 +60,11 @@ export async function sendQuery(requests: Requests, call: Call, parameters: stri
   )
   if (typeof ended.answer === 'object') return ended.answer.value
   throw errorOf(call, ended)
+}
+
+/** A node reads an id in quotation marks, such as an ETag, as the text between them. */
+function unquoted(id: string): string {
+  return /^"((?:[^"\\]|\\.)*)"/.exec(id)?.[1]?.replace(/\\(.)/g, '$1') ?? id
 }
 
 /** 'refused' stands for a final no; why is in the reply. */

@@ -40,6 +40,11 @@ describe('a command', () => {
     expect(await client.query.stock.left({ sku: 'a' })).toBe(6)
   })
 
+  test('is answered under an id in quotation marks, which the node drops', async () => {
+    const { client } = await open()
+    expect(await client.echo.any(1, { id: JSON.stringify('a"b') })).toMatchObject({ id: 'a"b', status: 'committed' })
+  })
+
   test('that the node keeps is followed until its outcome is there', async () => {
     const { shop, client } = await open({ timeoutMs: 4_000 })
     const unblock = await blockEcho(shop)

@@ -73,7 +73,8 @@ function sceneOf(open: (app: App) => Promise<Door>, call: (url: string) => Promi
           if (ending.status === 'rejected' || !/"status":"(?:committed|pending)"/.test(String(ending.value))) return
           const next = shop({ dataDir })
           await next.start()
-          const { state } = await next.link.outcome({ command: 'echo.any', tenant: 'default', id: 'a' }).finally(() => next.stop())
+          const { state } = await next.link.outcome({ command: 'echo.any', tenant: 'default', id: 'a' })
+          await next.stop()
           expect(state).not.toBe('unknown')
         },
       }
