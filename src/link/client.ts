@@ -10,10 +10,10 @@
  * Callers only wait a little longer. When no owner comes within `awayMsMax`,
  * they hear 'outcome-unknown', and new ones 'not-ready', until one comes.
  */
-import { randomInt } from 'node:crypto'
 import type { Socket } from 'node:net'
 import type { Limits } from '../app/options.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
+import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Numbered } from '../std/numbered.ts'
 import type {
@@ -30,10 +30,10 @@ import type {
   Settled,
   Taken,
 } from './contract.ts'
-import { broken, type Frame, FrameReader, FrameWriter } from './frames.ts'
-import { errorOf, linkVersion, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
+import { broken, type Frame, FrameWriter } from './frames.ts'
+import { Line } from './line.ts'
+import { errorOf, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
 import { endedBefore, type Sent, SentCommand, SentRequest } from './sent.ts'
-import { endWhenSilent } from './silence.ts'
 import { traced } from './traced.ts'
 
 export interface LinkClientOptions {
@@ -51,8 +51,6 @@ export interface LinkClientOptions {
   readonly gone?: () => void
 }
 
-/** Pause between two tries to reach an owner, in milliseconds. */
-const reconnectMs = 10
 /** What was sent may not have been read when a sign of life takes longer, in milliseconds. */
 const unreadMsMax = 200
 /** Requests that run code of the app, and the processes that may end while they have one: it may be what ends them. */
@@ -66,20 +64,18 @@ export class LinkClient implements Link {
   /** What this process adds to the metrics of the node, as a JSON list. */
   figures: () => Promise<string> = async () => '[]'
   readonly #options: LinkClientOptions
-  /** Stays the same when this edge connects again. */
-  readonly #id = randomInt(2 ** 32)
+  readonly #line: Line
   /** By number, in the order in which they were given. */
   readonly #waiting = new Numbered<Sent>()
   #frames = new FrameWriter()
   #units = 0
   #number = 0
-  #socket: Socket | null = null
   #state: LinkState = 'starting'
   #closed: HeadraceError | null = null
   #lostBy: HeadraceError | null = null
-  #reconnecting: NodeJS.Timeout | undefined
   #losing: NodeJS.Timeout | undefined
   #flushing = false
+  #toldFigures = '[]'
   /** The first question for a sign of life that has no answer, and when it was asked. The owner reads in order. */
   #question: { readonly number: number; readonly at: number } | null = null
   #described: Deferred<AppDescription> = deferred()
@@ -106,8 +102,16 @@ export class LinkClient implements Link {
     }
     // Whoever asks hears it; nobody has to.
     this.#described.promise.catch(() => undefined)
+    this.#line = new Line({
+      connect: options.connect,
+      hear: (frame, socket) => this.#hear(frame, socket),
+      askForLife: () => this.#askForLife(),
+      ended: () => {
+        if (this.#state === 'owned') this.#away()
+      },
+    })
     if (options.expected === true) this.#away()
-    this.#connect()
+    this.#line.open()
   }
 
   describe(): Promise<AppDescription> {
@@ -155,9 +159,8 @@ export class LinkClient implements Link {
     if (this.#state === 'closed') return
     this.#state = 'closed'
     this.#closed = reason
-    clearTimeout(this.#reconnecting)
     clearTimeout(this.#losing)
-    this.#socket?.destroy()
+    this.#line.close()
     this.#described.reject(reason)
     this.#failAll(reason.code === 'owner-changed' ? reason : new HeadraceError('outcome-unknown'), reason)
   }
@@ -173,7 +176,7 @@ export class LinkClient implements Link {
 
   /** Looks for another owner. What this one has not answered is sent there. */
   leave(): void {
-    this.#socket?.destroy()
+    this.#line.leave()
   }
 
   /** Gives commands back to their callers by 'owner-changed', instead of sending them to the next owner. */
@@ -268,36 +271,8 @@ export class LinkClient implements Link {
     this.#flushing = true
     setImmediate(() => {
       this.#flushing = false
-      if (this.#state === 'owned' && !this.#frames.empty) this.#socket?.write(this.#frames.take())
+      if (this.#state === 'owned' && !this.#frames.empty) this.#line.write(this.#frames.take())
     })
-  }
-
-  #connect(): void {
-    const socket = this.#options.connect()
-    if (socket === null) {
-      this.#gone()
-      return
-    }
-    const reader = new FrameReader()
-    this.#socket = socket
-    socket.on('data', (chunk: Buffer) => {
-      try {
-        for (const frame of reader.read(chunk)) while (!frame.ended) this.#hear(frame, socket)
-      } catch {
-        // Whatever this is, it is no owner that can be understood.
-        socket.destroy()
-      }
-    })
-    socket.on('connect', () => {
-      const hello = new FrameWriter()
-      hello.begin(toOwner.hello)
-      hello.number(linkVersion)
-      hello.number(this.#id)
-      socket.write(hello.take())
-    })
-    socket.on('error', () => {})
-    socket.on('close', () => this.#gone())
-    endWhenSilent(socket, () => this.#askForLife())
   }
 
   #askForLife(at = performance.now()): boolean {
@@ -312,12 +287,6 @@ export class LinkClient implements Link {
     this.#frames.text('[]')
     this.#schedule()
     return true
-  }
-
-  #gone(): void {
-    if (this.#state === 'closed') return
-    if (this.#state === 'owned') this.#away()
-    this.#reconnecting = setTimeout(() => this.#connect(), reconnectMs)
   }
 
   #away(): void {
@@ -371,7 +340,7 @@ export class LinkClient implements Link {
       const waiting = this.#remove(frame.number())
       if (waiting instanceof SentCommand) waiting.caller.kept()
     } else if (kind === toEdge.welcome) this.#welcome(JSON.parse(frame.text()) as AppDescription)
-    else if (kind === toEdge.tellFigures) void this.#tellFigures(socket)
+    else if (kind === toEdge.tellFigures) detach(this.#tellFigures(socket))
     else throw broken(`a message of kind ${kind}`)
   }
 
@@ -382,6 +351,7 @@ export class LinkClient implements Link {
     this.#described = deferred()
     this.#described.resolve(description)
     this.#state = 'owned'
+    this.#line.greeted()
     clearTimeout(this.#losing)
     for (const waiting of this.#waiting) waiting.write(this.#frames)
     this.#question = null
@@ -390,10 +360,14 @@ export class LinkClient implements Link {
   }
 
   async #tellFigures(socket: Socket): Promise<void> {
+    try {
+      this.#toldFigures = await this.figures()
+    } catch {
+      // The owner asks no more until it has an answer, so it gets the last one again.
+    }
     const frames = new FrameWriter()
-    const text = await this.figures()
     frames.begin(toOwner.figures)
-    frames.text(text)
+    frames.text(this.#toldFigures)
     if (socket.writable) socket.write(frames.take())
   }
 }

@@ -3,13 +3,13 @@ import type { Socket } from 'node:net'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Numbered } from '../std/numbered.ts'
+import { errorMessage, isInstance } from '../std/thrown.ts'
 import { within } from '../std/within.ts'
 import type { Caller, CommandMessage, Link, Operations, Settled, Taken } from './contract.ts'
-import { broken, type Frame, FrameReader, FrameWriter } from './frames.ts'
+import { broken, type Frame, FrameReader, FrameWriter, textBytesMax } from './frames.ts'
+import { Outlet } from './outlet.ts'
 import { answeredAsText, commandFlags, errorText, linkVersion, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
 
-/** Bytes of answers that one edge has not read; past it the edge loses its connection. */
-const unreadBytesMax = 64 * 1024 * 1024
 /** Longest wait for the newest figures of another edge, in milliseconds. */
 const figuresMsMax = 500
 /** An edge that sends hears something in return after so long, in milliseconds. */
@@ -68,6 +68,7 @@ interface Heard {
 
 export class Connection {
   readonly #socket: Socket
+  readonly #outlet: Outlet
   readonly #parts: ConnectionParts
   readonly #reader = new FrameReader()
   readonly #frames = new FrameWriter()
@@ -84,6 +85,7 @@ export class Connection {
 
   constructor(socket: Socket, parts: ConnectionParts, allFigures: () => Promise<string>) {
     this.#socket = socket
+    this.#outlet = new Outlet(socket)
     this.#parts = parts
     this.#allFigures = allFigures
     socket.on('error', () => {})
@@ -238,11 +240,8 @@ export class Connection {
   flush(): void {
     this.#flushing = false
     if (this.#frames.empty) return
-    const bytes = this.#frames.take()
     this.#toldAt = performance.now()
-    if (!this.#socket.writable) return
-    this.#socket.write(bytes)
-    if (this.#socket.writableLength > unreadBytesMax) this.#socket.destroy()
+    this.#outlet.write(this.#frames.take())
   }
 
   /** Takes nothing more, and refuses nothing: what has no answer is left to the next owner. */
@@ -252,7 +251,7 @@ export class Connection {
 
   end(): void {
     this.flush()
-    this.#socket.end()
+    this.#outlet.end()
   }
 
   /** Tells nothing more: the next owner is asked again. */
@@ -333,15 +332,29 @@ class RemoteRequest implements Heard {
     const gone = new AbortController()
     this.#connection.opened(this.number, gone)
     this.#connection.call(this.method, this.#given, gone.signal).then(
-      (answer) => {
-        const text = answeredAsText.has(this.method) ? String(answer) : (JSON.stringify(answer) ?? '')
-        this.#connection.answered(this.number, toEdge.answered, text)
-      },
+      (answer) => this.#answer(answer),
       (error: unknown) => this.refused(error as HeadraceError),
     )
+  }
+
+  /** An answer that the edge would take for garbage is refused, or the edge would ask for it again. */
+  #answer(answer: unknown): void {
+    let text: string
+    try {
+      text = answeredAsText.has(this.method) ? String(answer) : (JSON.stringify(answer) ?? '')
+    } catch (error) {
+      this.refused(isInstance(error, RangeError) ? tooLarge() : new HeadraceError('internal', errorMessage(error)))
+      return
+    }
+    // A UTF-16 unit takes three bytes at most.
+    if (text.length * 3 > textBytesMax && Buffer.byteLength(text) > textBytesMax) this.refused(tooLarge())
+    else this.#connection.answered(this.number, toEdge.answered, text)
   }
 
   refused(error: HeadraceError): void {
     this.#connection.answered(this.number, toEdge.refused, errorText(error))
   }
 }
+
+const tooLarge = (): HeadraceError =>
+  new HeadraceError('message-too-large', `The answer has more than ${textBytesMax} bytes. Ask for less at a time.`)

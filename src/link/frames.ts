@@ -17,6 +17,8 @@ import { HeadraceError } from '../std/errors.ts'
 const headBytes = 8
 /** Bytes of one frame; a longer one is taken for garbage. */
 const frameBytesMax = 256 * 1024 * 1024
+/** Bytes of one text, so that its frame has room for the messages before it. */
+export const textBytesMax = frameBytesMax - 1024 * 1024
 /** UTF-16 units after which a frame ends and the next begins. */
 const frameUnits = 64 * 1024
 

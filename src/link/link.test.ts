@@ -556,3 +556,37 @@ test('the figures of a node are those of the owner and of all edges but the one 
   busy = true
   expect(await names()).toEqual(all)
 })
+
+test('an edge that cannot tell its figures ends no process, and is asked again', async () => {
+  const path = temporaryPath()
+  await serve(testOwner().link, path)
+  const [asking, asked] = [client(path), client(path)]
+  await Promise.all([asking.describe(), asked.describe()])
+  asked.figures = () => Promise.reject(new Error('no figures'))
+  expect(await asking.operations.metrics()).toBe('[{"name":"owner"}]')
+  asked.figures = async () => '[{"name":"edge"}]'
+  await expect.poll(() => asking.operations.metrics()).toContain('edge')
+})
+
+test('an answer that cannot be written is refused', async () => {
+  const owner = testOwner()
+  owner.link.operations.nodes = async () => [{ lag: 1n } as never]
+  await expect((await bySocket(owner.link)).operations.nodes()).rejects.toMatchObject({ code: 'internal' })
+})
+
+test('an edge that is taken and never greeted, as by another version, tries ever more seldom', async () => {
+  const path = temporaryPath()
+  const other = createServer((socket) => socket.on('data', () => socket.destroy())).listen(path)
+  cleanups.push(() => other.close())
+  await once(other, 'listening')
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  cleanups.push(() => vi.useRealTimers())
+  const sockets: Socket[] = []
+  client(path, { connect: () => sockets[sockets.push(connect(path)) - 1] as Socket })
+  for (let ms = 0, seen = 0; ms < 5_000; ms += 10) {
+    if (sockets.length > seen) await once(sockets[seen++] as Socket, 'close')
+    vi.advanceTimersByTime(10)
+  }
+  expect(sockets.length).toBeGreaterThan(20)
+  expect(sockets.length).toBeLessThan(60)
+})

@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { connect } from 'node:net'
+import { connect, createServer } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Link } from './contract.ts'
 import { FrameWriter } from './frames.ts'
@@ -47,4 +47,12 @@ it('a link that ends waits for no edge that stands still', { timeout: 10_000 }, 
   // What has come is read before the time counts.
   await vi.advanceTimersByTimeAsync(1_100)
   await closing
+})
+
+it('a link outlives connections that cannot be accepted', async () => {
+  const link = { describe: async () => ({ name: 'test' }) } as unknown as Link
+  const listening = createServer()
+  const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 }, make: () => listening })
+  onTestFinished(() => server.close())
+  for (const _time of [1, 2]) expect(() => listening.emit('error', new Error('accept ENFILE'))).not.toThrow()
 })

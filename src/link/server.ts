@@ -2,7 +2,7 @@
  * The owner's end of the link: hands what edges send to the owner, and its
  * answers back to the edge that asked.
  *
- * An edge that sends garbage, or does not read its answers, loses its
+ * An edge that sends garbage, or reads none of its answers (`outlet.ts`), loses its
  * connection, and nothing else: it connects again, and asks again.
  *
  * Answers go out once a turn of the event loop, and before a batch is applied
@@ -10,6 +10,7 @@
  */
 import { createServer, type ListenOptions, type Server, type Socket } from 'node:net'
 import { Connection, type ConnectionParts } from './connection.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { followFile } from '../std/private-files.ts'
 import { within } from '../std/within.ts'
 import type { Link } from './contract.ts'
@@ -28,11 +29,13 @@ export class LinkServer {
   readonly #parts: ConnectionParts
   readonly #server: Server
   readonly #connections = new Set<Connection>()
+  readonly #life = new Lifetime()
 
   /** Resolves when edges can connect. */
   static async open(link: Link, options: LinkServerOptions): Promise<LinkServer> {
     const server = new LinkServer({ ...options, link, description: JSON.stringify(await link.describe()) })
-    await new Promise<void>((resolve, reject) => server.#server.once('error', reject).listen(options.at, resolve))
+    // The listener stays: a connection that cannot be accepted is an error, too, and its edge tries again.
+    await new Promise<void>((resolve, reject) => server.#server.on('error', reject).listen(options.at, resolve))
     if (options.at.path !== undefined) followFile(options.at.path)
     return server
   }
@@ -68,10 +71,12 @@ export class LinkServer {
   }
 
   /** Sends what was answered, and ends the connections. */
-  async close(): Promise<void> {
-    const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
-    for (const connection of this.#connections) connection.end()
-    await within(closed, endMsMax, () => this.drop())
+  close(): Promise<void> {
+    return this.#life.close(() => {
+      const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
+      for (const connection of this.#connections) connection.end()
+      return within(closed, endMsMax, () => this.drop())
+    })
   }
 
   /** What the owner and all other edges count. */

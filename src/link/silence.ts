@@ -4,6 +4,7 @@
  * proxy it never does.
  */
 import type { Socket } from 'node:net'
+import { Lifetime } from '../std/lifetime.ts'
 
 /** Between two questions, and how long they may be without any answer, in milliseconds. */
 const askEveryMs = 200
@@ -13,12 +14,13 @@ const silentMsMax = 5_000
 export function endWhenSilent(socket: Socket, ask: () => boolean): void {
   /** Counted, not timed: this process may have stood still. */
   let unanswered = 0
-  const timer = setInterval(() => {
+  const watch = new Lifetime()
+  watch.every(askEveryMs, 'idle', () => {
     // Within one machine nothing is lost on the way.
-    if (!socket.connecting && socket.remoteAddress === undefined) clearInterval(timer)
+    if (!socket.connecting && socket.remoteAddress === undefined) watch.end()
     else if (unanswered * askEveryMs >= silentMsMax) socket.destroy()
     else unanswered = ask() ? unanswered + 1 : 0
-  }, askEveryMs).unref()
+  })
   socket.on('data', () => (unanswered = 0))
-  socket.on('close', () => clearInterval(timer))
+  socket.on('close', () => watch.end())
 }

@@ -1,0 +1,79 @@
+/** An edge against its owner's end of the link, struck at every step. */
+import { connect } from 'node:net'
+import { expect, onTestFinished, test } from 'vitest'
+import { sampled } from '../../test/support/sample.ts'
+import { atEveryStep, type Scene, type Strike } from '../testing/every-step.ts'
+import { LinkClient } from './client.ts'
+import type { CommandMessage, Link, Settled } from './contract.ts'
+import { LinkServer } from './server.ts'
+
+const sender = { tenant: 't', caller: '' }
+const flags = { patient: false, prompt: false, again: false, suspect: false }
+
+/** `isFirst`: the call is the one that waits for the connection. */
+async function sceneOf(isFirst: boolean): Promise<Scene> {
+  const taken: CommandMessage[] = []
+  const owner: Pick<Link, 'take' | 'ask'> & { describe(): Promise<unknown> } = {
+    describe: async () => ({ name: 'test' }),
+    take(message, caller) {
+      taken.push(message)
+      caller.settled({ status: 'committed', body: message.id })
+      return { keep: () => {} }
+    },
+    ask: async ({ input }) => input,
+  }
+  const server = await LinkServer.open(owner as Link, { at: { host: '127.0.0.1', port: 0 } })
+  onTestFinished(() => server.close())
+  let ids = 0
+  return {
+    port: server.port,
+    async open(port) {
+      const bounds = { awayMsMax: 2_000, waitingMax: 10, waitingUnitsMax: 1_000 }
+      const edge = new LinkClient({ ...bounds, connect: () => connect(port, '127.0.0.1'), expected: true })
+      if (!isFirst) await edge.describe()
+      const heard = new Map<string, string[]>()
+      const send = (id: string): Promise<Settled> =>
+        new Promise((resolve, reject) => {
+          const words: string[] = []
+          heard.set(id, words)
+          edge.take(
+            { ...sender, ...flags, command: 'c', id, input: '{}' },
+            {
+              settled: (outcome) => [words.push(outcome.body), resolve(outcome)],
+              kept: () => words.push('kept'),
+              refused: (error) => [words.push(error.code), reject(error)],
+            },
+          )
+        })
+      return {
+        async call(signal) {
+          await send(`id-${ids++}`)
+          expect(await edge.ask({ ...sender, query: 'q', input: '1' }, signal)).toBe('1')
+        },
+        close: async () => edge.close(),
+        async check() {
+          for (const [id, words] of heard) {
+            const copies = taken.filter((message) => message.id === id)
+            // Each caller hears once: its own outcome, or that nobody knows. Other refusals are of what no owner had.
+            expect(words).toHaveLength(1)
+            if (copies.length > 0) expect([id, 'outcome-unknown']).toContain(words[0])
+            expect(copies.slice(1).every(({ again }) => again)).toBe(true)
+          }
+        },
+      }
+    },
+  }
+}
+
+const calls = ['the first call', 'a later call'] as const
+const cases = (...strikes: Strike[]) => strikes.flatMap((strike) => calls.map((call) => [call, strike] as const))
+// An edge bears silence for five seconds at each step.
+const slow = sampled(cases('silence'), 0, 'src/link/every-step.long.test.ts')
+
+test.each([...cases('close', 'abort', 'cut', 'silence-and-close'), ...slow])(
+  '%s of an edge bears %s at every step',
+  { timeout: 300_000 },
+  async (call, strike) => {
+    await atEveryStep(strike, await sceneOf(call === 'the first call'))
+  },
+)

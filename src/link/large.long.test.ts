@@ -1,0 +1,76 @@
+/** Answers that are far larger than what a socket holds. */
+import { connect, createServer, type Socket } from 'node:net'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { LinkClient } from './client.ts'
+import type { Link } from './contract.ts'
+import { textBytesMax } from './frames.ts'
+import { LinkServer } from './server.ts'
+
+const mebibyte = 1024 * 1024
+
+/** An edge whose owner answers a query with as many bytes as its input says. */
+async function linked() {
+  const seen = { asked: 0, lost: 0 }
+  const ask: Link['ask'] = async ({ input }) => {
+    seen.asked += 1
+    return 'x'.repeat(Number(input))
+  }
+  const owner = { describe: async () => ({ name: 'test' }), ask } as unknown as Link
+  const ownersEnds: Socket[] = []
+  const server = await LinkServer.open(owner, {
+    at: { host: '127.0.0.1', port: 0 },
+    make: (accept) => createServer(accept).on('connection', (socket) => ownersEnds.push(socket)),
+  })
+  onTestFinished(() => server.close())
+  const socket = connect(server.port, '127.0.0.1')
+  const bounds = { awayMsMax: 60_000, waitingMax: 1_000, waitingUnitsMax: 1_000_000 }
+  const edge = new LinkClient({ ...bounds, connect: () => (socket.destroyed ? null : socket), gone: () => void seen.lost++ })
+  onTestFinished(() => edge.close())
+  await edge.describe()
+  const bytesOf = async (bytes: number): Promise<number> =>
+    (await edge.ask({ query: 'q', tenant: '', caller: '', input: `${bytes}` })).length
+  return { seen, server, socket, ownersEnd: ownersEnds[0] as Socket, bytesOf }
+}
+
+test.each([
+  ['one large answer', [70 * mebibyte]],
+  ['many answers of one moment', Array.from({ length: 700 }, (_, n) => 100_000 + n)],
+])('an edge that reads keeps its connection through %s', async (_name, sizes) => {
+  const { seen, bytesOf } = await linked()
+  expect(await Promise.all(sizes.map(bytesOf))).toEqual(sizes)
+  expect(await bytesOf(1)).toBe(1)
+  expect(seen).toEqual({ asked: sizes.length + 1, lost: 0 })
+})
+
+test('an answer that no frame can hold is refused once', async () => {
+  const { seen, bytesOf } = await linked()
+  await expect(bytesOf(textBytesMax + 2 * mebibyte)).rejects.toMatchObject({ code: 'message-too-large' })
+  expect(seen).toEqual({ asked: 1, lost: 0 })
+})
+
+test('an edge that is far behind is not listened to, and loses its connection when it reads nothing', async () => {
+  const { socket, ownersEnd, bytesOf } = await linked()
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  onTestFinished(() => void vi.useRealTimers())
+  socket.pause()
+  bytesOf(100 * mebibyte).catch(() => undefined)
+  while (!ownersEnd.isPaused() && !ownersEnd.destroyed) await new Promise(setImmediate)
+  vi.advanceTimersByTime(9_000)
+  expect(ownersEnd.destroyed).toBe(false)
+  vi.advanceTimersByTime(1_000)
+  expect(ownersEnd.destroyed).toBe(true)
+})
+
+test('a link that ends sends what it has answered, also what the socket had not taken yet', async () => {
+  const { server, socket, ownersEnd, bytesOf } = await linked()
+  socket.pause()
+  const answer = bytesOf(20 * mebibyte)
+  await expect.poll(() => ownersEnd.writableLength).toBeGreaterThan(0)
+  // Nobody ends the link because it took too long.
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const closing = server.close()
+  socket.resume()
+  expect(await answer).toBe(20 * mebibyte)
+  await closing
+})
