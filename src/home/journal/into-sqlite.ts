@@ -14,7 +14,7 @@ import { appFilesOf, serverNamesOf } from '../files.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
 import { examine } from '../sqlite/examine.ts'
 import { AppFile, ownError } from '../sqlite/file.ts'
-import { lockHome } from '../sqlite/lock.ts'
+import { lockHomeSoon } from '../sqlite/lock.ts'
 import { insertMark, type Mark, markSchema, moveMark } from '../sqlite/mark.ts'
 import { writeClaim, writePlaces } from '../sqlite/places.ts'
 import { Records, recordSchema } from '../sqlite/records.ts'
@@ -27,7 +27,7 @@ import { filesBehind, redoFiles } from './redo.ts'
 export const intoSqlite: Into = async (handover) => {
   const { home, others } = appFilesOf(handover.options)
   for (const { path } of [home, ...others]) makeFolder(dirname(path))
-  const release = lockHome(home.path)
+  const release = await lockHomeSoon(home.path, handover.options.stopping)
   const opened: AppFile[] = []
   try {
     finishReplacement(home.path)

@@ -9,6 +9,7 @@ import type { Home } from '../contract.ts'
 import { codeOf, commitOf, entryOf } from '../harness.ts'
 import { copyApp } from './copy.ts'
 import { bytesIn, killed, newFolder, openOn, put, rowsIn } from './files-harness.ts'
+import { lockHome, shareLock } from './lock.ts'
 import { filesOfCopy, restoreApp } from './restore.ts'
 
 const three = ['left', 'middle', 'right'] as const
@@ -85,6 +86,34 @@ describe('a backup', () => {
     other.exec('rollback')
     await starting
     expect(rowsIn(await copying, 'right', "select name from pragma_table_info('item') where name = 'price'")).toEqual(['price'])
+  })
+
+  test('that looks at an app that does not run lets a start wait, and refuses none', async () => {
+    const dataDir = newFolder()
+    await (await openOn(dataDir, ['left'])).close()
+    const release = shareLock(join(dataDir, 'left.sqlite'))
+    const starting = codeOf(openOn(dataDir, ['left']))
+    await new Promise(setImmediate)
+    release?.()
+    expect(await starting).toBe('nothing')
+    expect(shareLock(join(dataDir, 'left.sqlite'))).toBeNull()
+  })
+
+  test('goes on when the start that it waits for is killed', async () => {
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, three)
+    await put(home, three, 1)
+    await home.close()
+    // A start has taken home, and not yet the other files.
+    const other = new DatabaseSync(join(dataDir, 'right.sqlite'))
+    other.exec('begin immediate')
+    expect(await codeOf(openOn(dataDir, three))).toBe('sql-busy')
+    other.close()
+    const kill = lockHome(join(dataDir, 'left.sqlite'))
+    const copying = backUp(dataDir)
+    await new Promise(setImmediate)
+    kill()
+    expect(rowsIn(await copying, 'right')).toEqual(['id-1'])
   })
 
   test('has the commands that wait, and blames none for having been copied in its try', async () => {

@@ -8,7 +8,7 @@
  *
  * The readers begin one after the other, so the other files may lack the last
  * batches of home. Home has their redo: what it sees is what the copy becomes.
- * Nobody is locked out, and no batch waits.
+ * No batch waits. A start waits while the logs of an app that does not run are examined.
  */
 import { createHash } from 'node:crypto'
 import { createReadStream, renameSync, rmSync, statSync } from 'node:fs'
@@ -24,10 +24,10 @@ import { makeDatabaseFile, makeFolder, makeTemporaryFolder, writeFile } from '..
 import { errorMessage } from '../../std/thrown.ts'
 import type { HomeCounts } from '../contract.ts'
 import { examine, type FileOptions } from './examine.ts'
-import { lockHome } from './lock.ts'
+import { lockHome, shareLock } from './lock.ts'
 import { type Mark, openAsItIs, readMark } from './mark.ts'
 import { type Place, readPlaces } from './places.ts'
-import { finishReplacement, sync } from './replacement.ts'
+import { finishReplacement, isBeingReplaced, sync } from './replacement.ts'
 import { openSqliteHome } from './start.ts'
 
 /** Checksums of the files of a copy, as `sha256sum -c` reads them. Without it, it is no copy. */
@@ -154,18 +154,19 @@ function end(reader: DatabaseSyncInstance): void {
 
 /** Home comes last. */
 async function look(home: string): Promise<{ readonly seen: readonly Seen[]; readonly runs: boolean }> {
-  const release = lockUnlessRuns(home)
-  try {
-    if (release !== null) finishReplacement(home)
-    for (const deadline = performance.now() + startWaitMsMax; performance.now() < deadline; await pause(startPauseMs)) {
+  // Whether the app runs is asked each time: its start may be killed.
+  for (const deadline = performance.now() + startWaitMsMax; performance.now() < deadline; await pause(startPauseMs)) {
+    if (isBeingReplaced(home)) finishRestore(home)
+    const release = shareLock(home)
+    try {
       const runs = release === null
-      const seen = lookOnce(home, runs)
+      const seen = isBeingReplaced(home) ? null : lookOnce(home, runs)
       if (seen !== null) return { seen, runs }
+    } finally {
+      release?.()
     }
-    throw new HeadraceError('sql-busy', `The app of ${home} is being started for ${startWaitMsMax / 1000} s. Try again when it runs.`)
-  } finally {
-    release?.()
   }
+  throw new HeadraceError('sql-busy', `The app of ${home} is being started for ${startWaitMsMax / 1000} s. Try again when it runs.`)
 }
 
 /** Null when a start was under way: then the files are not on the way that redo knows. */
@@ -205,12 +206,16 @@ function see(file: FileOptions): Seen {
   }
 }
 
-function lockUnlessRuns(home: string): (() => void) | null {
+/** Finishes a restore that was killed, unless somebody has the lock: then that one does. */
+function finishRestore(home: string): void {
+  let release: (() => void) | undefined
   try {
-    return lockHome(home)
+    release = lockHome(home)
+    finishReplacement(home)
   } catch (error) {
-    if (HeadraceError.is(error) && error.code === 'data-in-use') return null
-    throw error
+    if (!HeadraceError.is(error) || error.code !== 'data-in-use') throw error
+  } finally {
+    release?.()
   }
 }
 

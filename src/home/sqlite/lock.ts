@@ -1,7 +1,22 @@
-/** One process has a home open at a time: it holds a lock on a file beside home. */
+/**
+ * One process has a home open at a time: it holds a lock on a file beside home.
+ * Whoever only looks at the files of an app that does not run shares that lock. A
+ * start is refused beside a node, and waits for those who look.
+ */
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToWrite } from '../../connections/sqlite.ts'
+import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { lockFile } from '../../connections/sqlite-lock.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { insist } from '../../std/insist.ts'
+import { followFile } from '../../std/private-files.ts'
 import { openAsItIs } from './mark.ts'
+
+/** Longest wait for those who look, which read all logs of the app, in milliseconds. */
+const lookMsMax = 30_000
+/** First and longest pause between two tries, in milliseconds. */
+const retryBaseMs = 2
+const retryMaxMs = 50
 
 /** Returns the way to give the lock back. Throws 'data-in-use'. */
 export function lockHome(path: string): () => void {
@@ -9,12 +24,43 @@ export function lockHome(path: string): () => void {
     return lockFile(`${path}.lock`, path)
   } catch (error) {
     if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
+    const release = shareLock(path)
+    release?.()
+    if (release !== null)
+      throw new HeadraceError('data-in-use', `A backup reads the file ${path}. Try again when it has ended.`, {
+        details: { path, isRead: true },
+      })
     throw new HeadraceError(
       'data-in-use',
       `The file ${path} is home of a node that runs, process ${holderOf(`${path}.lock`)}. Stop that node, or start this one on other files.`,
       { details: { path } },
     )
   }
+}
+
+/** As `lockHome`, once those who look have ended. */
+export function lockHomeSoon(path: string, signal?: AbortSignal): Promise<() => void> {
+  const until = performance.now() + lookMsMax
+  const passes = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['isRead'] === true && performance.now() < until
+  return insist(() => lockHome(path), { passes, signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
+}
+
+/** Keeps nodes from starting for a moment. Returns the way to give the lock back; null when a node has it. */
+export function shareLock(path: string): (() => void) | null {
+  const lock = `${path}.lock`
+  let database: DatabaseSyncInstance | null = null
+  try {
+    database = openToWrite(lock)
+    followFile(lock, path)
+    database.exec('pragma busy_timeout = 0; begin; select count(*) from sqlite_schema')
+  } catch (error) {
+    database?.close()
+    const known = sqliteError(lock, error)
+    if (known.code === 'sql-busy') return null
+    throw known
+  }
+  const held = database
+  return () => held.close()
 }
 
 function holderOf(path: string): unknown {

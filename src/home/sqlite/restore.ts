@@ -8,7 +8,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { copyFile, followFile, makeFolderForOwner } from '../../std/private-files.ts'
 import type { HomeCounts } from '../contract.ts'
 import { complete, copyError, sumOf, sumsFile } from './copy.ts'
-import { lockHome } from './lock.ts'
+import { lockHomeSoon } from './lock.ts'
 import { openAsItIs, readMark } from './mark.ts'
 import { readPlaces } from './places.ts'
 import { finishReplacement, replaceFiles } from './replacement.ts'
@@ -45,7 +45,7 @@ export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
 export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCounts> {
   const home = files.at(-1) as RestoredFile
   for (const { path } of files) makeFolderForOwner(dirname(path))
-  const release = lockHome(home.path)
+  const release = await lockHomeSoon(home.path)
   const fresh = files.map(({ name, path }) => ({ name, path: `${path}.restored`, schema: null }))
   const clear = (): void => {
     for (const { path } of fresh) for (const end of ['', '-wal', '-shm']) rmSync(path + end, { force: true })

@@ -22,7 +22,7 @@ import { refuseOtherQueue } from '../queue-kept.ts'
 import { examine, type FileOptions } from './examine.ts'
 import { AppFile, ownError } from './file.ts'
 import { type Found, SqliteHome } from './home.ts'
-import { lockHome } from './lock.ts'
+import { lockHomeSoon } from './lock.ts'
 import { insertMark, journalMarks, journalTable, type Mark, markSchema, moveMark } from './mark.ts'
 import { Member } from './member.ts'
 import { writeClaim, writePlaces } from './places.ts'
@@ -34,7 +34,7 @@ const roomBytesMin = 256 * 1024
 /** A start raises the epoch by this at least, and by less than twice as much. */
 const epochStep = 2 ** 16
 
-export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs' | 'queue'> {
+export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs' | 'queue' | 'stopping'> {
   /** Neither is given for a copy. */
   readonly app?: string
   readonly dataDir?: string
@@ -52,7 +52,9 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
 /** Throws 'data-unreadable', 'data-in-use', 'data-corrupt', 'data-diverged', 'data-version', 'queue-differs', 'table-without-key', 'schema-differs', 'disk-full', 'sql-failed'. */
 export async function openSqliteHome(options: SqliteHomeOptions): Promise<SqliteHome> {
   for (const { path } of [options.home, ...options.others]) prepareFolder(dirname(path))
-  const release = lock(options.home.path)
+  const release = await lockHomeSoon(options.home.path, options.stopping).catch((error: unknown) => {
+    throw withoutRoom(options.home.path, error)
+  })
   const opened: AppFile[] = []
   const open = (file: FileOptions): AppFile => {
     const appFile = new AppFile(file, examine(file, file === options.home))
@@ -68,14 +70,6 @@ export async function openSqliteHome(options: SqliteHomeOptions): Promise<Sqlite
     for (const file of opened) file.close()
     release()
     throw withoutRoom(options.home.path, error)
-  }
-}
-
-function lock(path: string): () => void {
-  try {
-    return lockHome(path)
-  } catch (error) {
-    throw withoutRoom(path, error)
   }
 }
 
