@@ -267,7 +267,11 @@ export interface Home {
    * ('storage-failed').
    */
   prune(): Promise<number>
-  /** Brings everything to the files, so that the next start has nothing to redo. `successor`: the node that is to own home next, where nodes share it. */
+  /**
+   * Brings everything to the files, so that the next start has nothing to redo. A batch
+   * that is open, or begins, is given up; other writes that were asked for come first.
+   * `successor`: the node that is to own home next, where nodes share it.
+   */
   close(successor?: string): Promise<void>
 }
 

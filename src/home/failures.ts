@@ -80,6 +80,9 @@ export function orAway(error: unknown): unknown {
   return isTimeout(error) ? away(error) : error
 }
 
+/** What calls are refused with that come after `close()`. */
+export const homeClosed = (): HeadraceError => new HeadraceError('stopping', 'Home is closed.')
+
 /** What a clean-up has dropped. When home is closed in the midst of it, that is no failure: 0. */
 export async function unlessClosed(dropped: Promise<number>): Promise<number> {
   try {

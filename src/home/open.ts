@@ -61,7 +61,11 @@ export async function shareHome(options: HomeOptions, life: Life): Promise<Share
 }
 
 async function reported<T extends Home>(home: T, app: string, startedAt: number): Promise<T> {
-  const { waiting } = await home.counts()
+  const { waiting } = await home.counts().catch(async (error: unknown) => {
+    // Nobody else could close it. What kept it from counting says more than a close that fails.
+    await home.close().catch(() => undefined)
+    throw error
+  })
   tell('headrace:recovery', () => ({ app, queued: waiting, redone: home.redone, ms: performance.now() - startedAt }))
   return home
 }
@@ -74,7 +78,7 @@ export function openHomeAlone(options: Omit<HomeOptions, 'databaseWaitMs' | 'sta
 export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
   const readers = new Map<string, { readonly database: ReadDatabase; close(): void | Promise<void> }>()
   const closeAll = async (): Promise<void> => {
-    for (const reader of readers.values()) await reader.close()
+    await Promise.all([...readers.values()].map(async (reader) => reader.close()))
   }
   try {
     for (const handle of databases) {

@@ -6,8 +6,8 @@ import { tell } from '../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../std/errors.ts'
 import type { DecidingHome, HomeOptions } from './contract.ts'
 import type { Decision, PartitionEpoch, Participant } from '../databases/participant-contract.ts'
-import { backoffMs, pause } from '../std/backoff.ts'
-import { within } from '../std/within.ts'
+import { insist, isPassing } from '../std/insist.ts'
+import { unless, within } from '../std/within.ts'
 import type { Coordinator } from '../transaction/coordinator-contract.ts'
 import { homeTag } from '../transaction/gid.ts'
 
@@ -116,31 +116,17 @@ export async function closeSoon(participant: Pick<Participant, 'close'>): Promis
 const answers: ReadonlySet<string> = new Set(['epoch-outdated', 'home-taken'])
 
 /** Asks a database that may be away, until a deadline, or until the signal aborts. Whoever calls ends what is under way then. */
-export async function untilItAnswers<T>(
+export function untilItAnswers<T>(
   call: () => Promise<T>,
   deadline: number,
-  { stopping: given, isRestart }: Pick<HomeOptions, 'stopping' | 'isRestart'>,
+  { stopping: signal, isRestart }: Pick<HomeOptions, 'stopping' | 'isRestart'>,
 ): Promise<T> {
-  for (let attempt = 0; ; attempt += 1) {
-    try {
-      return await unlessAborted(call(), given)
-    } catch (error) {
-      const hopeless =
-        !HeadraceError.is(error) || !error.retryable || answers.has(error.code) || (isTlsFailure(error) && isRestart !== true)
-      if (hopeless || performance.now() >= deadline) throw error
-      await pause(backoffMs(attempt, askBaseMs, askMaxMs), given)
-      if (given?.aborted === true) throw error
-    }
-  }
+  const passes = (error: unknown): boolean =>
+    isPassing(error) && !answers.has(error.code) && (!isTlsFailure(error) || isRestart === true) && performance.now() < deadline
+  // A database that is silent holds nobody up who is to stop.
+  return insist(() => unless(call(), signal, stoppedEarly), { passes, signal, baseMs: askBaseMs, maxMs: askMaxMs })
 }
 
-/** A database that is silent holds nobody up who is to stop. */
-function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-  if (signal === undefined) return work
-  return new Promise((resolve, reject) => {
-    const stop = (): void => reject(new HeadraceError('engine-unavailable', 'The app was to stop before its database had answered.'))
-    if (signal.aborted) stop()
-    signal.addEventListener('abort', stop, { once: true })
-    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', stop))
-  })
+function stoppedEarly(): never {
+  throw new HeadraceError('engine-unavailable', 'The app was to stop before its database had answered.')
 }

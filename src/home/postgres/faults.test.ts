@@ -284,6 +284,33 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     expect(await idsIn(at)).toEqual(['id-1', 'id-2'])
   })
 
+  it('that says nothing in a commit holds no close up, and the caller hears that nobody knows', { timeout: 20_000 }, async () => {
+    const { proxy, home } = await behindProxy(await store(), { statementTimeoutMs: 1_000 })
+    const batch = await home.begin([], [])
+    proxy.hold('down')
+    const committing = codeOf(batch.commit(recordOf({ position: 1, outcomes: [outcomeOf(entryOf(1))] })))
+    await home.close()
+    expect(await committing).toBe('storage-failed')
+  })
+
+  it('remembers which command is tried, whatever was asked for meanwhile', async () => {
+    const at = await store()
+    const home = await opened(at.open())
+    await home.append([entryOf(1, { suspect: true }), entryOf(2, { key: 'other' })])
+    await Promise.all([home.trying(1), home.suspect([2])])
+    expect((await opened(at.open())).tried?.position).toBe(1)
+  })
+
+  it('that cannot be counted at the start is closed again', async () => {
+    const at = await store()
+    const first = await at.open()
+    await first.append([entryOf(1)])
+    await first.close()
+    await at.sql(`update headrace_command set entry = 'damaged'`)
+    await expect(at.open()).rejects.toThrow()
+    expect(await at.sql('select closed from headrace_home')).toEqual([{ closed: true }])
+  })
+
   it('forgets no outcome because the clock on the wall jumps', async () => {
     vi.useFakeTimers({ toFake: ['Date'] })
     onTestFinished(() => void vi.useRealTimers())

@@ -125,17 +125,13 @@ export class Hold {
         if (committed) await this.#recount()
         return committed
       } catch (trouble) {
+        // 'stopping' would tell that nothing was written.
+        const isClosed = this.#failure?.code === 'stopping'
+        if (unknown && isClosed) throw untold(participant.name, 'before home was closed', trouble)
         this.mustWork()
         // Nothing is kept. Whose division it was is not known, and nobody is blamed for it.
         if (!unknown) throw unavailable(error)
-        if (performance.now() - startedAt > askMsMax)
-          throw this.fail(
-            new HeadraceError(
-              'storage-failed',
-              `PostgreSQL '${participant.name}' did not tell within ${askMsMax} ms whether a batch is committed.`,
-              { cause: trouble },
-            ),
-          )
+        if (performance.now() - startedAt > askMsMax) throw this.fail(untold(participant.name, `within ${askMsMax} ms`, trouble))
         await pause(backoffMs(attempt, askBaseMs, askPauseMsMax))
       }
     }
@@ -176,6 +172,10 @@ export class Hold {
 /** A commit that was lost, and is known to have changed nothing, may be tried again. */
 function nothingKept(error: HeadraceError): HeadraceError {
   return error.code === 'transaction-unknown' ? unavailable(error) : error
+}
+
+function untold(name: string, when: string, cause: unknown): HeadraceError {
+  return new HeadraceError('storage-failed', `PostgreSQL '${name}' did not tell ${when} whether a batch is committed.`, { cause })
 }
 
 function unavailable(error: HeadraceError): HeadraceError {

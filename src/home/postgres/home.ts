@@ -9,9 +9,10 @@ import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
-import { pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { insist } from '../../std/insist.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
 import { within } from '../../std/within.ts'
 import {
@@ -29,7 +30,8 @@ import {
   type StoredOutcome,
 } from '../contract.ts'
 import { newerThan, redriven, sortOut } from '../entries.ts'
-import { orAway, rowWaitMs, unlessClosed } from '../failures.ts'
+import { homeClosed, orAway, rowWaitMs, unlessClosed } from '../failures.ts'
+import { closeSoon } from '../take-over.ts'
 import { PostgresBatch } from './batch.ts'
 import { Changes } from './changes.ts'
 import type { Hold } from './hold.ts'
@@ -39,8 +41,6 @@ import { countOf, emptied, expired, turned, type Turns, withMore, withMoved } fr
 /** How long a read waits for a server that is away, and the pause between two tries, in milliseconds. */
 const readMsMax = 10_000
 const readPauseMs = 50
-/** Longest wait for the connections to close, in milliseconds. */
-const closeMsMax = 500
 /** Dead letters that are looked at in one read, and whose outcomes move in one commit. */
 const lettersPerMove = 500
 
@@ -66,10 +66,10 @@ export class PostgresHome implements Home {
   readonly #lock: number
   readonly #hold: Hold
   readonly #turn = new Mutex()
+  readonly #life = new Lifetime(homeClosed)
   /** Up to which dead letter the outcomes in the table that is due have moved to the current one. */
   #moved = { table: -1, letter: 0 }
   #batch: Batch | null = null
-  #closed: Promise<void> | null = null
 
   constructor({ participant, lock, hold, interrupted, tried }: Found, { databases, outcomeRetentionMs, statementTimeoutMs }: HomeOptions) {
     this.firstPosition = hold.now.position + 1
@@ -120,14 +120,17 @@ export class PostgresHome implements Home {
   }
 
   trying(position: number): Promise<void> {
-    return this.#change([position], (entry) => ({ ...entry, attempts: entry.attempts + 1 }), position)
+    return this.#change([position], (entry) => ({ ...entry, attempts: entry.attempts + 1 }), { tried: position })
   }
 
   excuse(position: number): Promise<void> {
-    return this.#change([position], (entry) => ({ ...entry, attempts: Math.max(0, entry.attempts - 1), kills: entry.kills + 1 }), null)
+    return this.#change([position], (entry) => ({ ...entry, attempts: Math.max(0, entry.attempts - 1), kills: entry.kills + 1 }), {
+      tried: null,
+    })
   }
 
   async begin(_databases: readonly string[], ids: readonly string[]): Promise<Batch> {
+    this.#life.check()
     await this.#turn.acquire()
     let branch: PostgresBranch | null = null
     try {
@@ -140,6 +143,7 @@ export class PostgresHome implements Home {
         sql.outcomesOf(ids),
         ...(anyWaits ? [sql.knownAmong(ids)] : []),
       ])
+      this.#life.check()
       this.#batch = new PostgresBatch({
         participant: this.#participant,
         names: this.#names,
@@ -180,6 +184,7 @@ export class PostgresHome implements Home {
   }
 
   async waiting(id: string): Promise<KnownId | null> {
+    this.#hold.mustWork()
     if (this.#hold.counts.waiting === 0) return null
     const [rows] = await this.#read(sql.knownAmong([id]))
     const known = sql.knownIn(rows).get(id)
@@ -246,6 +251,7 @@ export class PostgresHome implements Home {
   }
 
   async events(limit: number, after = 0): Promise<QueuedEvent[]> {
+    this.#hold.mustWork()
     if (this.#hold.counts.events === 0) return []
     const [rows] = await this.#read(sql.firstEvents(limit, after))
     return sql.eventsIn(rows)
@@ -313,68 +319,63 @@ export class PostgresHome implements Home {
   }
 
   close(successor?: string): Promise<void> {
-    this.#closed ??= this.#close(successor)
-    return this.#closed
+    return this.#life.close(async () => {
+      try {
+        await within(this.#leave(successor), this.#statementTimeoutMs)
+      } catch (error) {
+        // Home has everything that was answered, and the next start goes on from there.
+        if (!HeadraceError.is(error)) throw error
+      } finally {
+        this.#hold.fail(homeClosed())
+        await closeSoon(this.#participant)
+      }
+    })
   }
 
-  async #close(successor: string | undefined): Promise<void> {
+  async #leave(successor: string | undefined): Promise<void> {
     await this.#batch?.abort()
     // Whoever writes now has callers that must hear what became of it.
-    await this.#turn.acquire()
-    try {
-      const leaving = this.#commit(async (changes) => {
-        if (successor !== undefined) changes.add(sql.nameSuccessor(successor))
-        crashPoint('leave.before-commit')
-        return { result: undefined, closed: true }
-      })
-      await within(leaving, this.#statementTimeoutMs)
-      crashPoint('leave.after-commit')
-    } catch (error) {
-      // Home has everything that was answered, and the next start goes on from there.
-      if (!HeadraceError.is(error)) throw error
-    } finally {
-      this.#hold.fail(new HeadraceError('stopping', 'Home is closed.'))
-      this.#turn.release()
-      await within(this.#participant.close(), closeMsMax)
-    }
+    await this.#commit(async (changes) => {
+      if (successor !== undefined) changes.add(sql.nameSuccessor(successor))
+      crashPoint('leave.before-commit')
+      return { result: undefined, closed: true }
+    })
+    crashPoint('leave.after-commit')
   }
 
   /** Reads what is committed. A server that is away for a moment is waited for: whoever asks for an outcome would rather wait. */
   async #read(...parts: Parameters<PostgresParticipant['ask']>[0]): Promise<Rows> {
-    const startedAt = performance.now()
-    for (;;) {
+    const until = performance.now() + readMsMax
+    const ask = async (): Promise<Rows> => {
       this.#hold.mustWork()
-      try {
-        return (await this.#participant.ask(parts)).map(({ rows }) => rows) as unknown as Rows
-      } catch (error) {
-        const away = HeadraceError.is(error) && error.code === 'engine-unavailable'
-        if (!away || performance.now() - startedAt > readMsMax) throw orAway(error)
-        await pause(readPauseMs)
-      }
+      return (await this.#participant.ask(parts)).map(({ rows }) => rows) as unknown as Rows
+    }
+    const passes = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'engine-unavailable' && performance.now() < until
+    try {
+      return await insist(ask, { passes, signal: undefined, baseMs: readPauseMs, maxMs: readPauseMs })
+    } catch (error) {
+      throw orAway(error)
     }
   }
 
   /** Commands as they are from now on: parked, with another count. */
-  #change(positions: readonly number[], changed: (entry: Entry) => Entry, tried: number | null = this.#hold.now.tried): Promise<void> {
+  #change(positions: readonly number[], changed: (entry: Entry) => Entry, held: Partial<sql.Held> = {}): Promise<void> {
     return this.#write(async (changes) => {
       const [rows] = await this.#read(sql.commandsAt(positions))
       changes.take(positions)
       changes.park(sql.entriesIn(rows).map(changed))
-      return { result: undefined, tried }
+      return { result: undefined, ...held }
     })
   }
 
-  /** One commit of its own. `make` may read: nobody else writes to home. */
+  /** One commit of its own. `make` may read: nobody else writes to home. None follows the commit that leaves home. */
   async #write<T>(make: Make<T>): Promise<T> {
-    await this.#turn.acquire()
-    try {
-      return await this.#commit(make)
-    } finally {
-      this.#turn.release()
-    }
+    this.#life.check()
+    return this.#commit(make)
   }
 
   async #commit<T>(make: Make<T>): Promise<T> {
+    await this.#turn.acquire()
     let branch: PostgresBranch | null = null
     try {
       this.#hold.mustWork()
@@ -388,6 +389,8 @@ export class PostgresHome implements Home {
     } catch (error) {
       await branch?.abort()
       throw orAway(error)
+    } finally {
+      this.#turn.release()
     }
   }
 }

@@ -13,7 +13,10 @@ import type { Part } from '../../databases/postgres/flight.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { within } from '../../std/within.ts'
 import type { Home, HomeOptions } from '../contract.ts'
+import { homeClosed } from '../failures.ts'
 import type { Census, Life, NodeAbout, NodeRow, SeenBatch, SharedHome, Stale } from '../nodes-contract.ts'
 import { closeSoon, untilItAnswers } from '../take-over.ts'
 import { wentBack } from './hold.ts'
@@ -29,6 +32,8 @@ const nameMsMax = 4_000
 const namePauseMs = 200
 /** Longest wait for the answer to a sign of life, in milliseconds. */
 const beatTimeoutMs = 2_000
+/** The same for the word that this node leaves: who cannot say it is missed soon. */
+const leaveMsMax = 500
 
 /** Throws 'database-claimed', 'database-unfit', 'queue-differs', and 'engine-unavailable' after `databaseWaitMs`. */
 export async function sharePostgresHome(options: HomeOptions, handle: ParticipantHandle, life: Life): Promise<SharedHome> {
@@ -63,7 +68,8 @@ class PostgresNodes implements SharedHome {
   readonly host: string
   readonly #participant: PostgresParticipant
   readonly #handle: ParticipantHandle
-  readonly #life: Life
+  readonly #self: Life
+  readonly #life = new Lifetime(homeClosed)
   #connection: Connection
   /** Resolves when there is another session in place of one that was lost. */
   #renewing: Promise<void> | null = null
@@ -80,20 +86,20 @@ class PostgresNodes implements SharedHome {
   constructor(participant: PostgresParticipant, handle: ParticipantHandle, life: Life, connection: Connection) {
     this.#participant = participant
     this.#handle = handle
-    this.#life = life
+    this.#self = life
     this.#connection = connection
     this.host = connection.localAddress ?? '127.0.0.1'
   }
 
   async join(about: NodeAbout): Promise<void> {
     const startedAt = performance.now()
-    const { name, life } = this.#life
+    const { name, life } = this.#self
     for (;;) {
       const [entered = []] = await this.#tell(sql.enter(name, life, this.#stored(about), silentMsMin))
       if (entered.length > 0) return
       if (performance.now() - startedAt > nameMsMax)
         throw new HeadraceError('node-name-taken', `Another node named '${name}' is running on this home. Give this one another name.`)
-      await pause(namePauseMs)
+      await pause(namePauseMs, this.#life.signal)
     }
   }
 
@@ -101,7 +107,7 @@ class PostgresNodes implements SharedHome {
     for (;;) {
       const known = this.#home?.batch ?? 0
       // First the sign, then the look: who takes home from this node has seen the one, or is seen by the other.
-      const [present = [], seen = []] = await this.#tell(sql.sign(this.#life.name, this.#life.life, this.#stored(about)), sql.census())
+      const [present = [], seen = []] = await this.#tell(sql.sign(this.#self.name, this.#self.life, this.#stored(about)), sql.census())
       if (this.#owner !== null && !this.#isHeld) await this.#hold(this.#owner)
       const census = sql.censusIn(seen)
       if (present.length === 0) await this.join(about)
@@ -111,10 +117,11 @@ class PostgresNodes implements SharedHome {
   }
 
   async open(options: HomeOptions, seen: Census): Promise<Home> {
+    this.#life.check()
     const owner = sql.ownerAfter(seen.ownership, randomUUID())
     await this.#hold(owner)
     try {
-      const node = this.#life.name
+      const node = this.#self.name
       const check: Taker['check'] = (row, sign) => refuseChanged(row, sign, seen, { node, owner })
       this.#home = await openPostgresHome(options, this.#handle, { node, owner, check })
       return this.#home
@@ -130,10 +137,11 @@ class PostgresNodes implements SharedHome {
     // A session more, as whoever opens home needs.
     const participant = await this.#handle.connect({ branchesMax: 1 })
     try {
-      const wrong = (await participant.check(true)).find(({ level }) => level === 'error')
+      this.#life.check()
+      const wrong = (await this.#life.during(participant.check(true))).find(({ level }) => level === 'error')
       if (wrong !== undefined) throw new HeadraceError('database-unfit', wrong.message, { details: { database: participant.name } })
     } finally {
-      await participant.close()
+      await closeSoon(participant)
     }
   }
 
@@ -162,12 +170,14 @@ class PostgresNodes implements SharedHome {
     return { ...stale, keys: null }
   }
 
-  async close(): Promise<void> {
-    const { name, life } = this.#life
-    // Who cannot say that it leaves is missed soon.
-    if (this.#connection.lost === null) await this.#tell(sql.leave(name, life)).catch(() => undefined)
-    this.#connection.destroy()
-    await closeSoon(this.#participant)
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      const { name, life } = this.#self
+      // Behind all that this session was told; and nothing follows it, which would enter the node again.
+      await within(this.#connection.flight([sql.leave(name, life)], 'call', beatTimeoutMs), leaveMsMax).catch(() => undefined)
+      this.#connection.destroy()
+      await closeSoon(this.#participant)
+    })
   }
 
   #stored(about: NodeAbout): sql.StoredAbout {
@@ -181,9 +191,11 @@ class PostgresNodes implements SharedHome {
 
   /** Over the session that is kept, in this order, and each in a transaction of its own. */
   async #tell(...parts: readonly Part[]): Promise<readonly Row[][]> {
+    this.#life.check()
     if (this.#connection.lost !== null) {
       this.#renewing ??= this.#renew().finally(() => (this.#renewing = null))
       await this.#renewing
+      this.#life.check()
     }
     const results = await Promise.all(parts.map((part) => this.#connection.flight([part], 'call', beatTimeoutMs)))
     return results.map(([result]) => result?.rows ?? [])
@@ -192,7 +204,7 @@ class PostgresNodes implements SharedHome {
   /** A new session takes the lock again. */
   async #renew(): Promise<void> {
     this.#connection.release()
-    this.#connection = await this.#participant.keep()
+    this.#connection = await this.#life.during(this.#participant.keep(), (late) => late.destroy())
     if (this.#owner !== null) await this.#hold(this.#owner)
   }
 

@@ -19,6 +19,7 @@ import type { Decision, DecisionLog } from '../../databases/participant-contract
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
 import type {
   BatchRecord,
@@ -34,7 +35,7 @@ import type {
   Redriven,
   StoredOutcome,
 } from '../contract.ts'
-import { unlessClosed } from '../failures.ts'
+import { homeClosed, unlessClosed } from '../failures.ts'
 import { SqliteBatch } from './batch.ts'
 import { type AppFile, isFull, ownError } from './file.ts'
 import { type Mark, moveMark } from './mark.ts'
@@ -72,11 +73,11 @@ export class SqliteHome implements DecidingHome {
   readonly #retentionMs: number
   readonly #release: () => void
   readonly #turn = new Mutex()
+  readonly #life = new Lifetime(homeClosed)
   readonly #openMsBefore: number
   readonly #openedAt = performance.now()
   #batch: DecidingBatch | null = null
   #failure: HeadraceError | null = null
-  #closed: Promise<void> | null = null
 
   constructor({ file, members, records, redone, interrupted, tried, release }: Found, outcomeRetentionMs: number, logName: string) {
     const { position, home, epoch, openMs } = file.mark as Mark
@@ -141,6 +142,7 @@ export class SqliteHome implements DecidingHome {
       const others = await this.#members.begin(databases.filter((name) => name !== this.#file.name))
       members = others
       await this.#file.begin()
+      this.#life.check()
       const { outcomes, commands } = this.#records
       const waiting = new Map<string, KnownId>()
       if (commands.waiting > 0)
@@ -248,8 +250,7 @@ export class SqliteHome implements DecidingHome {
   }
 
   close(): Promise<void> {
-    this.#closed ??= this.#close()
-    return this.#closed
+    return this.#life.close(() => this.#close())
   }
 
   async #close(): Promise<void> {
@@ -265,7 +266,7 @@ export class SqliteHome implements DecidingHome {
       // A full disk, or another program's lock: the logs have everything, and the next start goes on from there.
       if (!isFull(error) && !(HeadraceError.is(error) && error.code === 'sql-busy')) throw error
     } finally {
-      this.#failure ??= new HeadraceError('stopping', 'Home is closed.')
+      this.#failure ??= homeClosed()
       for (const file of this.#files) file.close()
       this.#release()
       this.#turn.release()
@@ -310,7 +311,7 @@ export class SqliteHome implements DecidingHome {
   /** Resolves when every file has what was decided for it. When home ends before, only the next start sees to that, and nobody may be told here. */
   async #untilShown(): Promise<void> {
     for (let attempt = 0; this.#failure === null; attempt++) {
-      await pause(backoffMs(attempt, 10, catchUpPauseMsMax))
+      await pause(backoffMs(attempt, 10, catchUpPauseMsMax), this.#life.signal)
       if (await this.#inTurn(() => this.#members.catchUp()).catch(() => false)) return
     }
     await new Promise(() => {})

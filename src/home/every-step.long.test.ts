@@ -1,0 +1,231 @@
+/** Homes of every engine, struck at every step: while they open, commit a batch, keep commands and forget outcomes. */
+import { describe, expect, test } from 'vitest'
+import { because } from '../../test/crash/disk.ts'
+import { sampled } from '../../test/support/sample.ts'
+import type { DatabaseHandle } from '../databases/contract.ts'
+import { postgres } from '../databases/postgres/database.ts'
+import { sqlite } from '../databases/sqlite/database.ts'
+import { pause } from '../std/backoff.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { within } from '../std/within.ts'
+import { atEveryStep, type Scene, type Strike, type Subject } from '../testing/every-step.ts'
+import { serverMissing } from '../testing/servers/index.ts'
+import type { Home, HomeOptions } from './contract.ts'
+import { homeClosed } from './failures.ts'
+import { commitOf, entryOf, outcomeOf, recordOf } from './harness.ts'
+import type { NodeAbout, SharedHome } from './nodes-contract.ts'
+import { openHome, openReaders, shareHome } from './open.ts'
+import { store } from './postgres/database-harness.ts'
+import { newFolder } from './sqlite/files-harness.ts'
+
+const schema = 'create table if not exists item (id text primary key not null, n bigint not null, note text)'
+
+/** The data of one scene. Without a port it is reached directly, and with patience. */
+interface Place {
+  readonly port?: number
+  options(port?: number): HomeOptions
+}
+
+const optionsOf = (dataDir: string, databases: DatabaseHandle[], isStruck: boolean): HomeOptions => ({
+  app: 'unit',
+  dataDir,
+  databases,
+  home: 'left',
+  databaseWaitMs: isStruck ? 1_000 : 30_000,
+  statementTimeoutMs: isStruck ? 1_000 : 30_000,
+  outcomeRetentionMs: 86_400_000,
+  queue: null,
+})
+
+async function inFiles(...names: string[]): Promise<Place> {
+  const dataDir = newFolder()
+  return {
+    options: () =>
+      optionsOf(
+        dataDir,
+        names.map((name) => sqlite(name, { schema })),
+        false,
+      ),
+  }
+}
+
+async function inPostgres(): Promise<Place> {
+  const { url } = await store()
+  return {
+    port: Number(new URL(url).port),
+    options(port) {
+      if (port === undefined) return optionsOf('/nowhere', [postgres('left', { url })], false)
+      const through = Object.assign(new URL(url), { port: String(port) }).href
+      return optionsOf('/nowhere', [postgres('left', { url: through, connectTimeoutMs: 2_000, statementTimeoutMs: 1_000 })], true)
+    },
+  }
+}
+
+/** Reads home as its next owner does. */
+async function afterwards(place: Place, look: (home: Home) => Promise<void>): Promise<void> {
+  const home = await openHome(place.options())
+  await look(home).finally(() => home.close())
+}
+
+/** Whether a write is true, as its caller was told; null when only the next start knows. */
+const told = (writing: Promise<unknown>): Promise<boolean | null> =>
+  writing.then(
+    () => true,
+    (error: unknown) => (HeadraceError.is(error) && error.code === 'storage-failed' ? null : false),
+  )
+
+let positions = 0
+
+/** Each call writes another command. `has` says for each trace of it whether that is there. */
+function writing(
+  write: (home: Home, position: number) => Promise<unknown>,
+  has: (home: Home, id: string, place: Place) => Promise<boolean[]>,
+) {
+  return async (place: Place, port: number): Promise<Subject> => {
+    const home = await openHome(place.options(port))
+    const writes = new Map<number, Promise<boolean | null>>()
+    return {
+      call() {
+        const written = write(home, ++positions)
+        writes.set(positions, told(written))
+        return written
+      },
+      close: () => home.close(),
+      check: () =>
+        afterwards(place, async (next) => {
+          for (const [position, isTrue] of writes) {
+            const traces = await has(next, entryOf(position).id, place)
+            expect(new Set(traces)).toEqual(new Set([(await isTrue) ?? traces[0]]))
+          }
+        }),
+    }
+  }
+}
+
+const namesIn = (place: Place): string[] => place.options().databases.map(({ name }) => name)
+
+const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> = {
+  async 'a start'(place, port) {
+    const life = new Lifetime(homeClosed)
+    const start = async (): Promise<void> => (await openHome({ ...place.options(port), stopping: life.signal })).close()
+    return { call: () => life.call(start), close: () => life.close(), check: () => afterwards(place, (home) => home.probe()) }
+  },
+
+  'a batch': (place, port) =>
+    writing(
+      async (home, position) => {
+        const entry = entryOf(position)
+        const batch = await home.begin(namesIn(place), [entry.id])
+        try {
+          for (const name of namesIn(place)) await batch.database(name).insertMany('item', [{ id: entry.id, n: 1, note: null }])
+          await batch.commit(recordOf({ position, outcomes: [outcomeOf(entry)] }))
+        } finally {
+          await batch.abort()
+        }
+      },
+      async (home, id) => {
+        const readers = await openReaders(place.options())
+        const rows = await Promise.all(namesIn(place).map((name) => readers.database(name).selectIn('item', 'id', [id])))
+        await readers.close()
+        return [(await home.outcomes([id])).has(id), ...rows.map(({ length }) => length === 1)]
+      },
+    )(place, port),
+
+  /** As under a handler that hangs. */
+  async 'a batch that nobody ends'(place, port) {
+    const home = await openHome(place.options(port))
+    let open: Promise<{ abort(): Promise<void> }> | null = null
+    return {
+      async call() {
+        await open?.then((batch) => batch.abort()).catch(() => undefined)
+        open = home.begin(namesIn(place), [])
+        await open
+      },
+      close: () => home.close(),
+    }
+  },
+
+  'a command to keep': writing(
+    (home, position) => home.append([entryOf(position)]),
+    async (home, id) => [(await home.waiting(id)) !== null],
+  ),
+
+  async 'a clean-up'(place, port) {
+    const home = await openHome({ ...place.options(port), outcomeRetentionMs: 2 })
+    await commitOf(home, { position: ++positions, outcomes: [outcomeOf(entryOf(positions))] })
+    await pause(5)
+    return {
+      call: () => home.prune().then(() => home.probe()),
+      close: () => home.close(),
+      check: () =>
+        afterwards(place, async (next) => {
+          const ids = Array.from({ length: positions }, (_, n) => entryOf(n + 1).id)
+          expect((await next.counts()).outcomes).toBe((await next.outcomes(ids)).size)
+        }),
+    }
+  },
+}
+
+const about: NodeAbout = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
+
+/** Others have taken the node for gone, so its sign of life enters it again. */
+async function signOfLife(place: Place, port: number, strike: Strike): Promise<Subject> {
+  const shared = async (name: string, port?: number) => (await shareHome(place.options(port), { name, life: name })) as SharedHome
+  const name = `node-${++positions}`
+  const node = await shared(name, port)
+  await node.join(about)
+  for (const row of (await node.beat(about)).nodes) await node.forget(row)
+  return {
+    call: () => node.beat(about),
+    close: () => node.close(),
+    async check() {
+      const other = await shared('other')
+      const { nodes } = await other.beat(about).finally(() => other.close())
+      if (strike !== 'silence-and-close') expect(nodes.map((row) => row.name)).not.toContain(name)
+    },
+  }
+}
+
+const file = 'src/home/every-step.long.test.ts'
+const long = { timeout: 1_800_000 }
+
+function sceneOf({ port }: Place, strike: Strike, open: (port: number) => Promise<Subject>): Scene {
+  // Home waits long for the answer to a commit, and for a count. The server speaks again when the call has ended.
+  const impatient = (subject: Subject): Subject => ({
+    ...subject,
+    call: (signal) => within(subject.call(signal), 10_000, () => Promise.reject(new HeadraceError('engine-unavailable'))),
+  })
+  return { ...(port === undefined ? {} : { port }), open: strike === 'silence' ? (port) => open(port).then(impatient) : open }
+}
+
+const casesOf = (names: readonly string[], ...strikes: Strike[]) =>
+  names.flatMap((name) => strikes.map((strike) => [name, strike] as const))
+
+describe.each([
+  ['one SQLite file', () => inFiles('left')],
+  ['two SQLite files', () => inFiles('left', 'right')],
+])('home in %s', (_engine, create) => {
+  test.each(sampled(casesOf(Object.keys(scenes), 'close'), 2, file))('%s bears %s at every step', long, async (name, strike) => {
+    const place = await create()
+    await atEveryStep(
+      strike,
+      sceneOf(place, strike, (port) => (scenes[name] as (typeof scenes)[string])(place, port)),
+    )
+  })
+})
+
+const missing = serverMissing('postgres')
+
+describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () => {
+  const names = [...Object.keys(scenes), 'a sign of life']
+  // Silence takes seconds at each step.
+  const cases = [...sampled(casesOf(names, 'close', 'cut'), 2, file), ...sampled(casesOf(names, 'silence', 'silence-and-close'), 0, file)]
+  test.each(cases)('%s bears %s at every step', long, async (name, strike) => {
+    const place = await inPostgres()
+    await atEveryStep(
+      strike,
+      sceneOf(place, strike, (port) => scenes[name]?.(place, port) ?? signOfLife(place, port, strike)),
+    )
+  })
+})
