@@ -65,7 +65,11 @@ async function inPostgres(): Promise<Place> {
 /** Reads home as its next owner does. */
 async function afterwards(place: Place, look: (home: Home) => Promise<void>): Promise<void> {
   const home = await openHome(place.options())
-  await look(home).finally(() => home.close())
+  try {
+    await look(home)
+  } finally {
+    await home.close()
+  }
 }
 
 /** Whether a write is true, as its caller was told; null when only the next start knows. */
@@ -181,7 +185,8 @@ async function signOfLife(place: Place, port: number, strike: Strike): Promise<S
     close: () => node.close(),
     async check() {
       const other = await shared('other')
-      const { nodes } = await other.beat(about).finally(() => other.close())
+      const { nodes } = await other.beat(about)
+      await other.close()
       if (strike !== 'silence-and-close') expect(nodes.map((row) => row.name)).not.toContain(name)
     },
   }

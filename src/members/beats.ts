@@ -1,5 +1,9 @@
 /** Gives this node's signs of life, and hears those of the others: now and then, and at once when the owner is looked for. */
 import type { Census, NodeAbout, SharedHome } from '../home/nodes-contract.ts'
+import { detach, tellDefect } from '../std/detach.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { Wakeup } from '../std/wakeup.ts'
+import { type Moment, now } from './current-answer.ts'
 import { Signs } from './signs.ts'
 
 /** Between two signs of life, and while the owner is looked for, in milliseconds. */
@@ -9,8 +13,8 @@ const hurryMs = 25
 export interface BeatsParts {
   readonly home: SharedHome
   readonly about: () => NodeAbout
-  /** `askedAt` is on the monotonic clock: this node was as home says at some time since then. */
-  readonly heard: (census: Census, askedAt: number) => void
+  /** This node was as home says at some time since `asked`. */
+  readonly heard: (census: Census, asked: Moment) => void
   /** Whether there is a reason not to wait. */
   readonly hurry: () => boolean
 }
@@ -18,9 +22,9 @@ export interface BeatsParts {
 export class Beats {
   readonly signs = new Signs()
   readonly #parts: BeatsParts
+  readonly #life = new Lifetime()
+  readonly #wakeup = new Wakeup()
   #census: Census
-  #timer: NodeJS.Timeout | null = null
-  #stopped = false
   /** Why home did not answer; null when it did. */
   trouble: unknown = null
 
@@ -40,32 +44,31 @@ export class Beats {
   }
 
   start(): void {
-    this.#later()
+    detach(this.#run())
   }
 
   /** Looks as soon as the look under way has ended. */
   look(): void {
-    if (this.#timer === null) return
-    clearTimeout(this.#timer)
-    this.#later(0)
+    this.#wakeup.wake()
   }
 
   stop(): void {
-    this.#stopped = true
-    if (this.#timer !== null) clearTimeout(this.#timer)
+    this.#life.end()
   }
 
-  #later(ms: number = this.#parts.hurry() ? hurryMs : beatMs): void {
-    if (this.#stopped) return
-    this.#timer = setTimeout(() => {
-      this.#timer = null
-      void this.#beat().then(() => this.#later())
-    }, ms)
+  async #run(): Promise<void> {
+    const { signal } = this.#life
+    for (;;) {
+      await this.#wakeup.wait({ signal, ms: this.#parts.hurry() ? hurryMs : beatMs })
+      if (signal.aborted) return
+      // A node without signs of life is taken for gone.
+      await this.#beat().catch(tellDefect)
+    }
   }
 
   async #beat(): Promise<void> {
     const { home, about, heard } = this.#parts
-    const askedAt = performance.now()
+    const asked = now()
     try {
       this.#census = await home.beat(about())
       this.trouble = null
@@ -75,6 +78,6 @@ export class Beats {
       this.signs.miss()
       return
     }
-    if (!this.#stopped) heard(this.#census, askedAt)
+    if (!this.#life.isOver) heard(this.#census, asked)
   }
 }

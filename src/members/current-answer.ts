@@ -1,12 +1,26 @@
+/** How old an answer of home is, whatever the process or its machine went through since it asked. */
+
 /** An answer of home that took longer says nothing of now, in milliseconds: less than others wait before they take the place of an owner. */
 const answerMsMax = 2_000
 
+/** A time on both clocks: while the machine sleeps the monotonic one stands still, and the other one goes on. */
+export interface Moment {
+  /** As `performance.now()`. */
+  readonly at: number
+  /** As `Date.now()`. */
+  readonly date: number
+}
+
+export const now = (): Moment => ({ at: performance.now(), date: Date.now() })
+
+/** How long ago a moment was, by the clock that says more, in milliseconds. */
+export const msSince = ({ at, date }: Moment): number => Math.max(performance.now() - at, Date.now() - date)
+
 /** Asks home again until its answer is one of now: a process that stood still reads what was true before that. */
-export async function currentAnswer(ask: () => Promise<void>): Promise<void> {
-  for (let tookMs = answerMsMax; tookMs >= answerMsMax; ) {
-    const [askedAt, askedOn] = [performance.now(), Date.now()]
-    await ask()
-    // While the machine sleeps the monotonic clock stands still.
-    tookMs = Math.max(performance.now() - askedAt, Date.now() - askedOn)
+export async function currentAnswer(ask: (asked: Moment) => Promise<void>): Promise<void> {
+  for (;;) {
+    const asked = now()
+    await ask(asked)
+    if (msSince(asked) < answerMsMax) return
   }
 }

@@ -70,6 +70,24 @@ it('nor for one that takes connections, and says nothing', { timeout: 8_000 }, a
   expect(await start).toBe('engine-unavailable')
 })
 
+it.skipIf(missing !== null)(
+  `a start waits for no silent queue when the app is to stop${because(missing)}`,
+  { timeout: 30_000 },
+  async () => {
+    const direct = new URL(await newDatabase('postgres'))
+    const proxy = await TcpProxy.to(Number(direct.port))
+    onTestFinished(() => proxy.close())
+    proxy.hold()
+    direct.port = String(proxy.port)
+    const silent = { queue: postgresQueue({ url: direct.href, timeoutMs: 120_000 }), queuePartitions: 1 }
+    const { app } = countingApp(await database(), silent)
+    const start = app.start().catch((error: unknown) => error)
+    await expect.poll(() => proxy.connections).toBeGreaterThan(0)
+    await app.stop()
+    expect(await start).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining('was to stop') })
+  },
+)
+
 describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { timeout: 30_000 }, () => {
   /** An owner 'a' that the others reach through a proxy. `extra`: of a newer app. */
   async function behindProxy(options: AppOptions = {}, extra = false) {

@@ -13,6 +13,7 @@ import { commandTopic } from '../owner/queue/message.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
+import type { Lifetime } from '../std/lifetime.ts'
 
 /** Between two tries, in milliseconds. */
 const restMs = 1_000
@@ -75,8 +76,14 @@ export class Fitness {
 }
 
 /** Looks for all that serving home needs, and changes nothing. Throws what is missing. Events wait in home for their queue. */
-export async function tryNeeds(home: Pick<SharedHome, 'probe'>, { name, queue }: Pick<Definition, 'name' | 'queue'>): Promise<void> {
-  await home.probe()
+export async function tryNeeds(
+  home: Pick<SharedHome, 'probe'>,
+  { name, queue }: Pick<Definition, 'name' | 'queue'>,
+  life: Lifetime,
+): Promise<void> {
+  await life.during(home.probe())
+  // An engine that was closed would connect again.
+  life.check()
   if (queue !== null) await reach(queue, commandTopic(name))
 }
 

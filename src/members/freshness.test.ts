@@ -2,6 +2,9 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { Queries } from '../owner/queries.ts'
 import { Freshness } from './freshness.ts'
 
+/** A moment that no slow machine outlasts. */
+const soon = () => ({ at: performance.now() + 60_000, date: Date.now() + 60_000 })
+
 describe('the cached answers of an owner', () => {
   afterEach(() => void vi.useRealTimers())
 
@@ -17,11 +20,21 @@ describe('the cached answers of an owner', () => {
     })
     const queries = { clear: async () => {} } as Queries
     await freshness.current(queries)
-    freshness.owned(performance.now() + 60_000, seen)
+    freshness.owned(soon(), seen)
     expect(freshness.current(queries)).toBeNull()
     vi.setSystemTime(Date.now() + 600_000)
     await freshness.current(queries)
     expect(asked).toBe(2)
+  })
+
+  it('are not trusted by a sign of life that was given before the machine slept, and answered after it', () => {
+    vi.useFakeTimers({ toFake: ['Date'] })
+    const seen = { server: 'one', reign: 'one', batch: 1 }
+    const freshness = new Freshness({ stale: async () => ({ seen, keys: null }) })
+    const asked = soon()
+    vi.setSystemTime(Date.now() + 600_000)
+    freshness.owned(asked, seen)
+    expect(freshness.isSure).toBe(false)
   })
 
   it('are dropped once when another server has taken the place of the one that home was on, though home is as it was', async () => {
@@ -32,7 +45,7 @@ describe('the cached answers of an owner', () => {
     const queries = { clear: async () => void cleared++, drop: async () => {} } as unknown as Queries
     await freshness.current(queries)
     now = { ...seen, server: 'two' }
-    freshness.owned(performance.now() + 60_000, now)
+    freshness.owned(soon(), now)
     expect(cleared).toBe(1)
     await freshness.current(queries)
     expect(cleared).toBe(2)

@@ -12,6 +12,7 @@
  */
 import type { SeenBatch, SharedHome } from '../home/nodes-contract.ts'
 import type { Queries } from '../owner/queries.ts'
+import { type Moment, msSince } from './current-answer.ts'
 import { Rounds } from './rounds.ts'
 
 /** How long after a sign of life an owner is sure, in milliseconds: less than anybody waits before taking its place. */
@@ -24,8 +25,8 @@ export class Freshness {
   #owned: SeenBatch | null = null
   readonly #home: Pick<SharedHome, 'stale'>
   readonly #questions = new Rounds()
-  #sureUntil = Number.NEGATIVE_INFINITY
-  #sureUntilDate = Number.NEGATIVE_INFINITY
+  /** When this node was last known to be the owner; null when it is none. */
+  #ownedAt: Moment | null = null
 
   constructor(home: Pick<SharedHome, 'stale'>) {
     this.#home = home
@@ -35,16 +36,15 @@ export class Freshness {
     return this.#known?.batch ?? 0
   }
 
-  /** This node was the owner at this time, on the monotonic clock, and home had this batch. */
-  owned(at: number, seen: SeenBatch): void {
+  /** This node was the owner at this time, and home had this batch. */
+  owned(at: Moment, seen: SeenBatch): void {
     this.#owned = seen
-    this.#sureUntil = at + sureMs
-    this.#sureUntilDate = Date.now() + this.#sureUntil - performance.now()
+    this.#ownedAt = at
   }
 
   /** It is the owner no more. */
   disowned(): void {
-    this.#sureUntil = Number.NEGATIVE_INFINITY
+    this.#ownedAt = null
   }
 
   /** The owner has ended in order: its cache has dropped what its batches made old. After a loss nobody knows that of the last one. */
@@ -55,7 +55,7 @@ export class Freshness {
 
   /** Whether nobody can have taken the place of this owner. */
   get isSure(): boolean {
-    return performance.now() < this.#sureUntil && Date.now() < this.#sureUntilDate
+    return this.#ownedAt !== null && msSince(this.#ownedAt) < sureMs
   }
 
   /** Resolves when the cache has dropped what is old now; null when it has nothing old. */

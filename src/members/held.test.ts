@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { CommandMessage, Link } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { Held } from './held.ts'
+import { Held, HeldCommands, waitingUnitsMax } from './held.ts'
 
 const message: CommandMessage = {
   command: 'c',
@@ -36,4 +36,14 @@ it('a command that an owner may have applied is not refused as if nobody had', (
   passedOn.send(refusing('stopping'))
   neverSent.giveUp(new HeadraceError('stopping'))
   expect(heard).toEqual(['stopping', 'outcome-unknown', 'outcome-unknown', 'stopping'])
+})
+
+it('a node without an owner keeps no more text than its bound, however few the commands are', () => {
+  const holder = { hold: () => false, answered: () => {}, keyOf: () => null }
+  const caller = { settled: () => {}, kept: () => {}, refused: () => {} }
+  const large = { ...message, input: 'x'.repeat(waitingUnitsMax / 1024) }
+  const held = new HeldCommands()
+  while (!held.isFull) held.add(new Held(holder, held.size, large, caller))
+  expect(held.take()).toHaveLength(1024)
+  expect(held.isFull).toBe(false)
 })

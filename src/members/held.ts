@@ -2,6 +2,11 @@
 import { awayMsMax, type Caller, type CommandAddress, type CommandMessage, type Link, type Settled, type Taken } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 
+/** What waits at a node for an answer of the owner. The owner lets fewer wait, by the limits of the app: this is for the time without one. */
+export const waitingMax = 1_000_000
+/** UTF-16 units of the inputs of those commands. */
+export const waitingUnitsMax = 1024 ** 3
+
 /** Refusals of who has not looked whether the command was applied before. */
 const notTaken: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
 
@@ -40,6 +45,10 @@ export class Held implements Caller, Taken {
 
   get name(): string {
     return this.#message.command
+  }
+
+  get units(): number {
+    return this.#message.input.length
   }
 
   /** What orders it: its key, or its name while only the owner can find the key. */
@@ -103,12 +112,19 @@ export class HeldCommands {
   readonly #lines = new Set<string>()
   /** How many have their line in the set: to find a key costs as much as to accept a command, and mostly nobody has to know. */
   #lined = 0
+  #units = 0
 
   get size(): number {
     return this.#all.length
   }
 
+  /** Whether a new command finds no room. */
+  get isFull(): boolean {
+    return this.#all.length >= waitingMax || this.#units >= waitingUnitsMax
+  }
+
   add(command: Held): void {
+    this.#units += command.units
     this.#all.push(command)
   }
 
@@ -130,6 +146,7 @@ export class HeldCommands {
     this.#all = []
     this.#lines.clear()
     this.#lined = 0
+    this.#units = 0
     return all
   }
 }

@@ -31,11 +31,13 @@ import { check } from '../owner/accept.ts'
 import { describeOwned } from '../owner/owner.ts'
 import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { within } from '../std/within.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { Wakeup } from '../std/wakeup.ts'
+import { unless, within } from '../std/within.ts'
 import type { Beats } from './beats.ts'
-import { Held, HeldCommands, type Holder } from './held.ts'
+import { Held, HeldCommands, type Holder, waitingMax } from './held.ts'
 import { isNewer, successorOf } from './succession.ts'
-import { Tenure, type TenureParts, waitingMax } from './tenure.ts'
+import { Tenure, type TenureParts } from './tenure.ts'
 
 /** Pause before a command is sent again to an owner that has refused it, and may not the next time, in milliseconds. */
 const releasePauseMs = 100
@@ -55,11 +57,12 @@ export class Member implements Link, Holder {
   readonly #parts: TenureParts
   readonly #tenure: Tenure
   readonly #held = new HeldCommands()
+  readonly #life = new Lifetime()
+  /** Woken when a node that stops has no command without an answer. */
+  readonly #idle = new Wakeup()
   #releasing: NodeJS.Timeout | undefined
   #order = 0
   #unanswered = 0
-  #idle: (() => void) | null = null
-  #stopping: Promise<void> | null = null
 
   /** Joins the nodes on a home. Throws what home refuses with. */
   static async open(parts: TenureParts): Promise<Member> {
@@ -88,7 +91,7 @@ export class Member implements Link, Holder {
   }
 
   take(message: CommandMessage, caller: Caller): Taken {
-    if (this.#stopping !== null) {
+    if (this.#life.isOver) {
       caller.refused(new HeadraceError('stopping'))
       return { keep: () => {} }
     }
@@ -97,7 +100,7 @@ export class Member implements Link, Holder {
     const command = new Held(this, this.#order, message, caller)
     const { link } = this.#tenure
     if (link !== null && !this.#isEarly(message.command) && !this.#held.precede(command)) command.send(link)
-    else if (this.#held.size < waitingMax) this.#keep(command)
+    else if (!this.#held.isFull) this.#keep(command)
     else command.refused(new HeadraceError('overloaded'))
     return command
   }
@@ -111,7 +114,7 @@ export class Member implements Link, Holder {
   hold(command: Held, error: HeadraceError): boolean {
     const { role } = this.#tenure
     // Nobody else takes it. (Another owner that is none any more has given it back: then this one does.)
-    const isLast = role === 'ended' || (role === 'owner' && this.#stopping !== null && error.code !== 'owner-changed')
+    const isLast = role === 'ended' || (role === 'owner' && this.#life.isOver && error.code !== 'owner-changed')
     if (isLast || this.#held.size >= waitingMax) return false
     // It was in home when that was left.
     const goesOn = role === 'changing' && error.code === 'outcome-unknown'
@@ -185,7 +188,7 @@ export class Member implements Link, Holder {
 
   answered(): void {
     this.#unanswered -= 1
-    if (this.#unanswered === 0) this.#idle?.()
+    if (this.#unanswered === 0 && this.#life.isOver) this.#idle.wake()
   }
 
   async describe(): Promise<AppDescription> {
@@ -225,7 +228,7 @@ export class Member implements Link, Holder {
     for (;;) {
       const mayCome = this.#mayCome
       try {
-        return await this.#askOwner((owner) => owner.awaitOutcome(address, signal))
+        return await this.#askOwner((owner) => owner.awaitOutcome(address, signal), signal)
       } catch (error) {
         const isMissing = HeadraceError.is(error) && error.code === 'outcome-missing'
         if (signal.aborted || !(isMissing ? mayCome || this.#mayCome : this.#nextKnows(address.command, error))) throw error
@@ -235,9 +238,12 @@ export class Member implements Link, Holder {
   }
 
   /** Asks whoever owns home, and the next one when the owner changes meanwhile. */
-  async #askOwner<Answer>(ask: (owner: Link) => Promise<Answer>): Promise<Answer> {
+  async #askOwner<Answer>(ask: (owner: Link) => Promise<Answer>, signal?: AbortSignal): Promise<Answer> {
     for (;;) {
-      await this.#tenure.change
+      while (this.#tenure.role === 'changing')
+        await unless(this.#tenure.changed(), signal, () => {
+          throw new HeadraceError('wait-aborted', undefined, { cause: signal?.reason })
+        })
       const owner = this.#tenure.link
       if (owner === null) throw new HeadraceError('stopping')
       try {
@@ -316,16 +322,15 @@ export class Member implements Link, Holder {
 
   /** Hands home over, waits until the next owner has answered what is in flight, and leaves. */
   stop(): Promise<void> {
-    this.#stopping ??= this.#stop()
-    return this.#stopping
+    return this.#life.close(() => this.#stop())
   }
 
   async #stop(): Promise<void> {
     const { definition, queries } = this.#parts
     await this.#tenure.resign()
-    if (this.#tenure.role === 'standby' && this.#unanswered > 0)
-      await within(new Promise<void>((resolve) => (this.#idle = resolve)), definition.options.stopTimeoutMs)
+    if (this.#tenure.role === 'standby' && this.#unanswered > 0) await within(this.#idle.wait(), definition.options.stopTimeoutMs)
     await this.#tenure.end()
+    clearTimeout(this.#releasing)
     for (const command of this.#held.take()) command.giveUp(new HeadraceError('stopping'))
     await queries.close()
   }

@@ -78,7 +78,11 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
     return owner
   }
   const freshness = new Freshness(home)
-  const queries: Queries = new Queries(definition, await openLoader(), () => freshness.current(queries))
+  const loader = await openLoader().catch(async (error: unknown) => {
+    await home.close()
+    throw error
+  })
+  const queries: Queries = new Queries(definition, loader, () => freshness.current(queries))
   return Member.open({
     ...parts,
     definition,

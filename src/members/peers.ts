@@ -14,6 +14,9 @@ const ciphers = 'TLS_AES_128_GCM_SHA256:PSK'
 const minVersion = 'TLSv1.3'
 /** Longest time for a node to show that it has the key, in milliseconds. */
 const handshakeTimeoutMs = 5_000
+/** After so long without a byte, TCP asks whether the other node is there, in milliseconds: one whose machine has vanished ends no connection. */
+const idleMsMax = 30_000
+const serving = { ciphers, minVersion, handshakeTimeout: handshakeTimeoutMs, keepAlive: true, keepAliveInitialDelay: idleMsMax } as const
 
 export interface Address {
   readonly host: string
@@ -38,7 +41,7 @@ export async function listenForPeers(
       at,
       toNodes: true,
       make: (accept) =>
-        createServer({ ciphers, minVersion, handshakeTimeout: handshakeTimeoutMs, pskCallback: () => keyOf(secret()) }, (socket) => {
+        createServer({ ...serving, pskCallback: () => keyOf(secret()) }, (socket) => {
           socket.setNoDelay(true)
           if (isOpen()) accept(socket)
           else socket.destroy()

@@ -6,7 +6,9 @@ import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { connected, countingApp, database, started } from './nodes-harness.ts'
+import { newLife } from './life.ts'
+import { connected, countingApp, database, nodes, started } from './nodes-harness.ts'
+import { openApp } from './open.ts'
 
 const missing = serverMissing('postgres')
 
@@ -41,4 +43,26 @@ it.skipIf(missing !== null)(`a node stops in time while it counts what waits in 
   const home = async (): Promise<unknown> => (await client.query('select node, closed from headrace_home')).rows[0]
   await expect.poll(home, { timeout: 5_000 }).toEqual({ node: 'b', closed: false })
   await b.app.stop()
+})
+
+it.skipIf(missing !== null)(`a start whose readers cannot be opened leaves no session${because(missing)}`, async () => {
+  const url = await database()
+  const client = await connected(url)
+  const refuse = (): Promise<never> => Promise.reject(new Error('no readers'))
+  const { definition } = countingApp(url).app
+  const parts = { dataDir: '/nowhere', leaveQueue: false, past: null, watch: null, services: {}, life: newLife(), version: '0' }
+  await expect(openApp({ ...parts, definition, identify: refuse, openLoader: refuse })).rejects.toThrow('no readers')
+  const others = `select 1 from pg_stat_activity where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()`
+  await expect.poll(async () => (await client.query(others)).rows).toEqual([])
+})
+
+it.skipIf(missing !== null)(`an owner drains though its own request for home came late${because(missing)}`, async () => {
+  const url = await database()
+  const a = await started(countingApp(url, { nodeName: 'a' }))
+  await started(countingApp(url, { nodeName: 'b' }))
+  const client = await connected(url)
+  await client.query(`update headrace_home set successor = 'a'`)
+  await expect.poll(() => nodes(a.app)).toHaveLength(2)
+  await a.app.link.operations.drain('a', true)
+  await expect.poll(async () => (await client.query('select node from headrace_home')).rows).toEqual([{ node: 'b' }])
 })

@@ -11,34 +11,37 @@
 import type { OpenHome } from '../home/contract.ts'
 import type { Census, NodeAbout, SharedHome } from '../home/nodes-contract.ts'
 import { LinkClient } from '../link/client.ts'
-import { type AppDescription, awayMsMax, type Link } from '../link/contract.ts'
+import { awayMsMax } from '../link/contract.ts'
 import type { LinkServer, LinkServerOptions } from '../link/server.ts'
 import { type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { commandTopic } from '../owner/queue/message.ts'
 import { closeEngines } from '../owner/queue/open.ts'
 import { describeOwned, type Owner } from '../owner/owner.ts'
 import type { Queries } from '../owner/queries.ts'
+import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
-import { within } from '../std/within.ts'
+import { unless, within } from '../std/within.ts'
 import { Beats } from './beats.ts'
-import { currentAnswer } from './current-answer.ts'
+import { currentAnswer, type Moment } from './current-answer.ts'
 import { Fitness, reach, tryNeeds } from './fitness.ts'
 import type { Freshness } from './freshness.ts'
+import { waitingMax, waitingUnitsMax } from './held.ts'
+import { linkTo } from './owner-link.ts'
 import { connectToPeer, listenForPeers } from './peers.ts'
 import { Rounds } from './rounds.ts'
 import { isNewer, mayTake, successorOf } from './succession.ts'
 
-/** What waits here for an answer of the owner. The owner lets fewer wait, by the limits of the app: this is for the time without one. */
-export const waitingMax = 1_000_000
-const waitingUnitsMax = 1024 ** 3
 /** A node that has not reached the owner for so long wants no new requests, in milliseconds: by then there would be another owner. */
 const unreachedMsMax = 5_000
 /** A node that gives no sign for so long is forgotten, in milliseconds. */
 const forgetMs = 60_000
 /** Longest wait of a node that stands by for a database that is away, once home is free, in milliseconds: another one may reach it. */
 const openMsMax = 1_000
+/** Longest wait for queues to close that have nothing to finish, in milliseconds: one may be silent. */
+const closeMsMax = 500
 
 /** Errors by which a node hears that another one has taken home before it could serve it. */
 const overtaken: ReadonlySet<string> = new Set(['home-taken', 'fenced'])
@@ -70,8 +73,6 @@ export class Tenure {
   owner: Owner | null = null
   /** Where clients and operators reach this node. */
   urls: Pick<NodeAbout, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
-  /** Resolves when the change that is under way has ended. */
-  change: Promise<void> = Promise.resolve()
   readonly #parts: TenureParts
   readonly #kept: Kept
   #remote: LinkClient | null = null
@@ -85,11 +86,12 @@ export class Tenure {
   #peers: LinkServer | null = null
   readonly #looks = new Rounds()
   #ownsSince = 0
-  #ends = false
-  /** Aborts when this node has had its time to stop. */
-  readonly #late = new AbortController()
-  /** Resolves when the owners that were lost apply nothing any more. */
-  #lost: Promise<unknown> = Promise.resolve()
+  /** The last change that was begun. Never rejects. */
+  #change: Promise<void> = Promise.resolve()
+  /** Keeps the owners that were lost, until they apply nothing any more. */
+  readonly #life = new Lifetime(() => new HeadraceError('stopping'))
+  /** Ends when this node has had its time to stop. */
+  readonly #grace = new Lifetime()
   readonly #fitness: Fitness
   /** The owner that has left home, and since when. */
   #left: { readonly owner: string; readonly at: number } | null = null
@@ -97,7 +99,7 @@ export class Tenure {
   constructor(parts: TenureParts, kept: Kept) {
     this.#parts = parts
     this.#kept = kept
-    this.#fitness = new Fitness(() => tryNeeds(parts.home, parts.definition))
+    this.#fitness = new Fitness(() => tryNeeds(parts.home, parts.definition, this.#life))
   }
 
   /** Joins, and opens home when nobody owns it. Throws what home refuses with. */
@@ -107,7 +109,7 @@ export class Tenure {
       linkTo(describeOwned(definition, dataDir, { waiting: 0, redone: 0 }), () => this.owner),
       { host, port },
       // Others may come before this node has joined. Nobody gets in without a key.
-      { ...links, isOpen: () => this.role === 'owner' && !this.#ends, secret: () => this.#beats?.census.secret ?? '' },
+      { ...links, isOpen: () => this.role === 'owner' && !this.#life.isOver, secret: () => this.#beats?.census.secret ?? '' },
     )
     this.#peers = peers
     const about = (): NodeAbout => this.#about(peers.port)
@@ -115,14 +117,12 @@ export class Tenure {
     this.#beats = await Beats.begin({
       home,
       about,
-      heard: (census, askedAt) => this.#heard(census, askedAt),
+      heard: (census, asked) => this.#heard(census, asked),
       hurry: () => this.role === 'standby' && this.#remote?.state !== 'owned',
     })
-    const { queue, options } = definition
-    const stop = (): void => void setTimeout(() => this.#late.abort(), options.stopTimeoutMs).unref()
-    this.#parts.stopping?.addEventListener('abort', stop, { once: true })
+    const { queue } = definition
     // A queue may be silent for long: this node gives no signs meanwhile, so that others take home.
-    if (queue !== null && this.#mayTake(true)) await reach(queue, commandTopic(definition.name))
+    if (queue !== null && this.#mayTake(true)) await unless(reach(queue, commandTopic(definition.name)), this.#parts.stopping, stoppedEarly)
     // Home may take long to open, and who gives no sign for long is followed by another one.
     this.#beats.start()
     if (this.#mayTake(true)) await this.#take(true)
@@ -132,6 +132,11 @@ export class Tenure {
   get link(): Owner | LinkClient | null {
     if (this.role === 'owner') return this.owner
     return this.role === 'standby' ? this.#remote : null
+  }
+
+  /** Resolves when no change is under way: one may follow another at once. */
+  async changed(): Promise<void> {
+    for (let change: Promise<void> | null = null; change !== this.#change; await change) change = this.#change
   }
 
   get beats(): Beats {
@@ -146,7 +151,7 @@ export class Tenure {
     return { host, port, ...this.urls, version, commands: [...definition.commands.keys()], seen: freshness.known, fit, sends }
   }
 
-  #heard(census: Census, askedAt: number): void {
+  #heard(census: Census, asked: Moment): void {
     const { name, home, freshness } = this.#parts
     const { ownership, nodes, batch, server, lost } = census
     if (this.#remote === null || this.#remote.state === 'owned') this.#reachedAt = performance.now()
@@ -156,20 +161,22 @@ export class Tenure {
       const { isFit, isRested } = this.#fitness
       const may = isFit || (isRested && this.successor === null)
       if (this.#mayTake(false) && may) this.#begin(() => this.#take(false))
-      else if (!isFit || this.#asks) void this.#prepare()
+      else if (!isFit || this.#asks) detach(this.#prepare())
       return
     }
     // Home may have been asked before this node owned it, and have answered late.
-    if (this.role !== 'owner' || askedAt < this.#ownsSince) return
+    if (this.role !== 'owner' || asked.at < this.#ownsSince) return
     if (lost !== undefined || ownership?.node !== name) {
       this.owner?.lose(lost ?? new HeadraceError('fenced', `The node '${ownership?.node}' owns home now.`))
       return
     }
-    freshness.owned(askedAt, { server, reign: ownership.reign, batch })
-    for (const node of nodes) if (this.beats.signs.silentMs(node.name) > forgetMs) void home.forget(node).catch(ignored)
+    freshness.owned(asked, { server, reign: ownership.reign, batch })
+    for (const node of nodes) if (this.beats.signs.silentMs(node.name) > forgetMs) detach(home.forget(node).catch(ignored))
     const drains = nodes.some((node) => node.name === name && node.draining)
-    const next = ownership.successor ?? (drains ? this.successor : null)
-    if (next !== null && next !== name) this.#begin(() => this.#handOver(next))
+    // This node may have asked for home, and its request arrived when it had home already.
+    const named = ownership.successor === name ? null : ownership.successor
+    const next = named ?? (drains ? this.successor : null)
+    if (next !== null) this.#begin(() => this.#handOver(next))
   }
 
   /** Whether this node should own home, and nobody knows yet. */
@@ -184,9 +191,9 @@ export class Tenure {
     const { name, home } = this.#parts
     const { isFit } = this.#fitness
     try {
-      if ((await this.#fitness.check()) && this.role === 'standby' && this.#asks) await home.propose(name)
+      if ((await this.#fitness.check()) && this.role === 'standby' && !this.#life.isOver && this.#asks) await home.propose(name)
     } catch (error) {
-      if (isFit && this.role === 'standby') this.#warn(error)
+      if (isFit && this.role === 'standby' && !this.#life.isOver) this.#warn(error)
     }
   }
 
@@ -198,10 +205,7 @@ export class Tenure {
   /** Ends the owner of this node if another one has taken home, and this one has not heard of it yet. */
   async #lookForNext(): Promise<void> {
     if (this.#parts.freshness.isSure) return
-    const look = async (): Promise<void> => {
-      const askedAt = performance.now()
-      this.#heard(await this.#tell(), askedAt)
-    }
+    const look = async (asked: Moment): Promise<void> => this.#heard(await this.#tell(), asked)
     await this.#looks.next(() => currentAnswer(look))
   }
 
@@ -228,9 +232,9 @@ export class Tenure {
 
   /** One change at a time, and none once this node ends. */
   #begin(change: () => Promise<void>): void {
-    if (this.#ends) return
+    if (this.#life.isOver) return
     this.role = 'changing'
-    this.change = change().catch((error: unknown) => {
+    this.#change = change().catch((error: unknown) => {
       this.#warn(error)
       this.#fitness.failed()
       this.#standBy()
@@ -243,7 +247,7 @@ export class Tenure {
     // Only the node whose process ended knows how.
     const past = census.ownership?.node === parts.name && !census.ownership.closed ? parts.past : null
     const openHome: OpenHome = (options) =>
-      home.open(starting ? options : { ...options, databaseWaitMs: openMsMax, stopping: this.#late.signal }, census)
+      home.open(starting ? options : { ...options, databaseWaitMs: openMsMax, stopping: this.#grace.signal }, census)
     // From now on this node alone writes; its cache has to know of those who wrote before.
     const openQueries = async (): Promise<Queries> => {
       await freshness.current(queries)
@@ -262,6 +266,7 @@ export class Tenure {
       owner = await openOwner({ ...parts, past, others, openHome, openQueries, failed, lookForNext: () => this.#lookForNext() })
       if (lost !== null) throw lost
     } catch (error) {
+      if (owner !== null) this.#dismiss(owner)
       if (!HeadraceError.is(error) || (!overtaken.has(error.code) && error !== lost)) throw error
       // It was this node's turn, and it took too long.
       if (census.ownership?.closed === true && census.ownership.successor === parts.name) this.#fitness.failed()
@@ -294,12 +299,16 @@ export class Tenure {
   /** Another node has become the owner, or nobody knows how home is now. The callers of the owner hear of it next, and are held. */
   #lose(owner: Owner): void {
     // A node that ends takes home no more, and sends nothing elsewhere.
-    this.role = this.#ends ? 'ended' : 'changing'
+    this.role = this.#life.isOver ? 'ended' : 'changing'
     this.#parts.freshness.disowned()
     this.#peers?.drop()
     this.owner = null
-    this.change = new Promise(setImmediate).then(() => this.#standBy())
-    this.#lost = Promise.all([this.#lost, owner.stop().catch(ignored)])
+    this.#change = new Promise(setImmediate).then(() => this.#standBy())
+    this.#dismiss(owner)
+  }
+
+  #dismiss(owner: Owner): void {
+    detach(this.#life.keep(owner.stop().catch(ignored)))
   }
 
   #standBy(): void {
@@ -348,52 +357,35 @@ export class Tenure {
 
   /** Hands home over when there is another node, so that it can answer what is in flight here. */
   async resign(): Promise<void> {
-    await this.change
+    this.#grace.after(this.#parts.definition.options.stopTimeoutMs, 'idle', () => this.#grace.end())
+    await this.changed()
     const next = this.role === 'owner' ? this.successor : null
     if (next !== null) this.#begin(() => this.#handOver(next))
-    await this.change
+    await this.changed()
   }
 
-  async end(): Promise<void> {
-    this.#ends = true
+  end(): Promise<void> {
+    return this.#life.close(() => this.#end())
+  }
+
+  async #end(): Promise<void> {
     // It may have begun to take home since it resigned.
-    await this.change
+    await this.changed()
+    this.#grace.end()
     this.#peers?.pause()
     await this.owner?.stop()
     this.role = 'ended'
     this.#beats?.stop()
     this.#remote?.close()
     await this.#peers?.close()
-    await within(this.#lost, this.#parts.definition.options.stopTimeoutMs)
-    await closeEngines(this.#parts.definition).catch(ignored)
+    await within(this.#life.settled(), this.#parts.definition.options.stopTimeoutMs)
+    await within(closeEngines(this.#parts.definition), closeMsMax).catch(ignored)
     await this.#parts.home.close()
   }
 }
 
 const ignored = (): void => {}
 
-/** The owner of this node, as other nodes reach it while it is one. */
-function linkTo(description: AppDescription, owner: () => Owner | null): Link {
-  const known = (): Owner => {
-    const now = owner()
-    if (now === null) throw new HeadraceError('owner-changed')
-    return now
-  }
-  return {
-    describe: async () => description,
-    identity: null,
-    identify: async (headers) => known().identify(headers),
-    take: (message, caller) => {
-      const now = owner()
-      if (now !== null) return now.take(message, caller)
-      caller.refused(new HeadraceError('owner-changed'))
-      return { keep: ignored }
-    },
-    outcome: async (address) => known().outcome(address),
-    awaitOutcome: async (address, signal) => known().awaitOutcome(address, signal),
-    ask: async (message, signal) => known().ask(message, signal),
-    get operations() {
-      return known().operations
-    },
-  }
+function stoppedEarly(): never {
+  throw new HeadraceError('engine-unavailable', 'The app was to stop before its queue had answered.')
 }
