@@ -185,6 +185,12 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     }
   })
 
+  it('opens no subscriber once it is closed', async () => {
+    const connection = new RedisConnection({ url: server.url })
+    await connection.close()
+    expect(() => connection.subscriber().disconnect()).toThrow(/is closed/)
+  })
+
   it('leaves a client of yours open, and closes its own subscribers', async () => {
     const client = new Redis(server.url)
     const connection = new RedisConnection({ client })

@@ -8,6 +8,9 @@
  * - Errors are ours, with a stable code, so that a breaker can count them:
  *   'engine-unavailable' and 'engine-timeout' pass by themselves,
  *   'engine-refused' and 'engine-failed' do not.
+ * - A failover behind one address is followed: a connection whose server has
+ *   become a replica, or stays silent, is opened anew. A client of the user is
+ *   left to its own settings.
  * - The password is never printed: the client's own errors carry the arguments
  *   of the failed call (AUTH included), so none of them leaves this file, not
  *   even as a cause.
@@ -19,7 +22,9 @@ import { answerLimit } from '../std/answer-limit.ts'
 import { checkWhole } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { backoffMs } from '../std/backoff.ts'
-import { errorMessage, fieldOf } from '../std/thrown.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { errorMessage } from '../std/thrown.ts'
+import { clean, isReadOnly, redisRefusal } from './redis-errors.ts'
 import { serverName, tlsOptions, tlsFailure } from './tls.ts'
 import { readUrl } from './url.ts'
 
@@ -63,9 +68,14 @@ const dialect = {
 const reconnectBaseMs = 50
 const reconnectMaxMs = 1_000
 
+const retryStrategy = (times: number): number => backoffMs(times, reconnectBaseMs, reconnectMaxMs)
+const ignore = (): void => {}
+
 interface Pending {
   readonly what: string
   readonly deadline: number
+  /** False for what was asked of another client than the main one. */
+  readonly isMain: boolean
   readonly reject: (error: HeadraceError) => void
 }
 
@@ -75,14 +85,21 @@ export class RedisConnection {
   /** Where it goes, for messages: host, port and database, without credentials. */
   readonly address: string
   readonly timeoutMs: number
+  /** Whatever runs on this connection ends with it. */
+  readonly life = new Lifetime(() => this.#isClosed())
   readonly #owned: boolean
+  readonly #connectTimeoutMs: number
   readonly #subscribers = new Set<RedisClient>()
   /** Calls without an answer. All have the same bound, so they run out in the order of their start: one timer, for the oldest. */
   readonly #pending = new Set<Pending>()
   #endLimit: (() => void) | null = null
   #lastError: Error | null = null
   #gathering = false
-  #closed = false
+  /** Whether a script has run: then the url is right, and a replica behind it is a failover. */
+  #hadPrimary = false
+  #leftReplicaAt = Number.NEGATIVE_INFINITY
+  /** What the socket had read when a call first ran out of time. */
+  #silence: { readonly stream: object; readonly bytesRead: number; readonly since: number } | null = null
 
   constructor(options: RedisConnectionOptions = {}) {
     const { url, client, timeoutMs = 1_000, connectTimeoutMs = 2_000, connectionName = 'headrace' } = options
@@ -91,6 +108,7 @@ export class RedisConnection {
     checkWhole('timeoutMs', timeoutMs, 10, 60_000)
     checkWhole('connectTimeoutMs', connectTimeoutMs, 10, 60_000)
     this.timeoutMs = timeoutMs
+    this.#connectTimeoutMs = connectTimeoutMs
     this.#owned = client === undefined
     if (client === undefined) {
       const target = parseUrl(url ?? 'redis://127.0.0.1:6379')
@@ -102,7 +120,7 @@ export class RedisConnection {
         connectionName,
         // A lost connection answers the calls in flight at once; the caller decides what to repeat.
         maxRetriesPerRequest: 0,
-        retryStrategy: (times) => backoffMs(times, reconnectBaseMs, reconnectMaxMs),
+        retryStrategy,
       })
     } else {
       this.client = client
@@ -115,15 +133,19 @@ export class RedisConnection {
 
   /** Runs a call on the client within the bound. `what` names it in messages: 'taking a lock'. */
   call<T>(what: string, run: (client: RedisClient) => Promise<T>): Promise<T> {
-    if (this.#closed) return Promise.reject(this.#isClosed())
+    if (this.life.isOver) return Promise.reject(this.#isClosed())
     this.#gather()
-    return this.within(what, run(this.client))
+    return this.#bound(what, run(this.client), true)
   }
 
-  /** Bounds and translates what was asked of one of the clients of this connection. */
+  /** Bounds and translates what was asked of a subscriber. */
   within<T>(what: string, work: Promise<T>): Promise<T> {
+    return this.life.isOver ? this.life.during(work) : this.#bound(what, work, false)
+  }
+
+  #bound<T>(what: string, work: Promise<T>, isMain: boolean): Promise<T> {
     return new Promise((resolve, reject) => {
-      const pending = this.#begin(what, reject)
+      const pending = this.#begin(what, reject, isMain)
       work.then(
         (value) => {
           this.#pending.delete(pending)
@@ -136,21 +158,31 @@ export class RedisConnection {
 
   /**
    * Runs a script on one key: by its digest, and with its text only when the
-   * server does not know it (yet, or any more).
+   * server does not know it (yet, or any more). Strings in the answer come `as` text or bytes.
    */
-  script(what: string, script: RedisScript, key: string, args: readonly (string | number)[]): Promise<unknown> {
-    if (this.#closed) return this.call(what, () => Promise.reject(new Error('closed')))
+  script(
+    what: string,
+    script: RedisScript,
+    key: string,
+    args: readonly (string | number | Buffer)[],
+    as: 'text' | 'bytes' = 'text',
+  ): Promise<unknown> {
+    if (this.life.isOver) return Promise.reject(this.#isClosed())
     this.#gather()
     return new Promise((resolve, reject) => {
-      const pending = this.#begin(what, reject)
+      const { client } = this
+      const pending = this.#begin(what, reject, true)
       const answer = (value: unknown): void => {
         this.#pending.delete(pending)
+        this.#hadPrimary = true
         resolve(value)
       }
-      this.client.evalsha(script.sha, 1, key, ...args).then(answer, (error: Error) => {
-        if (error.message.startsWith('NOSCRIPT'))
-          this.client.eval(script.text, 1, key, ...args).then(answer, (reason: unknown) => this.#fail(pending, reason))
-        else this.#fail(pending, error)
+      const asked = as === 'text' ? client.evalsha(script.sha, 1, key, ...args) : client.callBuffer('EVALSHA', script.sha, 1, key, ...args)
+      asked.then(answer, (error: unknown) => {
+        // A call that nobody waits for is not sent again: it would come after the calls that were made to undo it.
+        if (!errorMessage(error).startsWith('NOSCRIPT') || !this.#pending.has(pending)) return this.#fail(pending, error)
+        const again = as === 'text' ? client.eval(script.text, 1, key, ...args) : client.callBuffer('EVAL', script.text, 1, key, ...args)
+        again.then(answer, (reason: unknown) => this.#fail(pending, reason))
       })
     })
   }
@@ -179,13 +211,14 @@ export class RedisConnection {
    * nobody would hear when that fails, which ends the process.
    */
   subscriber(): RedisClient {
-    const retryStrategy = (times: number): number => backoffMs(times, reconnectBaseMs, reconnectMaxMs)
+    this.life.check()
     const client: RedisClient = this.cluster
       ? (this.client as Cluster).duplicate([], { lazyConnect: false, shardedSubscribers: true })
       : (this.client as Redis<'legacy'>).duplicate<Partial<RedisOptions>>({
           lazyConnect: false,
           autoResubscribe: false,
-          maxRetriesPerRequest: null,
+          enableOfflineQueue: true,
+          maxRetriesPerRequest: 0,
           retryStrategy,
         })
     client.on('error', this.#rememberError)
@@ -198,31 +231,10 @@ export class RedisConnection {
     const message = errorMessage(error)
     const where = `Redis at ${this.address}`
     if (error instanceof HeadraceError) return error
-    if (/^(WRONGPASS|NOAUTH|ERR invalid password|ERR AUTH|ERR Client sent AUTH)/.test(message)) {
-      return new HeadraceError('engine-refused', `${where} refused the user or password while ${what}. Correct them in its url.`)
-    }
-    if (/^(NOPERM|ERR unknown command|ERR This instance has)/.test(message)) {
-      return new HeadraceError(
-        'engine-refused',
-        `${where} does not allow what ${what} needs: ${clean(message)} Give the user the rights for scripts (+eval +evalsha), its keys (~…) and its channels (&…).`,
-      )
-    }
-    if (message.startsWith('READONLY'))
-      return new HeadraceError('engine-refused', `${where} is a read-only replica: ${what} needs the primary. Correct its url.`)
-    if (message.startsWith('MISCONF'))
-      return new HeadraceError(
-        'engine-refused',
-        `${where} refuses writes because it cannot save to its disk: free space there, or correct its settings.`,
-      )
-    if (message.startsWith('OOM'))
-      return new HeadraceError('engine-refused', `${where} is full while ${what}: raise its maxmemory, or choose an eviction policy.`)
-    if (message.startsWith('CROSSSLOT'))
-      return new HeadraceError('engine-failed', `${where} is a cluster, and ${what} touched keys of several slots.`)
-    if (/^(LOADING|BUSY|CLUSTERDOWN|MASTERDOWN|TRYAGAIN|NOREPLICAS|UNBLOCKED)/.test(message)) {
-      return new HeadraceError('engine-unavailable', `${where} is not ready for ${what}: ${clean(message)}`)
-    }
-    if (fieldOf(error, 'name') === 'ReplyError')
-      return new HeadraceError('engine-failed', `${where} answered ${what} with an error: ${clean(message)}`)
+    if (this.#hadPrimary && isReadOnly(message))
+      return new HeadraceError('engine-unavailable', `${where} has become a read-only replica: ${what} needs the new primary.`)
+    const refusal = redisRefusal(where, what, error)
+    if (refusal !== null) return refusal
     if (message === 'Command timed out') return this.#timedOut(what)
     const reason = this.#reason(message)
     const failure = tlsFailure(where, reason)
@@ -232,17 +244,19 @@ export class RedisConnection {
 
   /** Closes the subscribers, and the client when it was made here. Calls in flight are answered 'engine-unavailable'. */
   close(): Promise<void> {
-    if (this.#closed) return Promise.resolve()
-    this.#closed = true
-    this.#endLimit?.()
-    for (const pending of this.#pending) pending.reject(this.#isClosed())
-    this.#pending.clear()
-    for (const subscriber of this.#subscribers) subscriber.disconnect()
-    this.client.off('error', this.#rememberError)
-    this.client.off('ready', this.#forgetError)
-    this.client.on('error', () => {})
-    if (this.#owned) this.client.disconnect()
-    return Promise.resolve()
+    return this.life.close(() => {
+      this.#endLimit?.()
+      for (const pending of this.#pending) pending.reject(this.#isClosed())
+      this.#pending.clear()
+      for (const subscriber of this.#subscribers) subscriber.disconnect()
+      this.client.off('error', this.#rememberError)
+      this.client.off('ready', this.#forgetError)
+      // Once, however many connections a client of the user has served.
+      this.client.off('error', ignore)
+      this.client.on('error', ignore)
+      if (this.#owned) this.client.disconnect()
+      return undefined
+    })
   }
 
   /** A logged connection shows its address, never the options of its client. */
@@ -277,8 +291,8 @@ export class RedisConnection {
     this.#lastError = null
   }
 
-  #begin(what: string, reject: (error: HeadraceError) => void): Pending {
-    const pending: Pending = { what, reject, deadline: performance.now() + this.timeoutMs }
+  #begin(what: string, reject: (error: HeadraceError) => void, isMain: boolean): Pending {
+    const pending: Pending = { what, reject, isMain, deadline: performance.now() + this.timeoutMs }
     this.#pending.add(pending)
     this.#endLimit ??= answerLimit(this.timeoutMs, this.#expire)
     return pending
@@ -287,6 +301,28 @@ export class RedisConnection {
   #fail(pending: Pending, error: unknown): void {
     // A call that ran out of time has had its answer.
     if (this.#pending.delete(pending)) pending.reject(this.explain(pending.what, error))
+    if (isReadOnly(errorMessage(error))) this.#leaveReplica()
+  }
+
+  /** The address may lead to the new primary by now. Subscribers go along: a primary counts only its own listeners. */
+  #leaveReplica(): void {
+    const now = performance.now()
+    if (this.cluster || this.life.isOver || now - this.#leftReplicaAt < reconnectMaxMs) return
+    this.#leftReplicaAt = now
+    for (const client of this.#owned ? [this.client, ...this.#subscribers] : this.#subscribers) {
+      if (client.status === 'ready') client.disconnect(true)
+    }
+  }
+
+  /** A server that is gone without a word would be asked until TCP gives up, and the client would keep every call until then. */
+  #leaveSilence(): void {
+    const { stream, status } = this.client as Redis
+    if (!this.#owned || (status !== 'ready' && status !== 'connect')) return
+    const now = performance.now()
+    const silence = this.#silence
+    if (silence?.stream !== stream || silence.bytesRead !== stream.bytesRead)
+      this.#silence = { stream, bytesRead: stream.bytesRead, since: now }
+    else if (now - silence.since >= this.#connectTimeoutMs) stream.destroy()
   }
 
   #expire = (readUntil: number): void => {
@@ -298,14 +334,9 @@ export class RedisConnection {
       }
       this.#pending.delete(pending)
       pending.reject(this.#timedOut(pending.what))
+      if (pending.isMain) this.#leaveSilence()
     }
   }
-}
-
-/** The first line of what a server said, bounded. */
-function clean(message: string): string {
-  const line = (message.split('\n')[0] ?? '').trim().slice(0, 200)
-  return /[.!?]$/.test(line) ? line : `${line}.`
 }
 
 function parseUrl(given: string): { readonly url: string; readonly address: string; readonly options: Pick<RedisOptions, 'tls'> } {

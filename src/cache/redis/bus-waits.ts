@@ -7,6 +7,7 @@
  * not in its list: then as many nodes must answer as have heard the message.
  */
 import { type Deferred, deferred } from '../../std/deferred.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
 
 const sweepMs = 10
 
@@ -24,9 +25,14 @@ export class BusWaits {
   readonly #waits = new Set<Wait>()
   /** The last message that each node has applied: an answer may overtake that of the server. Numbers begin anew with an epoch. */
   readonly #applied = new Map<string, { readonly epoch: string; readonly number: number }>()
-  #timer: NodeJS.Timeout | undefined
+  readonly #life: Lifetime
+  #stopSweeping: (() => void) | null = null
 
-  /** Resolves when the wait is over; never rejects. */
+  constructor(life: Lifetime) {
+    this.#life = life
+  }
+
+  /** Resolves when the wait is over. Rejects when the bus is closed before: other nodes may still serve the old value. */
   until(
     epoch: string,
     number: number,
@@ -35,15 +41,16 @@ export class BusWaits {
   ): Promise<void> {
     const heard = new Set<string>()
     for (const [node, applied] of this.#applied) {
-      if (applied.epoch !== epoch) this.#applied.delete(node)
-      else if (applied.number >= number) heard.add(node)
+      if (applied.epoch === epoch && applied.number >= number) heard.add(node)
+      // Of no use to later messages either, and its node may be gone for good.
+      else this.#applied.delete(node)
     }
     const open = new Map([...nodes].filter(([node]) => !heard.has(node)))
     const wait: Wait = { epoch, number, nodes: open, unlisted: { ...unlisted, heard }, done: deferred() }
     if (isOver(wait, performance.now())) return Promise.resolve()
     this.#waits.add(wait)
-    this.#timer ??= setInterval(() => this.#sweep(), sweepMs)
-    return wait.done.promise
+    this.#stopSweeping ??= this.#life.every(sweepMs, 'busy', () => this.#sweep())
+    return this.#life.during(wait.done.promise)
   }
 
   applied(epoch: string, node: string, number: number): void {
@@ -58,13 +65,6 @@ export class BusWaits {
     this.#sweep()
   }
 
-  close(): void {
-    for (const { done } of this.#waits) done.resolve()
-    this.#waits.clear()
-    clearInterval(this.#timer)
-    this.#timer = undefined
-  }
-
   #sweep(): void {
     const now = performance.now()
     for (const wait of this.#waits) {
@@ -76,8 +76,8 @@ export class BusWaits {
       wait.done.resolve()
     }
     if (this.#waits.size > 0) return
-    clearInterval(this.#timer)
-    this.#timer = undefined
+    this.#stopSweeping?.()
+    this.#stopSweeping = null
   }
 }
 

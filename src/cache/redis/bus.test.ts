@@ -1,6 +1,7 @@
 import { Redis } from 'ioredis'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { BusListener, BusMessage, CacheBus } from '../contract.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { Cache } from '../cache.ts'
@@ -35,8 +36,9 @@ const message = (...names: string[]): BusMessage[] => [
 ]
 
 it('a publisher is not let go by an answer about an older epoch, and keeps those about its own', async () => {
-  const waits = new BusWaits()
-  onTestFinished(() => waits.close())
+  const life = new Lifetime()
+  const waits = new BusWaits(life)
+  onTestFinished(() => life.close())
   const trusting = (...nodes: string[]) => new Map(nodes.map((name) => [name, performance.now() + 60_000]))
   const listed = { needed: 0, until: 0 }
   let over = false
@@ -202,6 +204,28 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     await writer.bus.publish(message('a'))
     expect(reader.events).toEqual(['regained, missed', 'regained, missed'])
     expect(reader.names).toEqual(['a'])
+  })
+
+  it('begins a new epoch when the server has lost its last messages, as a replica that was behind', async () => {
+    const writer = await node()
+    const reader = await node()
+    for (const name of ['a', 'b']) await writer.bus.publish(message(name))
+    await admin.hset(`bus${prefix}:{nodes}`, 's', 0)
+    await writer.bus.publish(message('c'))
+    expect(reader.names).toEqual(['a', 'b', 'c'])
+  })
+
+  it('does not say that all nodes have a message when it is closed while it waits for one', async () => {
+    const writer = await node()
+    await node({ through: proxy })
+    proxy.hold()
+    const published = writer.bus.publish(message('a')).then(
+      () => 'all have it',
+      (error) => error.code,
+    )
+    await expect.poll(() => admin.hget(`bus${prefix}:{nodes}`, 's')).toBe('1')
+    await writer.bus.close()
+    expect(await published).toBe('engine-unavailable')
   })
 
   it('listens anew when the server counts messages that do not arrive', async () => {

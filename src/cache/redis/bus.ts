@@ -14,14 +14,24 @@
  * moment has been applied here. Trust is measured from before the renewal was
  * sent, on the monotonic clock, so it ends here before it ends for the others.
  */
-import { createHash, randomBytes } from 'node:crypto'
+import { randomBytes } from 'node:crypto'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
+import { detach } from '../../std/detach.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import type { BusListener, BusMessage, CacheBus } from '../contract.ts'
 import { clientName } from '../../std/client-name.ts'
 import { checkPrefix } from './store.ts'
 import { busScripts } from './bus-scripts.ts'
 import { BusWaits } from './bus-waits.ts'
-import { type RedisClient, RedisConnection, redisConnectionOptions, type RedisConnectionOptions } from '../../connections/redis.ts'
+import {
+  RedisConnection,
+  redisConnectionOptions,
+  type RedisConnectionOptions,
+  type RedisScript,
+  redisScript as script,
+} from '../../connections/redis.ts'
+import { RedisSubscription } from '../../connections/redis-subscription.ts'
 
 export interface RedisCacheBusOptions extends RedisConnectionOptions {
   /** Starts every key and channel; the same in all nodes. Default: 'headrace:bus:'. */
@@ -38,11 +48,6 @@ export function redisCacheBus(options: RedisCacheBusOptions = {}): CacheBus {
   return new RedisCacheBus(options)
 }
 
-interface Script {
-  readonly text: string
-  readonly sha: string
-}
-
 class RedisCacheBus implements CacheBus {
   readonly name: string
   readonly trustMs: number
@@ -51,23 +56,25 @@ class RedisCacheBus implements CacheBus {
   readonly #channel: string
   readonly #acks: string
   readonly #client = clientName()
-  readonly #scripts: { readonly [K in keyof ReturnType<typeof busScripts>]: Script }
-  readonly #waits = new BusWaits()
+  readonly #scripts: { readonly [K in keyof ReturnType<typeof busScripts>]: RedisScript }
+  readonly #life = new Lifetime(() => new HeadraceError('engine-unavailable', `The cache bus on ${this.name} is closed.`))
+  readonly #waits = new BusWaits(this.#life)
   #listener: BusListener | null = null
-  #subscriber: RedisClient | null = null
-  #listening = false
+  #subscription: RedisSubscription | null = null
+  /** One stretch of listening without a break; null while apart. */
+  #stretch: { renewal: Promise<void> | null } | null = null
+  /** Null from the start of a stretch until the server has named it. */
   #epoch: string | null = null
+  /** The epoch of `#seen`. */
+  #lastEpoch = ''
   #seen = 0
   #trustedUntil = 0
   #inTouch = false
   #missed = true
   /** A renewal that waits for messages on their way. */
   #promised: { readonly number: number; readonly until: number; readonly madeAt: number } | null = null
-  #renewTimer: NodeJS.Timeout | undefined
-  #renewing = false
   /** Answers to publishers, gathered for one turn: epoch and number of the last message. */
   readonly #owed = new Map<string, string>()
-  #closed = false
 
   constructor(options: RedisCacheBusOptions) {
     checkNames('redisCacheBus', options, [...redisConnectionOptions, 'prefix', 'trustMs'])
@@ -85,15 +92,20 @@ class RedisCacheBus implements CacheBus {
   }
 
   async join(listener: BusListener): Promise<void> {
+    this.#life.check()
     this.#listener = listener
-    const subscriber = this.#connection.subscriber()
-    this.#subscriber = subscriber
-    subscriber.on('message', (channel: string, text: string) => this.#hear(channel, text))
-    subscriber.on('close', () => this.#apart('its connection was lost'))
-    subscriber.on('ready', () => void this.#resync().catch(() => {}))
-    this.#renewTimer = setInterval(() => void this.#tick(), this.trustMs / 3)
-    this.#renewTimer.unref()
-    await this.#resync()
+    this.#subscription = new RedisSubscription(this.#connection, 'joining the cache bus', [this.#channel, this.#acks + this.#client], {
+      message: (channel, text) => this.#hear(channel, text),
+      listening: () => {
+        this.#stretch = { renewal: null }
+        this.#epoch = null
+        this.#tick()
+      },
+      deaf: () => this.#apart('its connection was lost'),
+    })
+    this.#life.every(this.trustMs / 3, 'idle', () => this.#tick())
+    await this.#subscription.ready()
+    await this.#renew()
   }
 
   trustedUntil(): number {
@@ -104,18 +116,20 @@ class RedisCacheBus implements CacheBus {
     for (const message of split(messages)) await this.#publishOne(JSON.stringify(message))
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    clearInterval(this.#renewTimer)
-    this.#trustedUntil = 0
-    this.#waits.close()
-    if (this.#listening) await this.#run('leaving the cache bus', this.#scripts.leave, [this.#client]).catch(() => {})
-    await this.#connection.close()
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      const isListed = this.#stretch !== null
+      this.#stretch = null
+      this.#promised = null
+      this.#trustedUntil = 0
+      if (isListed) await this.#leave()
+      await this.#connection.close()
+    })
   }
 
   async #publishOne(text: string): Promise<void> {
-    const reply = (await this.#run('telling of invalidations', this.#scripts.publish, [this.#client, newEpoch(), this.trustMs, text])) as [
+    this.#life.check()
+    const reply = (await this.#run('telling of invalidations', this.#scripts.publish, text)) as [
       string,
       number,
       number,
@@ -127,7 +141,7 @@ class RedisCacheBus implements CacheBus {
     const nodes = new Map<string, number>()
     for (let place = 0; place + 1 < trusted.length; place += 2) nodes.set(String(trusted[place]), now + Number(trusted[place + 1]))
     // In a cluster the server counts only those who listen on the same node.
-    const needed = this.#connection.cluster ? Number.POSITIVE_INFINITY : heardBy - (this.#listening ? 1 : 0)
+    const needed = this.#connection.cluster ? Number.POSITIVE_INFINITY : heardBy - (this.#stretch === null ? 0 : 1)
     await this.#waits.until(epoch, number, nodes, { needed, until: now + youngMs })
   }
 
@@ -143,13 +157,18 @@ class RedisCacheBus implements CacheBus {
     if (epoch === this.#epoch && number <= this.#seen) return
     const next = epoch === this.#epoch && number === this.#seen + 1
     if (epoch !== this.#epoch) this.#promised = null
-    this.#epoch = epoch
-    this.#seen = number
+    this.#see(epoch, number)
     const applied = from === this.#client || this.#apply(text.slice(head.length))
     if (!next || !applied) this.#missed = true
     if (this.#missed && this.#inTouch) this.#miss()
     if (from !== this.#client) this.#owe(from)
     this.#keepPromise()
+  }
+
+  #see(epoch: string, number: number): void {
+    this.#epoch = epoch
+    this.#lastEpoch = epoch
+    this.#seen = number
   }
 
   /** False when nobody can tell what the message lets fall. */
@@ -178,49 +197,38 @@ class RedisCacheBus implements CacheBus {
     this.#owed.clear()
   }
 
-  /** Subscribes (again); whatever was published before that is missed. */
-  async #resync(): Promise<void> {
-    const subscriber = this.#subscriber
-    if (subscriber === null || this.#closed) return
-    await this.#connection.within(
-      'joining the cache bus',
-      subscriber.subscribe(this.#channel, this.#acks + this.#client) as Promise<unknown>,
-    )
-    this.#listening = true
-    this.#epoch = null
-    await this.#renew()
-  }
-
-  async #tick(): Promise<void> {
+  #tick(): void {
     if (this.#inTouch && performance.now() >= this.#trustedUntil) this.#out('Redis did not answer')
-    if (!this.#listening || this.#renewing) return
-    await this.#renew().catch(() => {})
+    detach(this.#renew()?.catch(() => {}))
   }
 
-  async #renew(): Promise<void> {
-    this.#renewing = true
-    try {
-      const sentAt = performance.now()
-      const [epoch, number] = (await this.#run('renewing trust in L1', this.#scripts.renew, [this.#client, newEpoch(), this.trustMs])) as [
-        string,
-        number,
-      ]
-      if (this.#closed || !this.#listening) return
-      if (epoch !== this.#epoch) {
-        this.#epoch = epoch
-        this.#seen = number
-        this.#promised = null
-        this.#missed = true
-        if (this.#inTouch) this.#miss()
-      }
-      const overdue = this.#promised !== null && this.#promised.number > this.#seen && sentAt - this.#promised.madeAt >= this.trustMs / 4
-      if (overdue) return this.#listenAnew()
-      if (this.#promised === null || this.#seen >= this.#promised.number)
-        this.#promised = { number, until: sentAt + this.trustMs, madeAt: sentAt }
-      this.#keepPromise()
-    } finally {
-      this.#renewing = false
+  /** One at a time. An answer counts only for the stretch in which it was asked: at its end this node left the list of the server. */
+  #renew(): Promise<void> | undefined {
+    const stretch = this.#stretch
+    if (stretch === null || this.#life.isOver) return undefined
+    const sentAt = performance.now()
+    stretch.renewal ??= this.#run('renewing trust in L1', this.#scripts.renew)
+      .then((reply) => {
+        if (this.#stretch === stretch) this.#renewed(reply as [string, number], sentAt)
+      })
+      .finally(() => {
+        stretch.renewal = null
+      })
+    return stretch.renewal
+  }
+
+  #renewed([epoch, number]: [string, number], sentAt: number): void {
+    if (epoch !== this.#epoch) {
+      this.#see(epoch, number)
+      this.#promised = null
+      this.#missed = true
+      if (this.#inTouch) this.#miss()
     }
+    const overdue = this.#promised !== null && this.#promised.number > this.#seen && sentAt - this.#promised.madeAt >= this.trustMs / 4
+    if (overdue) return this.#listenAnew()
+    if (this.#promised === null || this.#seen >= this.#promised.number)
+      this.#promised = { number, until: sentAt + this.trustMs, madeAt: sentAt }
+    this.#keepPromise()
   }
 
   #keepPromise(): void {
@@ -239,8 +247,7 @@ class RedisCacheBus implements CacheBus {
   /** The server has numbered messages that do not arrive: the subscription is dead, though nobody said so. */
   #listenAnew(): void {
     this.#apart('messages do not arrive')
-    const subscriber = this.#subscriber
-    if (subscriber !== null && 'disconnect' in subscriber) subscriber.disconnect(true)
+    this.#subscription?.renew()
   }
 
   /** Something was missed while in touch: L1 starts empty, and everything before is made up for. */
@@ -250,12 +257,18 @@ class RedisCacheBus implements CacheBus {
   }
 
   #apart(reason: string): void {
-    this.#listening = false
+    if (this.#stretch === null) return
+    this.#stretch = null
     this.#missed = true
     this.#promised = null
     this.#trustedUntil = 0
     this.#out(reason)
-    if (!this.#closed) this.#run('leaving the cache bus', this.#scripts.leave, [this.#client]).catch(() => {})
+    detach(this.#leave())
+  }
+
+  /** Spares publishers the wait for this node. When it fails they wait until its trust is over. */
+  async #leave(): Promise<void> {
+    await this.#connection.script('leaving the cache bus', this.#scripts.leave, this.#key, [this.#client]).catch(() => {})
   }
 
   #out(reason: string): void {
@@ -264,13 +277,8 @@ class RedisCacheBus implements CacheBus {
     this.#listener?.lost(reason)
   }
 
-  #run(what: string, { text, sha }: Script, args: readonly (string | number)[]): Promise<unknown> {
-    return this.#connection.call(what, (client) =>
-      client.evalsha(sha, 1, this.#key, ...args).catch((error: Error) => {
-        if (!error.message.startsWith('NOSCRIPT')) throw error
-        return client.eval(text, 1, this.#key, ...args)
-      }),
-    )
+  #run(what: string, script: RedisScript, ...more: string[]): Promise<unknown> {
+    return this.#connection.script(what, script, this.#key, [this.#client, newEpoch(), this.trustMs, this.#lastEpoch, this.#seen, ...more])
   }
 }
 
@@ -294,5 +302,3 @@ function* split(messages: readonly BusMessage[]): Generator<BusMessage[]> {
 }
 
 const newEpoch = (): string => randomBytes(9).toString('base64url')
-
-const script = (text: string): Script => ({ text, sha: createHash('sha1').update(text).digest('hex') })

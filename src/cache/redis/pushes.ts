@@ -2,7 +2,9 @@
  * Who in this process waits for a key that another loads. A fill tells each
  * client that waits, on its own channel; lost messages cost at most one lease.
  */
-import type { RedisClient, RedisConnection } from '../../connections/redis.ts'
+import type { RedisConnection } from '../../connections/redis.ts'
+import { RedisSubscription } from '../../connections/redis-subscription.ts'
+import { Wakeup } from '../../std/wakeup.ts'
 
 /** How long to wait before looking again while nothing can be heard. */
 const deafPauseMs = 50
@@ -17,76 +19,41 @@ export interface Waiter {
 export class CachePushes {
   readonly #connection: RedisConnection
   readonly #channel: string
-  readonly #waiters = new Map<string, Set<() => void>>()
-  #subscriber: RedisClient | null = null
-  #starting: Promise<void> | null = null
-  #heard = false
+  readonly #waiters = new Map<string, Set<Wakeup>>()
+  #subscription: RedisSubscription | null = null
+  #firstTry: Promise<void> | null = null
 
   constructor(connection: RedisConnection, channel: string) {
     this.#connection = connection
     this.#channel = channel
   }
 
-  /** Listens; never rejects, since a client that cannot listen looks again instead. */
+  /** Waits for the first try to listen, however that ends: a client that cannot listen looks again instead. */
   ready(): Promise<void> {
-    this.#starting ??= this.#start().catch(() => {
-      this.#starting = null
+    this.#subscription ??= new RedisSubscription(this.#connection, 'listening for cache fills', [this.#channel], {
+      message: (_channel, key) => this.#push(key),
+      deaf: () => {
+        for (const key of this.#waiters.keys()) this.#push(key)
+      },
     })
-    return this.#starting
+    this.#firstTry ??= this.#subscription.ready().catch(() => {})
+    return this.#firstTry
   }
 
   announce(key: string): Waiter {
-    let pushed = false
-    let wake = (): void => {
-      pushed = true
-    }
-    const hear = (): void => wake()
+    const push = new Wakeup()
+    const isHeard = this.#subscription?.isListening === true
     const waiters = this.#waiters.get(key) ?? new Set()
     this.#waiters.set(key, waiters)
-    waiters.add(hear)
+    waiters.add(push)
     const leave = (): void => {
-      waiters.delete(hear)
+      waiters.delete(push)
       if (waiters.size === 0 && this.#waiters.get(key) === waiters) this.#waiters.delete(key)
     }
-    return {
-      leave,
-      wait: (forMs, signal) =>
-        new Promise((resolve) => {
-          const end = (): void => {
-            clearTimeout(timer)
-            signal?.removeEventListener('abort', end)
-            leave()
-            resolve()
-          }
-          const timer = setTimeout(end, this.#heard ? forMs : Math.min(forMs, deafPauseMs))
-          if (pushed || signal?.aborted === true) return end()
-          wake = end
-          signal?.addEventListener('abort', end)
-        }),
-    }
-  }
-
-  async #start(): Promise<void> {
-    if (this.#subscriber === null) {
-      const subscriber = this.#connection.subscriber()
-      subscriber.on('message', (_channel: string, key: string) => this.#push(key))
-      subscriber.on('close', () => {
-        this.#heard = false
-        for (const key of [...this.#waiters.keys()]) this.#push(key)
-      })
-      subscriber.on('ready', () => void this.#listen(subscriber).catch(() => {}))
-      this.#subscriber = subscriber
-    }
-    await this.#listen(this.#subscriber)
-  }
-
-  /** The client subscribes again by itself; asking once more tells when that is in force. */
-  async #listen(subscriber: RedisClient): Promise<void> {
-    await this.#connection.within('listening for cache fills', subscriber.subscribe(this.#channel))
-    this.#heard = true
+    return { leave, wait: (forMs, signal) => push.wait({ signal, ms: isHeard ? forMs : Math.min(forMs, deafPauseMs) }).then(leave) }
   }
 
   #push(key: string): void {
-    for (const wake of [...(this.#waiters.get(key) ?? [])]) wake()
+    for (const push of this.#waiters.get(key) ?? []) push.wake()
   }
 }

@@ -7,7 +7,6 @@
  * before cannot fill; floors that are lost with it are known to the nodes for
  * as long as they keep them.
  */
-import { createHash } from 'node:crypto'
 import { checkNames } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import {
@@ -26,7 +25,13 @@ import { ServerClock } from './clock.ts'
 import { CachePushes } from './pushes.ts'
 import { newToken, viewRecord } from '../l2/record.ts'
 import { cacheScripts } from './scripts.ts'
-import { RedisConnection, redisConnectionOptions, type RedisConnectionOptions } from '../../connections/redis.ts'
+import {
+  RedisConnection,
+  redisConnectionOptions,
+  type RedisConnectionOptions,
+  type RedisScript,
+  redisScript as script,
+} from '../../connections/redis.ts'
 
 export interface RedisCacheOptions extends RedisConnectionOptions {
   /** Starts every key and channel: 1 to 64 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:cache:'. */
@@ -40,11 +45,6 @@ const claimKeepMs = 30 * 86_400_000
 const bodyBytesMax = 64 * 1024 ** 2
 
 const fillAnswers: readonly FillAnswer[] = ['stored', 'below-floor', 'superseded']
-
-interface Script {
-  readonly text: string
-  readonly sha: string
-}
 
 /** The shared tier on Redis: `createCache({ store: redisCache({ url }) })`. */
 export function redisCache(options: RedisCacheOptions = {}): CacheStore {
@@ -67,7 +67,7 @@ class RedisCacheStore implements CacheStore {
   readonly #client = clientName()
   readonly #pushes: CachePushes
   readonly #clock = new ServerClock()
-  readonly #scripts: { readonly [K in keyof ReturnType<typeof cacheScripts>]: Script }
+  readonly #scripts: { readonly [K in keyof ReturnType<typeof cacheScripts>]: RedisScript }
 
   constructor(options: RedisCacheOptions) {
     checkNames('redisCache', options, [...redisConnectionOptions, 'prefix'])
@@ -214,15 +214,7 @@ class RedisCacheStore implements CacheStore {
     return `${this.#prefix}{tag ${tag}}`
   }
 
-  /** By digest; the text goes along only when the server does not know it (yet, or any more). */
-  #run(what: string, { text, sha }: Script, key: string, args: readonly (string | number | Buffer)[]): Promise<unknown> {
-    return this.#connection.call(what, (client) =>
-      client.callBuffer('EVALSHA', sha, 1, key, ...args).catch((error: Error) => {
-        if (!error.message.startsWith('NOSCRIPT')) throw error
-        return client.callBuffer('EVAL', text, 1, key, ...args)
-      }),
-    )
+  #run(what: string, script: RedisScript, key: string, args: readonly (string | number | Buffer)[]): Promise<unknown> {
+    return this.#connection.script(what, script, key, args, 'bytes')
   }
 }
-
-const script = (text: string): Script => ({ text, sha: createHash('sha1').update(text).digest('hex') })

@@ -1,6 +1,6 @@
 /**
  * Locks on Redis or Valkey, one server or a cluster. The protocol is in
- * `lock-scripts.ts`, the pushes in `lock-wake.ts`.
+ * `scripts.ts`, the pushes in `wake.ts`.
  *
  * Redis may lose the last moments at a failover, and everything when it keeps
  * nothing on disk: then two clients can believe that they hold a lock until the
@@ -133,8 +133,7 @@ class RedisLockEngine implements LockEngine {
     for (const node of this.#nodes()) {
       let cursor = '0'
       do {
-        const [next, hashes] = await this.#connection.within(
-          'listing locks',
+        const [next, hashes] = await this.#connection.call('listing locks', () =>
           node.scan(cursor, 'MATCH', `${this.#prefix}{*}`, 'COUNT', 200),
         )
         cursor = next
@@ -149,7 +148,6 @@ class RedisLockEngine implements LockEngine {
   }
 
   close(): Promise<void> {
-    this.#wake.close()
     return this.#connection.close()
   }
 

@@ -12,9 +12,8 @@
  */
 import type { LockEvents } from '../contract.ts'
 import type { RedisClient, RedisConnection } from '../../connections/redis.ts'
+import { RedisSubscription } from '../../connections/redis-subscription.ts'
 
-/** How often a subscription is asked whether it lives, in milliseconds: a connection can be gone without a word. */
-const heartbeatMs = 5_000
 /** Past this number, channels of locks that nobody waits for are left. Cluster only. */
 const idleChannelsMax = 256
 /** How long after the last deadline of a waiter a channel may still bring something, in milliseconds. */
@@ -24,10 +23,10 @@ export class RedisLockWake {
   readonly #connection: RedisConnection
   readonly #channelOf: (hash: string) => string
   #events: LockEvents | null = null
+  #subscription: RedisSubscription | null = null
+  #hasListened = false
+  /** Cluster only. */
   #subscriber: RedisClient | null = null
-  #listening: Promise<void> | null = null
-  #wasListening = false
-  #heartbeat: NodeJS.Timeout | null = null
   /** Cluster: the channels that are subscribed, and until when each is needed. */
   readonly #channels = new Map<string, { until: number; ready: Promise<void> }>()
 
@@ -40,61 +39,26 @@ export class RedisLockWake {
     this.#events = events
   }
 
-  /** Resolves when a waiter of this lock would be heard. */
-  ready(hash: string, forMs: number): Promise<void> {
+  /** Resolves when a waiter of this lock would be heard, or `gap` will follow; nothing when that is so already. */
+  ready(hash: string, forMs: number): Promise<void> | undefined {
     if (this.#connection.cluster) return this.#readyInCluster(hash, forMs)
-    this.#listening ??= this.#start(this.#channelOf(hash)).catch((error: unknown) => {
-      // The next waiter tries again.
-      this.#listening = null
-      throw error
+    if (this.#hasListened) return undefined
+    this.#subscription ??= new RedisSubscription(this.#connection, 'listening for locks', [this.#channelOf(hash)], {
+      message: (_channel, text) => this.#hear(text),
+      listening: () => {
+        if (this.#hasListened) this.#events?.gap()
+        this.#hasListened = true
+      },
     })
-    return this.#listening
-  }
-
-  #start(channel: string): Promise<void> {
-    const subscriber = this.#open()
-    return this.#connection.within('listening for locks', subscriber.subscribe(channel)).then(() => {
-      this.#wasListening = true
-    })
+    return this.#subscription.ready()
   }
 
   #open(): RedisClient {
-    if (this.#subscriber !== null) return this.#subscriber
-    const subscriber = this.#connection.subscriber()
-    const hear = (_channel: string, message: string): void => this.#hear(message)
-    if (this.#connection.cluster) {
-      subscriber.on('smessage', hear)
-    } else {
-      subscriber.on('message', hear)
-      subscriber.on('ready', () => void this.#listenAgain(subscriber))
+    if (this.#subscriber === null) {
+      this.#subscriber = this.#connection.subscriber()
+      this.#subscriber.on('smessage', (_channel: string, message: string) => this.#hear(message))
     }
-    this.#subscriber = subscriber
-    this.#heartbeat = setInterval(() => this.#beat(subscriber), heartbeatMs)
-    this.#heartbeat.unref()
-    return subscriber
-  }
-
-  close(): void {
-    if (this.#heartbeat !== null) clearInterval(this.#heartbeat)
-  }
-
-  /** A subscription that does not answer is opened anew, which ends in `gap`. */
-  #beat(subscriber: RedisClient): void {
-    if (this.#connection.cluster || subscriber.status !== 'ready') return
-    this.#connection.within('a heartbeat', subscriber.ping()).catch(() => {
-      if (subscriber.status === 'ready') subscriber.disconnect(true)
-    })
-  }
-
-  /** The client subscribes again by itself; asking once more tells when that is in force. */
-  async #listenAgain(subscriber: RedisClient): Promise<void> {
-    if (!this.#wasListening) return
-    try {
-      await this.#connection.within('listening for locks again', subscriber.subscribe(this.#channelOf('')))
-      this.#events?.gap()
-    } catch {
-      // The connection was lost once more, and this runs again when it is back.
-    }
+    return this.#subscriber
   }
 
   #readyInCluster(hash: string, forMs: number): Promise<void> {
