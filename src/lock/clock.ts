@@ -1,7 +1,9 @@
 /**
  * The clock and the timers that leases run on. It only ever goes forward:
  * a lease on the wall clock would end early or late when somebody sets that.
+ * It counts the time for which the machine slept, since the clock of the engine has gone on.
  */
+import { uptime } from 'node:os'
 import { answerLimit } from '../std/answer-limit.ts'
 
 export interface LockClock {
@@ -12,8 +14,34 @@ export interface LockClock {
   clear(timer: unknown): void
 }
 
+/** Clocks that differ by less have not jumped: some systems tell their uptime in whole seconds. */
+const jumpMsMin = 1_500
+
+/**
+ * The monotonic clock stands still while Linux sleeps, and the uptime does not. That
+ * is slow to read, so it is asked only when the wall clock has jumped. All in milliseconds.
+ */
+export function countingSleep(monotonic: () => number, wall: () => number, sinceBoot: () => number): () => number {
+  let last: { readonly wallAhead: number; readonly bootAhead: number } | null = null
+  let sleptMs = 0
+  return () => {
+    const now = monotonic()
+    const wallAhead = wall() - now
+    if (last === null || Math.abs(wallAhead - last.wallAhead) >= jumpMsMin) {
+      const bootAhead = sinceBoot() - monotonic()
+      if (last !== null && bootAhead - last.bootAhead >= jumpMsMin) sleptMs += bootAhead - last.bootAhead
+      last = { wallAhead, bootAhead }
+    }
+    return now + sleptMs
+  }
+}
+
 export const monotonicClock: LockClock = {
-  now: () => performance.now(),
+  now: countingSleep(
+    () => performance.now(),
+    () => Date.now(),
+    () => uptime() * 1_000,
+  ),
   set(callback, ms, kind) {
     // Who waits may have the lock already: a push that came while the process stood still.
     if (kind === 'limit') return answerLimit(ms, callback)

@@ -6,6 +6,7 @@
  */
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../std/errors.ts'
+import { late, within } from '../std/within.ts'
 import { type LockAnswer, type LockEngine, type LockRequest, wholeLimit } from './contract.ts'
 import { createLocks, type Locks } from './locks.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
@@ -630,9 +631,8 @@ async function untilGranted(client: Client, key: string, id: string): Promise<nu
     const push = client.granted(id)
     const { answer } = await client.take(key, { id })
     if (answer.state === 'granted') return answer.token
-    const wait = new Promise<'look'>((resolve) => setTimeout(resolve, (answer as { endsInMs: number }).endsInMs + 2, 'look'))
-    const first = await Promise.race([push, wait])
-    if (first !== 'look') return first
+    const first = await within(push, (answer as { endsInMs: number }).endsInMs + 2)
+    if (first !== late) return first
   }
 }
 

@@ -66,7 +66,7 @@ export type LockAnswer =
 export interface LockEnd {
   /** True when the call changed something: the lease or the place in the queue was still there. */
   readonly held: boolean
-  /** Null when nobody waits, so that nobody needs it. */
+  /** Null when nobody waits, so that nobody needs it, or when the engine cannot vouch for it. */
   readonly tokenBefore: number | null
 }
 

@@ -1,8 +1,13 @@
-/** Tells the engine that an acquisition is over, until it has heard it or the lease has run out by itself. */
-import { HeadraceError } from '../std/errors.ts'
-import type { LockEnd, LockEngine } from './contract.ts'
+/**
+ * Tells the engine that an acquisition is over, until it has heard it, the lease has
+ * run out by itself, or the locks are closed. `close()` waits for a call that is on its way.
+ */
 import { backoffMs } from '../std/backoff.ts'
+import { detach } from '../std/detach.ts'
+import { isPassing } from '../std/insist.ts'
+import type { Lifetime } from '../std/lifetime.ts'
 import type { LockClock } from './clock.ts'
+import type { LockEnd, LockEngine } from './contract.ts'
 
 const retryBaseMs = 20
 const retryMaxMs = 1_000
@@ -11,56 +16,57 @@ const lateMsMax = 60_000
 const latePauseMsMin = 100
 const latePauseGrowth = 3
 
-/**
- * Tries once and answers what the engine said; null when it did not answer.
- * Then it goes on in the background, until `until` at most.
- */
-export async function giveBack(engine: LockEngine, clock: LockClock, key: string, id: string, until: number): Promise<LockEnd | null> {
-  try {
-    return await engine.release(key, id)
-  } catch (error) {
-    if (worthRepeating(error)) void goOn(engine, clock, key, id, until)
-    return null
-  }
-}
+export class Releases {
+  readonly #engine: LockEngine
+  readonly #clock: LockClock
+  readonly #life: Lifetime
 
-async function goOn(engine: LockEngine, clock: LockClock, key: string, id: string, until: number): Promise<void> {
-  for (let attempt = 0; clock.now() < until; attempt++) {
-    await new Promise<void>((resolve) => {
-      clock.set(resolve, backoffMs(attempt, retryBaseMs, retryMaxMs), 'idle')
-    })
+  constructor(engine: LockEngine, clock: LockClock, life: Lifetime) {
+    this.#engine = engine
+    this.#clock = clock
+    this.#life = life
+  }
+
+  /**
+   * Tries once and answers what the engine said; null when it did not answer.
+   * Then it goes on in the background, until `until` at most. Never rejects.
+   */
+  async giveBack(key: string, id: string, until: number, attempt = 0): Promise<LockEnd | null> {
     try {
-      await engine.release(key, id)
-      return
+      return await this.#life.keep(this.#engine.release(key, id))
     } catch (error) {
-      if (!worthRepeating(error)) return
+      if (isPassing(error) && this.#clock.now() < until)
+        this.#later(backoffMs(attempt, retryBaseMs, retryMaxMs), () => this.giveBack(key, id, until, attempt + 1))
+      return null
     }
   }
-}
 
-/**
- * For an acquisition whose request had no answer. The engine may carry the
- * request out after the first release, and then nobody would know of the lease.
- * So it is released again, in the background. The pauses grow with the time that has
- * passed: the later a request, the rarer, and an engine that has too much to do gets
- * few calls more.
- */
-export async function giveBackUnanswered(engine: LockEngine, clock: LockClock, key: string, id: string, until: number): Promise<void> {
-  const from = clock.now()
-  const end = Math.max(until, from + lateMsMax)
-  const release = async (): Promise<void> => {
+  /**
+   * For an acquisition whose request had no answer. The engine may carry the
+   * request out after the first release, and then nobody would know of the lease.
+   * So it is released again, in the background. The pauses grow with the time that has
+   * passed: the later a request, the rarer, and an engine that has too much to do gets
+   * few calls more. Never rejects.
+   */
+  async giveBackUnanswered(key: string, id: string, until: number, from = this.#clock.now()): Promise<void> {
     try {
-      await engine.release(key, id)
+      await this.#life.keep(this.#engine.release(key, id))
     } catch (error) {
-      if (!worthRepeating(error)) return
+      if (!isPassing(error)) return
     }
-    const now = clock.now()
-    const pauseMs = Math.min(end - now, Math.max(latePauseMsMin, latePauseGrowth * (now - from)))
-    if (pauseMs > 0) clock.set(() => void release(), pauseMs, 'idle')
+    const now = this.#clock.now()
+    const leftMs = Math.max(until, from + lateMsMax) - now
+    const pauseMs = Math.min(leftMs, Math.max(latePauseMsMin, latePauseGrowth * (now - from)))
+    if (pauseMs > 0) this.#later(pauseMs, () => this.giveBackUnanswered(key, id, until, from))
   }
-  await release()
-}
 
-export function worthRepeating(error: unknown): boolean {
-  return HeadraceError.is(error) && error.retryable
+  /** As `Lifetime.after`, on the clock of the locks. */
+  #later(ms: number, again: () => Promise<unknown>): void {
+    const due = (): void => {
+      forget()
+      detach(again())
+    }
+    const timer = this.#clock.set(due, ms, 'idle')
+    const forget = this.#life.atClose(() => this.#clock.clear(timer))
+  }
 }

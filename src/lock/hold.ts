@@ -2,8 +2,8 @@
  * One key that is held: extends its lease, and knows when it may be over.
  *
  * States: held → released, or held → lost. Lost means: the engine said that the
- * lease is over, or an operator broke it, or the last extension that is known to
- * have worked is nearly `ttlMs` ago. That last moment is counted on the
+ * lease is over, or an operator broke it, or the locks were closed, or the last
+ * extension that is known to have worked is nearly `ttlMs` ago. That moment is counted on the
  * monotonic clock from when the call was *sent*, less a margin for clocks that
  * run at different rates, so it comes before the engine can give the lock to
  * somebody else. (Gray and Cheriton, "Leases", 1989, section 3.)
@@ -12,10 +12,11 @@
  * again: only the fence in the database stops its writes.
  */
 import { checkWhole } from '../std/bounds.ts'
+import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { type LockEngine, type LockRequest, ttlMsMax, ttlMsMin } from './contract.ts'
+import { type LockEnd, type LockEngine, type LockRequest, ttlMsMax, ttlMsMin } from './contract.ts'
 import type { LockClock } from './clock.ts'
-import { giveBack, giveBackUnanswered } from './give-back.ts'
+import type { Releases } from './give-back.ts'
 import type { Grant } from './waiting.ts'
 
 /** An extension is sent when this part of the lease is over. */
@@ -28,6 +29,7 @@ const marginMs = 4
 export interface HoldOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
+  readonly releases: Releases
   /** A call on this key was sent at `sentAt`, when its last token was `tokenBefore`. */
   seen(key: string, tokenBefore: number | null, sentAt: number): void
   lost(hold: Hold): void
@@ -44,6 +46,8 @@ export class Hold {
   readonly #extends: boolean
   readonly #maybeAsked: () => boolean
   #state: 'held' | 'lost' | 'released' = 'held'
+  /** Why it was lost. */
+  #reason: HeadraceError | null = null
   /** When the engine may end it, on our clock. */
   #endsAt: number
   #extendAt: number
@@ -86,26 +90,43 @@ export class Hold {
     const { engine, clock } = this.#owner
     if (!this.held) throw this.#lose('it had run out')
     const sentAt = clock.now()
-    const { held, tokenBefore } = await engine.extend(this.key, this.id, this.token, ttlMs)
-    this.#owner.seen(this.key, tokenBefore, sentAt)
+    // An extension can make the lease shorter, and the engine may carry it out without an answer.
+    this.#shorten(sentAt, ttlMs)
+    let end: LockEnd
+    try {
+      end = await engine.extend(this.key, this.id, this.token, ttlMs)
+    } catch (error) {
+      // The answer to an earlier, longer one may have come meanwhile.
+      this.#shorten(sentAt, ttlMs)
+      throw error
+    }
+    this.#owner.seen(this.key, end.tokenBefore, sentAt)
+    if (this.#reason !== null) throw this.#reason
     if (this.#state !== 'held') return
-    if (!held) throw this.#lose('the engine had ended it')
+    if (!end.held) throw this.#lose('the engine had ended it')
     this.#endsAt = sentAt + ttlMs
     if (this.#extends) this.#extendAt = sentAt + ttlMs * extendShare
+    this.#arm()
+  }
+
+  #shorten(sentAt: number, ttlMs: number): void {
+    if (sentAt + ttlMs >= this.#endsAt) return
+    this.#endsAt = sentAt + ttlMs
+    if (this.#extends) this.#extendAt = Math.min(this.#extendAt, sentAt + ttlMs * extendShare)
     this.#arm()
   }
 
   /** Ends it. True when it was held until now. */
   async release(): Promise<boolean> {
     if (this.#state !== 'held') return false
-    const { engine, clock } = this.#owner
+    const { releases, clock } = this.#owner
     const inTime = this.held
     this.#state = 'released'
     this.#disarm()
     this.#owner.released(this)
     const sentAt = clock.now()
-    const end = await giveBack(engine, clock, this.key, this.id, this.#endsAt)
-    if (this.#maybeAsked()) void giveBackUnanswered(engine, clock, this.key, this.id, this.#endsAt)
+    const end = await releases.giveBack(this.key, this.id, this.#endsAt)
+    if (this.#maybeAsked()) detach(releases.giveBackUnanswered(this.key, this.id, this.#endsAt))
     if (end === null) return inTime
     this.#owner.seen(this.key, end.tokenBefore, sentAt)
     return end.held && inTime
@@ -116,22 +137,33 @@ export class Hold {
     if (this.#state === 'held') this.#lose('an operator broke it')
   }
 
-  #lose(why: string): HeadraceError {
-    const reason = new HeadraceError(
+  /** The locks are closed under its holder, who hears of it before the next one can have the key. */
+  close(): Promise<boolean> {
+    if (this.#state === 'held') {
+      this.#reason = this.#lossFor('the locks were closed')
+      this.onLost?.(this.#reason)
+    }
+    return this.release()
+  }
+
+  #lossFor(why: string): HeadraceError {
+    return new HeadraceError(
       'lease-lost',
       `The lease of the lock ${JSON.stringify(this.key)} was lost: ${why}. Stop writing under it; take the lock again and start over.`,
-      {
-        details: { key: this.key, token: this.token },
-      },
+      { details: { key: this.key, token: this.token } },
     )
-    if (this.#state !== 'held') return reason
+  }
+
+  #lose(why: string): HeadraceError {
+    if (this.#state !== 'held') return this.#reason ?? this.#lossFor(why)
+    const reason = this.#lossFor(why)
+    this.#reason = reason
     this.#state = 'lost'
     this.#disarm()
     this.#owner.lost(this)
     this.onLost?.(reason)
     // Whatever the engine still has of it, or is yet to carry out, would only keep others waiting.
-    const back = this.#maybeAsked() ? giveBackUnanswered : giveBack
-    void back(this.#owner.engine, this.#owner.clock, this.key, this.id, this.#endsAt)
+    detach(this.#owner.releases[this.#maybeAsked() ? 'giveBackUnanswered' : 'giveBack'](this.key, this.id, this.#endsAt))
     return reason
   }
 
@@ -157,7 +189,7 @@ export class Hold {
       this.#lose('it could not be extended in time')
     } else if (this.#extendAt - now < 1 && !this.#extending) {
       this.#extending = true
-      void this.#extendSoon()
+      detach(this.#extendSoon())
       this.#arm()
     } else {
       this.#arm()

@@ -1,11 +1,12 @@
 import { inspect } from 'node:util'
 import { describe, expect, it, vi } from 'vitest'
+import { deferred } from '../std/deferred.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { answerInSocket, standStill } from '../testing/stand-still.ts'
 import { type LockEngine, type LockEvents, wholeLimit } from './contract.ts'
 import { MemoryLockStore, memoryLocks } from './memory/engine.ts'
-import type { LockClock } from './clock.ts'
+import { countingSleep, type LockClock } from './clock.ts'
 import { createLocks, type Locks } from './locks.ts'
 import type { Lease } from './lease.ts'
 import type { AcquireOptions, LocksOptions } from './options.ts'
@@ -56,7 +57,7 @@ class ManualClock implements LockClock {
 }
 
 async function settled(): Promise<void> {
-  for (let turn = 0; turn < 20; turn++) await Promise.resolve()
+  for (let turn = 0; turn < 100; turn++) await Promise.resolve()
 }
 
 interface World {
@@ -308,6 +309,47 @@ describe('holding a lock', () => {
     const second = await next
     // The very fault that the tests above look for: two holders.
     expect([lease.held, second.held]).toEqual([true, true])
+  })
+
+  it('counts the time for which the machine slept, and not that by which its clock was set', () => {
+    const at = { monotonic: 5, wall: 1_000_000, boot: 70_000 }
+    const now = countingSleep(
+      () => at.monotonic,
+      () => at.wall,
+      () => at.boot,
+    )
+    expect(now()).toBe(5)
+    at.wall += 3_600_000
+    expect(now()).toBe(5)
+    at.wall += 60_000
+    at.boot += 60_000
+    expect([now(), now()]).toEqual([60_005, 60_005])
+    at.wall -= 3_600_000
+    expect(now()).toBe(60_005)
+  })
+
+  it('counts with the shorter lease when an extension that shortens it has no answer', async () => {
+    const { clock, open } = world()
+    const locks = open({}, (engine) => ({
+      ...engine,
+      extend: (...given) => engine.extend(...given).then(() => Promise.reject(new HeadraceError('engine-timeout'))),
+    }))
+    const lease = await locks.acquire('k', { ttlMs: 60_000, extend: false })
+    expect(await codeOf(lease.extend(1_000))).toBe('engine-timeout')
+    await clock.advance(1_000)
+    expect(await open().tryAcquire('k')).not.toBeNull()
+    expect([lease.held, lease.signal.aborted]).toEqual([false, true])
+  })
+
+  it('does not say that it is extended when it was lost before the answer came', async () => {
+    const { clock, open } = world()
+    const answer = deferred<void>()
+    const locks = open({}, (engine) => ({ ...engine, extend: (...given) => engine.extend(...given).finally(() => answer.promise) }))
+    const lease = await locks.acquire('k', { ttlMs: 1_000, extend: false })
+    const extended = codeOf(lease.extend())
+    await clock.advance(1_000)
+    answer.resolve()
+    expect(await extended).toBe('lease-lost')
   })
 
   it('is told at once when an operator breaks it, and whoever waits gets it', async () => {
@@ -619,6 +661,29 @@ describe('waiting for a lock', () => {
     }
   })
 
+  it('asks again when a gap comes while its answer is on the way', async () => {
+    const { store, open } = world()
+    const answer = deferred<void>()
+    let events: LockEvents | undefined
+    const locks = open({}, (engine) => ({
+      ...engine,
+      listen: (given) => {
+        events = given
+        engine.listen(given)
+      },
+      acquire: (request) => engine.acquire(request).finally(() => answer.promise),
+    }))
+    await open().acquire('k')
+    const waiting = locks.acquire('k')
+    await settled()
+    store.clear()
+    events?.gap()
+    answer.resolve()
+    await new Promise(setImmediate)
+    expect(locks.counts).toEqual({ held: 1, waiting: 0 })
+    await waiting
+  })
+
   it('bounds the callers that wait in this process', async () => {
     const { open } = world()
     const locks = open({ waitersMax: 2 })
@@ -719,6 +784,51 @@ describe('waiting for a lock', () => {
     expect(await waiting).toBe('lock-closed')
     expect(await codeOf(locks.acquire('k'))).toBe('lock-closed')
     expect(store.list(10)).toEqual([])
+  })
+})
+
+describe('closing', () => {
+  it('aborts the signal of a lease before the next one has the key', async () => {
+    const { open } = world()
+    let signal: AbortSignal | undefined
+    let abortedBefore = false
+    const locks = open({}, (engine) => ({
+      ...engine,
+      release: (key, id) => {
+        abortedBefore = signal?.aborted === true
+        return engine.release(key, id)
+      },
+    }))
+    signal = (await locks.acquire('k')).signal
+    await locks.close()
+    expect([abortedBefore, signal.reason?.code]).toEqual([true, 'lease-lost'])
+  })
+
+  it('waits for a release that is on its way, at every call of close()', async () => {
+    const arrives = deferred<void>()
+    const locks = world().open({}, (engine) => ({ ...engine, release: (key, id) => arrives.promise.then(() => engine.release(key, id)) }))
+    const released = (await locks.acquire('k')).release()
+    let closed = 0
+    const closes = [locks.close(), locks.close()].map((each) => each.then(() => closed++))
+    await new Promise(setImmediate)
+    expect(closed).toBe(0)
+    arrives.resolve()
+    await Promise.all([released, ...closes])
+  })
+
+  it('ends the tries to give back what the engine has not heard', async () => {
+    const { clock, open } = world()
+    const away = () => Promise.reject(new HeadraceError('engine-unavailable'))
+    const locks = open({}, (engine) => ({
+      ...engine,
+      release: away,
+      acquire: (request) => (request.key === 'k' ? engine.acquire(request) : away()),
+    }))
+    await locks.acquire('k')
+    await codeOf(locks.tryAcquire('other'))
+    await locks.close()
+    await clock.advance(1_000)
+    expect(clock.timers).toBe(0)
   })
 })
 

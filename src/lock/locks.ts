@@ -7,11 +7,14 @@
  * No lock alone is safe: a holder that was stopped past its lease writes when
  * it runs again. Give `lease` to the fence of each database that is written to.
  */
+import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { checkWhole } from '../std/bounds.ts'
 import { type LockEngine, type LockRequest, semaphoreLimitMax, wholeLimit } from './contract.ts'
 import { type LockClock, monotonicClock } from './clock.ts'
+import { Releases } from './give-back.ts'
 import { Hold, type HoldOwner } from './hold.ts'
 import { breakLock, listLocks, type LockListing } from './inspect.ts'
 import { KeysLease, type Lease, NestedLease } from './lease.ts'
@@ -45,7 +48,7 @@ export interface Locks {
   break(key: string, options?: { readonly id?: string }): Promise<number>
   /** Leases that this process holds, and callers of it that wait. */
   readonly counts: { readonly held: number; readonly waiting: number }
-  /** Gives back what is held, refuses whoever waits ('lock-closed'), and closes the engine. */
+  /** Aborts the signals of the leases and gives them back, refuses whoever waits ('lock-closed'), and closes the engine. */
   close(): Promise<void>
 }
 
@@ -68,23 +71,26 @@ const tokenAheadMax = 86_400_000_000
 class EngineLocks implements Locks, HoldOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
+  readonly releases: Releases
+  readonly #life = new Lifetime(() => new HeadraceError('lock-closed'))
   readonly #defaults: Acquisition
   readonly #waiters: Waiters
   readonly #holds = new Map<string, Hold>()
-  readonly #taking = new Set<Promise<Hold | null>>()
   #count = 0
   /** The highest token that this process has seen: tokens of every key start above it, whatever the engine has lost. */
   #highest = 0
-  #closed = false
 
   constructor(engine: LockEngine, options: LocksOptions) {
     const { defaults, waitersMax } = checkLocks(options)
     this.engine = engine
     this.clock = options.clock ?? monotonicClock
     this.#defaults = defaults
+    this.releases = new Releases(engine, this.clock, this.#life)
     this.#waiters = new Waiters({
       engine,
       clock: this.clock,
+      life: this.#life,
+      releases: this.releases,
       random: options.random ?? Math.random,
       waitersMax,
       onQueued: (key) => this.#tell('waiting', key),
@@ -92,7 +98,7 @@ class EngineLocks implements Locks, HoldOwner {
     engine.listen({
       granted: (id, token) => this.#waiters.granted(id, token),
       broken: (id) => this.#holds.get(id)?.broken(),
-      gap: () => void this.#waiters.gap(),
+      gap: () => detach(this.#waiters.gap()),
     })
   }
 
@@ -146,13 +152,14 @@ class EngineLocks implements Locks, HoldOwner {
     return breakLock(this.engine, key, options)
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    // What is on its way may still take a lock, which is to be given back.
-    await Promise.allSettled([this.#waiters.close(new HeadraceError('lock-closed')), ...this.#taking])
-    await Promise.all([...this.#holds.values()].map((hold) => hold.release()))
-    await this.engine.close()
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      // What is on its way may still take a lock, or give one back. The holders keep theirs until then.
+      await this.#life.settled()
+      await Promise.all([...this.#holds.values()].map((hold) => hold.close()))
+      await this.#life.settled()
+      await this.engine.close()
+    })
   }
 
   seen(key: string, tokenBefore: number | null, sentAt: number): void {
@@ -182,7 +189,7 @@ class EngineLocks implements Locks, HoldOwner {
 
   /** Null when it was not free and should not be waited for. */
   async #tryAcquire(keys: readonly string[], share: Share, asked: Acquisition): Promise<Lease | null> {
-    if (this.#closed) throw new HeadraceError('lock-closed')
+    this.#life.check()
     asked.signal?.throwIfAborted()
     const missing = this.#withoutHeld(keys, share, asked)
     if (missing instanceof NestedLease) return missing
@@ -190,9 +197,10 @@ class EngineLocks implements Locks, HoldOwner {
     for (;;) {
       const holds = await this.#takeAll(missing, share, asked, deadline)
       if (holds === null) return null
-      if (holds.every((hold) => hold.held)) return new KeysLease(holds)
+      if (!this.#life.isOver && holds.every((hold) => hold.held)) return new KeysLease(holds)
       // This process stood still for so long that a lease was over when it came to it: once more, while there is time.
       await this.#giveUp(holds)
+      this.#life.check()
       if (this.clock.now() >= deadline) {
         if (asked.waitMs === 0) return null
         throw new HeadraceError(
@@ -209,9 +217,7 @@ class EngineLocks implements Locks, HoldOwner {
     try {
       for (const key of keys) {
         const waitMs = asked.waitMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - this.clock.now()))
-        const taking = this.#take(key, share, asked, waitMs)
-        this.#taking.add(taking)
-        const hold = await taking.finally(() => this.#taking.delete(taking))
+        const hold = await this.#life.keep(this.#take(key, share, asked, waitMs))
         if (hold === null) {
           await this.#giveUp(holds)
           return null
@@ -260,7 +266,7 @@ class EngineLocks implements Locks, HoldOwner {
 
   async #take(key: string, share: Share, asked: Acquisition, waitMs: number): Promise<Hold | null> {
     // Closed between two of several keys.
-    if (this.#closed) throw new HeadraceError('lock-closed')
+    this.#life.check()
     const { ttlMs } = asked
     const request: LockRequest = {
       key,
@@ -277,7 +283,7 @@ class EngineLocks implements Locks, HoldOwner {
       grant = waitMs === 0 ? await this.#waiters.tryTake(request) : await this.#waiters.take(request, asked.signal)
     } catch (error) {
       this.#tell('refused', key, this.clock.now() - askedAt)
-      throw this.#closed || !this.#holdsHere(key) ? error : explained(error, key)
+      throw this.#life.isOver || !this.#holdsHere(key) ? error : explained(error, key)
     }
     if (grant === null) {
       this.#tell('refused', key, this.clock.now() - askedAt)
@@ -287,9 +293,9 @@ class EngineLocks implements Locks, HoldOwner {
     const hold = new Hold(this, request, grant, asked.extend)
     this.#holds.set(request.id, hold)
     this.#tell('granted', key, this.clock.now() - askedAt)
-    if (this.#closed) {
+    if (this.#life.isOver) {
       await hold.release()
-      throw new HeadraceError('lock-closed')
+      this.#life.check()
     }
     return hold
   }

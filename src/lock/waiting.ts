@@ -23,8 +23,12 @@ import { HeadraceError } from '../std/errors.ts'
 import type { LockAnswer, LockEngine, LockRequest } from './contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
+import { detach } from '../std/detach.ts'
+import { isPassing } from '../std/insist.ts'
+import type { Lifetime } from '../std/lifetime.ts'
 import type { LockClock } from './clock.ts'
-import { giveBack, giveBackUnanswered, worthRepeating } from './give-back.ts'
+import type { Releases } from './give-back.ts'
+import { limitDiffers, refusal, timedOut } from './refusals.ts'
 
 /** A lease of which more than this part may be over is extended before it is handed out. */
 const confirmShare = 1 / 3
@@ -54,6 +58,8 @@ interface Waiter {
   readonly deadline: number
   settled: boolean
   asking: boolean
+  /** There was a gap while it asked: the answer may be from before. */
+  askAgain: boolean
   confirming: boolean
   /** Not granted yet at this moment, for sure. */
   askedAt: number
@@ -80,6 +86,9 @@ interface KeyQueue {
 export interface WaitingOptions {
   readonly engine: LockEngine
   readonly clock: LockClock
+  /** Keeps the calls after which something may have to be given back. */
+  readonly life: Lifetime
+  readonly releases: Releases
   readonly random: () => number
   readonly waitersMax: number
   /** Called when the first answer was not a grant. */
@@ -89,21 +98,27 @@ export interface WaitingOptions {
 export class Waiters {
   readonly #engine: LockEngine
   readonly #clock: LockClock
+  readonly #life: Lifetime
+  readonly #releases: Releases
   readonly #random: () => number
   readonly #waitersMax: number
   readonly #onQueued: (key: string) => void
   readonly #waiters = new Map<string, Waiter>()
   readonly #keys = new Map<string, KeyQueue>()
-  /** Calls to the engine after which something may have to be given back. */
-  readonly #calls = new Set<Promise<void>>()
   #waiting = 0
 
   constructor(options: WaitingOptions) {
     this.#engine = options.engine
     this.#clock = options.clock
+    this.#life = options.life
+    this.#releases = options.releases
     this.#random = options.random
     this.#waitersMax = options.waitersMax
     this.#onQueued = options.onQueued
+    this.#life.atClose(() => {
+      const reason = new HeadraceError('lock-closed')
+      for (const waiter of this.#waiters.values()) this.#giveUp(waiter, reason)
+    })
   }
 
   /** Callers that are in a queue of the engine. */
@@ -119,7 +134,7 @@ export class Waiters {
       answer = await this.#engine.acquire(request)
     } catch (error) {
       // The engine may grant the lock all the same.
-      void giveBackUnanswered(this.#engine, this.#clock, request.key, request.id, sentAt + request.ttlMs)
+      detach(this.#releases.giveBackUnanswered(request.key, request.id, sentAt + request.ttlMs))
       throw error
     }
     if (answer.state === 'granted') return { token: answer.token, endsAt: sentAt + answer.remainingMs, maybeAsked: () => false }
@@ -142,6 +157,7 @@ export class Waiters {
       deadline: now + request.waitMs,
       settled: false,
       asking: false,
+      askAgain: false,
       confirming: false,
       askedAt: now,
       tokenBefore: -1,
@@ -155,7 +171,7 @@ export class Waiters {
     }
     // Before the call: the push may overtake the answer.
     this.#waiters.set(request.id, waiter)
-    void this.#ask(waiter)
+    detach(this.#ask(waiter))
     if (signal === undefined) return waiter.done.promise
     const abort = (): void => this.#giveUp(waiter, signal.reason)
     signal.addEventListener('abort', abort, { once: true })
@@ -171,12 +187,13 @@ export class Waiters {
     const since = mark !== undefined && token > mark.token ? Math.max(waiter.askedAt, mark.at) : waiter.askedAt
     const { ttlMs } = waiter.request
     if (this.#clock.now() - since <= ttlMs * confirmShare) this.#settle(waiter, token, since + ttlMs)
-    else void this.#confirm(waiter, token)
+    else detach(this.#confirm(waiter, token))
   }
 
   /** Pushes may have been lost: everybody asks again, oldest first, not all at once. */
   async gap(): Promise<void> {
     const open = [...this.#waiters.values()]
+    for (const waiter of open) waiter.askAgain = true
     for (let start = 0; start < open.length; start += askAtOnceMax) {
       await Promise.all(open.slice(start, start + askAtOnceMax).map((waiter) => this.#ask(waiter)))
     }
@@ -188,25 +205,14 @@ export class Waiters {
     if (queue !== undefined && at > queue.mark.at) queue.mark = { token, at }
   }
 
-  /** Resolves when nothing is on its way any more that could take a lock. */
-  async close(reason: HeadraceError): Promise<void> {
-    for (const waiter of this.#waiters.values()) this.#giveUp(waiter, reason)
-    while (this.#calls.size > 0) await Promise.all(this.#calls)
-  }
-
-  #keep(call: Promise<unknown>): Promise<void> {
-    const kept = call.then(() => void this.#calls.delete(kept))
-    this.#calls.add(kept)
-    return kept
-  }
-
   #ask(waiter: Waiter): Promise<void> {
-    return waiter.settled || waiter.asking ? Promise.resolve() : this.#keep(this.#askNow(waiter))
+    return waiter.settled || waiter.asking ? Promise.resolve() : this.#life.keep(this.#askNow(waiter))
   }
 
   /** Never throws. */
   async #askNow(waiter: Waiter): Promise<void> {
     waiter.asking = true
+    waiter.askAgain = false
     const sentAt = this.#clock.now()
     let answer: LockAnswer | HeadraceError
     try {
@@ -241,6 +247,7 @@ export class Waiters {
         waiter.tokenBefore = answer.tokenBefore
         this.#queue(waiter, answer.endsInMs)
         this.mark(waiter.request.key, answer.tokenBefore, sentAt)
+        if (waiter.askAgain) detach(this.#ask(waiter))
         return
       default:
         this.#reject(waiter, refusal(waiter.request, answer))
@@ -250,14 +257,15 @@ export class Waiters {
   }
 
   #askFailed(waiter: Waiter, error: HeadraceError): void {
-    if (!worthRepeating(error) || this.#clock.now() >= waiter.deadline) {
+    if (!isPassing(error) || this.#clock.now() >= waiter.deadline) {
       this.#giveUp(waiter, error)
       return
     }
     waiter.lastError = error
     this.#startDeadline(waiter)
+    if (waiter.retryTimer !== null) this.#clock.clear(waiter.retryTimer)
     waiter.retryTimer = this.#clock.set(
-      () => void this.#ask(waiter),
+      () => detach(this.#ask(waiter)),
       backoffMs(waiter.retries++, retryBaseMs, retryMaxMs, this.#random),
       'busy',
     )
@@ -290,13 +298,13 @@ export class Waiters {
       const [oldest] = queue.waiters
       if (oldest === undefined) return
       // Its own answer sets the next watch; when it is being asked already, that answer does.
-      void this.#ask(oldest)
+      detach(this.#ask(oldest))
     }
     queue.watchTimer = this.#clock.set(look, ms, 'busy')
   }
 
   #askAll(key: string): void {
-    for (const waiter of this.#keys.get(key)?.waiters ?? []) void this.#ask(waiter)
+    for (const waiter of this.#keys.get(key)?.waiters ?? []) detach(this.#ask(waiter))
   }
 
   async #confirm(waiter: Waiter, token: number): Promise<void> {
@@ -311,7 +319,7 @@ export class Waiters {
     if (waiter.settled) return
     if (held) this.#settle(waiter, token, sentAt + ttlMs)
     // The lease was over before we read the push, or the engine is away: asking tells.
-    else void this.#ask(waiter)
+    else detach(this.#ask(waiter))
   }
 
   #startDeadline(waiter: Waiter): void {
@@ -345,8 +353,7 @@ export class Waiters {
 
   #leave(waiter: Waiter): void {
     const { key, id, ttlMs } = waiter.request
-    const back = waiter.unanswered ? giveBackUnanswered : giveBack
-    void this.#keep(back(this.#engine, this.#clock, key, id, this.#clock.now() + ttlMs))
+    detach(this.#releases[waiter.unanswered ? 'giveBackUnanswered' : 'giveBack'](key, id, this.#clock.now() + ttlMs))
   }
 
   #forget(waiter: Waiter): void {
@@ -374,26 +381,4 @@ export class Waiters {
 function cameAfterItsLease({ token }: Waiter, answer: LockAnswer | HeadraceError): boolean {
   if (answer instanceof Error) return false
   return answer.state === 'granted' ? answer.token > token : answer.state === 'queued' && answer.tokenBefore >= token
-}
-
-function refusal(request: LockRequest, answer: Exclude<LockAnswer, { state: 'granted' | 'queued' }>): HeadraceError {
-  if (answer.state === 'limit-differs') return limitDiffers(request, answer.limit)
-  if (answer.state === 'refused') return timedOut(request)
-  return new HeadraceError('lock-queue-full', `The queue of the lock ${JSON.stringify(request.key)} is full.`)
-}
-
-function timedOut(request: LockRequest): HeadraceError {
-  return new HeadraceError('lock-timeout', `The lock ${JSON.stringify(request.key)} was not free within ${request.waitMs} ms (waitMs).`, {
-    details: { key: request.key, waitMs: request.waitMs },
-  })
-}
-
-function limitDiffers(request: LockRequest, limit: number): HeadraceError {
-  return new HeadraceError(
-    'lock-limit-differs',
-    `The lock ${JSON.stringify(request.key)} is in use with the limit ${limit}, not ${request.limit}. Use one limit for a semaphore everywhere, and another key for another lock.`,
-    {
-      details: { key: request.key, limit },
-    },
-  )
 }

@@ -4,6 +4,7 @@
  * that is alone is sent at once, and waits for nobody.
  */
 import { type Deferred, deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
 
 /** Calls in one statement: they hold the rows of their keys until all are done. */
 const batchCallsMax = 100
@@ -26,7 +27,7 @@ export class Batch<Call extends { readonly key: string }, Answer> {
   add(call: Call): Promise<Answer> {
     const answer = deferred<Answer>()
     this.#waiting.push({ call, answer })
-    if (!this.#sending) void this.#sendAll()
+    if (!this.#sending) detach(this.#sendAll())
     return answer.promise
   }
 

@@ -61,6 +61,56 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await Promise.all([late.close(), other.close()])
   })
 
+  it('leaves no call on the server to wait for a row when its time is over', async () => {
+    const pool = new pg.Pool({ connectionString: url, application_name: 'gives up' })
+    const locks = createLocks(postgresLocks({ pool, timeoutMs: 200 }))
+    await expect.poll(async () => (await locks.tryAcquire('row'))?.release()).toBe(true)
+    const blocker = await admin.connect()
+    try {
+      await blocker.query("begin; select from headrace_lock where key = 'row' for update")
+      await expect(locks.tryAcquire('row')).rejects.toMatchObject({ code: 'engine-timeout' })
+      await locks.close()
+      const waiting = "select from pg_stat_activity where application_name = 'gives up' and wait_event_type = 'Lock'"
+      await expect.poll(async () => (await admin.query(waiting)).rowCount, { timeout: 15_000 }).toBe(0)
+    } finally {
+      await blocker.query('rollback')
+      blocker.release()
+    }
+    await pool.end()
+  })
+
+  it('sends no call whose time ran out while it waited for a connection of the app', async () => {
+    const pool = new pg.Pool({ connectionString: url, max: 1 })
+    const engine = postgresLocks({ pool, timeoutMs: 200 })
+    await expect.poll(() => engine.list(1)).toBeDefined()
+    const busy = await pool.connect()
+    const request = { key: 'unsent', id: `${engine.client}/1`, permits: 1, limit: 1, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 }
+    await expect(engine.acquire(request)).rejects.toMatchObject({ code: 'engine-timeout' })
+    busy.release()
+    expect((await pool.query("select from headrace_lock where key = 'unsent'")).rowCount).toBe(0)
+    await engine.close()
+    await pool.end()
+  })
+
+  it('does not take a grant that was not yet committed for one that was made after an extension', async () => {
+    const engine = postgresLocks({ url, timeoutMs: 20_000 })
+    const [key, id] = ['marked', `${engine.client}/1`]
+    const mine = await engine.acquire({ key, id, permits: 1, limit: 2, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
+    const slow = await admin.connect()
+    try {
+      await slow.query('begin')
+      const { rows } = await slow.query("select value from headrace_lock1_acquire($1, 'other/1', 0, 1, 2, 60000, 0, 0, 10, true)", [key])
+      const { held, tokenBefore } = await engine.extend(key, id, (mine as { token: number }).token, 60_000)
+      expect(held).toBe(true)
+      expect(tokenBefore ?? Number.POSITIVE_INFINITY).toBeGreaterThanOrEqual(Number(rows[0].value))
+    } finally {
+      await slow.query('rollback')
+      slow.release()
+    }
+    await engine.release(key, id)
+    await engine.close()
+  })
+
   it('takes no answer for missing that came while the process stood still', async () => {
     const locks = createLocks(postgresLocks({ url, timeoutMs: 200 }))
     await expect.poll(async () => (await locks.tryAcquire('still'))?.release()).toBe(true)
@@ -91,7 +141,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
 
   it('takes, extends and gives back 3,000 leases of one process at once in few calls, and loses none', async () => {
     const pool = new pg.Pool({ connectionString: url })
-    const calls = vi.spyOn(pool, 'query')
+    const calls = vi.spyOn(pool, 'connect')
     const locks = createLocks(postgresLocks({ pool, timeoutMs: 60_000 }), { ttlMs: 300_000, waitMs: 60_000 })
     const leases = await Promise.all(Array.from({ length: 3_000 }, (_, index) => locks.acquire(`many:${index}`)))
     // As when the same third of all leases is over.

@@ -6,18 +6,21 @@
  * gives neither LISTEN nor session locks.
  */
 import { createHash } from 'node:crypto'
-import { Client, Pool, type QueryConfig } from 'pg'
+import type { EventEmitter } from 'node:events'
+import type { Socket } from 'node:net'
+import { Client, Pool } from 'pg'
 import { connectionLost } from '../../connections/postgres-errors.ts'
-import { hearClients } from '../../connections/postgres-pool.ts'
+import { hearClient, hearClients } from '../../connections/postgres-pool.ts'
 import { postgresSettings } from '../../connections/postgres-url.ts'
 import { tlsFailure } from '../../connections/tls.ts'
-import { answerLimit } from '../../std/answer-limit.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../std/client-name.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage, textFieldOf } from '../../std/thrown.ts'
-import { within } from '../../std/within.ts'
+import { type GiveBack, within } from '../../std/within.ts'
 import { Batch } from './batch.ts'
 import { type OpenSession, type PostgresClient, PostgresLockSession } from './session.ts'
 import { lockCalls, postgresLocksSql } from './sql.ts'
@@ -77,6 +80,7 @@ class PostgresLockEngine implements LockEngine {
   readonly engine = 'postgres'
   readonly client = clientName()
   readonly tellsGaps = true
+  readonly #life = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to PostgreSQL is closed.'))
   readonly #pool: PostgresPool
   readonly #ownPool: Pool | null
   readonly #session: PostgresLockSession
@@ -93,8 +97,6 @@ class PostgresLockEngine implements LockEngine {
   readonly #tokenMemoryMs: number
   readonly #setsUp: boolean
   #setUp: Promise<void> | null = null
-  #pruning: NodeJS.Timeout | null = null
-  #closed = false
 
   constructor(options: PostgresLocksOptions) {
     checkNames('postgresLocks', options, optionNames)
@@ -134,27 +136,22 @@ class PostgresLockEngine implements LockEngine {
     this.#ownPool = pool === undefined ? new Pool({ ...config, max: connectionsMax, idleTimeoutMillis: 60_000 }) : null
     // A connection that idles in the pool may break; the next call tells.
     this.#ownPool?.on('error', () => {})
+    this.#ownPool?.on('connect', (client) => this.#letGoAtClose(client as Client))
     this.#pool = pool ?? (this.#ownPool as unknown as PostgresPool)
     hearClients(this.#pool)
     const openSession = async (): Promise<OpenSession> => {
       if (pool !== undefined) {
-        const connecting = pool.connect()
-        const client = await this.#within('connecting', connecting).catch((error: unknown) => {
-          // The pool goes on with the request, and would lose the connection.
-          connecting.then(
-            (late) => late.release(),
-            () => {},
-          )
-          throw error
-        })
-        return { client, end: once(() => client.release(true)) }
+        const client = await this.#within('connecting', pool.connect(), (late) => late.release())
+        return { client, end: () => client.release(true) }
       }
       const client = new Client(config)
+      const end = (): void => detach(client.end().catch(() => {}))
       client.on('error', () => {})
-      await this.#within('connecting', client.connect())
-      return { client: client as unknown as PostgresClient, end: once(() => void client.end().catch(() => {})) }
+      await this.#within('connecting', client.connect(), end)
+      this.#letGoAtClose(client)
+      return { client: client as unknown as PostgresClient, end }
     }
-    this.#session = new PostgresLockSession(openSession, (what, work) => this.#within(what, work))
+    this.#session = new PostgresLockSession(this.#life, openSession, (what, work) => this.#within(what, work))
   }
 
   listen(events: LockEvents): void {
@@ -194,7 +191,7 @@ class PostgresLockEngine implements LockEngine {
 
   async break(key: string, id = ''): Promise<number> {
     await this.#ready()
-    const [row] = await this.#query('breaking a lock', this.#calls.break, [key, id])
+    const [row] = await this.#query('breaking a lock', this.#calls.break, [key, id, this.#timeoutMs])
     return Number(row?.['broken'])
   }
 
@@ -210,12 +207,14 @@ class PostgresLockEngine implements LockEngine {
     }))
   }
 
-  async close(): Promise<void> {
-    if (this.#closed) return
-    this.#closed = true
-    if (this.#pruning !== null) clearInterval(this.#pruning)
-    this.#session.close()
-    await this.#ownPool?.end().catch(() => {})
+  close(): Promise<void> {
+    return this.#life.close(() => this.#ownPool?.end().catch(() => {}))
+  }
+
+  /** A connection ends when the server says so, and a silent server would keep the process alive. */
+  #letGoAtClose(client: Client): void {
+    const forget = this.#life.atClose(() => (client.connection.stream as Socket).unref())
+    client.once('end', forget)
   }
 
   #ready(): Promise<void> {
@@ -246,11 +245,8 @@ class PostgresLockEngine implements LockEngine {
       // The first functions work, but may grant a lock to a waiter that is gone. Only their owner can replace them.
       await this.#query('renewing its functions', script(Math.min(renewalWaitMs, this.#timeoutMs))).catch(() => {})
     }
-    const prune = (): void => {
-      this.#query('pruning locks', this.#calls.prune, [this.#tokenMemoryMs, pruneRowsMax]).catch(() => {})
-    }
-    this.#pruning ??= setInterval(prune, pruneEveryMs)
-    this.#pruning.unref()
+    const prune = (): Promise<unknown> => this.#query('pruning locks', this.#calls.prune, [this.#tokenMemoryMs, pruneRowsMax])
+    this.#life.every(pruneEveryMs, 'idle', () => prune().catch(() => {}))
   }
 
   #query(what: string, text: string, values?: readonly unknown[]): Promise<Record<string, unknown>[]> {
@@ -259,50 +255,50 @@ class PostgresLockEngine implements LockEngine {
 
   /** Planned once for each connection: planning costs a fifth of a call. */
   #prepared(what: string, call: 'acquire' | 'extend' | 'release', values: readonly unknown[]): Promise<Record<string, unknown>[]> {
-    return this.#send(what, { name: `headrace_${call}_${this.#schemaDigest}`, text: this.#calls[call], values })
-  }
-
-  async #send(what: string, query: PostgresQuery): Promise<Record<string, unknown>[]> {
-    if (this.#closed) throw new HeadraceError('engine-unavailable', 'The connection to PostgreSQL is closed.')
-    return (await this.#within(what, this.#ownPool === null ? this.#pool.query(query) : this.#ask(this.#ownPool, query))).rows
-  }
-
-  /** A connection that does not answer in time is closed, so that later calls get another one. */
-  async #ask(pool: Pool, query: PostgresQuery): Promise<{ readonly rows: Record<string, unknown>[] }> {
-    const client = await pool.connect()
-    let [failed, closed] = [true, false]
-    const endLimit = answerLimit(this.#timeoutMs, () => {
-      closed = true
-      client.release(true)
+    return this.#send(what, {
+      name: `headrace_${call}_${this.#schemaDigest}`,
+      text: this.#calls[call],
+      values: [...values, this.#timeoutMs],
     })
-    try {
-      const answer = await client.query(query as QueryConfig)
-      failed = false
-      return answer
-    } finally {
-      endLimit()
-      if (!closed) client.release(failed)
+  }
+
+  /**
+   * A call that has run out of time is not sent when a connection comes free at last.
+   * A connection that does not answer in time is closed, so that later calls get another one.
+   */
+  async #send(what: string, query: PostgresQuery): Promise<Record<string, unknown>[]> {
+    this.#life.check()
+    let isLate = false
+    let release = (_failed: boolean): void => {}
+    const ask = async (): Promise<Record<string, unknown>[]> => {
+      const client = await this.#pool.connect()
+      if (isLate) {
+        client.release()
+        return []
+      }
+      hearClient(client as unknown as EventEmitter)
+      release = (failed) => client.release(failed)
+      return (await client.query(query)).rows
     }
+    const rows = await this.#within(what, ask()).catch((error: unknown) => {
+      isLate = true
+      release(true)
+      throw error
+    })
+    release(false)
+    return rows
   }
 
   /** Bounds a call, and gives its error a code of ours; the client's own error is not passed on. */
-  async #within<T>(what: string, work: Promise<T>): Promise<T> {
+  async #within<T>(what: string, work: Promise<T>, giveBack?: GiveBack<T>): Promise<T> {
+    const timedOut = (): never => {
+      throw new HeadraceError('engine-timeout', `PostgreSQL did not answer ${what} within ${this.#timeoutMs} ms.`)
+    }
     try {
-      return await within(work, this.#timeoutMs, () => {
-        throw new HeadraceError('engine-timeout', `PostgreSQL did not answer ${what} within ${this.#timeoutMs} ms.`)
-      })
+      return await within(work, this.#timeoutMs, timedOut, giveBack)
     } catch (error) {
       throw explained(what, error)
     }
-  }
-}
-
-function once(run: () => void): () => void {
-  let done = false
-  return () => {
-    if (done) return
-    done = true
-    run()
   }
 }
 
@@ -329,7 +325,7 @@ function answerOf(row: Record<string, unknown>): LockAnswer {
 }
 
 function endOf(row: Record<string, unknown>): LockEnd {
-  return { held: row['held'] === true, tokenBefore: Number(row['token_before']) }
+  return { held: row['held'] === true, tokenBefore: row['token_before'] === null ? null : Number(row['token_before']) }
 }
 
 function explained(what: string, error: unknown): HeadraceError {

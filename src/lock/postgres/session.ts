@@ -11,6 +11,7 @@
 import { randomBytes } from 'node:crypto'
 import type { LockEvents } from '../contract.ts'
 import { backoffMs } from '../../std/backoff.ts'
+import { Lifetime } from '../../std/lifetime.ts'
 
 /** The part of a `pg` client that is used here. */
 export interface PostgresClient {
@@ -21,6 +22,7 @@ export interface PostgresClient {
 
 export interface OpenSession {
   readonly client: PostgresClient
+  /** Called once. */
   end(): void
 }
 
@@ -34,12 +36,10 @@ export class PostgresLockSession {
   readonly #within: <T>(what: string, work: Promise<T>) => Promise<T>
   #events: LockEvents | null = null
   #current: Promise<string> | null = null
-  #session: OpenSession | null = null
-  #heartbeat: NodeJS.Timeout | null = null
-  #retry: NodeJS.Timeout | null = null
-  #closed = false
+  readonly #life: Lifetime
 
-  constructor(open: () => Promise<OpenSession>, within: <T>(what: string, work: Promise<T>) => Promise<T>) {
+  constructor(life: Lifetime, open: () => Promise<OpenSession>, within: <T>(what: string, work: Promise<T>) => Promise<T>) {
+    this.#life = life
     this.#open = open
     this.#within = within
   }
@@ -61,75 +61,42 @@ export class PostgresLockSession {
     return this.#current
   }
 
-  close(): void {
-    this.#closed = true
-    if (this.#retry !== null) clearTimeout(this.#retry)
-    this.#drop()
-  }
-
   async #start(): Promise<string> {
-    const session = await this.#open()
+    this.#life.check()
+    const { client, end } = await this.#open()
+    const session = new Lifetime(() => new Error('Connection terminated'))
+    const lose = (): void => session.end()
+    session.atClose(end)
+    session.atClose(this.#life.atClose(lose))
+    client.on('error', lose)
+    client.on('end', lose)
+    client.on('notification', ({ payload }) => this.#hear(payload ?? ''))
     const number = (randomBytes(8).readBigUInt64BE() >> 1n).toString()
-    let lost = false
-    const lose = (): void => {
-      if (lost) return
-      lost = true
-      if (this.#session === session) this.#lost()
-      else session.end()
-    }
-    session.client.on('error', lose)
-    session.client.on('end', lose)
-    session.client.on('notification', ({ payload }) => this.#hear(payload ?? ''))
     try {
-      await this.#within('listening for locks', session.client.query({ text: `select pg_advisory_lock(${number})` }))
-      await this.#within('listening for locks', session.client.query({ text: `listen headrace_lock_${number}` }))
+      for (const text of [`select pg_advisory_lock(${number})`, `listen headrace_lock_${number}`]) {
+        session.check()
+        await this.#within('listening for locks', client.query({ text }))
+      }
+      session.check()
     } catch (error) {
-      session.end()
+      lose()
       throw error
     }
-    if (lost || this.#closed) {
-      session.end()
-      throw new Error('Connection terminated')
-    }
-    this.#session = session
-    this.#beat(session, lose)
+    session.every(heartbeatMs, 'idle', () => this.#within('a heartbeat', client.query({ text: 'select 1' })).catch(lose))
+    session.atClose(() => {
+      this.#current = null
+      this.#again(0)
+    })
     return number
   }
 
-  #beat(session: OpenSession, lose: () => void): void {
-    this.#heartbeat = setInterval(() => {
-      this.#within('a heartbeat', session.client.query({ text: 'select 1' })).catch(lose)
-    }, heartbeatMs)
-    this.#heartbeat.unref()
-  }
-
-  #drop(): void {
-    if (this.#heartbeat !== null) clearInterval(this.#heartbeat)
-    this.#heartbeat = null
-    const session = this.#session
-    this.#session = null
-    this.#current = null
-    session?.end()
-  }
-
-  #lost(): void {
-    this.#drop()
-    if (!this.#closed) this.#again(0)
-  }
-
   #again(attempt: number): void {
-    this.#retry = setTimeout(
-      () => {
-        this.ready().then(
-          () => this.#events?.gap(),
-          () => {
-            if (!this.#closed) this.#again(attempt + 1)
-          },
-        )
-      },
-      backoffMs(attempt, reconnectBaseMs, reconnectMaxMs),
+    this.#life.after(backoffMs(attempt, reconnectBaseMs, reconnectMaxMs), 'idle', () =>
+      this.ready().then(
+        () => this.#events?.gap(),
+        () => this.#again(attempt + 1),
+      ),
     )
-    this.#retry.unref()
   }
 
   #hear(payload: string): void {

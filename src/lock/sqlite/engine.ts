@@ -17,7 +17,9 @@ import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructur
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
-import { pause } from '../../std/backoff.ts'
+import { detach } from '../../std/detach.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { within } from '../../std/within.ts'
 import { clientName } from '../../std/client-name.ts'
 import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { openDatabase } from '../../connections/sqlite.ts'
@@ -111,11 +113,11 @@ class SqliteLockEngine implements LockEngine {
   readonly #wake: SocketWake
   readonly #database: DatabaseSyncInstance
   readonly #sql: Statements
-  readonly #pruning: NodeJS.Timeout
+  /** Keeps the pushes under way. */
+  readonly #life = new Lifetime()
+  /** Of the file and the sockets, which those pushes still need. */
+  readonly #open = new Lifetime(() => new HeadraceError('engine-unavailable', `The locks in ${this.#file} are closed.`))
   #events: LockEvents | null = null
-  readonly #pushing = new Set<Promise<void>>()
-  #closing: Promise<void> | null = null
-  #closed = false
 
   constructor(options: SqliteLocksOptions) {
     checkNames('sqliteLocks', options, ['file', 'timeoutMs', 'waitersMax', 'tokenMemoryMs'])
@@ -131,9 +133,8 @@ class SqliteLockEngine implements LockEngine {
     this.#tokenMemoryMs = tokenMemoryMs
     this.#database = openDatabase(file, file, { synchronous: 'normal', busyTimeoutMs: busyMs, schema })
     this.#sql = prepare(this.#database)
-    this.#wake = new SocketWake(file, this.client, (line) => this.#hear(line))
-    this.#pruning = setInterval(() => this.#prune(), pruneEveryMs)
-    this.#pruning.unref()
+    this.#wake = new SocketWake(this.#open, file, this.client, (line) => this.#hear(line))
+    this.#life.every(pruneEveryMs, 'idle', () => this.#prune())
   }
 
   listen(events: LockEvents): void {
@@ -192,24 +193,13 @@ class SqliteLockEngine implements LockEngine {
     })
   }
 
-  close(): Promise<void> {
-    this.#closing ??= this.#close()
-    return this.#closing
-  }
-
   /** What was decided is told first: who was granted a lock, or lost it, would otherwise learn of it a lease later. */
-  async #close(): Promise<void> {
-    clearInterval(this.#pruning)
-    const told = new AbortController()
-    void this.#told().then(() => told.abort())
-    await pause(tellMsMax, told.signal)
-    this.#closed = true
-    this.#database.close()
-    await this.#wake.close()
-  }
-
-  async #told(): Promise<void> {
-    while (this.#pushing.size > 0) await Promise.allSettled(this.#pushing)
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      await within(this.#life.settled(), tellMsMax)
+      await this.#open.close()
+      this.#database.close()
+    })
   }
 
   #acquire(request: LockRequest, pushes: Push[]): LockAnswer {
@@ -286,18 +276,15 @@ class SqliteLockEngine implements LockEngine {
   }
 
   /** Runs one transaction, trying again while another process writes; then tells what it decided. */
-  async #transaction<T>(run: (pushes: Push[]) => T): Promise<T> {
-    const pushes: Push[] = []
-    const result = await retryWhileBusy(this.#file, performance.now() + this.#timeoutMs, () => {
-      if (this.#closed) throw new HeadraceError('engine-unavailable', `The locks in ${this.#file} are closed.`)
+  #transaction<T>(run: (pushes: Push[]) => T): Promise<T> {
+    return retryWhileBusy(this.#file, performance.now() + this.#timeoutMs, () => {
+      this.#open.check()
+      const pushes: Push[] = []
       this.#sql.begin.run()
-      return this.#commit(() => run(pushes))
+      const result = this.#commit(() => run(pushes))
+      for (const push of pushes) detach(this.#life.keep(this.#push(push)))
+      return result
     })
-    for (const push of pushes) {
-      const pushing = this.#push(push).finally(() => this.#pushing.delete(pushing))
-      this.#pushing.add(pushing)
-    }
-    return result
   }
 
   #commit<T>(run: () => T): T {
@@ -315,7 +302,7 @@ class SqliteLockEngine implements LockEngine {
   async #push({ key, id, line, takeBack }: Push): Promise<void> {
     const client = id.slice(0, id.lastIndexOf('/'))
     const heard = client === this.client ? this.#hearSoon(line) : await this.#wake.send(client, line)
-    if (heard || !takeBack || this.#closed) return
+    if (heard || !takeBack) return
     // Nobody listens: the grant, or the place in the queue, goes to the next one. When this fails, it runs out by itself.
     await this.release(key, id).catch(() => {})
   }

@@ -6,19 +6,23 @@
  * What must hold: `send` answers true when the client has the line, false when
  * nobody listens there any more. The kernel closes the socket of a process that
  * ends, however it ends, so a dead client is known at once. A client that is
- * stopped (SIGSTOP) is alive: after `ackMs` its line counts as delivered.
+ * stopped (SIGSTOP) is alive: after `ackMs` its line counts as delivered. So does
+ * a line that cannot be sent for another reason, such as too many open files: its waiter
+ * finds its lease when it asks again.
  */
 import { createHash } from 'node:crypto'
 import { realpathSync } from 'node:fs'
 import { unlink } from 'node:fs/promises'
-import { createServer, connect, type Server, type Socket } from 'node:net'
+import { createServer, connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join, resolve } from 'node:path'
 import { once } from 'node:events'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
 import { followFile, makeFolderFor } from '../../std/private-files.ts'
 import { fieldOf } from '../../std/thrown.ts'
+import { within } from '../../std/within.ts'
 
 /** A socket path must fit in 104 bytes (macOS; Linux has 108). */
 const pathBytesMax = 100
@@ -35,16 +39,17 @@ interface Peer {
 }
 
 export class SocketWake {
+  readonly #life: Lifetime
   readonly #file: string
   readonly #directory: string
   readonly #path: string
   readonly #hear: (line: string) => void
   readonly #peers = new Map<string, Peer>()
-  readonly #sockets = new Set<Socket>()
-  #server: Server | null = null
   #listening: Promise<void> | null = null
 
-  constructor(file: string, client: string, hear: (line: string) => void) {
+  /** All sockets end with `life`. */
+  constructor(life: Lifetime, file: string, client: string, hear: (line: string) => void) {
+    this.#life = life
     this.#file = resolve(file)
     this.#directory = wakeDirectory(file)
     this.#path = this.#pathOf(client)
@@ -53,10 +58,12 @@ export class SocketWake {
 
   /** Resolves when this client would be heard. */
   ready(): Promise<void> {
-    this.#listening ??= this.#listen().catch((error: unknown) => {
-      this.#listening = null
-      throw error
-    })
+    this.#listening ??= this.#life
+      .call(() => this.#listen())
+      .catch((error: unknown) => {
+        this.#listening = null
+        throw error
+      })
     return this.#listening
   }
 
@@ -66,14 +73,16 @@ export class SocketWake {
     const known = this.#peers.get(client)
     if (known !== undefined && (await this.#write(known, line))) return true
     const peer = await this.#connect(client)
-    return peer !== null && this.#write(peer, line)
+    return typeof peer === 'string' ? peer === 'unknown' : this.#write(peer, line)
   }
 
-  async close(): Promise<void> {
-    for (const { socket } of this.#peers.values()) socket.destroy()
-    for (const socket of this.#sockets) socket.destroy()
-    this.#server?.close()
-    if (this.#server !== null) await unlink(this.#path).catch(() => {})
+  #adopt(socket: Socket): void {
+    socket.unref()
+    socket.on('error', () => {})
+    socket.once(
+      'close',
+      this.#life.atClose(() => socket.destroy()),
+    )
   }
 
   #pathOf(client: string): string {
@@ -87,10 +96,7 @@ export class SocketWake {
         `The folder ${this.#directory} belongs to a user who may not write ${this.#file}. Remove the folder.`,
       )
     const server = createServer((socket) => {
-      this.#sockets.add(socket)
-      socket.unref()
-      socket.on('error', () => {})
-      socket.on('close', () => this.#sockets.delete(socket))
+      this.#adopt(socket)
       readLines(socket, (line) => {
         socket.write(ack)
         this.#hear(line)
@@ -108,22 +114,25 @@ export class SocketWake {
     followFile(this.#path, this.#file)
     // Each waiter keeps the process alive by its own timer.
     server.unref()
-    this.#server = server
+    // A connection that cannot be accepted is its sender's to deal with.
+    server.on('error', () => {})
+    // This removes the file of the socket, too.
+    this.#life.atClose(() => server.close())
   }
 
-  async #connect(client: string): Promise<Peer | null> {
+  async #connect(client: string): Promise<Peer | 'dead' | 'unknown'> {
     const path = this.#pathOf(client)
     const socket = connect(path)
-    socket.unref()
+    this.#adopt(socket)
     try {
-      await once(socket, 'connect')
+      await this.#life.during(once(socket, 'connect'))
     } catch (error) {
+      const code = fieldOf(error, 'code')
       // The process is gone and left its socket behind.
-      if ((error as NodeJS.ErrnoException).code === 'ECONNREFUSED') await unlink(path).catch(() => {})
-      return null
+      if (code === 'ECONNREFUSED') await unlink(path).catch(() => {})
+      return code === 'ECONNREFUSED' || code === 'ENOENT' ? 'dead' : 'unknown'
     }
     const peer: Peer = { socket, unanswered: [] }
-    socket.on('error', () => {})
     socket.on('data', (chunk: Buffer) => {
       for (let answers = chunk.length; answers > 0; answers--) peer.unanswered.shift()?.resolve(true)
     })
@@ -152,12 +161,7 @@ export class SocketWake {
     const answer = deferred<boolean>()
     peer.unanswered.push(answer)
     peer.socket.write(`${line}\n`)
-    const timer = setTimeout(() => answer.resolve(true), ackMs)
-    try {
-      return await answer.promise
-    } finally {
-      clearTimeout(timer)
-    }
+    return within(answer.promise, ackMs, () => true)
   }
 }
 
