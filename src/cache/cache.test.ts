@@ -512,6 +512,39 @@ describe('stale values', () => {
   })
 })
 
+describe('a get that waits for two other loads', () => {
+  /** Two loads of the key that nobody else can join. */
+  async function twoLoads(cache: Cache, key: string) {
+    const slow = gate<string>()
+    for (const minVersion of [1, 2]) cache.get(key, slow.load, { minVersion }).catch(() => {})
+    await slow.begun(2)
+    return slow
+  }
+
+  it.each([undefined, 1])('hands its stale value to nobody who asks after an invalidation with version %s', async (version) => {
+    const cache = cacheOf({ ttlMs: 100, staleMs: 10_000 })
+    await cache.get('k', () => 'old')
+    clock += 200
+    const slow = await twoLoads(cache, 'k')
+    const third = cache.get('k', () => 'new', { minVersion: 3 })
+    await cache.invalidate('k', version)
+    const after = cache.get('k', () => 'new')
+    slow.end('first', 1)
+    expect([await after, await third]).toEqual(['new', 'new'])
+  })
+
+  it('does not hold up the other keys of its getMany', async () => {
+    const cache = cacheOf()
+    const slow = await twoLoads(cache, 'a')
+    await cache.invalidate('a')
+    const many = cache.getMany(['a', 'b'], (keys) => new Map(keys.map((key) => [key, key])))
+    await new Promise(setImmediate)
+    expect(cache.getSync('b')).toBe('b')
+    slow.end('first', 1)
+    expect((await many).size).toBe(2)
+  })
+})
+
 describe('timeouts', () => {
   it('let no caller wait longer than the hard timeout; the load goes on and fills', async () => {
     const cache = cacheOf({ hardTimeoutMs: 20 })
@@ -740,6 +773,48 @@ describe('getMany', () => {
 })
 
 describe('warm', () => {
+  function* counting(ended: () => void = () => {}) {
+    try {
+      for (let key = 0; key < 1_000; key++) yield String(key)
+    } finally {
+      ended()
+    }
+  }
+
+  it('has stopped all of its loads and its source when it rejects', async () => {
+    const [load, ended] = [vi.fn(() => 1), vi.fn()]
+    const onProgress = vi.fn().mockImplementationOnce(() => {
+      throw new Error('no terminal')
+    })
+    await expect(cacheOf().warm(counting(ended), load, { onProgress })).rejects.toThrow('no terminal')
+    await new Promise(setImmediate)
+    expect(load.mock.calls.length).toBeLessThan(20)
+    expect(ended).toHaveBeenCalledOnce()
+  })
+
+  it('stops when the cache is closed', async () => {
+    const cache = cacheOf()
+    const warming = cache.warm(counting(), () => 1)
+    await cache.close()
+    const { done, failed } = await warming
+    expect(done + failed).toBeLessThan(20)
+  })
+
+  it('stops at its signal while the source hangs', async () => {
+    const stop = new AbortController()
+    async function* hanging() {
+      yield await new Promise<string>(() => {})
+    }
+    const over = vi.fn()
+    const warming = cacheOf()
+      .warm(hanging(), () => 1, { signal: stop.signal })
+      .then(over)
+    stop.abort()
+    await new Promise(setImmediate)
+    expect(over).toHaveBeenCalledOnce()
+    await warming
+  })
+
   it('loads a list before it is asked for, a few at a time, and says how far it is', async () => {
     const cache = cacheOf({ now: () => performance.now() })
     let atOnce = 0

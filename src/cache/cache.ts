@@ -1,6 +1,7 @@
 /** A cache: L1 in process, a store that processes share, a bus between them; any of the three can be left out. */
 import { savedHotKeys, saveHotKeys } from '../deprecated/cache/hot-keys.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { within } from '../std/within.ts'
 import { Core } from './core.ts'
 import type { HotKey } from './hot-keys.ts'
 import { checkNamespace, type CacheOptions, type NamespaceOptions, namespaceNames } from './options.ts'
@@ -73,17 +74,20 @@ export class Cache extends Namespace {
     await Promise.all([super.clear(), ...others.map((each) => each.clear())])
   }
 
-  /** Ends all waiting with 'cache-closed', and closes the store and the bus. */
-  async close(): Promise<void> {
-    if (this.#core.closed) return
-    this.#core.closed = true
-    const error = new HeadraceError('cache-closed', `The cache '${this.#core.name}' is closed.`)
-    for (const { local } of this.#namespaces.values()) {
-      local.flights.close(error)
-      local.flush()
-    }
-    await this.#tiers.close()
-    this.#core.deadlines.close()
+  /** Ends all waiting with 'cache-closed', gives back the leases of its loads, and closes the store and the bus. */
+  close(): Promise<void> {
+    const { life, limits, deadlines } = this.#core
+    return life.close(async () => {
+      const error = this.#core.closedError()
+      for (const { local } of this.#namespaces.values()) {
+        local.flights.close(error)
+        local.flush()
+      }
+      // Other processes would wait for a lease until it runs out.
+      if (this.#tiers.shared) await within(life.settled(), limits.storeTimeoutMs)
+      await this.#tiers.close()
+      deadlines.close()
+    })
   }
 }
 

@@ -1,6 +1,7 @@
 /** What the namespaces of one cache share: the room of L1, the limits, the clock and the counts. */
 import type { CacheBus } from './contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { Deadlines } from './deadlines.ts'
 import type { Entry } from './l1/entry.ts'
 import { HitClock } from './l1/hit-clock.ts'
@@ -24,7 +25,7 @@ export class Core {
   readonly pool: S3Fifo<Entry>
   readonly hot: HotKeys | null
   readonly deadlines = new Deadlines()
-  closed = false
+  readonly life = new Lifetime(() => this.closedError())
 
   constructor(options: CacheOptions) {
     this.limits = resolveLimits(options)
@@ -44,6 +45,15 @@ export class Core {
     })
   }
 
+  closedError(): HeadraceError {
+    return new HeadraceError('cache-closed', `The cache '${this.name}' is closed.`)
+  }
+
+  /** Whether no message of the bus can have been missed. */
+  busInTouch(): boolean {
+    return this.bus !== null && performance.now() < this.bus.trustedUntil()
+  }
+
   /** Whether L1 may be trusted now. */
   trusted(now: number): boolean {
     return !this.bypass || now < (this.bus as CacheBus).trustedUntil()
@@ -51,7 +61,7 @@ export class Core {
 
   /** Refuses a load or a wait past its bound. */
   admit(starts: boolean): HeadraceError | null {
-    if (this.closed) return new HeadraceError('cache-closed', `The cache '${this.name}' is closed.`)
+    if (this.life.isOver) return this.closedError()
     const { loadsMax, waitersMax } = this.limits
     if (starts && this.stats.loading >= loadsMax)
       return new HeadraceError('cache-busy', `The cache '${this.name}' has ${loadsMax} loads under way (loadsMax).`, {

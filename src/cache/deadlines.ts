@@ -12,6 +12,12 @@ export interface Wait {
   late(): void
 }
 
+function runOut(wait: Wait): void {
+  if (wait.over) return
+  wait.over = true
+  wait.late()
+}
+
 class Queue {
   readonly #ms: number
   readonly #waits = new Deque<{ readonly deadline: number; readonly wait: Wait }>()
@@ -31,7 +37,7 @@ class Queue {
   clear(): void {
     this.#endLimit?.()
     this.#endLimit = undefined
-    while (this.#waits.shift() !== undefined);
+    for (let next = this.#waits.shift(); next !== undefined; next = this.#waits.shift()) runOut(next.wait)
   }
 
   readonly #expire = (readUntil: number): void => {
@@ -42,8 +48,7 @@ class Queue {
           this.#endLimit = answerLimit(Math.ceil(first.deadline - performance.now()), this.#expire)
           return
         }
-        first.wait.over = true
-        first.wait.late()
+        runOut(first.wait)
       }
       this.#waits.shift()
     }
@@ -60,12 +65,7 @@ export class Deadlines {
     let queue = this.#queues.get(ms)
     if (queue === undefined) {
       if (this.#queues.size >= queuesMax) {
-        const expire = (): void => {
-          if (wait.over) return
-          wait.over = true
-          wait.late()
-        }
-        setTimeout(() => setImmediate(expire), ms).unref()
+        setTimeout(() => setImmediate(runOut, wait), ms).unref()
         return
       }
       queue = new Queue(ms)
@@ -74,6 +74,7 @@ export class Deadlines {
     queue.push(wait)
   }
 
+  /** What still waits is late now: nothing else would end it. */
   close(): void {
     for (const queue of this.#queues.values()) queue.clear()
   }

@@ -16,9 +16,11 @@
  * (`floors.ts`): that keeps a fill from bringing back an old value.
  */
 import { answerLimit } from '../std/answer-limit.ts'
+import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
+import { unless } from '../std/within.ts'
 import type { Core } from './core.ts'
 import { isDueEarly } from './l1/entry.ts'
 import { Flight } from './single-flight.ts'
@@ -57,7 +59,9 @@ export class Filler {
     if (refused !== null) return refused
     const flight = new Flight(key, settings.minVersion, this.#core)
     if (loader.batched !== true) this.#core.stats.loading++
-    this.#local.flights.start(flight, () => void this.#run(flight, loader, settings, purpose))
+    const begun = this.#local.flights.start(flight, () => detach(this.#run(flight, loader, settings, purpose)))
+    // The other keys of its batch do not wait for the loads that are in its way.
+    if (!begun) loader.passes?.()
     return flight
   }
 
@@ -84,7 +88,7 @@ export class Filler {
     } finally {
       loader.passes?.()
     }
-    if (again && !this.#core.closed && !this.#local.flights.underWay(flight.key)) this.start(flight.key, loader, settings, 'refresh')
+    if (again && !this.#local.flights.underWay(flight.key)) this.start(flight.key, loader, settings, 'refresh')
   }
 
   async #alone(flight: Flight, loader: Loader, settings: Settings): Promise<Found> {
@@ -111,9 +115,15 @@ export class Filler {
       // A store that did not answer is not asked for a lease as well: one timeout is enough.
       if (read === null) return this.#alone(flight, loader, settings)
     }
+    return this.#core.life.keep(this.#throughLease(shared, flight, loader, settings, purpose))
+  }
+
+  async #throughLease(shared: Shared, flight: Flight, loader: Loader, settings: Settings, purpose: Purpose): Promise<Found> {
+    const { key } = flight
     let refresh = purpose === 'refresh'
     const deadline = this.#core.now() + settings.loadTimeoutMs
     for (;;) {
+      this.#core.life.check()
       flight.answering = this.#untold
       const lease = await shared.lease(key, this.#local.floors.get(key), flight.minVersion, refresh)
       if (lease === null || lease.state === 'leased') {
@@ -122,13 +132,13 @@ export class Filler {
       }
       const found = await this.#adopt(shared, flight, lease.read, settings)
       if (found !== null && !(refresh && lease.state === 'wait')) {
-        if (lease.state === 'wait') void lease.filled(0)
+        if (lease.state === 'wait') detach(lease.filled(0))
         return found
       }
       flight.answering = false
       // Somebody loads it already: an early refresh has nothing more to do.
       if (purpose === 'refresh' && lease.state === 'wait' && flight.waiters === 0) {
-        void lease.filled(0)
+        detach(lease.filled(0))
         flight.open = false
         return { value: undefined, again: false }
       }
@@ -183,12 +193,12 @@ export class Filler {
     try {
       await this.#adopt(shared, flight, lease.read, settings)
       let loaded = await this.#load(flight, loader, settings, lease.read.floor)
-      if (shared.busInTouch()) {
+      if (this.#core.busInTouch()) {
         // The callers of this flight asked before any invalidation that the store knows and the bus has not brought.
         const fill = shared.fill(flight.key, lease, loaded, settings)
         loaded = fill.loaded
         this.#keep(flight, loaded, settings)
-        void fill.answer
+        detach(this.#core.life.keep(fill.answer))
         return { value: loaded.value, again: false }
       }
       for (let last = false; ; last = true) {
@@ -211,7 +221,7 @@ export class Filler {
         return { value: loaded.value, again: false }
       }
     } catch (error) {
-      void shared.release(flight.key, lease.token)
+      detach(this.#core.life.keep(shared.release(flight.key, lease.token)))
       throw error
     } finally {
       stopExtending()
@@ -310,37 +320,15 @@ interface Found {
 
 /** Runs the user's load, for so long and no longer. */
 function bounded(flight: Flight, load: Load<unknown>, floor: number, leftMs: number, timeoutMs: number): Promise<unknown> {
-  return new Promise((resolve, reject) => {
-    const { signal } = flight
-    if (signal.aborted) return reject(signal.reason)
-    const end = (): void => {
-      endLimit()
-      signal.removeEventListener('abort', onAbort)
-    }
-    const onAbort = (): void => {
-      end()
-      reject(signal.reason)
-    }
-    const endLimit = answerLimit(Math.max(leftMs, 0), () =>
-      flight.abort(
-        new HeadraceError(
-          'cache-load-timeout',
-          `The load of cache key ${JSON.stringify(flight.key)} took longer than loadTimeoutMs (${timeoutMs}); its signal was aborted and its result will be dropped.`,
-        ),
+  const { key, signal } = flight
+  const endLimit = answerLimit(Math.max(leftMs, 0), () =>
+    flight.abort(
+      new HeadraceError(
+        'cache-load-timeout',
+        `The load of cache key ${JSON.stringify(key)} took longer than loadTimeoutMs (${timeoutMs}); its signal was aborted and its result will be dropped.`,
       ),
-    )
-    signal.addEventListener('abort', onAbort)
-    Promise.resolve()
-      .then(() => load({ key: flight.key, floor, signal }))
-      .then(
-        (answer) => {
-          end()
-          resolve(answer)
-        },
-        (error: unknown) => {
-          end()
-          reject(error)
-        },
-      )
-  })
+    ),
+  )
+  const loading = Promise.resolve().then(() => (signal.aborted ? undefined : load({ key, floor, signal })))
+  return unless(loading, signal, () => signal.throwIfAborted()).finally(endLimit)
 }

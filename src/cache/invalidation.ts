@@ -26,6 +26,9 @@ interface Pending {
 const retryPauseMs = 50
 const retryPauseMsMax = 2_000
 
+/** Changes in one call of a retry: all that an outage has left would not get through within the time of one call. */
+const retryChangesMax = 200
+
 /** On top of the time that a publisher waits for other nodes. */
 const busSlackMs = 1_000
 
@@ -35,7 +38,7 @@ export class Delivery {
   readonly #bus: CacheBus | null
   /** By namespace, kind and name; of two changes of one name with a version the higher one. */
   readonly #pending = new Map<string, Pending>()
-  #timer: NodeJS.Timeout | undefined
+  #cancelRetry: (() => void) | null = null
   #attempt = 0
   #retrying = false
 
@@ -83,12 +86,9 @@ export class Delivery {
 
   /** Tries what is left, now. */
   retry(): void {
+    this.#cancelRetry?.()
+    this.#cancelRetry = null
     if (this.#pending.size > 0) this.#schedule(0)
-  }
-
-  close(): void {
-    clearTimeout(this.#timer)
-    this.#pending.clear()
   }
 
   async #attemptAll(batch: readonly Pending[]): Promise<void> {
@@ -100,7 +100,7 @@ export class Delivery {
       for (const item of batch) this.#forget(item)
       return
     }
-    this.#schedule(backoffMs(this.#attempt++, retryPauseMs, retryPauseMsMax, this.#core.random))
+    this.#schedule(backoffMs(this.#attempt, retryPauseMs, retryPauseMsMax, this.#core.random))
     throw failed.reason
   }
 
@@ -164,21 +164,25 @@ export class Delivery {
       this.#pending.delete(id)
   }
 
+  /** A retry that is planned stays as it is: failures that keep coming would put it off for ever. */
   #schedule(ms: number): void {
-    if (this.#core.closed || this.#retrying) return
-    clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => void this.#retryPending(), ms)
-    this.#timer.unref()
+    if (!this.#retrying) this.#cancelRetry ??= this.#core.life.after(ms, 'idle', () => this.#retryPending())
   }
 
   async #retryPending(): Promise<void> {
+    this.#cancelRetry = null
     this.#retrying = true
-    try {
-      await this.#attemptAll([...this.#pending.values()].filter(({ held }) => !held))
-      this.#attempt = 0
-    } catch {
-      // Counted and told by the store; the schedule below tries again.
+    const due = [...this.#pending.values()].filter(({ held }) => !held)
+    let failed = false
+    for (let from = 0; from < due.length && !this.#core.life.isOver; from += retryChangesMax) {
+      try {
+        await this.#attemptAll(due.slice(from, from + retryChangesMax))
+      } catch {
+        // Counted and told by the store; the schedule below tries again.
+        failed = true
+      }
     }
+    this.#attempt = failed ? this.#attempt + 1 : 0
     this.#retrying = false
     if (this.#pending.size > 0) this.#schedule(backoffMs(this.#attempt, retryPauseMs, retryPauseMsMax, this.#core.random))
   }

@@ -1,5 +1,6 @@
 /** What the code of the user sees of a load, and the loads of many keys in one call. */
 import { type Deferred, deferred } from '../std/deferred.ts'
+import { detach } from '../std/detach.ts'
 import { type About, checkAbout } from './options.ts'
 import type { Seal } from './tags.ts'
 
@@ -111,12 +112,15 @@ export class BatchLoad {
   }
 
   #runIfDecided(): void {
-    if (this.#undecided === 0 && !this.#gathering && this.#wanted.size > 0) void this.#run()
+    if (this.#undecided === 0 && !this.#gathering && this.#wanted.size > 0) detach(this.#run())
   }
 
   async #run(): Promise<void> {
     const wanted = this.#wanted
     this.#wanted = new Map()
+    // A key whose load has ended while it waited for the others would abort theirs.
+    for (const [key, { signal }] of wanted) if (signal.aborted) wanted.delete(key)
+    if (wanted.size === 0) return
     const floors = new Map<string, number>()
     for (const [key, { floor }] of wanted) floors.set(key, floor)
     const signal = AbortSignal.any([...wanted.values()].map((one) => one.signal))

@@ -142,7 +142,7 @@ export class Namespace {
     for (const tag of tags) checkKey('tag', tag)
     const { version } = options
     if (version !== undefined) checkVersion(version)
-    this.#open()
+    this.#core.life.check()
     const change: Change = { kind: 'key', name: key, version: version ?? null }
     const changes = this.#shared?.afterSets(change)?.changes ?? [change]
     for (const each of changes) this.#local.apply(each)
@@ -201,7 +201,7 @@ export class Namespace {
   }
 
   async #change(changes: readonly Change[]): Promise<void> {
-    this.#open()
+    this.#core.life.check()
     const waits: Promise<void>[] = []
     const atOnce = changes.filter((change) => {
       const behind = this.#shared?.afterSets(change) ?? null
@@ -220,7 +220,7 @@ export class Namespace {
 
   /** Loads keys before they are asked for. See `warm.ts`. */
   warm<T>(keys: Iterable<string> | AsyncIterable<string>, load: Load<T>, options: WarmOptions = {}): Promise<WarmReport> {
-    return warm((key, signal) => this.get(key, load, signal === undefined ? {} : { signal }), keys, options, this.#core)
+    return warm((key, signal) => this.get(key, load, { signal }), keys, options, this.#core)
   }
 
   #keep(key: string, content: Omit<Content, 'freshUntil'>, freshMs: number): void {
@@ -301,10 +301,6 @@ export class Namespace {
     if (joined !== null) this.#core.stats.joined++
     if (joined !== null || !(answer instanceof Flight)) loader.passes?.()
     return answer
-  }
-
-  #open(): void {
-    if (this.#core.closed) throw new HeadraceError('cache-closed', `The cache '${this.#core.name}' is closed.`)
   }
 }
 

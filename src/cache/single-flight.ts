@@ -267,8 +267,8 @@ export class Flights {
     return flights !== undefined && (flights.waiting !== null || flights.loading.some((flight) => flight.takes(0)))
   }
 
-  /** Starts the flight, now or when there is room. Only while none waits: after `joinable` has answered null, or `underWay` false. */
-  start(flight: Flight, start: () => void): void {
+  /** Starts the flight, now (true) or when there is room. Only while none waits: after `joinable` has answered null, or `underWay` false. */
+  start(flight: Flight, start: () => void): boolean {
     let flights = this.#keys.get(flight.key)
     if (flights === undefined) {
       flights = { loading: [], waiting: null }
@@ -276,10 +276,11 @@ export class Flights {
     }
     if (flights.loading.length >= flightsPerKeyMax) {
       flights.waiting = { flight, start }
-      return
+      return false
     }
     flights.loading.push(flight)
     start()
+    return true
   }
 
   /** The flight of a `set`, which nobody joins: it is only told what falls meanwhile. */
@@ -302,6 +303,8 @@ export class Flights {
     if (place >= 0) flights.loading.splice(place, 1)
     const next = flights.waiting
     if (next !== null) {
+      // The end of a `set` makes no room for a load.
+      if (flights.loading.filter((each) => !this.#watches.has(each)).length >= flightsPerKeyMax) return
       flights.waiting = null
       flights.loading.push(next.flight)
       next.start()
@@ -311,14 +314,22 @@ export class Flights {
   }
 
   raise(key: string, version: number): void {
-    for (const flight of this.#keys.get(key)?.loading ?? []) {
+    const flights = this.#keys.get(key)
+    if (flights === undefined) return
+    // Later callers still join the flight that waits, and would be offered its stale value as one above the floor.
+    const next = flights.waiting?.flight
+    if (next?.stale?.belowSince === 0 && next.stale.version < version) next.stale = null
+    for (const flight of flights.loading) {
       flight.open = false
       flight.raisedTo = Math.max(flight.raisedTo, version)
     }
   }
 
   cut(key: string): void {
-    for (const flight of this.#keys.get(key)?.loading ?? []) {
+    const flights = this.#keys.get(key)
+    if (flights === undefined) return
+    if (flights.waiting !== null) flights.waiting.flight.stale = null
+    for (const flight of flights.loading) {
       flight.open = false
       flight.cut = true
     }

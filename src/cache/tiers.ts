@@ -63,10 +63,14 @@ export class Tiers {
   }
 
   async ready(): Promise<void> {
-    await this.#joined
+    const { life } = this.#core
+    await life.during(this.#joined).catch((error: unknown) => {
+      // The first try has failed, and a later one may have succeeded.
+      if (life.isOver || (this.#bus?.trustedUntil() ?? 0) <= performance.now()) throw error
+    })
     for (const shared of this.#shared) {
-      if (await shared.claim(this.#stores)) continue
-      if (shared.refused !== null) throw shared.refused
+      if (await life.during(shared.standings.claim(this.#stores))) continue
+      if (shared.standings.refused !== null) throw shared.standings.refused
       for (const store of this.#stores) {
         if (store.lastError !== null) throw store.unavailable()
       }
@@ -74,7 +78,7 @@ export class Tiers {
   }
 
   async close(): Promise<void> {
-    this.#delivery.close()
+    for (const store of this.#stores) store.close()
     await Promise.allSettled([this.#bus?.close(), ...this.#stores.map(({ driver }) => driver.close())])
   }
 

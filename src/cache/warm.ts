@@ -1,6 +1,9 @@
 /** Warm-up: loads keys before they are asked for, a few at a time, and says how far it is. */
 import { HeadraceError } from '../std/errors.ts'
 import { pause } from '../std/backoff.ts'
+import { detach } from '../std/detach.ts'
+import { Lifetime } from '../std/lifetime.ts'
+import { aborted, unless } from '../std/within.ts'
 import type { Core } from './core.ts'
 
 export interface WarmProgress {
@@ -29,18 +32,22 @@ export interface WarmReport extends WarmProgress {
 const errorsMax = 10
 const concurrencyMax = 1_000
 
-/** Loads all keys of the source. Keys that fail are counted, and do not stop it; an aborted signal does. */
+/**
+ * Loads all keys of the source. Keys that fail are counted, and do not stop it; an aborted
+ * signal and `close()` do. When the source or `onProgress` throws, it stops and rejects with that.
+ */
 export async function warm(
-  get: (key: string, signal: AbortSignal | undefined) => Promise<unknown>,
+  get: (key: string, signal: AbortSignal) => Promise<unknown>,
   keys: Iterable<string> | AsyncIterable<string>,
   options: WarmOptions,
-  core: Pick<Core, 'now'>,
+  core: Pick<Core, 'now' | 'life'>,
 ): Promise<WarmReport> {
   const { concurrency = 8, perSecondMax = Number.POSITIVE_INFINITY, onProgress, signal } = options
   if (!Number.isSafeInteger(concurrency) || concurrency < 1 || concurrency > concurrencyMax) {
     throw new HeadraceError('option-invalid', `concurrency must be a whole number from 1 to ${concurrencyMax}, not ${String(concurrency)}.`)
   }
   if (!(perSecondMax > 0)) throw new HeadraceError('option-invalid', `perSecondMax must be above 0, not ${String(perSecondMax)}.`)
+  core.life.check()
   const began = core.now()
   const total = Array.isArray(keys) ? keys.length : keys instanceof Set || keys instanceof Map ? keys.size : null
   const errors: { key: string; error: unknown }[] = []
@@ -55,14 +62,20 @@ export async function warm(
   })
 
   const source = Symbol.asyncIterator in keys ? keys[Symbol.asyncIterator]() : keys[Symbol.iterator]()
+  const run = new Lifetime()
+  const stop = (): void => run.end()
+  const thrown: unknown[] = []
+  let isReading = false
   const worker = async (): Promise<void> => {
-    while (signal?.aborted !== true) {
-      const next = await source.next()
-      if (next.done === true) return
+    while (!run.isOver) {
+      const next = await unless(Promise.resolve(source.next()), run.signal)
+      if (next === aborted) isReading = true
+      if (next === aborted || next.done === true) return
       const dueMs = began + (taken++ / perSecondMax) * 1_000 - core.now()
-      if (dueMs > 1) await pause(dueMs, signal)
+      if (dueMs > 1) await pause(dueMs, run.signal)
+      if (run.isOver) return
       try {
-        await get(next.value, signal)
+        await get(next.value, run.signal)
         done++
       } catch (error) {
         failed++
@@ -71,7 +84,22 @@ export async function warm(
       onProgress?.(progress())
     }
   }
-  await Promise.all(Array.from({ length: concurrency }, worker))
-  if (signal?.aborted === true) await source.return?.()
+  const fail = (error: unknown): void => {
+    thrown.push(error)
+    stop()
+  }
+  const forget = core.life.atClose(stop)
+  if (signal?.aborted === true) stop()
+  signal?.addEventListener('abort', stop)
+  await Promise.all(Array.from({ length: concurrency }, () => worker().catch(fail)))
+  signal?.removeEventListener('abort', stop)
+  forget()
+  if (run.isOver) {
+    const closing = (async () => source.return?.())().catch(fail)
+    // A generator ends only after the read that it is in, and that may hang.
+    if (isReading) detach(closing)
+    else await closing
+  }
+  if (thrown.length > 0) throw thrown[0]
   return { ...progress(), errors, ms: core.now() - began }
 }

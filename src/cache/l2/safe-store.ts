@@ -3,6 +3,8 @@ import type { CacheStore } from '../contract.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
+import { detach } from '../../std/detach.ts'
+import type { GiveBack } from '../../std/within.ts'
 import type { Core } from '../core.ts'
 import type { Wait } from '../deadlines.ts'
 
@@ -14,6 +16,8 @@ export class SafeStore {
   readonly #timeoutMs: number
   /** Why the last call failed; null after one that went well. */
   lastError: unknown = null
+  /** Later than the end of the cache, whose last calls give leases back. */
+  #isLeft = false
 
   constructor(driver: CacheStore, core: Core, recovered: () => void) {
     this.driver = driver
@@ -23,8 +27,9 @@ export class SafeStore {
     this.#breaker = new Breaker(core.limits.breakerFailures, core.limits.breakerPauseMs, core.now)
   }
 
-  /** What the call answered, or null when the store is out. */
-  call<T>(run: (driver: CacheStore) => Promise<T>): Promise<T | null> {
+  /** What the call answered, or null when the store is out. An answer that comes too late goes to `giveBack`, which must not fail. */
+  call<T>(run: (driver: CacheStore) => Promise<T>, giveBack?: GiveBack<T>): Promise<T | null> {
+    if (this.#isLeft) return Promise.resolve(null)
     if (!this.#breaker.allows()) {
       this.#core.stats.storeSkipped++
       return Promise.resolve(null)
@@ -38,9 +43,9 @@ export class SafeStore {
         },
       }
       this.#core.deadlines.after(this.#timeoutMs, call)
-      run(this.driver).then(
+      this.#begin(run).then(
         (answer) => {
-          if (call.over) return
+          if (call.over) return detach(Promise.resolve(giveBack?.(answer)))
           call.over = true
           this.#succeeded()
           resolve(answer)
@@ -55,8 +60,22 @@ export class SafeStore {
     })
   }
 
+  /** Makes no more calls. */
+  close(): void {
+    this.#isLeft = true
+  }
+
+  #begin<T>(run: (driver: CacheStore) => Promise<T>): Promise<T> {
+    try {
+      return run(this.driver)
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
   /** The error for a caller who must know that the store was not reached. */
   unavailable(): HeadraceError {
+    if (this.#isLeft) return new HeadraceError('cache-unavailable', `The cache was closed before ${this.driver.name} had answered.`)
     const { lastError } = this
     if (HeadraceError.is(lastError) && lastError.code === 'engine-refused') return lastError
     return new HeadraceError(
@@ -74,6 +93,7 @@ export class SafeStore {
   }
 
   #failed(error: unknown): void {
+    if (this.#isLeft) return
     this.lastError = error
     this.#core.stats.storeErrors++
     if (!this.#breaker.failed()) return

@@ -1,13 +1,8 @@
 /**
  * A namespace in the shared store: values packed and unpacked, calls bounded.
  * Every method answers null when the store is out.
- *
- * A value is good only in the *era* in which its load began. The era of a
- * namespace is a name that each store keeps; `clear()` changes it. This process
- * knows it as long as the bus is in touch, and asks again from time to time.
  */
 import type { CacheStore, Change, FillAnswer, FillRequest, LeaseAnswer, StoreRead } from '../contract.ts'
-import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Core } from '../core.ts'
 import type { Delivery } from '../invalidation.ts'
@@ -22,6 +17,7 @@ import { LastWins } from './last-wins.ts'
 import { newToken } from './record.ts'
 import type { Ring } from './ring.ts'
 import type { SafeStore } from './safe-store.ts'
+import { Standings } from './standings.ts'
 
 export interface SharedValue {
   /** Null when there is no value that this namespace can read. */
@@ -45,16 +41,6 @@ export type SharedLease =
   | { readonly state: 'hit'; readonly read: SharedValue }
   | { readonly state: 'wait'; readonly read: SharedValue; readonly filled: (forMs: number, signal?: AbortSignal) => Promise<void> }
 
-/** What one store has said of the namespace. */
-interface Standing {
-  readonly era: string
-  /** Names the serializer and the era: what does not begin with it is not read. */
-  readonly format: string
-  readonly askedAt: number
-  /** How often L1 had been emptied by then. */
-  readonly flushes: number
-}
-
 /** What became of a value that the caller sets: the answer of the store, null without one, and the value as others read it. */
 interface Put {
   readonly answer: FillAnswer | null
@@ -75,20 +61,14 @@ const none: readonly never[] = Object.freeze([])
 /** How often marks are read again when a tag changes while they are read. */
 const markReadsMax = 3
 
-/** How long an era is taken as known while the bus is in touch: asking keeps the store from dropping it. */
-const eraKnownMs = 60_000
-
 export class Shared {
   readonly #core: Core
   readonly #local: Local
   readonly #ring: Ring<SafeStore>
   readonly #delivery: Delivery
   readonly #serializer: Serializer
-  readonly #standings = new Map<SafeStore, Standing>()
-  readonly #asking = new Map<SafeStore, Promise<boolean>>()
   readonly #sets = new LastWins<Put, Loaded | null>()
-  /** Set when another app uses the namespace with another serializer; the store is left out then. */
-  refused: HeadraceError | null = null
+  readonly standings: Standings
 
   constructor(core: Core, local: Local, ring: Ring<SafeStore>, delivery: Delivery, serializer: Serializer) {
     this.#core = core
@@ -96,6 +76,7 @@ export class Shared {
     this.#ring = ring
     this.#delivery = delivery
     this.#serializer = serializer
+    this.standings = new Standings(core, local, serializer)
   }
 
   read(key: string): Promise<StoreRead | null> {
@@ -112,9 +93,13 @@ export class Shared {
     const store = this.#ring.of(name)
     if (!(await this.#usable('key', key, store))) return null
     const { leaseMs, floorKeepMs } = this.#core.limits
-    const format = this.#formatOf(store)
-    const answer: LeaseAnswer | null = await store.call((driver) =>
-      driver.lease({ key: name, floor, minVersion, leaseMs, refresh, floorKeepMs }),
+    const format = this.standings.formatOf(store)
+    const answer: LeaseAnswer | null = await store.call(
+      (driver) => driver.lease({ key: name, floor, minVersion, leaseMs, refresh, floorKeepMs }),
+      (late) => {
+        if (late.state === 'wait') return late.filled(0)
+        return late.state === 'leased' ? this.release(key, late.token) : undefined
+      },
     )
     if (answer === null) return null
     const read = this.decode(key, answer.read)
@@ -125,16 +110,10 @@ export class Shared {
   extendWhileLoading(key: string, token: string): () => void {
     const name = this.#name(key)
     const { leaseMs } = this.#core.limits
-    const timer = setInterval(() => {
-      void this.#ring
-        .of(name)
-        .call((driver) => driver.extend(name, token, leaseMs))
-        .then((held) => {
-          if (held === false) clearInterval(timer)
-        })
-    }, leaseMs / 2)
-    timer.unref()
-    return () => clearInterval(timer)
+    const stop = this.#core.life.every(leaseMs / 2, 'idle', async () => {
+      if ((await this.#ring.of(name).call((driver) => driver.extend(name, token, leaseMs))) === false) stop()
+    })
+    return stop
   }
 
   /**
@@ -214,7 +193,7 @@ export class Shared {
     const name = this.#name(key)
     const store = this.#ring.of(name)
     const usable = await this.#usable('key', key, store)
-    const format = this.#formatOf(store)
+    const format = this.standings.formatOf(store)
     const given: Loaded = { value, version: version ?? this.#local.floors.get(key), freshMs, loadMs: 0, seals: await this.seals(tags) }
     const body = this.#pack(given, format)
     const loaded = this.#readBack(body, format, given)
@@ -242,7 +221,7 @@ export class Shared {
   /** The tags of a load that begins now, as they stand. */
   async seals(tags: readonly string[]): Promise<readonly Seal[]> {
     if (tags.length === 0) return none
-    const known = this.busInTouch() ? this.#local.tags.known(tags) : null
+    const known = this.#core.busInTouch() ? this.#local.tags.known(tags) : null
     if (known !== null) return known
     // Without the store the seals are of this process only, and fall when the store is back.
     return (await this.#learn(tags)) ?? this.#local.seal(tags)
@@ -251,15 +230,10 @@ export class Shared {
   /** The seals of a stored value, or null when one of its tags has fallen or is not to be had. */
   async sealsOf({ content, tags }: SharedValue): Promise<readonly Seal[] | null> {
     const names = tags.map(({ tag }) => tag)
-    const current = (this.busInTouch() ? this.#local.tags.known(names) : null) ?? (await this.#learn(names))
+    const current = (this.#core.busInTouch() ? this.#local.tags.known(names) : null) ?? (await this.#learn(names))
     if (current === null || content === null) return null
     const seals = current.map((seal, place) => ({ ...seal, stamp: tags[place]?.stamp ?? '' }))
     return sealsHold(seals, Number.MAX_SAFE_INTEGER) ? seals : null
-  }
-
-  /** Whether no message of the bus can have been missed. */
-  busInTouch(): boolean {
-    return this.#core.bus !== null && performance.now() < this.#core.bus.trustedUntil()
   }
 
   /** Without a bus a value must not stay long in L1: nobody tells when it falls. */
@@ -272,7 +246,7 @@ export class Shared {
   /** What a record means to this namespace, on the clock of this process. */
   decode(key: string, { entry, floor, belowMs }: StoreRead): SharedValue {
     const now = this.#core.now()
-    const packed = entry === null ? null : unpack(entry.body, this.#serializer, this.#formatOf(this.#ring.of(this.#name(key))))
+    const packed = entry === null ? null : unpack(entry.body, this.#serializer, this.standings.formatOf(this.#ring.of(this.#name(key))))
     return {
       content:
         packed === null || entry === null
@@ -284,69 +258,12 @@ export class Shared {
     }
   }
 
-  /** Makes sure that the namespace is written with this serializer only, on all stores. False while one is out, or when it is not so. */
-  async claim(stores: readonly SafeStore[]): Promise<boolean> {
-    const answers = await Promise.all(stores.map(async (store) => this.#stands(store)))
-    return answers.every(Boolean)
-  }
-
   /** Whether the store may be asked about a name: not while it does not know that it fell, nor before the namespace is ours. */
   #usable(kind: 'key' | 'tag', name: string, store: SafeStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
-    if (this.refused !== null || this.#delivery.isCut(namespace, kind, name) || this.#delivery.isCut(namespace, 'tag', everyTag))
+    if (this.standings.refused !== null || this.#delivery.isCut(namespace, kind, name) || this.#delivery.isCut(namespace, 'tag', everyTag))
       return false
-    return this.#stands(store)
-  }
-
-  #stands(store: SafeStore): true | Promise<boolean> {
-    const known = this.#standings.get(store)
-    if (known !== undefined && this.#isRecent(known, 1)) {
-      // Asked in time, so that no hit has to wait for the answer.
-      if (!this.#isRecent(known, 0.5)) void this.#askOnce(store, known)
-      return true
-    }
-    return this.#askOnce(store, known)
-  }
-
-  #askOnce(store: SafeStore, known: Standing | undefined): Promise<boolean> {
-    const asking = this.#asking.get(store)
-    if (asking !== undefined) return asking
-    const asked = this.#ask(store, known).finally(() => this.#asking.delete(store))
-    this.#asking.set(store, asked)
-    return asked
-  }
-
-  /** Whether no `clear()` can have been missed since, but for so many periods. */
-  #isRecent({ askedAt, flushes }: Standing, periods: number): boolean {
-    const knownMs = this.busInTouch() ? eraKnownMs : this.#core.limits.l1TtlMsWithoutBus
-    return flushes === this.#local.flushes && this.#core.now() - askedAt < knownMs * periods
-  }
-
-  async #ask(store: SafeStore, known: Standing | undefined): Promise<boolean> {
-    const { namespace, flushes } = this.#local
-    const askedAt = this.#core.now()
-    const mine = this.#serializer.id
-    // A store that has dropped the era gets it back from whoever knew it a moment ago: its values are good.
-    const proposed = known !== undefined && this.#isRecent(known, 2) ? known.era : newToken()
-    const found = await store.call((driver) => Promise.all([driver.claim(namespace, mine), driver.mark(this.#name(everyTag), proposed)]))
-    if (found === null) return false
-    const [serializer, { stamp: era }] = found
-    if (serializer === mine) {
-      this.#standings.set(store, { era, format: `${mine} ${era}`, askedAt, flushes })
-      return true
-    }
-    this.refused ??= new HeadraceError(
-      'cache-namespace-taken',
-      `The cache namespace '${namespace}' is in use with the serializer '${serializer}', and this app has '${mine}': use another namespace, or the same serializer. Until then this app reads past the shared store.`,
-    )
-    const { message } = this.refused
-    tell('headrace:notice', () => ({ app: this.#core.name, level: 'error', message }))
-    return false
-  }
-
-  /** Before a store has answered nothing can be read from it, and what is written is never read. */
-  #formatOf(store: SafeStore): string {
-    return this.#standings.get(store)?.format ?? this.#serializer.id
+    return this.standings.stands(store)
   }
 
   async #learn(tags: readonly string[]): Promise<readonly Seal[] | null> {

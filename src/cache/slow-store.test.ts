@@ -1,0 +1,184 @@
+/** A cache whose store answers late, or not at all. */
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { deferred } from '../std/deferred.ts'
+import { type Server, serverMissing, startRedis } from '../testing/servers/index.ts'
+import { TcpProxy } from '../testing/tcp-proxy.ts'
+import type { CacheStore } from './contract.ts'
+import { type Cache, type CacheOptions, createCache } from './index.ts'
+import { redisCacheBus } from './redis/bus.ts'
+import { redisCache } from './redis/store.ts'
+
+const missing = serverMissing('redis')
+const patient = { storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, loadTimeoutMs: 20_000 }
+const soon = { timeout: 15_000, interval: 5 }
+const never = (): Promise<never> => new Promise(() => {})
+
+describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  let prefixes = 0
+  beforeAll(async () => {
+    server = await startRedis()
+  })
+  afterAll(() => server.stop())
+
+  /** Nodes of one cache. `change` puts calls of its own in the place of those of the store. */
+  function nodes() {
+    const options = { url: server.url, prefix: `s${prefixes++}:`, timeoutMs: 20_000 }
+    const node = (change: (store: CacheStore) => Partial<CacheStore> = () => ({}), more: CacheOptions = {}): Cache => {
+      const real = redisCache(options)
+      const own = change(real)
+      const store = new Proxy(real, {
+        get(_, name: keyof CacheStore) {
+          const its = own[name] ?? real[name]
+          return typeof its === 'function' ? its.bind(real) : its
+        },
+      })
+      const cache = createCache({ store, ...patient, ...more })
+      onTestFinished(() => cache.close())
+      return cache
+    }
+    return { node, bus: () => redisCacheBus({ ...options, trustMs: 20_000 }), store: () => redisCache(options) }
+  }
+
+  /** Begins a load that never ends, under a lease. */
+  async function loading(cache: Cache, key: string): Promise<void> {
+    const load = vi.fn(never)
+    cache.get(key, load).catch(() => {})
+    await expect.poll(() => load.mock.calls.length, soon).toBe(1)
+  }
+
+  it('takes back its wish to be woken when it does not wait: after an early refresh, and after an answer that came too late', async () => {
+    const { node } = nodes()
+    let [waits, open] = [0, 0]
+    let late = Promise.resolve()
+    const counted = (store: CacheStore): Partial<CacheStore> => ({
+      async lease(request) {
+        const answer = await store.lease(request)
+        if (answer.state !== 'wait') return answer
+        waits++
+        open++
+        await late
+        return { ...answer, filled: (forMs, signal) => answer.filled(forMs, signal).then(() => void open--) }
+      },
+    })
+    let clock = 1
+    const other = node(undefined, { leaseMs: 30_000, now: () => clock, earlyRefresh: 0 })
+    // A load that takes long is refreshed early.
+    await other.get('early', () => (clock += 9_000))
+    other.get('early', never, { minVersion: 1 }).catch(() => {})
+    await expect.poll(() => other.stats().loads, soon).toBe(2)
+    const eager = node(counted, { random: () => 0.999_999, l1: false })
+    await expect.poll(() => eager.get('early', never).then(() => waits), soon).toBeGreaterThan(0)
+    await eager.close()
+    await expect.poll(() => open, soon).toBe(0)
+    waits = 0
+    await loading(other, 'late')
+    const answer = deferred<void>()
+    late = answer.promise
+    const hasty = node(counted, { storeTimeoutMs: 100, l1: false })
+    await expect.poll(() => hasty.get('late', () => 1).then(() => waits), soon).toBeGreaterThan(0)
+    answer.resolve()
+    await expect.poll(() => open, soon).toBe(0)
+  })
+
+  it('gives back the leases of its loads when it closes', async () => {
+    const { node, store } = nodes()
+    const cache = node(undefined, { leaseMs: 30_000 })
+    await loading(cache, 'k')
+    await cache.close()
+    const other = store()
+    onTestFinished(() => other.close())
+    expect((await other.lease({ key: 'main:k', floor: 0, minVersion: 0, leaseMs: 100, refresh: false })).state).toBe('leased')
+  })
+
+  it('ends a call that waits for the store when it closes', async () => {
+    const cache = nodes().node(() => ({ change: never }))
+    const heard = vi.fn()
+    cache.invalidate('k').catch(heard)
+    await new Promise(setImmediate)
+    await cache.close()
+    await expect.poll(() => heard.mock.calls[0]?.[0].code, soon).toBe('cache-unavailable')
+  })
+
+  it('starts no third load of a key because a set has ended', async () => {
+    const cache = nodes().node(() => ({ lease: () => Promise.reject(new Error('away')) }))
+    const load = vi.fn(never)
+    for (const count of [1, 2, 2, 2]) {
+      cache.get('k', load, { minVersion: 9 }).catch(() => {})
+      await expect.poll(() => load.mock.calls.length, soon).toBeGreaterThanOrEqual(count)
+      await cache.set('k', 1)
+    }
+    await cache.get('other', () => 1)
+    expect(load).toHaveBeenCalledTimes(2)
+  })
+
+  it('reads nothing of the era before clear() because the question for the era was slow', async () => {
+    const { node, bus } = nodes()
+    const writer = node(undefined, { bus: bus() })
+    await writer.ready()
+    await writer.set('k', 'old')
+    const [asked, answer] = [deferred<void>(), deferred<void>()]
+    let marks = 0
+    const readersBus = bus()
+    const reader = node(
+      (store) => ({
+        async mark(tag, stamp) {
+          const mark = await store.mark(tag, stamp)
+          asked.resolve()
+          if (marks++ === 0) await answer.promise
+          return mark
+        },
+      }),
+      { bus: readersBus },
+    )
+    await expect.poll(() => readersBus.trustedUntil(), soon).toBeGreaterThan(0)
+    const before = reader.get('other', () => 1)
+    await asked.promise
+    await writer.clear()
+    const after = reader.get('k', () => 'new')
+    answer.resolve()
+    expect(await after).toBe('new')
+    await before
+  })
+
+  it('delivers what an outage has left, though it is too much for one call', async () => {
+    let isOut = true
+    const delivered = new Set<string>()
+    const cache = nodes().node(() => ({
+      async change(changes) {
+        if (isOut || changes.length > 500) throw new Error('no answer in time')
+        for (const { name } of changes) delivered.add(name)
+      },
+    }))
+    const changes = Array.from({ length: 1_000 }, (_, key) => ({ kind: 'key' as const, name: String(key), version: null }))
+    await expect(cache.change(changes)).rejects.toMatchObject({ code: 'cache-unavailable' })
+    isOut = false
+    await expect.poll(() => delivered.size, soon).toBe(1_000)
+  })
+
+  it('tries an invalidation again while others keep failing', async () => {
+    const seen: string[] = []
+    const cache = nodes().node(
+      () => ({
+        async change(changes) {
+          seen.push(...changes.map(({ name }) => name))
+          throw new Error('away')
+        },
+      }),
+      { breakerFailures: 1_000 },
+    )
+    await cache.invalidate('first').catch(() => {})
+    const triesAfterAnother = () => cache.invalidate('next').catch(() => seen.filter((name) => name === 'main:first').length)
+    await expect.poll(triesAfterAnother, { ...soon, interval: 20 }).toBeGreaterThan(1)
+  })
+
+  it('is ready once its bus is, though the first try to join has failed', async () => {
+    const proxy = await TcpProxy.to(server.port)
+    onTestFinished(() => proxy.close())
+    proxy.cut()
+    const cache = nodes().node(undefined, { bus: redisCacheBus({ url: `redis://127.0.0.1:${proxy.port}`, timeoutMs: 200 }) })
+    await expect(cache.ready()).rejects.toMatchObject({ retryable: true })
+    proxy.heal()
+    await expect.poll(() => cache.ready(), soon).toBeUndefined()
+  })
+})
