@@ -72,6 +72,18 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     expect((await waiting).held).toBe(true)
   })
 
+  it('takes its subscription along when a client of the app has found the new primary', async (context) => {
+    const [old, next] = await Promise.all([redis(context), redis(context)])
+    const { url, way } = await addressOf(context, old.port)
+    const client = new Redis(url)
+    const locks = createLocks(redisLocks({ client, timeoutMs: 20_000 }))
+    context.onTestFinished(() => locks.close().then(() => client.disconnect()))
+    await locks.using('k', () => {})
+    way.port = next.port
+    client.disconnect(true)
+    await until(async () => expect(await next.admin.pubsub('CHANNELS')).toHaveLength(1))
+  })
+
   it('leaves a connection that has fallen silent for good', async (context) => {
     const { url, silence } = await addressOf(context, (await redis(context)).port)
     const locks = createLocks(redisLocks({ url, timeoutMs: 200, connectTimeoutMs: 500 }))

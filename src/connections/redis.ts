@@ -95,6 +95,8 @@ export class RedisConnection {
   #endLimit: (() => void) | null = null
   #lastError: Error | null = null
   #gathering = false
+  /** Of the present connection of the client. */
+  #wasReady: boolean
   /** Whether a script has run: then the url is right, and a replica behind it is a failover. */
   #hadPrimary = false
   #leftReplicaAt = Number.NEGATIVE_INFINITY
@@ -128,7 +130,9 @@ export class RedisConnection {
     }
     this.cluster = this.client.isCluster
     this.client.on('error', this.#rememberError)
-    this.client.on('ready', this.#forgetError)
+    this.client.on('ready', this.#noteReady)
+    this.client.on('close', this.#takeSubscribersAlong)
+    this.#wasReady = this.client.status === 'ready'
   }
 
   /** Runs a call on the client within the bound. `what` names it in messages: 'taking a lock'. */
@@ -250,7 +254,8 @@ export class RedisConnection {
       this.#pending.clear()
       for (const subscriber of this.#subscribers) subscriber.disconnect()
       this.client.off('error', this.#rememberError)
-      this.client.off('ready', this.#forgetError)
+      this.client.off('ready', this.#noteReady)
+      this.client.off('close', this.#takeSubscribersAlong)
       // Once, however many connections a client of the user has served.
       this.client.off('error', ignore)
       this.client.on('error', ignore)
@@ -286,8 +291,9 @@ export class RedisConnection {
     this.#lastError = error
   }
 
-  /** A certificate that was refused once is not why a later connection is lost. */
-  #forgetError = (): void => {
+  #noteReady = (): void => {
+    this.#wasReady = true
+    // A certificate that was refused once is not why a later connection is lost.
     this.#lastError = null
   }
 
@@ -304,14 +310,19 @@ export class RedisConnection {
     if (isReadOnly(errorMessage(error))) this.#leaveReplica()
   }
 
-  /** The address may lead to the new primary by now. Subscribers go along: a primary counts only its own listeners. */
+  /** The address may lead to the new primary by now. */
   #leaveReplica(): void {
     const now = performance.now()
-    if (this.cluster || this.life.isOver || now - this.#leftReplicaAt < reconnectMaxMs) return
+    if (!this.#owned || this.life.isOver || this.client.status !== 'ready' || now - this.#leftReplicaAt < reconnectMaxMs) return
     this.#leftReplicaAt = now
-    for (const client of this.#owned ? [this.client, ...this.#subscribers] : this.#subscribers) {
-      if (client.status === 'ready') client.disconnect(true)
-    }
+    this.client.disconnect(true)
+  }
+
+  /** Subscribers go where the next connection leads: a primary counts only its own listeners, though its replicas pass messages on. */
+  #takeSubscribersAlong = (): void => {
+    if (!this.#wasReady || this.cluster) return
+    this.#wasReady = false
+    for (const subscriber of this.#subscribers) if (subscriber.status === 'ready') subscriber.disconnect(true)
   }
 
   /** A server that is gone without a word would be asked until TCP gives up, and the client would keep every call until then. */
