@@ -1,0 +1,95 @@
+/** The calls of a cache against close(), their signal, and a connection that is cut or silent, at every step, on every store. */
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { sampled } from '../../test/support/sample.ts'
+import { atEveryStep, type Scene, type Strike } from '../testing/every-step.ts'
+import { type Server, serverMissing, startMemcached, startRedis } from '../testing/servers/index.ts'
+import { type Cache, type CacheOptions, createCache } from './index.ts'
+import { memcachedCache } from './memcached/store.ts'
+import { redisCacheBus } from './redis/bus.ts'
+import { redisCache } from './redis/store.ts'
+
+interface Engine {
+  readonly server?: 'redis' | 'memcached'
+  tiers(port: number, options: { readonly prefix: string; readonly timeoutMs: number }): CacheOptions
+}
+
+const engines: Record<string, Engine> = {
+  'its own memory': { tiers: () => ({}) },
+  'Redis, with a bus': {
+    server: 'redis',
+    tiers(port, options) {
+      const url = `redis://127.0.0.1:${port}`
+      return { store: redisCache({ url, ...options }), bus: redisCacheBus({ url, ...options, trustMs: 1_000 }) }
+    },
+  },
+  'Memcached': {
+    server: 'memcached',
+    tiers: (port, options) => ({ store: memcachedCache({ url: `memcached://127.0.0.1:${port}`, ...options }) }),
+  },
+}
+const servers = { redis: startRedis, memcached: startMemcached }
+
+interface Call {
+  run(cache: Cache, signal: AbortSignal): Promise<unknown>
+  /** Whether the value from before is gone everywhere when it resolves. */
+  readonly drops?: true
+}
+
+/** Each is the first call of its cache, which connects. The store has the key 'old', under the tag 't'. */
+const calls: Record<string, Call> = {
+  'loads a key': { run: (cache, signal) => cache.get('k', () => 1, { signal, tags: ['t'] }) },
+  'loads many keys': { run: (cache, signal) => cache.getMany(['old', 'k'], (keys) => new Map(keys.map((key) => [key, 1])), { signal }) },
+  'warms up': { run: (cache, signal) => cache.warm(['old', 'k'], () => 1, { signal, concurrency: 2 }) },
+  'sets a key': { run: (cache) => cache.set('old', 'new'), drops: true },
+  'invalidates a tag': { run: (cache) => cache.ready().then(() => cache.invalidateTag('t')), drops: true },
+}
+
+let prefixes = 0
+
+function scene({ tiers }: Engine, server: Server | undefined, { run, drops }: Call, strike: Strike): Scene {
+  return {
+    ...(server === undefined ? {} : { port: server.port }),
+    async open(port) {
+      const prefix = `step${prefixes++}:`
+      const directly = async <T>(use: (cache: Cache) => Promise<T>): Promise<T> => {
+        const { store } = tiers(server?.port ?? 0, { prefix, timeoutMs: 20_000 })
+        const cache = createCache({ ...(store === undefined ? {} : { store }), storeTimeoutMs: 20_000 })
+        return use(cache).finally(() => cache.close())
+      }
+      await directly((cache) => cache.set('old', 'old', { tags: ['t'] }))
+      const timeoutMs = strike.startsWith('silence') ? 500 : 5_000
+      const cache = createCache({ ...tiers(port, { prefix, timeoutMs }), storeTimeoutMs: timeoutMs, hardTimeoutMs: 20_000 })
+      return {
+        call: (signal) => run(cache, signal),
+        again: () => cache.invalidate('again'),
+        close: () => cache.close(),
+        async check({ status }) {
+          expect(cache.stats()).toMatchObject({ waiting: 0, entries: 0 })
+          if (drops && status === 'fulfilled') expect(await directly((other) => other.get('old', () => 'new'))).toBe('new')
+        },
+      }
+    },
+  }
+}
+
+for (const [name, engine] of Object.entries(engines)) {
+  const missing = engine.server === undefined ? null : serverMissing(engine.server)
+  const strikes: Strike[] = engine.server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+  const cases = Object.entries(calls)
+    .flatMap(([what, call]) => strikes.map((strike) => ({ what, call, strike })))
+    // Writes take no signal.
+    .filter(({ call, strike }) => !(call.drops && strike === 'abort'))
+
+  describe.skipIf(missing !== null)(`a cache in ${name}${missing === null ? '' : ` (${missing})`}`, () => {
+    let server: Server | undefined
+    beforeAll(async () => {
+      if (engine.server !== undefined) server = await servers[engine.server]()
+    })
+    afterAll(() => server?.stop())
+
+    for (const { what, call, strike } of sampled(cases, engine.server === undefined ? 3 : 1, 'src/cache/every-step'))
+      it(`${what}, with '${strike}' at every step`, { timeout: 900_000 }, async () => {
+        await atEveryStep(strike, scene(engine, server, call, strike))
+      })
+  })
+}

@@ -1,0 +1,123 @@
+/** The calls of locks against close(), their signal, and a connection that is cut or silent, at every step, on every engine. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { sampled } from '../../test/support/sample.ts'
+import { newDatabase } from '../../test/support/shared-servers.ts'
+import { detach } from '../std/detach.ts'
+import { listen } from '../std/diagnostics.ts'
+import { atEveryStep, type Scene, type Strike } from '../testing/every-step.ts'
+import { serverMissing, startRedis } from '../testing/servers/index.ts'
+import type { LockEngine } from './contract.ts'
+import { createLocks, type Locks } from './locks.ts'
+import { MemoryLockStore, memoryLocks } from './memory/engine.ts'
+import { postgresLocks } from './postgres/engine.ts'
+import { redisLocks } from './redis/engine.ts'
+import { sqliteLocks } from './sqlite/engine.ts'
+
+interface Place {
+  readonly port?: number
+  open(timeoutMs: number, port?: number): LockEngine
+  stop?(): unknown
+}
+
+function through(url: string, engine: (options: { url: string; timeoutMs: number }) => LockEngine): Place {
+  const own = Number(new URL(url).port)
+  return { port: own, open: (timeoutMs, port = own) => engine({ url: url.replace(`:${own}`, `:${port}`), timeoutMs }) }
+}
+
+const engines: Record<string, { readonly server?: 'redis' | 'postgres'; start(): Promise<Place> | Place }> = {
+  memory: {
+    start() {
+      const store = new MemoryLockStore()
+      return { open: () => memoryLocks({ store }) }
+    },
+  },
+  sqlite: {
+    start() {
+      const folder = mkdtempSync(join(tmpdir(), 'headrace-test-lock-'))
+      return {
+        open: (timeoutMs) => sqliteLocks({ file: join(folder, 'locks.sqlite'), timeoutMs }),
+        stop: () => rmSync(folder, { recursive: true }),
+      }
+    },
+  },
+  redis: {
+    server: 'redis',
+    async start() {
+      const server = await startRedis()
+      // Each idle key that Redis still keeps makes a listing slower.
+      const engine = (options: object) => redisLocks({ ...options, tokenMemoryMs: 1_000 })
+      return { ...through(server.url, engine), stop: () => server.stop() }
+    },
+  },
+  postgres: { server: 'postgres', start: async () => through(await newDatabase('postgres'), postgresLocks) },
+}
+
+/** Each is the first call of its locks, which connects. */
+const calls: Record<string, (locks: Locks, key: string, signal: AbortSignal) => Promise<unknown>> = {
+  'takes two keys, extends and releases them': (locks, key, signal) =>
+    locks.using([key, `${key}:2`], (lease) => lease.extend(), { signal }),
+  'tries a key': async (locks, key, signal) => (await locks.tryAcquire(key, { signal }))?.release(),
+  'hands a key to a waiter': async (locks, key, signal) => {
+    const lease = await locks.acquire(key, { signal })
+    const stop = listen('headrace:lock', ({ event }) => {
+      if (event === 'waiting') detach(lease.release())
+    })
+    await locks
+      .using(key, () => {}, { signal })
+      .finally(() => {
+        stop()
+        return lease.release()
+      })
+  },
+}
+
+let keys = 0
+
+function scene(place: Place, other: Locks, call: (typeof calls)[string], strike: Strike): Scene {
+  const isLocal = strike === 'close' || strike === 'abort'
+  return {
+    ...(place.port === undefined ? {} : { port: place.port }),
+    open(port) {
+      const key = `step:${keys++}:`
+      const locks = createLocks(place.open(strike.startsWith('silence') ? 500 : 20_000, port), {
+        ttlMs: 30_000,
+        waitMs: isLocal ? 20_000 : 5_000,
+      })
+      return {
+        call: (signal) => call(locks, key, signal),
+        again: () => locks.using(`again:${keys++}`, () => {}),
+        close: () => locks.close(),
+        // What the engine could not be told runs out by itself.
+        check: isLocal ? async () => expect((await other.list()).filter((lock) => lock.key.startsWith(key))).toEqual([]) : () => undefined,
+      }
+    },
+  }
+}
+
+for (const [name, { server, start }] of Object.entries(engines)) {
+  const missing = server === undefined ? null : serverMissing(server)
+  const strikes: Strike[] = server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+  const cases = Object.entries(calls).flatMap(([what, call]) => strikes.map((strike) => ({ what, call, strike })))
+
+  describe.skipIf(missing !== null)(`locks on ${name}${missing === null ? '' : ` (${missing})`}`, () => {
+    let place: Place
+    let other: Locks
+    beforeAll(async () => {
+      place = await start()
+      other = createLocks(place.open(20_000))
+      await other.list()
+    })
+    afterAll(async () => {
+      await other.close()
+      await place.stop?.()
+    })
+
+    for (const { what, call, strike } of sampled(cases, server === undefined ? 2 : 1, 'src/lock/every-step'))
+      it(`${what}, with '${strike}' at every step`, { timeout: 900_000 }, async () => {
+        await atEveryStep(strike, scene(place, other, call, strike))
+      })
+  })
+}
