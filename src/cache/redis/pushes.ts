@@ -50,7 +50,12 @@ export class CachePushes {
       waiters.delete(push)
       if (waiters.size === 0 && this.#waiters.get(key) === waiters) this.#waiters.delete(key)
     }
-    return { leave, wait: (forMs, signal) => push.wait({ signal, ms: isHeard ? forMs : Math.min(forMs, deafPauseMs) }).then(leave) }
+    const wait = async (forMs: number, signal?: AbortSignal): Promise<void> => {
+      // Each early refresh that meets another one comes here with 0: that needs no timer.
+      if (forMs > 0) await push.wait({ signal, ms: isHeard ? forMs : Math.min(forMs, deafPauseMs) })
+      leave()
+    }
+    return { leave, wait }
   }
 
   #push(key: string): void {
