@@ -54,7 +54,11 @@ function scene({ tiers }: Engine, server: Server | undefined, { run, drops }: Ca
       const directly = async <T>(use: (cache: Cache) => Promise<T>): Promise<T> => {
         const { store } = tiers(server?.port ?? 0, { prefix, timeoutMs: 20_000 })
         const cache = createCache({ ...(store === undefined ? {} : { store }), storeTimeoutMs: 20_000 })
-        return use(cache).finally(() => cache.close())
+        try {
+          return await use(cache)
+        } finally {
+          await cache.close()
+        }
       }
       await directly((cache) => cache.set('old', 'old', { tags: ['t'] }))
       const timeoutMs = strike.startsWith('silence') ? 500 : 5_000

@@ -140,6 +140,9 @@ export class Filler {
       if (purpose === 'refresh' && lease.state === 'wait' && flight.waiters === 0) {
         detach(lease.filled(0))
         flight.open = false
+        // Else every hit would ask the store again for as long as that load takes.
+        const entry = this.#local.index.get(key)
+        if (entry !== undefined) entry.retryAt = Math.min(this.#core.now() + this.#core.limits.leaseMs, entry.freshUntil)
         return { value: undefined, again: false }
       }
       if (lease.state === 'hit') {

@@ -81,6 +81,21 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await expect.poll(() => open, soon).toBe(0)
   })
 
+  it('does not ask the store at every hit while another process refreshes the key', async () => {
+    const { node } = nodes()
+    let clock = 1
+    const other = node(undefined, { leaseMs: 30_000, now: () => clock, earlyRefresh: 0 })
+    await other.get('k', () => (clock += 9_000))
+    other.get('k', never, { minVersion: 1 }).catch(() => {})
+    await expect.poll(() => other.stats().loads, soon).toBe(2)
+    const eager = node(undefined, { leaseMs: 30_000, random: () => 0.999_999, l1TtlMsWithoutBus: 60_000 })
+    for (let hit = 0; hit < 5; hit++) {
+      await eager.get('k', never)
+      await expect.poll(() => eager.stats().loading, soon).toBe(0)
+    }
+    expect(eager.stats().early).toBe(0)
+  })
+
   it('gives back the leases of its loads when it closes', async () => {
     const { node, store } = nodes()
     const cache = node(undefined, { leaseMs: 30_000 })

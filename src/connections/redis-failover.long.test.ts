@@ -33,9 +33,9 @@ async function addressOf({ onTestFinished }: TestContext, port: number) {
       socket.on('error', () => {}).on('close', () => [client.destroy(), target.destroy()])
     }
     target.on('data', (piece) => client.write(piece))
-    client.on('data', async (piece) => {
-      if (/subscribe/i.test(String(piece))) await pause(way.subscribeDelayMs)
-      target.write(piece)
+    client.on('data', (piece) => {
+      if (/subscribe/i.test(String(piece))) setTimeout(() => target.write(piece), way.subscribeDelayMs)
+      else target.write(piece)
     })
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')

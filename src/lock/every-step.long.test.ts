@@ -65,12 +65,12 @@ const calls: Record<string, (locks: Locks, key: string, signal: AbortSignal) => 
     const stop = listen('headrace:lock', ({ event }) => {
       if (event === 'waiting') detach(lease.release())
     })
-    await locks
-      .using(key, () => {}, { signal })
-      .finally(() => {
-        stop()
-        return lease.release()
-      })
+    try {
+      await locks.using(key, () => {}, { signal })
+    } finally {
+      stop()
+      await lease.release()
+    }
   },
 }
 

@@ -344,7 +344,10 @@ describe('holding a lock', () => {
   it('does not say that it is extended when it was lost before the answer came', async () => {
     const { clock, open } = world()
     const answer = deferred<void>()
-    const locks = open({}, (engine) => ({ ...engine, extend: (...given) => engine.extend(...given).finally(() => answer.promise) }))
+    const locks = open({}, (engine) => ({
+      ...engine,
+      extend: (...given) => engine.extend(...given).then((said) => answer.promise.then(() => said)),
+    }))
     const lease = await locks.acquire('k', { ttlMs: 1_000, extend: false })
     const extended = codeOf(lease.extend())
     await clock.advance(1_000)
@@ -671,7 +674,7 @@ describe('waiting for a lock', () => {
         events = given
         engine.listen(given)
       },
-      acquire: (request) => engine.acquire(request).finally(() => answer.promise),
+      acquire: (request) => engine.acquire(request).then((said) => answer.promise.then(() => said)),
     }))
     await open().acquire('k')
     const waiting = locks.acquire('k')
