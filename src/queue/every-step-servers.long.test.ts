@@ -12,7 +12,8 @@ import { insist, isPassing } from '../std/insist.ts'
 import { atEveryStep, type Strike } from '../testing/every-step.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 import { type QueueEngine, sharedPartition } from './contract.ts'
-import { createQueue, type Queue, type TopicAdmin } from './queue.ts'
+import { createQueue, type Queue } from './queue.ts'
+import type { TopicAdmin } from './topic-admin.ts'
 
 interface Engine {
   readonly name: 'postgres' | 'rabbitmq'

@@ -69,7 +69,7 @@ export async function createCoordinator(options: CoordinatorOptions): Promise<Co
   const limits = checkLimits(options)
   checkNode(options.node ?? 'n')
   if (options.epoch !== undefined) checkWhole('epoch', options.epoch, 0, Number.MAX_SAFE_INTEGER)
-  const deployment = await openDeployment(options, { branchesMax: limits.transactionsMax })
+  const deployment = await openDeployment(options, { branchesMax: limits.transactionsMax, idleMsMin: limits.timeoutMs })
   if (options.home !== undefined && !deployment.logs.has(options.home)) {
     await deployment.close()
     throw new HeadraceError(
