@@ -26,6 +26,16 @@ const driftShare = 0.01
 /** What a timer may be late, in milliseconds. */
 const marginMs = 4
 
+/** The time that a lease is sure to have. */
+interface Term {
+  /** When the engine may end it, on our clock. */
+  readonly endsAt: number
+  readonly ms: number
+}
+
+const termOf = (sentAt: number, ms: number): Term => ({ endsAt: sentAt + ms, ms })
+const earlier = (a: Term, b: Term): Term => (b.endsAt < a.endsAt ? b : a)
+
 export interface HoldOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
@@ -48,8 +58,11 @@ export class Hold {
   #state: 'held' | 'lost' | 'released' = 'held'
   /** Why it was lost. */
   #reason: HeadraceError | null = null
-  /** When the engine may end it, on our clock. */
-  #endsAt: number
+  #term: Term
+  /** Extensions that wait for their answers, each with what its answer will prove. */
+  readonly #underWay: { readonly ttlMs: number; sure: Term }[] = []
+  /** The shortest extension that had no answer: the engine may still come to it, after any other. */
+  #unansweredMs = Number.POSITIVE_INFINITY
   #extendAt: number
   #extending = false
   #timer: unknown = null
@@ -62,7 +75,7 @@ export class Hold {
     this.token = grant.token
     this.ttlMs = ttlMs
     this.#owner = owner
-    this.#endsAt = grant.endsAt
+    this.#term = { endsAt: grant.endsAt, ms: ttlMs }
     this.#maybeAsked = grant.maybeAsked
     this.#extends = extend
     this.#extendAt = extend ? grant.endsAt - ttlMs * (1 - extendShare) : Number.POSITIVE_INFINITY
@@ -81,7 +94,7 @@ export class Hold {
   }
 
   get #lostAt(): number {
-    return this.#endsAt - this.ttlMs * driftShare - marginMs
+    return this.#term.endsAt - this.#term.ms * driftShare - marginMs
   }
 
   /** Extends now. Rejects with 'lease-lost', or with the error of the engine while the lease goes on. */
@@ -90,29 +103,35 @@ export class Hold {
     const { engine, clock } = this.#owner
     if (!this.held) throw this.#lose('it had run out')
     const sentAt = clock.now()
+    const asked = termOf(sentAt, ttlMs)
+    const call = { ttlMs, sure: termOf(sentAt, Math.min(ttlMs, this.#unansweredMs)) }
+    // The engine may come to calls that overlap in either order, and the last one counts.
+    for (const other of this.#underWay) {
+      other.sure = earlier(other.sure, asked)
+      call.sure = earlier(call.sure, termOf(sentAt, other.ttlMs))
+    }
+    this.#underWay.push(call)
     // An extension can make the lease shorter, and the engine may carry it out without an answer.
-    this.#shorten(sentAt, ttlMs)
+    if (asked.endsAt < this.#term.endsAt) this.#countWith(asked)
     let end: LockEnd
     try {
       end = await engine.extend(this.key, this.id, this.token, ttlMs)
     } catch (error) {
-      // The answer to an earlier, longer one may have come meanwhile.
-      this.#shorten(sentAt, ttlMs)
+      this.#unansweredMs = Math.min(this.#unansweredMs, ttlMs)
       throw error
+    } finally {
+      this.#underWay.splice(this.#underWay.indexOf(call), 1)
     }
     this.#owner.seen(this.key, end.tokenBefore, sentAt)
     if (this.#reason !== null) throw this.#reason
     if (this.#state !== 'held') return
     if (!end.held) throw this.#lose('the engine had ended it')
-    this.#endsAt = sentAt + ttlMs
-    if (this.#extends) this.#extendAt = sentAt + ttlMs * extendShare
-    this.#arm()
+    this.#countWith(call.sure)
   }
 
-  #shorten(sentAt: number, ttlMs: number): void {
-    if (sentAt + ttlMs >= this.#endsAt) return
-    this.#endsAt = sentAt + ttlMs
-    if (this.#extends) this.#extendAt = Math.min(this.#extendAt, sentAt + ttlMs * extendShare)
+  #countWith(term: Term): void {
+    this.#term = term
+    if (this.#extends) this.#extendAt = term.endsAt - term.ms * (1 - extendShare)
     this.#arm()
   }
 
@@ -125,8 +144,8 @@ export class Hold {
     this.#disarm()
     this.#owner.released(this)
     const sentAt = clock.now()
-    const end = await releases.giveBack(this.key, this.id, this.#endsAt)
-    if (this.#maybeAsked()) detach(releases.giveBackUnanswered(this.key, this.id, this.#endsAt))
+    const end = await releases.giveBack(this.key, this.id, this.#term.endsAt)
+    if (this.#maybeAsked()) detach(releases.giveBackUnanswered(this.key, this.id, this.#term.endsAt))
     if (end === null) return inTime
     this.#owner.seen(this.key, end.tokenBefore, sentAt)
     return end.held && inTime
@@ -163,7 +182,7 @@ export class Hold {
     this.#owner.lost(this)
     this.onLost?.(reason)
     // Whatever the engine still has of it, or is yet to carry out, would only keep others waiting.
-    detach(this.#owner.releases[this.#maybeAsked() ? 'giveBackUnanswered' : 'giveBack'](this.key, this.id, this.#endsAt))
+    detach(this.#owner.releases[this.#maybeAsked() ? 'giveBackUnanswered' : 'giveBack'](this.key, this.id, this.#term.endsAt))
     return reason
   }
 
@@ -201,7 +220,7 @@ export class Hold {
       await this.extend()
     } catch {
       // Lost, or the engine did not answer: then again soon, as long as the lease lasts.
-      this.#extendAt = this.#owner.clock.now() + Math.min(1_000, Math.max(10, this.ttlMs / 20))
+      this.#extendAt = this.#owner.clock.now() + Math.min(1_000, Math.max(10, this.#term.ms / 20))
     }
     this.#extending = false
     this.#arm()

@@ -126,6 +126,10 @@ export class NestedLease implements Lease {
     return !this.#released && this.#outer.held
   }
 
+  get lost(): HeadraceError | null {
+    return this.#outer.lost
+  }
+
   get remainingMs(): number {
     return this.#released ? 0 : this.#outer.remainingMs
   }

@@ -341,6 +341,37 @@ describe('holding a lock', () => {
     expect([lease.held, lease.signal.aborted]).toEqual([false, true])
   })
 
+  it.each([
+    [60_000, 1_000],
+    [1_000, 60_000],
+  ])('counts with the shorter of two extensions that overlap: %i and %i ms', async (...ttls) => {
+    const { clock, open } = world()
+    const locks = open({}, (engine) => ({
+      ...engine,
+      // The engine comes to the short one last, and its answer stays away.
+      extend: async (...given) => {
+        if (given[3] === 60_000) return engine.extend(...given)
+        await settled()
+        await engine.extend(...given)
+        return new Promise(() => {})
+      },
+    }))
+    const lease = await locks.acquire('k', { ttlMs: 60_000, extend: false })
+    for (const ttlMs of ttls) void lease.extend(ttlMs)
+    await settled()
+    await clock.advance(1_000)
+    expect(await open().tryAcquire('k')).not.toBeNull()
+    expect([lease.held, lease.signal.aborted]).toEqual([false, true])
+  })
+
+  it('keeps a long lease that is made short', async () => {
+    const { clock, open } = world()
+    const lease = await open().acquire('k', { ttlMs: 600_000, extend: false })
+    await lease.extend(5_000)
+    await clock.advance(4_900)
+    expect(lease.held).toBe(true)
+  })
+
   it('does not say that it is extended when it was lost before the answer came', async () => {
     const { clock, open } = world()
     const answer = deferred<void>()
@@ -473,6 +504,19 @@ describe('waiting for a lock', () => {
     const later = new Promise((resolve) => setTimeout(resolve, 150, 'not yet'))
     expect(await Promise.race([next.then(({ held }) => held), later])).toBe(true)
     await locks.close()
+  })
+
+  it('gets in time what a holder with a shorter lease than the first has left by dying', async () => {
+    const { clock, open } = world()
+    const first = await open().acquire('k', { ttlMs: 60_000 })
+    const dying = open({}, (engine) => ({ ...engine, release: () => new Promise(() => {}) }))
+    void dying.acquire('k', { ttlMs: 300, waitMs: 60_000, extend: false })
+    await settled()
+    const waiting = open().acquire('k', { ttlMs: 60_000, waitMs: 4_000 })
+    await settled()
+    await first.release()
+    await clock.advance(4_000)
+    expect((await waiting).held).toBe(true)
   })
 
   it('finds out by itself, one lease later at most, when a push is lost', async () => {
@@ -866,6 +910,18 @@ describe('taking a key that is held already', () => {
       expect(await codeOf(locks.acquire(['b', 'c'], { reentrant: true }))).toBe('lock-reentered')
     })
     expect(locks.counts.held).toBe(0)
+  })
+
+  it('tells work that has outlasted the outer lease', async () => {
+    const locks = createLocks(memoryLocks())
+    const work = deferred<void>()
+    let inner: Promise<unknown> = work.promise
+    await locks.using('k', async () => {
+      inner = codeOf(locks.using('k', () => work.promise, { reentrant: true }))
+      await settled()
+    })
+    work.resolve()
+    expect(await inner).toBe('lease-lost')
   })
 
   it('is never an upgrade from shared to exclusive', async () => {

@@ -302,23 +302,18 @@ class EngineLocks implements Locks, HoldOwner {
 
   async #using<T>(keys: readonly string[], share: Share, asked: Acquisition, run: (lease: Lease) => Promise<T> | T): Promise<T> {
     const lease = await this.#acquire(keys, share, asked)
-    if (lease instanceof NestedLease) {
-      try {
-        return await run(lease)
-      } finally {
-        await lease.release()
-      }
-    }
     let result: T
     try {
-      result = await runHolding(this, lease as KeysLease, share.permits < share.limit, async () => run(lease))
+      result = await (lease instanceof KeysLease
+        ? runHolding(this, lease, share.permits < share.limit, async () => run(lease))
+        : run(lease))
     } catch (error) {
       await lease.release()
       throw error
     }
     if (!(await lease.release())) {
       throw (
-        (lease as KeysLease).lost ??
+        (lease as KeysLease | NestedLease).lost ??
         new HeadraceError(
           'lease-lost',
           `The lease of ${keys.map((key) => JSON.stringify(key)).join(', ')} was over before the work under it ended.`,

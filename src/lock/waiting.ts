@@ -7,6 +7,8 @@
  * - the lease in its way should be over, or two thirds of its own would be if
  *   its push was lost: one call per key and lease, by the oldest waiter of the
  *   key here. It also makes the engine serve the queue when the holder died;
+ * - half of its time to wait is over: the key may have gone on to a holder with a
+ *   shorter lease, who died;
  * - pushes may have been lost (a gap), or its own call failed in a way that
  *   passes.
  *
@@ -39,6 +41,8 @@ const watchSpreadMs = 20
 const watchShare = 2 / 3
 /** Longest time without asking, in milliseconds. */
 const watchMsMax = 30_000
+/** Shortest time after which a waiter asks because half of its wait is over, in milliseconds. */
+const halfWaitMsMin = 100
 const retryBaseMs = 20
 const retryMaxMs = 500
 /** Calls at once after a gap. */
@@ -79,6 +83,7 @@ interface Waiter {
 interface KeyQueue {
   readonly waiters: Set<Waiter>
   watchTimer: unknown
+  watchAt: number
   /** Tokens above `token` were given after `at`. */
   mark: { readonly token: number; readonly at: number }
 }
@@ -275,7 +280,7 @@ export class Waiters {
     const { key } = waiter.request
     let queue = this.#keys.get(key)
     if (queue === undefined) {
-      queue = { waiters: new Set(), watchTimer: null, mark: { token: -1, at: Number.NEGATIVE_INFINITY } }
+      queue = { waiters: new Set(), watchTimer: null, watchAt: 0, mark: { token: -1, at: Number.NEGATIVE_INFINITY } }
       this.#keys.set(key, queue)
     }
     if (!waiter.queued) {
@@ -285,7 +290,14 @@ export class Waiters {
       this.#startDeadline(waiter)
       this.#onQueued(key)
     }
-    this.#watch(key, queue, Math.min(endsInMs, waiter.request.ttlMs * watchShare))
+    const now = this.#clock.now()
+    const halfMs = (waiter.deadline - now) / 2
+    const inMs = Math.min(endsInMs, waiter.request.ttlMs * watchShare, halfMs < halfWaitMsMin ? watchMsMax : halfMs)
+    if (queue.watchTimer !== null && now + inMs + watchSlackMs + watchSpreadMs < queue.watchAt) {
+      this.#clock.clear(queue.watchTimer)
+      queue.watchTimer = null
+    }
+    this.#watch(key, queue, inMs)
   }
 
   #watch(key: string, queue: KeyQueue, inMs: number): void {
@@ -300,6 +312,7 @@ export class Waiters {
       // Its own answer sets the next watch; when it is being asked already, that answer does.
       detach(this.#ask(oldest))
     }
+    queue.watchAt = this.#clock.now() + ms
     queue.watchTimer = this.#clock.set(look, ms, 'busy')
   }
 

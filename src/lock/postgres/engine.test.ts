@@ -9,6 +9,7 @@ import { serverMissing } from '../../testing/servers/index.ts'
 import { standStill } from '../../testing/stand-still.ts'
 import { createLocks } from '../locks.ts'
 import { postgresLocks } from './engine.ts'
+import { lockCalls } from './sql.ts'
 
 const missing = serverMissing('postgres')
 
@@ -30,6 +31,19 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await expect.poll(sessions, { interval: 2 }).toBe(0)
   }
   lockConformance({ describe, it }, 'postgres', { open: async (options) => postgresLocks({ url, timeoutMs: 20_000, ...options }), crash })
+
+  it('drops what dead clients have left of a key that nobody asks for', async () => {
+    const locks = createLocks(postgresLocks({ url, timeoutMs: 20_000 }))
+    await locks.acquire('left:held', { ttlMs: 60_000 })
+    await admin.query(`
+      insert into headrace_lock (key, capacity) values ('left:dead', 1);
+      insert into headrace_lock_holder values ('left:dead', 'a', 1, 1, 1, now() - interval '2 days');
+      insert into headrace_lock_waiter (key, id, client, permits, ttl_ms, deadline) values ('left:dead', 'b', 1, 1, 50, now() - interval '2 days');
+      update headrace_lock set touched = now() - interval '2 days' where key like 'left:%'`)
+    for (const _ of [1, 2]) await admin.query(lockCalls('public').prune, [86_400_000, 100])
+    expect((await admin.query("select key from headrace_lock where key like 'left:%'")).rows).toEqual([{ key: 'left:held' }])
+    await locks.close()
+  })
 
   it('frees a lock that the server grants after the call has run out of time', async () => {
     const [late, other] = [createLocks(postgresLocks({ url, timeoutMs: 100 })), createLocks(postgresLocks({ url, timeoutMs: 20_000 }))]

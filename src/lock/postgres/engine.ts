@@ -40,7 +40,7 @@ export interface PostgresPool {
 export interface PostgresLocksOptions {
   /** `postgres://user:password@host:port/database`. */
   readonly url?: string | undefined
-  /** A pool of your own instead (`pg`); one of its connections is kept while callers wait. It is not closed here. */
+  /** A pool of your own instead (`pg`); one of its connections is kept from the first wait until `close()`. It is not closed here. */
   readonly pool?: PostgresPool
   /** Where tables and functions live: a plain name. Default: 'public'. */
   readonly schema?: string

@@ -223,7 +223,15 @@ export function lockCalls(schema: string) {
       ) h on h.key = l.key
       where w.key is not null or h.key is not null
       order by l.key limit $1`,
+    // What dead clients have left of a key that nobody asks for goes first; the key follows the next time.
     prune: `
+      with holders as (
+        delete from ${s}.headrace_lock_holder where (key, id) in (
+          select key, id from ${s}.headrace_lock_holder where ends < clock_timestamp() - $1 * interval '1 millisecond' limit $2 for update skip locked)
+      ), waiters as (
+        delete from ${s}.headrace_lock_waiter where (key, id) in (
+          select key, id from ${s}.headrace_lock_waiter where deadline < clock_timestamp() - $1 * interval '1 millisecond' limit $2 for update skip locked)
+      )
       delete from ${s}.headrace_lock where key in (
         select key from ${s}.headrace_lock l
         where touched < clock_timestamp() - $1 * interval '1 millisecond'

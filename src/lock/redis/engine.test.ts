@@ -25,4 +25,19 @@ describe.skipIf(missing !== null)(`locks on Redis${missing === null ? '' : ` (${
     open: async (options) => redisLocks({ url: server.url, timeoutMs: 20_000, ...options }),
     crash,
   })
+
+  it.each([
+    [1_000, 3_600_000],
+    [3_600_000, 1_000],
+  ])('agree on the end of a lease, though one client remembers tokens for %i ms and the other for %i', async (...memories) => {
+    const [holder, other] = memories.map((tokenMemoryMs) => redisLocks({ url: server.url, tokenMemoryMs })) as [LockEngine, LockEngine]
+    const request = { key: `memory:${memories}`, permits: 1, limit: 1, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 }
+    await holder.acquire({ ...request, id: `${holder.client}/1` })
+    const aMinute = expect.closeTo(60_000, -5)
+    expect(await other.list(10_000)).toContainEqual(
+      expect.objectContaining({ key: request.key, holders: [expect.objectContaining({ remainingMs: aMinute })] }),
+    )
+    expect(await other.acquire({ ...request, id: `${other.client}/1` })).toMatchObject({ state: 'refused', endsInMs: aMinute })
+    await Promise.all([holder.close(), other.close()])
+  })
 })

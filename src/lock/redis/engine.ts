@@ -28,7 +28,7 @@ import {
   redisScript as script,
   redisConnectionOptions,
 } from '../../connections/redis.ts'
-import { lockScripts } from './scripts.ts'
+import { lockScripts, memoryOf, withMemory } from './scripts.ts'
 import { RedisLockWake } from './wake.ts'
 
 export interface RedisLocksOptions extends RedisConnectionOptions {
@@ -47,7 +47,7 @@ export function redisLocks(options: RedisLocksOptions = {}): LockEngine {
 
 class RedisLockEngine implements LockEngine {
   readonly engine = 'redis'
-  readonly client = clientName()
+  readonly client: string
   readonly tellsGaps: boolean
   readonly #connection: RedisConnection
   readonly #prefix: string
@@ -64,6 +64,7 @@ class RedisLockEngine implements LockEngine {
     checkWhole('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
     this.#connection = new RedisConnection(connection)
     this.tellsGaps = !this.#connection.cluster
+    this.client = withMemory(clientName(), tokenMemoryMs)
     this.#prefix = prefix
     this.#memoryMs = tokenMemoryMs
     this.#wake = new RedisLockWake(this.#connection, prefix, this.client)
@@ -160,7 +161,9 @@ class RedisLockEngine implements LockEngine {
     const [now, value, waiting, flat] = reply as [number, string, number, string[]]
     const [last = '', second = '', third = '', fourth = '', id = ''] = value.slice(1).split(' ')
     const one = value.startsWith('x')
-    const entries = one ? [id, `${third} ${last} ${Math.floor(Number(last) / 1_000) + Number(second) - this.#memoryMs}`] : flat
+    const entries = one
+      ? [id, `${third} ${last} ${Math.floor(Number(last) / 1_000) + Number(second) - memoryOf(id, this.#memoryMs)}`]
+      : flat
     const holders: LockHolder[] = []
     for (let i = 0; i + 1 < entries.length; i += 2) {
       const [permits = 0, token = 0, expiry = 0] = (entries[i + 1] ?? '').split(' ').map(Number)

@@ -10,7 +10,9 @@
  * where `last` is the last token in 16 digits, `used` the permits taken,
  * `earliest` a moment before which no lease ends, and `seq` the number of the
  * last waiter. In form x the token is the moment of the grant too, and the lease
- * lasts for `keep` less `memory` from then on. Only the form m has more: the holders in `:h`, a hash from id to "permits token
+ * lasts for `keep` less the `memory` of its holder from then on. The name of the
+ * holder's client ends with that; one of a release that does not is taken to have ours.
+ * Only the form m has more: the holders in `:h`, a hash from id to "permits token
  * expiry"; the queue in `:q`, a sorted set of ids in order of arrival; and `:w`,
  * a hash from id to "permits ttl deadline". Their names are made from KEYS[1] in
  * the script (they share its hash tag, so its slot): less to send in the case
@@ -42,6 +44,14 @@ local now = math.floor(us / 1000)
 /** Of form x: the token, the rest up to the id, the id. */
 const holderPattern = "'^x(%d+) (%d+) (%d+) (%d+) (.*)$'"
 
+const memoryPattern = ':m(%d+)/'
+
+/** The name of a client, from which others read its memory. */
+export const withMemory = (client: string, memoryMs: number): string => `${client}:m${memoryMs}`
+
+/** The memory of the client whose acquisition has this id. */
+export const memoryOf = (id: string, otherwiseMs: number): number => Number(/:m(\d+)\//.exec(id)?.[1] ?? otherwiseMs)
+
 /**
  * The contended case, over the state that `value` holds: leases that are over
  * end, then waiters are served while the head of the queue fits. `PUBLISH`
@@ -62,7 +72,7 @@ if value then
   elseif form == 'x' then
     local t, k, p, l, who = string.match(value, ${holderPattern})
     last, limit, used = tonumber(t), tonumber(l), tonumber(p)
-    earliest = math.floor(last / 1000) + k - ${memoryMs}
+    earliest = math.floor(last / 1000) + k - (string.match(who, '${memoryPattern}') or ${memoryMs})
     redis.call('HSET', H, who, p .. ' ' .. t .. ' ' .. text(earliest))
   else
     local t, l, u, e, s = string.match(value, '^m(%d+) (%d+) (%d+) (%d+) (%d+)$')

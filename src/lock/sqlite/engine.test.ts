@@ -1,7 +1,9 @@
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it } from 'vitest'
+import { setTimeout as pause } from 'node:timers/promises'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { lockConformance } from '../conformance.ts'
 import { sqliteLocks } from './engine.ts'
 
@@ -17,6 +19,22 @@ lockConformance({ describe, it }, 'sqlite', {
 describe('locks in a SQLite file', () => {
   it('leave no socket behind when they are closed', () => {
     expect(readdirSync(`${file}-wake`)).toEqual([])
+  })
+
+  it('drop what dead clients have left of a key that nobody asks for', async () => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearTimeout', 'Date'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const own = join(directory, 'left.sqlite')
+    const engine = sqliteLocks({ file: own, tokenMemoryMs: 1_000 })
+    const request = { permits: 1, limit: 1, waitMs: 1, tokenFloor: 0 }
+    await engine.acquire({ ...request, key: 'held', id: 'host:1:living/1', ttlMs: 60_000 })
+    for (const id of ['host:1:dead/1', 'host:1:dead/2']) await engine.acquire({ ...request, key: 'left', id, ttlMs: 50 })
+    await pause(60)
+    vi.advanceTimersByTime(600_000)
+    const database = new DatabaseSync(own)
+    expect(database.prepare('select key from headrace_lock').all()).toEqual([{ key: 'held' }])
+    database.close()
+    await engine.close()
   })
 
   it('open no socket for a call that comes after close()', async () => {

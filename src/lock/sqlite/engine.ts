@@ -80,6 +80,8 @@ const statements = {
   holders: "select id from headrace_lock_holder where key = ?1 and (?2 = '' or id = ?2)",
   busy: `select key from headrace_lock_holder where from_us <= ?1 and from_us + ttl_us > ?1 union select key from headrace_lock_waiter order by key limit ?2`,
   list: `select id, token, permits, from_us + ttl_us - ?2 as left_us from headrace_lock_holder where key = ?1 and ${live} order by token`,
+  pruneHolders: `delete from headrace_lock_holder where key in (select key from headrace_lock where touched < ?1) and not (${live})`,
+  pruneWaiters: `delete from headrace_lock_waiter where key in (select key from headrace_lock where touched < ?1) and not (from_us <= ?2 and from_us + wait_us > ?2)`,
   prune: `delete from headrace_lock where key in (
     select key from headrace_lock l where touched < ?1
       and not exists (select 1 from headrace_lock_holder h where h.key = l.key)
@@ -321,7 +323,11 @@ class SqliteLockEngine implements LockEngine {
 
   #prune(): void {
     try {
-      this.#sql.prune.run(Date.now() - this.#tokenMemoryMs, pruneRowsMax)
+      const before = Date.now() - this.#tokenMemoryMs
+      // What dead clients have left of a key that nobody asks for.
+      this.#sql.pruneHolders.run(before, nowUs())
+      this.#sql.pruneWaiters.run(before, nowUs())
+      this.#sql.prune.run(before, pruneRowsMax)
     } catch {
       // Another process writes; next time.
     }
