@@ -55,6 +55,7 @@ export async function sendQuery(requests: Requests, call: Call, parameters: stri
       headers: call.headers,
       body: null,
       read: answerIn,
+      lingers: true,
     },
     call,
   )

@@ -40,30 +40,42 @@ export interface Reply {
   readonly error?: unknown
   /** None came in time: the node may be slow, or hang. */
   readonly late?: boolean
+  /** It is late, and still on its way. Whoever gets this must abort it in the end. */
+  readonly lingering?: Lingering
   /** A dispatcher has sent the request more than once, and this is the reply to the last. */
   readonly repeated?: boolean
   /** It had the outcome of a command, and a dispatcher has dropped its text. */
   readonly hadOutcome?: boolean
 }
 
+export interface Lingering {
+  /** May reject, and may never end. */
+  readonly reply: Promise<Reply>
+  readonly abort: () => void
+}
+
 /** Longest reply that is taken, in bytes. */
 export const replyBytesMax = 64 * 1024 ** 2
 
-/** `limitMs` may be infinite. */
+/** `limitMs` may be infinite. With `lingers` a request that is late goes on. */
 export async function exchange(
   fetch: Fetch,
   url: string,
   { method, path, headers, body }: Omit<FetchInit, 'signal'> & { readonly path: string },
   limitMs: number,
   outer: AbortSignal | undefined,
+  lingers = false,
 ): Promise<Reply> {
-  const limit = limitMs === Number.POSITIVE_INFINITY && outer === undefined ? null : new Limit(limitMs, outer)
+  const limit = limitMs === Number.POSITIVE_INFINITY && outer === undefined ? null : new Limit(limitMs, outer, lingers)
+  let reply: Promise<Reply> | undefined
   try {
-    const reply = replyOf(fetch(url + path, { method, headers, body, signal: limit?.signal ?? null }), url)
+    reply = replyOf(fetch(url + path, { method, headers, body, signal: limit?.signal ?? null }), url)
     return await (limit?.on(reply) ?? reply)
   } catch (error) {
-    if (limit?.late === true)
-      return { url, status: 0, text: '', retryAfterMs: null, error: new Error(`no answer in ${Math.round(limitMs)} ms`), late: true }
+    if (limit?.late === true) {
+      const late = { url, status: 0, text: '', retryAfterMs: null, error: new Error(`no answer in ${Math.round(limitMs)} ms`), late: true }
+      return lingers && reply !== undefined ? { ...late, lingering: { reply, abort: limit.abort } } : late
+    }
     const { status, field } = withheldIn(error)
     return { url, status, text: '', retryAfterMs: retryAfterOf(field('retry-after')), error, hadOutcome: field('headrace-status') !== null }
   } finally {

@@ -8,15 +8,16 @@ export class Limit {
   #cut: ((reason: unknown) => void) | undefined
   late = false
 
-  /** `limitMs` may be infinite. */
-  constructor(limitMs: number, outer: AbortSignal | undefined) {
+  /** `limitMs` may be infinite. With `lingers` the time ends only the wait, and the work goes on until `abort`. */
+  constructor(limitMs: number, outer: AbortSignal | undefined, lingers = false) {
     this.#outer = outer
-    if (outer?.aborted === true) this.#abort()
-    outer?.addEventListener('abort', this.#abort)
+    if (outer?.aborted === true) this.abort()
+    outer?.addEventListener('abort', this.abort)
     if (limitMs === Number.POSITIVE_INFINITY) return
     this.#endLimit = answerLimit(limitMs, () => {
       this.late = true
-      this.#abort()
+      if (lingers) this.#cut?.(undefined)
+      else this.abort()
     })
   }
 
@@ -24,7 +25,7 @@ export class Limit {
     return this.#controller.signal
   }
 
-  /** What `work` gives. Rejects when the signal aborts, also where code of the user does not heed it. */
+  /** What `work` gives. Rejects when time is over or the signal aborts, also where code of the user does not heed it. */
   on<T>(work: T | PromiseLike<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       this.#cut = reject
@@ -33,13 +34,13 @@ export class Limit {
     })
   }
 
-  readonly #abort = (): void => {
+  readonly abort = (): void => {
     this.#controller.abort(this.#outer?.reason)
     this.#cut?.(this.signal.reason)
   }
 
   end(): void {
     this.#endLimit?.()
-    this.#outer?.removeEventListener('abort', this.#abort)
+    this.#outer?.removeEventListener('abort', this.abort)
   }
 }

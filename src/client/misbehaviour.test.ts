@@ -16,7 +16,9 @@ import { afterTest } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
 import { deferred } from '../std/deferred.ts'
 import { standStill } from '../testing/stand-still.ts'
+import { sendQuery } from './call.ts'
 import { ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
+import { Requests } from './requests.ts'
 
 type Handler = (request: IncomingMessage, response: ServerResponse, number: number) => void
 
@@ -194,6 +196,35 @@ test('input and options are sent as they were at the call', async () => {
     ['a', '{"n":1}'],
     [undefined, '?n=1'],
   ])
+})
+
+describe('a query that takes more than half of its time', () => {
+  test.each<[string, Handler]>([
+    ['hangs', () => undefined],
+    ['is refused', refuse(429, { code: 'overloaded' }, { 'retry-after': '60' })],
+  ])('is heard while its second try %s', async (_what, second) => {
+    let first: ServerResponse | undefined
+    const url = await serve((request, response, number) => {
+      first ??= response
+      if (number === 0) return
+      second(request, response, number)
+      setTimeout(() => first?.end('42'), 20)
+    })
+    const requests = new Requests({ urls: [url], fetch, retryShare: 1 })
+    const send = requests.send.bind(requests)
+    // The first try is late soon, and the call has time for a busy machine.
+    requests.send = (request, effort) => send({ ...request, replyMsMax: 200 }, effort)
+    expect(await sendQuery(requests, { name: 'it', headers: {}, timeoutMs: 3_000 }, '')).toBe(42)
+  })
+
+  test('leaves no request behind when a later try is answered', async () => {
+    const signals: (AbortSignal | null)[] = []
+    const fetch: Fetch = (_url, { signal }) => (signals.push(signal) === 1 ? new Promise(() => {}) : Promise.resolve(new Response('42')))
+    const requests = new Requests({ urls: [unused], fetch, retryShare: 1 })
+    const request = { method: 'GET', path: '/', headers: {}, body: null, read: () => 42, replyMsMax: 5, lingers: true } as const
+    expect(await requests.send(request, { timeoutMs: 60_000 })).toMatchObject({ answer: 42 })
+    expect(signals[0]?.aborted).toBe(true)
+  })
 })
 
 describe('code of the user that never answers', () => {

@@ -6,13 +6,15 @@
  * - **refused**: the node works, and has no room. The request comes again after
  *   Retry-After, if the budget allows.
  * - **late**: the node is slow, or hangs. The request is sent again, to a node
- *   that looks faster.
+ *   that looks faster. The first late try of a query goes on beside the others,
+ *   since each of them begins its work anew.
  * - **broken**: the node cannot work, or cannot be reached. It rests, and the
  *   request goes to another one. That takes nothing from the budget, since a
  *   resting node gets one request at a time.
  */
 import { backoffMs, pause } from '../std/backoff.ts'
-import { exchange, type Fetch, type Reply } from './exchange.ts'
+import { exchange, type Fetch, type Lingering, type Reply } from './exchange.ts'
+import { Limit } from './limit.ts'
 import { type Clock, type Node, Nodes } from './nodes.ts'
 import { leavesDoubt, problemOf } from './problem.ts'
 import { RetryBudget } from './retry-budget.ts'
@@ -28,6 +30,8 @@ export interface Request<Answer> {
   readonly prefersWait?: boolean
   /** Longest wait for one reply, in milliseconds; Infinity where `fetch` has limits of its own. Default: half of the time that is left, so that there is some for another node. */
   readonly replyMsMax?: number
+  /** The first try that is late is still heard. Only for requests that change nothing. */
+  readonly lingers?: boolean
   /** Hears of each reply after which the request is sent again. */
   readonly onRetry?: (reply: Reply) => void
 }
@@ -92,21 +96,24 @@ export class Requests {
     this.#budget = new RetryBudget(options.retryShare, this.#clock.now())
   }
 
-  async send<Answer>(request: Request<Answer>, effort: Effort): Promise<Ended<Answer>> {
+  send<Answer>(request: Request<Answer>, effort: Effort): Promise<Ended<Answer>> {
+    this.#budget.pay()
+    return this.#tries(request, effort, this.#clock.now() + effort.timeoutMs, null)
+  }
+
+  async #tries<Answer>(request: Request<Answer>, effort: Effort, endAt: number, before: Reply | null): Promise<Ended<Answer>> {
     const { now } = this.#clock
-    const { timeoutMs, signal } = effort
-    const endAt = now() + timeoutMs
-    let last: Reply | null = null
+    const { signal } = effort
+    let last = before
     let inDoubt = false
     let strange = 0
-    this.#budget.pay()
     for (let tries = 0; ; tries++) {
       const node = await this.#nodes.take(endAt, signal)
       if (node === null) return { answer: undefined, reply: last ?? this.#nodes.lastFailure ?? unsent, inDoubt }
       const sentAt = now()
       const reply = await this.#exchange(node, request, endAt - sentAt, effort)
       const { status } = reply
-      const answer = status === 0 || isPassing(status) ? undefined : request.read(reply)
+      const answer = answerTo(request, reply)
       if (answer === undefined || status >= 400) inDoubt ||= leavesDoubt(reply)
       if (answer !== undefined) this.#nodes.answered(node, now() - sentAt)
       if (answer !== undefined) return { answer, reply, inDoubt }
@@ -118,6 +125,7 @@ export class Requests {
       if (refused) this.#nodes.answered(node, Math.max(retryAfterMs, now() - sentAt))
       else if (signal?.aborted === true || (reply.late === true && !node.onTrial)) this.#nodes.left(node, now() - sentAt)
       else this.#nodes.failed(node, reply)
+      if (reply.lingering !== undefined) return this.#beside(reply.lingering, request, effort, endAt, reply)
 
       if (status !== 0 && !isPassing(status)) strange += 1
       const pauseMs = (refused ? retryAfterMs : 0) + (tries === 0 && !refused ? 0 : this.#backoffMs(tries))
@@ -131,17 +139,45 @@ export class Requests {
     }
   }
 
+  /** Further tries beside one that is late. The first answer counts, and ends the rest. */
+  async #beside<Answer>(slow: Lingering, request: Request<Answer>, effort: Effort, endAt: number, late: Reply): Promise<Ended<Answer>> {
+    const ofSlow = new Limit(Math.max(0, endAt - this.#clock.now()), effort.signal)
+    const ofOthers = new Limit(Number.POSITIVE_INFINITY, effort.signal)
+    const heard = ofSlow.on(slow.reply).then(
+      (reply) => {
+        const answer = answerTo(request, reply)
+        if (answer === undefined) return null
+        ofOthers.abort()
+        return { answer, reply, inDoubt: false }
+      },
+      () => null,
+    )
+    try {
+      const ended = await this.#tries({ ...request, lingers: false }, { ...effort, signal: ofOthers.signal }, endAt, late)
+      return ended.answer === undefined ? ((await heard) ?? ended) : ended
+    } finally {
+      slow.abort()
+      ofSlow.end()
+      ofOthers.end()
+    }
+  }
+
   #exchange<Answer>(node: Node, request: Request<Answer>, leftMs: number, { timeoutMs, signal, gently }: Effort): Promise<Reply> {
     const shareMs = leftMs > timeoutMs / 4 ? leftMs / 2 : leftMs
     const ownMs = Math.min(shareMs, node.onTrial && this.#nodes.anyInUse ? trialMsMax : replyMsMaxDefault)
     const limitMs = request.replyMsMax ?? ownMs
     const asked = request.prefersWait === true ? { ...request, headers: { ...request.headers, prefer: preferOf(limitMs) } } : request
-    return exchange(this.#options.fetch, node.url, asked, limitMs, gently === true ? undefined : signal)
+    const lingers = request.lingers === true && limitMs < leftMs
+    return exchange(this.#options.fetch, node.url, asked, limitMs, gently === true ? undefined : signal, lingers)
   }
 
   #backoffMs(tries: number): number {
     return backoffMs(tries, pauseMsMin, pauseMsMax, this.#clock.random)
   }
+}
+
+function answerTo<Answer>(request: Request<Answer>, reply: Reply): Answer | undefined {
+  return reply.status === 0 || isPassing(reply.status) ? undefined : request.read(reply)
 }
 
 /** Half of the time for the outcome; the rest is for the node to keep the command, and to say so. */
