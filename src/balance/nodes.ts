@@ -1,7 +1,8 @@
 /**
  * The nodes of an app, as they tell themselves: any node has the list of all.
  * One is asked as long as it answers; then whichever of those that are known
- * answers first, so the ones that were given may be gone later.
+ * answers first, so the ones that were given may be gone later. One that takes
+ * all for gone has lost its database, and is heard only when none knows better.
  *
  * Only nodes that serve the same routes share a balancer: either servers of our
  * own, or servers of a user that have the plugin under one prefix.
@@ -118,13 +119,15 @@ export class Nodes {
   async #ask(): Promise<NodesDocument> {
     if (this.#source !== null) {
       const answer = await this.#askOne(this.#source).catch(() => null)
-      if (answer !== null) return answer
+      if (answer !== null && !isBlind(answer)) return answer
       this.#source = null
     }
     const known = [...new Set([...this.#given, ...this.#tellers])]
+    const asked = known.map(async (url) => [url, await this.#askOne(url)] as const)
+    const seeing = asked.map(async (each) => (isBlind((await each)[1]) ? Promise.reject(new Error('all seem gone')) : each))
     try {
       // Those that answer later are not heard: the list is read with the address of its source.
-      const [source, document] = await Promise.any(known.map(async (url) => [url, await this.#askOne(url)] as const))
+      const [source, document] = await Promise.any(seeing).catch(() => Promise.any(asked))
       this.#source = source
       return document
     } catch (error) {
@@ -174,6 +177,8 @@ function isList(document: unknown): document is NodesDocument {
     )
   )
 }
+
+const isBlind = ({ nodes }: NodesDocument): boolean => nodes.length > 0 && nodes.every(({ state }) => state === 'gone')
 
 const isUrl = (text: unknown): boolean => typeof text === 'string' && URL.canParse(text)
 

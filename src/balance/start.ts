@@ -162,8 +162,10 @@ function targetsOf(nodes: readonly ListedNode[], weights: BalanceOptions['weight
   // When all seem gone, nobody could tell: they lost their database, and wait for it with their callers.
   const open: ReadonlySet<ListedNode['state']> = new Set([nodes.some(({ state }) => state === 'ready') ? 'ready' : 'gone'])
   const targets = new Map<string, Target>()
-  for (const { host, port, check, url, state } of nodes) {
-    const address = addressOf({ host, port })
+  for (const node of nodes) {
+    const { host, port, url, state } = node
+    const address = addressOf(node)
+    const { check } = nodes.findLast((each) => each.state !== 'gone' && addressOf(each) === address) ?? node
     const weight = weights[address] ?? weights[new URL(url).host] ?? 1
     targets.set(address, { host, port, check, weight, open: open.has(state) || targets.get(address)?.open === true })
   }

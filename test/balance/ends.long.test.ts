@@ -5,6 +5,7 @@ import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
+import type { Place } from '../../src/balance/contract.ts'
 import { startHaproxy } from '../../src/balance/haproxy/engine.ts'
 import { Nodes } from '../../src/balance/nodes.ts'
 import { configurationOf, startBalancer } from '../../src/balance/start.ts'
@@ -12,7 +13,7 @@ import { pause } from '../../src/std/backoff.ts'
 import { freePort, serverMissing, startBalancerProgram } from '../../src/testing/servers/index.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { Answerers } from './answering.ts'
+import { Answerers, type Answering, answersOf } from './answering.ts'
 import { balanced, urls } from './in-front.ts'
 
 const host = '127.0.0.1'
@@ -34,6 +35,32 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
     const targets = Array.from({ length: 200 }, () => ({ host, port: node, open: true, weight: 1 }))
     await expect(startHaproxy({ name: 'headrace', algorithm: 'round-robin' }, { host, port }, targets)).rejects.toThrow()
     expect(await listens(port)).toBe(false)
+  })
+
+  it('keeps no port for checks of a node that was in the slot before', async () => {
+    const [node, other] = (await Answerers.start(2)).all.map(({ url }) => ({ host, port: Number(new URL(url).port) })) as [Place, Place]
+    const place = { host, port: await freePort() }
+    const sick = await Answerers.start(1)
+    const [{ url }] = sick.all as [Answering]
+    for (const each of sick.all) each.ready = false
+    const steady = { ...other, open: true, weight: 1 }
+    const checked = { ...node, open: true, weight: 1 }
+    const check = { host, port: Number(new URL(url).port) }
+    const balancer = await startHaproxy({ name: 'headrace', algorithm: 'round-robin' }, place, [steady, { ...checked, check }])
+    afterTest(() => balancer.close())
+    const answering = (count: number) =>
+      vi.waitFor(async () => expect((await answersOf(`http://${host}:${place.port}`, 6)).size).toBe(count), { timeout: 15_000 })
+    await answering(1)
+    await balancer.follow([steady, checked])
+    await answering(2)
+  })
+
+  it('checks a node that is listed twice where its living process is', async () => {
+    const nodes = await Answerers.start(1)
+    const [{ url }] = nodes.all as [Answering]
+    const gone = { name: 'old', url, operationsUrl: `http://${host}:1`, ownServer: true, state: 'gone' }
+    nodes.document = () => ({ nodes: [{ name: 'new', url, state: 'ready' }, gone] })
+    expect(await configurationOf({ program: 'haproxy', nodes: [url] }, { host, port: 8080 })).not.toContain(`addr ${host}`)
   })
 
   it('has ended when who hears of the first nodes throws', async () => {
@@ -102,4 +129,17 @@ it('a node that answers after another one is not taken for the source of the lis
   // Nothing tells that the late answer has arrived.
   await pause(100)
   expect(await list.list()).toEqual(first)
+})
+
+it('a node that has lost its database tells the list only while no other one knows better', async () => {
+  const [lost, well] = [await Answerers.start(1), await Answerers.start(1)]
+  const other = well.all[0] as Answering
+  lost.states.set(other, 'ready')
+  const list = new Nodes(urls(lost), undefined)
+  const states = async (): Promise<string[]> => (await list.list()).nodes.map(({ state }) => state)
+  await list.list()
+  for (const node of lost.states.keys()) lost.states.set(node, 'gone')
+  expect(await states()).toEqual(['ready'])
+  well.states.set(other, 'gone')
+  expect(new Set(await states())).toEqual(new Set(['gone']))
 })

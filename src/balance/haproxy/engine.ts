@@ -20,8 +20,7 @@ import { Runtime, type Slot } from './runtime.ts'
 
 /** Follows a HAProxy that runs already, and has the backend `name`. */
 export function adoptHaproxy(socket: string, name: string): Balancer {
-  const runtime = new Runtime(socket, name)
-  return { follow: (targets) => follow(runtime, targets), close: async () => {}, failure: new Promise(() => {}) }
+  return { follow: follower(new Runtime(socket, name)), close: async () => {}, failure: new Promise(() => {}) }
 }
 
 /** Starts HAProxy in front of these nodes. Throws 'balancer-missing' and 'balancer-refused'. */
@@ -42,9 +41,10 @@ export async function startHaproxy(shape: Shape, place: Place, targets: readonly
         () => false,
       ),
     )
-    await follow(runtime, targets)
+    const follow = follower(runtime)
+    await follow(targets)
     return {
-      follow: (next) => follow(runtime, next),
+      follow,
       failure: program.failure,
       close: async () => {
         // Soft stop: it listens no more, and ends with its last connection.
@@ -59,9 +59,17 @@ export async function startHaproxy(shape: Shape, place: Place, targets: readonly
   }
 }
 
-async function follow(runtime: Runtime, targets: readonly Target[]): Promise<void> {
+/** By slot that has had a node with a port for operators: where its checks went before. */
+type FormerChecks = Map<string, Slot['check']>
+
+function follower(runtime: Runtime): Balancer['follow'] {
+  const former: FormerChecks = new Map()
+  return (targets) => followOnce(runtime, targets, former)
+}
+
+async function followOnce(runtime: Runtime, targets: readonly Target[], former: FormerChecks): Promise<void> {
   const slots = await runtime.slots()
-  const changes = changesOf(slots, targets)
+  const changes = changesOf(slots, targets, former)
   if (changes.length > 0) await runtime.set(changes)
   const missing = targets.filter(({ open }) => open).length - slots.length
   if (missing > 0)
@@ -72,7 +80,7 @@ async function follow(runtime: Runtime, targets: readonly Target[]): Promise<voi
 }
 
 /** What to set so that the slots have these nodes. */
-function changesOf(slots: readonly Slot[], targets: readonly Target[]): string[] {
+function changesOf(slots: readonly Slot[], targets: readonly Target[], former: FormerChecks): string[] {
   const changes: string[] = []
   const left = new Map(slots.map((slot) => [slot.name, slot]))
   const homeless: Target[] = []
@@ -83,28 +91,40 @@ function changesOf(slots: readonly Slot[], targets: readonly Target[]): string[]
       continue
     }
     left.delete(slot.name)
-    changes.push(...settings(slot, target))
+    changes.push(...settings(slot, target, former))
   }
   for (const target of homeless) {
     const slot = freeSlot(slots, left, target)
     if (slot === undefined) break
     left.delete(slot.name)
-    changes.push(`${slot.name} addr ${target.host} port ${target.port}`, ...settings(slot, target))
+    changes.push(`${slot.name} addr ${target.host} port ${target.port}`, ...settings(slot, target, former))
   }
   for (const { name, state } of left.values()) if (state !== 'maint') changes.push(`${name} state maint`)
   return changes
 }
 
-function settings({ name, state, weight, check }: Slot, target: Target): string[] {
+function settings(slot: Slot, target: Target, former: FormerChecks): string[] {
+  const { name, state, weight, check } = slot
+  const to = checkOf(slot, target, former)
   const wanted = target.open ? 'ready' : 'drain'
   return [
-    // Checks of other nodes go where the configuration sends them.
-    ...(target.check === undefined || (check.host ?? target.host) === target.check.host ? [] : [`${name} check-addr ${target.check.host}`]),
-    ...(target.check === undefined || check.port === target.check.port ? [] : [`${name} check-port ${target.check.port}`]),
+    ...((check.host ?? target.host) === to.host ? [] : [`${name} check-addr ${to.host}`]),
+    ...((check.port ?? target.port) === to.port ? [] : [`${name} check-port ${to.port}`]),
     ...(weight === target.weight ? [] : [`${name} weight ${target.weight}`]),
     // A node that leaves, and never had requests, gets none.
     ...(state === wanted || (state === 'maint' && !target.open) ? [] : [`${name} state ${wanted}`]),
   ]
+}
+
+/** Where a node is checked: at its port for operators, or else where the configuration says. Notes in `former` what is overwritten. */
+function checkOf({ name, check }: Slot, target: Target, former: FormerChecks): Place {
+  if (target.check === undefined) {
+    const { host, port } = former.get(name) ?? check
+    return { host: host ?? target.host, port: port ?? target.port }
+  }
+  // What fits this node already was set for it, by a printed configuration or by an earlier process.
+  if (!former.has(name)) former.set(name, check.port === target.check.port ? { host: null, port: null } : check)
+  return target.check
 }
 
 /**
