@@ -9,6 +9,7 @@
  * What must hold:
  * - a statement that failed is a vote to abort, whether or not its promise was
  *   awaited, unless a savepoint from before it was rolled back;
+ * - a savepoint that undoes a statement which was not its own is a vote to abort;
  * - no call is left running behind the end of the transaction.
  */
 import type { Database } from '../databases/contract.ts'
@@ -34,6 +35,8 @@ export class Branches {
   #vote: Vote | null = null
   /** What was voted before the savepoint that is open; undefined when none is. */
   #voteBefore: Vote | null | undefined
+  /** Of the savepoint that is open: who its statements are, and a database that has had another one since. */
+  #scope: { readonly isOwn: () => boolean; strayIn: string | null } | null = null
 
   constructor(deployment: Deployment, start: BranchStart, allowed: readonly string[]) {
     this.#deployment = deployment
@@ -101,10 +104,12 @@ export class Branches {
     return beginning
   }
 
-  async savepoint(): Promise<void> {
+  /** `isOwn` tells whether the running code belongs to the savepoint. Default: all code does. */
+  async savepoint(isOwn?: () => boolean): Promise<void> {
     await this.#idle()
     if (this.#voteBefore !== undefined) throw new HeadraceError('transaction-nested', 'A savepoint is open already; there is one level.')
     this.#voteBefore = this.#vote
+    this.#scope = isOwn === undefined ? null : { isOwn, strayIn: null }
     await this.#everywhere((branch) => branch.savepoint())
   }
 
@@ -112,7 +117,9 @@ export class Branches {
     await this.#idle()
     const before = this.#voteBefore
     if (before === undefined) throw new HeadraceError('transaction-closed', 'No savepoint is open.')
-    this.#vote = before
+    const strayIn = this.#scope?.strayIn ?? null
+    this.#vote = before ?? (strayIn === null ? null : { participant: strayIn, error: undoneBeside(strayIn) })
+    this.#voteBefore = this.#vote
     await this.#everywhere((branch) => branch.rollbackToSavepoint())
   }
 
@@ -128,6 +135,7 @@ export class Branches {
     if (this.#voteBefore === undefined) throw new HeadraceError('transaction-closed', 'No savepoint is open.')
     await this.check()
     this.#voteBefore = undefined
+    this.#scope = null
     await this.#everywhere((branch) => branch.releaseSavepoint())
   }
 
@@ -161,6 +169,7 @@ export class Branches {
       const branch = await this.begin(name)
       // Taken before the end, it counts: only what is undone anyway is not sent any more.
       if (this.#undoing) throw this.#closed()
+      if (this.#scope?.isOwn() === false) this.#scope.strayIn = name
       return await act(branch)
     } catch (error) {
       this.#vote ??= { participant: name, error }
@@ -190,4 +199,12 @@ export class Branches {
     )
     for (const each of done) if (each.status === 'rejected') throw each.reason
   }
+}
+
+function undoneBeside(database: string): HeadraceError {
+  return new HeadraceError(
+    'transaction-nested',
+    `A savepoint has undone a statement on '${database}' that was sent beside it. Await savepoint() before other statements.`,
+    { details: { database } },
+  )
 }

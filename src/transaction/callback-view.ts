@@ -1,7 +1,13 @@
 /** What the callback of a transaction sees: the databases it named, and savepoints over all of them. */
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { HeadraceError } from '../std/errors.ts'
 import type { Transaction } from './coordinator-contract.ts'
 import type { OpenTransaction } from './global-transaction.ts'
+
+/** The savepoints that the running code is inside of, of any transaction. */
+const around = new AsyncLocalStorage<readonly symbol[]>()
+/** Following code makes every promise of the process slower, so it ends with the last savepoint. */
+let openCount = 0
 
 export function callbackView(tx: OpenTransaction, keys: ReadonlyMap<string, string>, attempt: number): Transaction {
   let saving = false
@@ -24,10 +30,12 @@ export function callbackView(tx: OpenTransaction, keys: ReadonlyMap<string, stri
         )
       }
       saving = true
+      openCount += 1
+      const own = Symbol('savepoint')
       try {
-        await tx.savepoint()
+        await tx.savepoint(() => around.getStore()?.includes(own) === true)
         try {
-          const value = await run()
+          const value = await around.run([...(around.getStore() ?? []), own], run)
           await tx.releaseSavepoint()
           return value
         } catch (error) {
@@ -40,6 +48,8 @@ export function callbackView(tx: OpenTransaction, keys: ReadonlyMap<string, stri
         }
       } finally {
         saving = false
+        openCount -= 1
+        if (openCount === 0) around.disable()
       }
     },
   }

@@ -78,7 +78,11 @@ export interface Transaction<Given extends DatabasesGiven = readonly string[]> {
   database(name: string): Database
   /** The client of the driver's library, inside the branch: counts as a write. */
   client(name: string): Promise<unknown>
-  /** When `run` throws, only what `run` did is undone, in all databases. Savepoints do not nest. */
+  /**
+   * When `run` throws, only what `run` did is undone, in all databases. If other code
+   * has sent a statement meanwhile, the whole transaction then fails with
+   * 'transaction-nested'. Savepoints do not nest.
+   */
   savepoint<T>(run: () => Promise<T>): Promise<T>
   /** What commit would do now, and why. */
   explain(): Plan

@@ -118,9 +118,9 @@ export class OpenTransaction implements GlobalTransaction {
     return this.#branches.client(name)
   }
 
-  async savepoint(): Promise<void> {
+  async savepoint(isOwn?: () => boolean): Promise<void> {
     this.#mustBeOpen()
-    await this.#branches.savepoint()
+    await this.#branches.savepoint(isOwn)
   }
 
   async rollbackToSavepoint(): Promise<void> {
@@ -238,7 +238,10 @@ export class OpenTransaction implements GlobalTransaction {
       const unknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
       if (!unknown) return this.#fail(decide === undefined ? await this.#whyRefused(error) : error, plan, failures, true)
       // No branch is prepared, so home has no decision to ask for: only the caller can look at its own commit.
-      if (decide !== undefined && plan.prepare.length === 0) return this.#fail(error, plan, [])
+      if (decide !== undefined && plan.prepare.length === 0) {
+        detach(this.#parts.lostCommits.start(this.gid, () => Promise.resolve('unknown')))
+        return this.#fail(error, plan, [])
+      }
       await this.#settle(plan, error, failures)
     }
     crashPoint('transaction.after-decision')

@@ -219,3 +219,59 @@ describe('recovery', () => {
     expect(await (await world.open({ isRetired })).recover()).toMatchObject({ waiting: [gidOf(1, 1)] })
   })
 })
+
+describe('a statement beside a savepoint', () => {
+  async function beside(world: World, end: () => void): Promise<unknown> {
+    const coordinator = await world.open()
+    return ending(
+      coordinator.transaction({}, async (tx) => {
+        const saved = tx.savepoint(async () => {
+          await tx.database('orders').insertMany('item', [{ id: 1 }])
+          await world.clock.pause(50)
+          end()
+        })
+        await world.clock.pause(10)
+        await tx.database('wallet').insertMany('item', [{ id: 2 }])
+        await ending(saved)
+      }),
+    )
+  }
+
+  it('is not lost in silence when the savepoint is undone', async () => {
+    const world = new World()
+    const refuse = (): never => {
+      throw new Error('no')
+    }
+    expect(await world.clock.run(beside(world, refuse))).toEqual(code('transaction-nested'))
+  })
+
+  it('commits when the savepoint is kept', async () => {
+    const world = new World()
+    expect(await world.clock.run(beside(world, () => undefined))).toBeUndefined()
+    expect(world.wallet.store.rows('item')).toEqual([{ id: 2 }])
+  })
+})
+
+it('recovery does not take home for away when the database of a branch falls silent', async () => {
+  const world = new World()
+  const gid = gidOf(1, 1)
+  const prepared = world.wallet.prepared.bind(world.wallet)
+  world.wallet.prepared = (prefix) => (prefix === gid ? world.hang() : prepared(prefix))
+  const play = async () => {
+    await world.leavePrepared(gid)
+    return (await world.open({ graceMs: 0 })).recover()
+  }
+  const { away, waiting } = await world.clock.run(play())
+  expect([Object.keys(away), waiting]).toEqual([['wallet'], [gid]])
+})
+
+it('the end of a lost decide() without prepared branches is unknown to the coordinator', async () => {
+  const world = new World()
+  const play = async () => {
+    const coordinator = await world.open({ logs: [world.ledger] })
+    const tx = await coordinator.begin({ home: 'ledger' })
+    await ending(tx.commit({ decide: () => Promise.reject(new HeadraceError('transaction-unknown')) }))
+    return coordinator.ended(tx.gid)
+  }
+  expect(await world.clock.run(play())).toBe('unknown')
+})

@@ -231,7 +231,7 @@ export class Recovery {
   }
 
   async #resolve(gid: string, log: DecisionLog | null, names: readonly string[], pass: Pass): Promise<void> {
-    const decision = log === null ? undefined : await this.#asked(log.name, pass, () => this.#decision(gid, log, names, pass))
+    const decision = log === null ? undefined : await this.#decision(gid, log, names, pass)
     if (decision === null) return
     const verdict = decision?.verdict ?? (await askMarkers(this.#parts.deployment, gid, [...names, ...pass.silent]))
     if (verdict === null) {
@@ -246,18 +246,20 @@ export class Recovery {
     })
   }
 
-  /** What holds for the gid; null when its branches have ended meanwhile. */
-  async #decision(gid: string, log: DecisionLog, names: readonly string[], pass: Pass): Promise<Decision | null> {
-    const decision = await log.decision(gid)
+  /** What holds for the gid; null when its branches have ended meanwhile, undefined when a database does not answer. */
+  async #decision(gid: string, log: DecisionLog, names: readonly string[], pass: Pass): Promise<Decision | null | undefined> {
+    const { deployment } = this.#parts
+    const decision = await this.#asked(log.name, pass, () => log.decision(gid))
     if (decision !== null) return decision
     // It may have been decided, finished and dropped since the branches were listed.
-    const lists = await Promise.all(names.map((name) => this.#parts.deployment.participant(name).prepared(gid)))
-    if (!lists.some((list) => list.some((each) => each.gid === gid))) return null
+    const lists = await Promise.all(names.map((name) => this.#asked(name, pass, () => deployment.participant(name).prepared(gid))))
+    if (lists.includes(undefined)) return undefined
+    if (!lists.some((list) => list?.some((each) => each.gid === gid))) return null
     // Home may have come back from a backup that is older than its decision.
-    if ((await askMarkers(this.#parts.deployment, gid, [...names, ...pass.silent])) === 'commit')
+    if ((await askMarkers(deployment, gid, [...names, ...pass.silent])) === 'commit')
       return { gid, verdict: 'commit', participants: names, decidedAt: Date.now() }
     crashPoint('recovery.before-decide')
-    return log.decideAbort(gid, names)
+    return this.#asked(log.name, pass, () => log.decideAbort(gid, names))
   }
 
   /** Ends branches as decided, side by side. True when all have confirmed. */
