@@ -113,6 +113,16 @@ describe('a call of a service', () => {
     expect([seen.length, secret.seen.length]).toEqual([1, 0])
   })
 
+  it.each([
+    [503, 'service-failed', 'x'.repeat(2_000)],
+    [429, 'service-failed', 'x'.repeat(2_000)],
+    [409, 'service-refused', 'x'.repeat(2_000)],
+    [422, 'service-refused', '['.repeat(40) + ']'.repeat(40)],
+  ])('takes %i for %s, though its body is beyond the bounds', async (status, code, body) => {
+    const { origin } = await service((_, response) => response.writeHead(status, { 'content-type': 'application/json' }).end(body))
+    await expect(client(origin, { answerBytesMax: 1_000 }).call(call(origin))).rejects.toMatchObject({ code, details: { status } })
+  })
+
   it('reads no more of an answer than its bound', async () => {
     let sent = 0
     const { origin } = await service((_, response) => {

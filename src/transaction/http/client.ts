@@ -253,7 +253,7 @@ class UndiciClient implements HttpClient {
       })
       // undici hears the signal only once the request has a connection.
       const { statusCode, headers, body: stream } = await unless(sent, over.signal, () => Promise.reject<never>(over.signal.reason))
-      return answerOf(url, statusCode, headers, await this.#read(stream, url))
+      return answerOf(url, statusCode, headers, await this.#read(stream, url, statusCode))
     } catch (error) {
       if (HeadraceError.is(error)) throw error
       if (call.signal?.aborted === true) throw aborted(call.signal)
@@ -265,13 +265,15 @@ class UndiciClient implements HttpClient {
     }
   }
 
-  async #read(stream: AsyncIterable<Buffer> & { destroy(): unknown }, url: URL): Promise<string> {
+  async #read(stream: AsyncIterable<Buffer> & { destroy(): unknown }, url: URL, status: number): Promise<string> {
     const parts: Buffer[] = []
     let bytes = 0
     for await (const part of stream) {
       bytes += part.length
       if (bytes > this.#limits.answerBytesMax) {
         stream.destroy()
+        // The status of a failure says enough.
+        if (status >= 300) return ''
         throw new HeadraceError(
           'service-answer',
           `The answer of ${url.origin} is longer than ${this.#limits.answerBytesMax} bytes (answerBytesMax).`,
@@ -352,6 +354,7 @@ function parse(url: URL, headers: AnswerHeaders, text: string, status: number): 
     if (refused) return null
     throw new HeadraceError('service-answer', `The answer of ${url.origin} is not JSON.`, { cause: error })
   }
+  if (refused) return null
   throw new HeadraceError('service-answer', `The answer of ${url.origin} is nested deeper than ${answerDepthMax}.`)
 }
 

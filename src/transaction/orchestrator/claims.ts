@@ -34,6 +34,8 @@ export class Claims {
   #doubts = 0
   /** Runs that have ended here since the last question for those that nobody owns. */
   #ended = 0
+  /** The last answer to that question was as long as it could be. */
+  #mayBeMore = false
 
   constructor(parts: ClaimsParts) {
     this.#parts = parts
@@ -41,6 +43,12 @@ export class Claims {
 
   get untilSweepMs(): number {
     return Math.max(1, this.#sweepAt - this.#parts.clock.now())
+  }
+
+  /** A place is free, and runs that nobody owns seem to wait for it. */
+  get isBehind(): boolean {
+    const { known, limits } = this.#parts
+    return this.#mayBeMore && known.size < limits.runsMax
   }
 
   /** The sweep that is under way; never rejects. It may bring a run that was started meanwhile, under a higher epoch. */
@@ -107,6 +115,7 @@ export class Claims {
       this.doubt()
       throw error
     }
+    if (from === '') this.#mayBeMore = claimed.length === limit
     for (const run of claimed) onClaimed(run)
     return claimed.length === limit
   }

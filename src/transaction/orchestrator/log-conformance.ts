@@ -251,6 +251,21 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.deepEqual(await log.records(ids[2] as string), ['1'])
     })
 
+    promise('prunes only runs of the names that it is given', async (open) => {
+      const log = await open()
+      const [other, own] = [aRun(), aRun()]
+      for (const run of [other, own]) {
+        await log.start(run)
+        await log.append({ id: run.id, epoch: 1, after: 0, records: [], end: { status: 'completed', error: null } })
+      }
+      assert.equal(await log.prune(Date.now() + 1_000, 1, []), 0)
+      assert.equal(await log.prune(Date.now() + 1_000, 1, [aName(), own.name]), 1)
+      assert.deepEqual(
+        (await log.read([other.id, own.id])).map(({ id }) => id),
+        [other.id],
+      )
+    })
+
     promise('prunes no run that was started anew under the id of an old one, however many prune at once', async (open) => {
       const [log, ...pruners] = await Promise.all([open(), open(), open(), open()])
       const ids = Array.from({ length: 20 }, () => next('again'))

@@ -119,8 +119,8 @@ export interface SagaLog {
   beat(owner: string): Promise<OwnerBeat[]>
   /** Gives all runs of an owner free, and forgets the owner. */
   leave(owner: string): Promise<void>
-  /** Drops runs that completed or were undone before this moment (milliseconds since 1970), with their records. Returns how many. */
-  prune(before: number, limit: number): Promise<number>
+  /** Drops runs that completed or were undone before this moment (milliseconds since 1970), with their records; of these names, or of all. Returns how many. */
+  prune(before: number, limit: number, names?: readonly string[]): Promise<number>
   close(): Promise<void>
 }
 

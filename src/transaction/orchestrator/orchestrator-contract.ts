@@ -81,7 +81,7 @@ export interface Orchestrator extends AsyncDisposable {
   redrive(id: string): Promise<boolean>
   /** Looks for runs that nobody owns now, as after a commit with enqueueSaga. */
   wake(): void
-  /** Drops runs that ended longer ago than retentionMs; also done every pruneEveryMs. Returns how many. */
+  /** Drops those of its `runs` that ended longer ago than retentionMs; with `work` also done every pruneEveryMs. Returns how many. */
   prune(): Promise<number>
   readonly counts: { readonly working: number; readonly waiting: number; readonly waiters: number }
   /** Begins no call any more, waits for those under way up to closeTimeoutMs, and leaves the rest to others. */

@@ -104,7 +104,7 @@ class LogOrchestrator implements Orchestrator {
     this.#claims = new Claims({ owner, names, log, limits, clock, random, known: this.#entries, closing: this.#life.signal, onClaimed })
     if (work) this.#ownership.start()
     detach(this.#life.keep(this.#watch()))
-    detach(this.#life.keep(this.#pruneNowAndThen()))
+    if (work) detach(this.#life.keep(this.#pruneNowAndThen()))
   }
 
   get counts(): Orchestrator['counts'] {
@@ -195,7 +195,7 @@ class LogOrchestrator implements Orchestrator {
     const { retentionMs, pruneBatchMax } = this.#limits
     let pruned = 0
     for (;;) {
-      const count = await this.#log.prune(Date.now() - retentionMs, pruneBatchMax)
+      const count = await this.#log.prune(Date.now() - retentionMs, pruneBatchMax, [...this.#definitions.keys()])
       pruned += count
       if (count < pruneBatchMax || this.#life.isOver) return pruned
     }
@@ -301,6 +301,7 @@ class LogOrchestrator implements Orchestrator {
       // In the turn of the doubt: a sweep leaves out the runs that are known here.
       if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
       if (hasTurn) this.#permits.give()
+      if (this.#claims.isBehind) this.wake()
     }
   }
 

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { VirtualClock } from '../../../test/support/virtual-clock.ts'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
+import { clientName } from '../../std/client-name.ts'
 import { defineSaga } from '../saga/saga.ts'
 import type { MemorySagaLogOptions } from './logs/memory.ts'
 import { createOrchestrator } from './orchestrator.ts'
@@ -82,6 +83,21 @@ describe('a process that lives', () => {
       })(),
     )
     expect(nodes.calls).toBe(2)
+  })
+
+  it('keeps its runs beside a node that is named after their host', async () => {
+    const nodes = new Nodes()
+    const plain = nodes.open()
+    await nodes.clock.run(
+      (async () => {
+        const run = await plain.start(nodes.saga, 'one', {})
+        await nodes.clock.pause(500)
+        const named = nodes.open({}, { node: clientName().split(':')[0] as string })
+        await run.wait()
+        await Promise.all([plain.close(), named.close()])
+      })(),
+    )
+    expect(nodes.calls).toBe(1)
   })
 
   it('takes over the runs of a process that died', async () => {

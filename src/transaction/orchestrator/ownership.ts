@@ -18,7 +18,7 @@ import type { OrchestratorLimits } from './options.ts'
 
 export interface OwnershipOptions {
   readonly owner: string
-  /** What the names of our own earlier lives start with. */
+  /** The names of our own earlier lives, up to their last colon. */
   readonly earlier: string | null
   readonly log: SagaLog
   readonly limits: OrchestratorLimits
@@ -93,7 +93,8 @@ export class Ownership {
       const known = before.get(owner)
       const ms = known?.beats === count ? known.ms + lookedMs : 0
       this.#seen.set(owner, { beats: count, ms })
-      const wasMe = earlier !== null && owner.startsWith(earlier)
+      // A process without a name is host:pid:random, and a node may be named after its host.
+      const wasMe = owner.slice(0, owner.lastIndexOf(':') + 1) === earlier
       if (wasMe || ms >= limits.leaseMs) dead.push(owner)
     }
     return dead

@@ -199,20 +199,23 @@ class ParticipantLog implements SagaLog {
     })
   }
 
-  async prune(before: number, limit: number): Promise<number> {
+  async prune(before: number, limit: number, names?: readonly string[]): Promise<number> {
     const ended: RunStatus[] = ['completed', 'undone']
     const old: string[] = []
-    for (const status of ended) {
-      const rows = await this.#participant.reader.sql<{ id: string }>`select id from saga_run
-        where status = ${status} and owner = '' and changed_at < ${before} order by changed_at limit ${limit - old.length}`
-      old.push(...rows.map(({ id }) => id))
-      if (old.length >= limit) break
+    for (const name of names ?? ['']) {
+      for (const status of ended) {
+        if (old.length >= limit) break
+        const rows = await this.#participant.reader.sql<{ id: string }>`select id from saga_run
+          where status = ${status} and owner = '' and changed_at < ${before} and (name = ${name} or ${name} = '')
+          order by changed_at limit ${limit - old.length}`
+        old.push(...rows.map(({ id }) => id))
+      }
     }
     if (old.length === 0) return 0
     return this.#transaction(async (database) => {
       // Another process may have pruned them since, and somebody begun a new run under the same id.
       const still = (await lockedRuns(database, old))
-        .filter(({ status, changedAt }) => ended.includes(status) && changedAt < before)
+        .filter(({ name, status, changedAt }) => ended.includes(status) && changedAt < before && (names?.includes(name) ?? true))
         .map(({ id }) => id)
       if (still.length === 0) return 0
       await database.deleteIn(recordTable, 'id', still)

@@ -5,10 +5,14 @@ import { VirtualClock } from '../../../test/support/virtual-clock.ts'
 import { memorySagaLog } from '../../entries/memory.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { defineSaga } from '../saga/saga.ts'
+import { defineTcc } from '../tcc/tcc.ts'
+import { defineThreePhase } from '../three-phase/three-phase.ts'
+import type { RunDefinition } from './definition.ts'
 import type { SagaLog } from './log-contract.ts'
 import type { SagaLogCall, SagaLogFault } from './logs/memory.ts'
 import { createOrchestrator } from './orchestrator.ts'
 import type { Orchestrator, OrchestratorOptions } from './orchestrator-contract.ts'
+import { StepRefused } from './records.ts'
 
 const never = (): Promise<never> => new Promise(() => undefined)
 const lost = (count: number): SagaLogFault[] => Array.from({ length: count }, () => 'lost-before')
@@ -133,6 +137,14 @@ describe('a run that nobody owns', () => {
     expect(world.status('free')).toBe('completed')
   })
 
+  history('is taken as soon as a place is free, when more wait than there are places', async (world) => {
+    const starter = world.open({ work: false })
+    for (let number = 0; number < 10; number += 1) await starter.start(world.saga, `free-${number}`, 10)
+    world.open({ runsMax: 2, pollMs: 1_000 })
+    await world.clock.pause(500)
+    expect(world.called).toHaveLength(10)
+  })
+
   history('is taken while old runs are dropped', async (world) => {
     world.log.prune = never
     world.open({ pruneEveryMs: 100 })
@@ -141,6 +153,67 @@ describe('a run that nobody owns', () => {
     await world.clock.pause(1_000)
     expect(world.status('free')).toBe('completed')
   })
+})
+
+describe('a run that has ended', () => {
+  history('is dropped only by those who work on its like', async (world) => {
+    await (await world.open().start(world.saga, 'one', 0)).wait()
+    const run = world.log.store.runs.get('one')
+    if (run !== undefined) world.log.store.runs.set('one', { ...run, changed_at: run.changed_at - 1_000 })
+    const mail = defineSaga('mail', { input: z.null(), steps: (steps) => steps.step('send', { do: () => 1, final: true }) })
+    world.open({ runs: [mail], retentionMs: 0, pruneEveryMs: 100 })
+    world.open({ work: false, retentionMs: 0, pruneEveryMs: 100 })
+    await world.clock.pause(500)
+    expect(world.status('one')).toBe('completed')
+    world.open({ retentionMs: 0, pruneEveryMs: 100 })
+    await world.clock.pause(500)
+    expect(world.status('one')).toBeUndefined()
+  })
+})
+
+describe('two that are called side by side', () => {
+  type Acts = Readonly<Record<'forth' | 'back', () => unknown>>
+  const input = z.null()
+  const kinds: Record<string, (a: Acts, b: Acts) => RunDefinition> = {
+    'saga': (a, b) =>
+      defineSaga('both', {
+        input,
+        steps: (steps) => steps.group((both) => both.step('a', { do: a.forth, undo: a.back }).step('b', { do: b.forth, undo: b.back })),
+      }),
+    'TCC': (a, b) => {
+      const of = ({ forth, back }: Acts) => ({ try: forth, confirm: () => undefined, cancel: back })
+      return defineTcc('both', { input, participants: (tcc) => tcc.participant('a', of(a)).participant('b', of(b)) })
+    },
+    'three-phase commit': (a, b) => {
+      const of = ({ forth, back }: Acts) => ({ canCommit: forth, preCommit: () => undefined, doCommit: () => undefined, abort: back })
+      return defineThreePhase('both', { input, participants: { a: of(a), b: of(b) } })
+    },
+  }
+  const refuse = (): Promise<never> => Promise.reject(new StepRefused('no'))
+
+  for (const [kind, define] of Object.entries(kinds)) {
+    history(`are undone whatever the way back returns (${kind})`, async (world) => {
+      const both = define({ forth: () => 1, back: () => 1n }, { forth: refuse, back: () => undefined })
+      expect(await (await world.open({ runs: [both] }).start(both, 'one', null)).wait()).toMatchObject({ status: 'undone' })
+    })
+
+    history(`keep a refusal that comes during close() (${kind})`, async (world) => {
+      const forth = (): Promise<never> => {
+        world.called.push('forth')
+        return world.clock.pause(100).then(refuse)
+      }
+      const both = define(
+        { forth: () => Promise.reject(new Error('away')), back: () => undefined },
+        { forth, back: () => world.called.push('back') },
+      )
+      const first = world.open({ runs: [both] })
+      await first.start(both, 'one', null)
+      await world.clock.pause(5)
+      await first.close()
+      expect(await world.open({ runs: [both] }).wait(both, 'one')).toMatchObject({ status: 'undone', error: { code: 'no' } })
+      expect(world.called).toEqual(['forth'])
+    })
+  }
 })
 
 describe('a caller', () => {

@@ -221,13 +221,15 @@ async function forward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean
         })
         if (end.kind === 'done') return
         failures.push(end)
+        // At once: the run may be left before the others have ended.
+        if (end.certain && stage.length > 1) run.noteFailure(end)
         stop.abort(new HeadraceError('saga-failed', `The step '${step.name}' beside it failed.`))
       }),
     )
     const [first] = failures
     if (first === undefined) continue
     if (isStuck(state, stages, failures)) throw new ParkRun(first.error)
-    for (const { error, certain } of failures) run.note({ kind: 'failed', branch: error.branch, operation: 'do', error, certain })
+    for (const each of failures) run.noteFailure(each)
     run.note({ kind: 'decided', decision: 'back', error: first.error })
     return false
   }
@@ -253,7 +255,9 @@ async function back(run: OwnedRun, stages: readonly Stage[]): Promise<void> {
             branch: name,
             operation: 'undo',
             limits: undoLimits,
-            run: (context) => undo?.({ ...context, input: run.input, results, result: state.call(name, 'do').result }),
+            run: async (context) => {
+              await undo?.({ ...context, input: run.input, results, result: state.call(name, 'do').result })
+            },
           })
           if (end.kind === 'failed') failures.push(end.error)
         }),

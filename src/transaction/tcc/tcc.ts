@@ -158,6 +158,8 @@ async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], 
         })
         if (end.kind === 'done') return
         failures.push(end)
+        // At once: the run may be left before the others have ended.
+        if (end.certain) run.noteFailure(end)
         stop.abort(new HeadraceError('saga-failed', `The try of '${name}' beside it failed.`))
       }),
     )
@@ -170,8 +172,7 @@ async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], 
     return
   }
   const error = stop.signal.reason === late ? runError(late, first.error.branch, 'try') : first.error
-  for (const each of failures)
-    run.note({ kind: 'failed', branch: each.error.branch, operation: 'try', error: each.error, certain: each.certain })
+  for (const each of failures) run.noteFailure(each)
   run.note({ kind: 'decided', decision: 'back', error })
 }
 
@@ -184,7 +185,9 @@ async function finishAll(run: OwnedRun, participants: readonly KnownParticipant[
         branch: name,
         operation,
         limits,
-        run: (context) => given[operation]({ ...context, input: run.input, result }),
+        run: async (context) => {
+          await given[operation]({ ...context, input: run.input, result })
+        },
       })
       if (end.kind === 'failed') failures.push(end.error)
     }),

@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { z } from 'zod'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { createRandom, type Random } from '../../std/random.ts'
@@ -79,6 +79,16 @@ describe('a three-phase commit', () => {
     await orchestrator.redrive('one')
     expect(await run.wait()).toMatchObject({ status: 'completed' })
     expect(said.filter((each) => each.startsWith('do'))).toEqual(['do a', 'do b'])
+  })
+
+  it('aborts when the last yes comes after the deadline, since others may have given up', async () => {
+    const now = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
+    onTestFinished(() => now.mockRestore())
+    const said: string[] = []
+    const definition = move(said, { 'can b': () => void now.mockReturnValue(Date.now() + 61_000) })
+    const end = await (await open([definition]).start(definition, 'one', { item: 'x' })).wait()
+    expect(end).toMatchObject({ status: 'undone', error: { code: 'transaction-timeout' } })
+    expect(said).toEqual(['can a', 'can b', 'abort a', 'abort b'])
   })
 
   it('has its decision in the journal before the first pre-commit', async () => {

@@ -14,6 +14,8 @@
  * - once all have voted yes it is decided, in the journal, before the first
  *   pre-commit: from then on a participant may commit by itself, so nobody is
  *   told to abort any more;
+ * - past the deadline it is not decided to commit, even when all say yes: those who
+ *   voted early may have given up;
  * - nobody is told to commit before everyone who can be reached is pre-committed;
  * - whoever may have voted yes is told the end.
  */
@@ -136,20 +138,23 @@ async function vote(run: OwnedRun, participants: readonly KnownParticipant[], de
         const end = await callOne(run, participant, 'canCommit', stop.signal)
         if (end.kind === 'done') return
         failures.push(end)
+        // At once: the run may be left before the others have ended.
+        if (end.certain) run.noteFailure(end)
         stop.abort(new HeadraceError('saga-failed', `'${participant.name}' did not vote yes.`))
       }),
     )
   } finally {
     deadline.cancel()
   }
-  const [first] = failures
-  if (first === undefined) {
+  // The date as well: a process that stood still may hear the last yes before its timer.
+  const isLate = stop.signal.reason === late || Date.now() > run.startedAt + deadlineMs
+  const error = failures[0]?.error ?? (isLate ? runError(late, '', operations.canCommit) : undefined)
+  if (error === undefined) {
     run.note({ kind: 'decided', decision: 'forward' })
     return
   }
-  for (const { error, certain } of failures)
-    run.note({ kind: 'failed', branch: error.branch, operation: operations.canCommit, error, certain })
-  run.note({ kind: 'decided', decision: 'back', error: first.error })
+  for (const each of failures) run.noteFailure(each)
+  run.note({ kind: 'decided', decision: 'back', error })
 }
 
 /** The failures of those that did not do it within their bounds. */

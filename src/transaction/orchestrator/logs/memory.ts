@@ -162,11 +162,12 @@ class MemoryLog implements MemorySagaLog {
     })
   }
 
-  prune(before: number, limit: number): Promise<number> {
+  prune(before: number, limit: number, names?: readonly string[]): Promise<number> {
     return this.#call('prune', () => {
       const { runs, journals } = this.store
       const old = [...runs.values()]
         .filter((row) => (row.status === 'completed' || row.status === 'undone') && row.changed_at < before)
+        .filter(({ name }) => names?.includes(name) ?? true)
         .slice(0, limit)
       for (const { id } of old) {
         runs.delete(id)

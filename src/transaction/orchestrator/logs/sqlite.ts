@@ -84,7 +84,8 @@ const statements = {
     select distinct owner, 0 from saga_run where status = 'running' and owner <> '' and owner not in (select owner from saga_owner)`,
   free: "update saga_run set owner = '' where status = 'running' and owner = ?",
   forgetOwner: 'delete from saga_owner where owner = ?',
-  old: "select id from saga_run where status in ('completed', 'undone') and changed_at < ? limit ?",
+  old: `select id from saga_run where status in ('completed', 'undone') and changed_at < ?1
+    and (?3 = '' or name in (select value from json_each(?3))) limit ?2`,
   dropRun: 'delete from saga_run where id = ?',
   dropRecords: 'delete from saga_record where id = ?',
 } as const
@@ -204,9 +205,9 @@ class SqliteLog implements SagaLog {
     })
   }
 
-  prune(before: number, limit: number): Promise<number> {
+  prune(before: number, limit: number, names?: readonly string[]): Promise<number> {
     return this.#write(() => {
-      const old = this.#sql.old.all(before, limit) as { id: string }[]
+      const old = this.#sql.old.all(before, limit, names === undefined ? '' : JSON.stringify(names)) as { id: string }[]
       for (const { id } of old) {
         this.#sql.dropRecords.run(id)
         this.#sql.dropRun.run(id)
