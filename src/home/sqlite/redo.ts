@@ -16,10 +16,13 @@ export interface Redo {
 
 export class RedoLog {
   readonly #file: AppFile
+  /** The files that had redo when home was opened. This version of the app may not name them all. */
+  readonly #found: readonly string[]
   bytes: number
 
   constructor(file: AppFile) {
     this.#file = file
+    this.#found = (file.run('select distinct name from headrace_redo').all() as { name: string }[]).map(({ name }) => name)
     this.bytes = (file.run('select coalesce(sum(length(changes)), 0) as n from headrace_redo').get() as { n: number }).n
   }
 
@@ -48,11 +51,13 @@ export class RedoLog {
     return row?.has ?? null
   }
 
-  /** Forgets the redo: every file has it on disk, and is at the batch given. */
+  /** Forgets the redo of the files of the app: each has it on disk, and is at the batch given. That of a file which is left out waits for it. */
   drop(batches: ReadonlyMap<string, number>): void {
     for (const [name, batch] of batches)
       this.#file.run('insert into headrace_member values (?, ?) on conflict (name) do update set has = excluded.has').run(name, batch)
-    this.#file.run('delete from headrace_redo').run()
+    // SQLite empties a whole table without looking at its rows.
+    if (this.#found.every((name) => batches.has(name))) this.#file.run('delete from headrace_redo').run()
+    else for (const name of batches.keys()) this.#file.run('delete from headrace_redo where name = ?').run(name)
     this.#file.afterCommit(() => {
       this.bytes = 0
     })

@@ -71,6 +71,17 @@ describe('a start after a kill', () => {
     await put(again, two, 4)
   })
 
+  test('keeps what a file lacks while the app does without that file', async () => {
+    const dataDir = await behind(2)
+    const without = await openOn(dataDir, ['left', 'third'])
+    await put(without, ['left', 'third'], 4)
+    await without.close()
+    expect(rowsIn(dataDir, 'left', 'select distinct name from headrace_redo')).toEqual(['right'])
+    await openOn(dataDir, two)
+    expect(rowsIn(dataDir, 'right')).toEqual(['id-1', 'id-2', 'id-3'])
+    expect(rowsIn(dataDir, 'left', 'select name from headrace_redo')).toEqual([])
+  })
+
   test('is refused when what a file lacks is damaged in home, and the file is left as it is', async () => {
     const dataDir = await behind(2)
     tamper(dataDir, 'left', "update headrace_redo set changes = unhex(replace(hex(changes), hex('id-3'), hex('id-7')))")
