@@ -1,8 +1,9 @@
-import { copyFileSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import fs, { copyFileSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openDatabase } from '../../connections/sqlite.ts'
 import { examineWal, isDamaged } from './wal.ts'
 
@@ -60,6 +61,24 @@ const frameStart = (frame: number): number => headerBytes + frame * frameBytes
 describe('a write-ahead log', () => {
   it('is whole as SQLite wrote it', () => {
     expect(examined(log)).toEqual({ goodFrames: commits.at(-1), badFrame: null, commitsBehind: 0 })
+  })
+
+  it('is not damaged because commits come while it is read', ({ onTestFinished }) => {
+    const { readSync } = fs
+    const path = join(folder, 'growing')
+    const end = frameStart(commits[1] as number)
+    writeFileSync(path, Buffer.from(log).fill(0, end))
+    const reading = vi.spyOn(fs, 'readSync').mockImplementation((...given) => {
+      const bytes = readSync(...given)
+      if (given.at(-1) === end) writeFileSync(path, log)
+      return bytes
+    })
+    syncBuiltinESMExports()
+    onTestFinished(() => {
+      reading.mockRestore()
+      syncBuiltinESMExports()
+    })
+    expect(examineWal(path)).toMatchObject({ goodFrames: commits.at(-1), badFrame: null })
   })
 
   it('is no log when there is none, when it is empty, and when it is something else', () => {

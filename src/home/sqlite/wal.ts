@@ -36,6 +36,14 @@ const pageBytesDefault = 4096
 
 /** Reads the log at `path`; null when there is none or it is empty. Behind a bad frame only commits that wrote `sign` are counted. */
 export function examineWal(path: string, sign = ''): WalReport | null {
+  const first = readWal(path, sign)
+  if (!isDamaged(first)) return first
+  // A node may have written on from what was the end of the log when it was read. Damage stays where it is.
+  const second = readWal(path, sign)
+  return second === null || second.badFrame === first.badFrame ? second : { ...second, badFrame: null, commitsBehind: 0 }
+}
+
+function readWal(path: string, sign: string): WalReport | null {
   let file: number
   try {
     file = openSync(path, 'r')
