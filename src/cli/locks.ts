@@ -81,11 +81,14 @@ export function breakOne(terminal: Terminal, flags: BreakFlags, key: string): Pr
     if (holders.length === 0) throw unheld(key, id)
     const what = `Take ${JSON.stringify(key)} away from ${holders.map(({ owner }) => owner).join(', ')}`
     if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
-    const broken = await breakLock(engine, key, id === undefined ? {} : { id })
-    if (broken === 0) throw unheld(key, id)
+    // Those that were named, and not whoever has the lock by now.
+    const from: typeof holders = []
+    for (const holder of holders) if ((await breakLock(engine, key, { id: holder.id })) > 0) from.push(holder)
+    const broken = from.length
+    if (broken === 0) throw unheld(key, holders[0]?.id)
     const [left = null] = (await listLocks(engine, { max: keysMax })).filter((each) => each.key === key)
-    terminal.document({ key, broken, from: holders, now: left })
-    terminal.print(`Broken: ${counted(broken, 'lease')} of ${JSON.stringify(key)}, token ${holders.map(({ token }) => token).join(', ')}.`)
+    terminal.document({ key, broken, from, now: left })
+    terminal.print(`Broken: ${counted(broken, 'lease')} of ${JSON.stringify(key)}, token ${from.map(({ token }) => token).join(', ')}.`)
     terminal.print('The holder stops when it hears of it; until then only the guard in the database stops what it writes.')
     if (left !== null) {
       terminal.print()
