@@ -97,6 +97,12 @@ describe('a load run', () => {
     expect(most).toBeLessThanOrEqual(4)
   })
 
+  it('ends when its time is up, though its input says nothing', async () => {
+    const opened = await open(({ id }, response) => json(response, 200, committed(id)))
+    const { end } = await run(opened, { durationMs: 50, next: () => new Promise(() => {}) })
+    expect(end.commands).toBe(0)
+  })
+
   it('sends a command again with the same id after 503, 429 and a broken connection, until it is answered', async () => {
     const tries = new Map<string, number>()
     const opened = await open(({ id, raw }, response) => {

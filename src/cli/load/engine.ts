@@ -14,6 +14,7 @@
  */
 import { setMaxListeners } from 'node:events'
 import type { Random } from '../../std/random.ts'
+import { within } from '../../std/within.ts'
 import type { Answer, Answered, Job, JobKind } from './answer.ts'
 import { Repeats, type Difference, type RepeatCounts } from './repeats.ts'
 import type { Sender } from './sender.ts'
@@ -58,6 +59,10 @@ export interface LoadEnd {
 
 /** How finely the open loop keeps its times, in milliseconds. */
 const tickMs = 1
+/** How long the input of a command that is due is waited for at the end of the time, in milliseconds. */
+const inputWaitMsMin = 250
+/** The longest that a timer can wait, in milliseconds. */
+const timerMsMax = 2 ** 31 - 1
 
 /** Resolves when every command that was sent has its last answer. Rejects only when `next`, `idOf` or `onAnswer` throws. */
 export function runLoad(options: LoadOptions): Promise<LoadEnd> {
@@ -166,7 +171,10 @@ class LoadRun {
     if (input === null) return this.#end()
     if (typeof input === 'string') return this.#issue(index, input, dueAt)
     this.#reading = true
-    input
+    // Whoever gives the input may say nothing for long: then the time ends the run.
+    const leftMs = Math.max(this.#startedAt + durationMs - now, inputWaitMsMin)
+    const bounded = leftMs > timerMsMax ? input : within(input, leftMs, () => null)
+    bounded
       .then((text) => {
         this.#reading = false
         if (this.#exhausted) return
