@@ -204,6 +204,12 @@ describe.concurrent('a database', () => {
     expect(said).toEqual(["Database 'a': It may lose commits. Set it to 1."])
   })
 
+  test('is not unfit because a connection was lost while it was checked', async () => {
+    const findings = [[{ name: 'check', level: 'error', message: 'It cannot be reached.' }]]
+    const remote = new Remote('a', (participant) => Object.assign(participant, { check: async () => findings.shift() ?? [] }))
+    await commit(await opened({ dataDir: newFolder(), remotes: [remote] }), [remote], 1)
+  })
+
   test('that is unfit is refused with what to do; one that went away meanwhile is asked again', async () => {
     const finding = {
       name: 'tables',

@@ -16,6 +16,8 @@ const askBaseMs = 50
 const askMaxMs = 1_000
 /** Longest wait for connections to close that have nothing to finish, in milliseconds. */
 const closeMsMax = 500
+/** Checks in a row that find an error, until a database is unfit. */
+const checksMax = 3
 
 /** As it stands in gids: short, and as unique as the identity of home. */
 export function deploymentOf(identity: string): string {
@@ -96,8 +98,14 @@ async function claim(participant: Participant, options: HomeOptions, deployment:
  */
 export async function mustBeFit(participant: Participant, app: string, again: () => Promise<void>, asHome = false): Promise<void> {
   const { name } = participant
-  const findings = (await participant.check(asHome)).filter(({ level }) => level !== 'ok')
+  let findings = await participant.check(asHome)
+  // A connection that is lost during the check is a finding, too.
+  for (let checks = 1; checks < checksMax && findings.some(({ level }) => level === 'error'); checks++) {
+    await again()
+    findings = await participant.check(asHome)
+  }
   for (const { level, message, remedy = '' } of findings) {
+    if (level === 'ok') continue
     const text = `Database '${name}': ${message} ${remedy}`.trimEnd()
     if (level === 'error') {
       await again()
