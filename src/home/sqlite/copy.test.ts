@@ -1,5 +1,5 @@
 /** A backup of a running app is whole: what was true at one moment, in all files. */
-import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
@@ -190,6 +190,22 @@ describe('a restore', () => {
     await put(home, three, 1)
     return { dataDir, home, copy: await backUp(dataDir) }
   }
+
+  test('into another folder takes no file away from the app that runs', async () => {
+    const [dataDir, trial, elsewhere] = [newFolder(), newFolder(), newFolder()]
+    const schema = 'create table if not exists item (id text primary key not null, n bigint not null, note text)'
+    const databases = [sqlite('left', { schema }), sqlite('right', { schema, file: join(elsewhere, 'right.sqlite') })]
+    const home = await openOn(dataDir, ['left'], { databases })
+    const copy = await backUp(dataDir)
+    expect(await codeOf(restoreApp(filesOfCopy(copy, trial)))).toBe('data-in-use')
+    await put(home, ['right'], 1)
+    expect(rowsIn(elsewhere, 'right')).toEqual(['id-1'])
+    await home.close()
+    // As the end of the process leaves it: the driver keeps a file open while there are statements of it.
+    renameSync(join(killed(elsewhere), 'right.sqlite'), join(elsewhere, 'right.sqlite'))
+    await restoreApp(filesOfCopy(copy, dataDir))
+    expect(rowsIn(elsewhere, 'right')).toEqual([])
+  })
 
   test('puts the old state in the place of the new one', async () => {
     const { dataDir, home, copy } = await backedUp()

@@ -4,6 +4,8 @@
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { copyFile, followFile, makeFolderForOwner } from '../../std/private-files.ts'
 import type { HomeCounts } from '../contract.ts'
@@ -59,7 +61,10 @@ export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCo
         await copyFile(copy, path, existsSync(place) ? place : dirname(place))
         if ((await sumOf(path)) !== sum) throw damaged(dirname(copy), `${copy} is not what was written`)
       }
-      return await complete(fresh)
+      const counts = await complete(fresh)
+      // Those in the folder of home are under its lock.
+      for (const { path } of files) if (dirname(path) !== dirname(home.path)) refuseOpen(path)
+      return counts
     } catch (error) {
       clear()
       throw copyError(error)
@@ -76,6 +81,28 @@ export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCo
     return counts
   } finally {
     release()
+  }
+}
+
+/** Throws 'data-in-use': the app may run on this file under a home in another folder. */
+function refuseOpen(path: string): void {
+  if (!existsSync(path)) return
+  let database: DatabaseSyncInstance | null = null
+  try {
+    database = new DatabaseSync(path, { timeout: 0 })
+    database.exec('pragma locking_mode = exclusive; begin exclusive; rollback')
+  } catch (error) {
+    // A damaged file is what a restore is for.
+    if (sqliteError(path, error).code !== 'sql-busy') return
+    throw new HeadraceError(
+      'data-in-use',
+      `Another program has the file ${path} open, such as a node of the app. Stop it; nothing was changed.`,
+      {
+        details: { path },
+      },
+    )
+  } finally {
+    database?.close()
   }
 }
 
