@@ -6,12 +6,16 @@
 import type { Database } from '../databases/contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isPassing } from '../std/insist.ts'
 import { within } from '../std/within.ts'
 
 /** What a caller is asked to wait before the next try, while a database is away, in milliseconds. */
 export const awayRetryMs = 1_000
 /** How long a batch waits for a row that another program holds, in milliseconds; then it goes on without the key that needs the row. */
 export const rowWaitMs = 50
+
+/** How PostgreSQL and MySQL say that the server, or an account, has all the connections that it may have. */
+const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
 
 export class Failures {
   /** Of the first call that failed; null when none did. */
@@ -45,6 +49,17 @@ export class Failures {
     )
   }
 
+  /** Going back to a savepoint undoes what failed. When the database is lost meanwhile, that counts, and not what the command did. */
+  async undone(rollback: Promise<void>): Promise<void> {
+    try {
+      await this.own(rollback)
+      this.first = null
+    } catch (error) {
+      if (isPassing(error)) this.first = error
+      throw error
+    }
+  }
+
   note<T>(call: Promise<T>): Promise<T> {
     const noted = call.catch((error: unknown) => {
       this.first ??= error
@@ -60,11 +75,7 @@ export class Failures {
   /** Whether a call is under way while a server does not answer others within `ms`, either: it stands still. */
   async stalled(ms: number): Promise<boolean> {
     if (this.#running.size === 0) return false
-    const answers = [...this.#servers].map(async ({ reader }) => {
-      await reader.sql`select 1`
-      return true
-    })
-    const answered = await Promise.all(answers.map((answer) => within(answer, ms, () => false).catch(() => false)))
+    const answered = await Promise.all([...this.#servers].map((server) => within(answers(server), ms, () => false)))
     return answered.includes(false)
   }
 
@@ -78,6 +89,27 @@ export class Failures {
 /** The error; as 'engine-unavailable' when it is that of a database that took too long. */
 export function orAway(error: unknown): unknown {
   return isTimeout(error) ? away(error) : error
+}
+
+/** As `orAway`, for what home asks before a batch: a lock on a table of its own is in the way of all keys alike. */
+export function orBusy(error: unknown): unknown {
+  if (!HeadraceError.is(error) || error.code !== 'row-locked') return orAway(error)
+  return new HeadraceError('sql-busy', error.message, { retryAfterMs: awayRetryMs, cause: error })
+}
+
+/** The error, with the name as `away` among its details: then commands of other databases pass (owner/outage.ts). */
+export function markedAway(database: string, error: HeadraceError): HeadraceError {
+  return new HeadraceError(error.code, error.message, { retryAfterMs: awayRetryMs, details: { database, away: database }, cause: error })
+}
+
+/** Whether a server answers beside what is under way. That it has no connection to spare is an answer. */
+export async function answers({ reader }: Pick<Participant, 'reader'>): Promise<boolean> {
+  try {
+    await reader.sql`select 1`
+    return true
+  } catch (error) {
+    return HeadraceError.is(error) && crowded.includes(error.details?.['errno'] ?? error.details?.['sqlState'])
+  }
 }
 
 /** What calls are refused with that come after `close()`. */
@@ -94,13 +126,7 @@ export async function unlessClosed(dropped: Promise<number>): Promise<number> {
 }
 
 async function blameFairly(server: Pick<Participant, 'reader'>, error: unknown): Promise<never> {
-  if (!isTimeout(error)) throw error
-  try {
-    await server.reader.sql`select 1`
-  } catch {
-    throw away(error)
-  }
-  throw error
+  throw isTimeout(error) && !(await answers(server)) ? away(error) : error
 }
 
 function isTimeout(error: unknown): error is HeadraceError {

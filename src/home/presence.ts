@@ -5,14 +5,13 @@
  *   there ──a batch on it fails──> doubted ──no answer──> away
  *     ▲─────────────── it answers ────┴────────────────────┘
  */
-import type { Participant } from '../databases/participant-contract.ts'
 import { deferred } from '../std/deferred.ts'
 import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { insist, isPassing } from '../std/insist.ts'
 import type { Lifetime } from '../std/lifetime.ts'
 import { within } from '../std/within.ts'
-import { awayRetryMs } from './failures.ts'
+import { markedAway } from './failures.ts'
 
 /** How long a batch waits for the first answer of a database that is doubted, in milliseconds. */
 const answerMsMax = 1_000
@@ -27,19 +26,19 @@ interface Doubt {
 }
 
 export class Presence {
-  readonly #servers: ReadonlyMap<string, Pick<Participant, 'reader'>>
+  readonly #ask: (name: string) => Promise<void>
   readonly #life: Lifetime
   readonly #doubts = new Map<string, Doubt>()
 
-  constructor(servers: ReadonlyMap<string, Pick<Participant, 'reader'>>, life: Lifetime) {
-    this.#servers = servers
+  /** `ask` resolves when a batch could begin on the database. */
+  constructor(ask: (name: string) => Promise<void>, life: Lifetime) {
+    this.#ask = ask
     this.#life = life
   }
 
   /** Asks a database beside the batches, until it answers. */
   doubt(name: string): void {
-    const server = this.#servers.get(name)
-    if (server === undefined || this.#doubts.has(name) || this.#life.isOver) return
+    if (this.#doubts.has(name) || this.#life.isOver) return
     const first = deferred<void>()
     const doubt: Doubt = { asked: within(first.promise, answerMsMax), reason: null }
     this.#doubts.set(name, doubt)
@@ -54,7 +53,7 @@ export class Presence {
       this.#doubts.delete(name)
       first.resolve()
     }
-    detach(insist(() => server.reader.sql`select 1`, { ...askPauses, passes, signal: this.#life.signal }).then(over, over))
+    detach(insist(() => this.#ask(name), { ...askPauses, passes, signal: this.#life.signal }).then(over, over))
   }
 
   /** Throws 'engine-unavailable', with the name as `away` among its details, while a database does not answer. */
@@ -63,10 +62,7 @@ export class Presence {
     if (doubt === undefined) return
     await doubt.asked
     if (!this.#doubts.has(name)) return
-    throw new HeadraceError('engine-unavailable', doubt.reason?.message ?? `Database '${name}' does not answer. Try again later.`, {
-      retryAfterMs: awayRetryMs,
-      details: { database: name, away: name },
-      cause: doubt.reason,
-    })
+    const message = doubt.reason?.message ?? `Database '${name}' does not answer. Try again later.`
+    throw markedAway(name, new HeadraceError('engine-unavailable', message, { cause: doubt.reason }))
   }
 }

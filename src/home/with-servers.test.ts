@@ -154,6 +154,14 @@ describe.concurrent('while a database does not show what is decided', () => {
     expect(told).not.toHaveBeenCalled()
   })
 
+  test.sequential('it counts as away after some time, so that others pass', async ({ onTestFinished }) => {
+    const { home, remotes } = await unshown()
+    const later = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 2_000)
+    onTestFinished(() => later.mockRestore())
+    await expect(put(home, [remotes[0]], 2)).rejects.toMatchObject({ details: { away: 'a' } })
+    remotes[0].fault = () => null
+  })
+
   test('no batch begins on it: a handler would decide by what is old', async () => {
     const { home, remotes } = await unshown()
     expect(await codeOf(put(home, [remotes[0]], 2))).toBe('engine-unavailable')
@@ -198,6 +206,39 @@ test('a home that cannot say whether it decided leaves everything prepared, for 
   const next = await opened({ dataDir: copy, remotes })
   expect(await decidedIn(next, 1)).toBe(true)
   expect(idsIn(copy, remotes)).toEqual([['id-1'], ['id-1'], ['id-1']])
+})
+
+describe.concurrent('a server that has no connection to spare for readers', () => {
+  const full = new HeadraceError('engine-unavailable', 'Too many connections.', { details: { sqlState: '53300' } })
+  const crowded = (participant: Participant): Participant =>
+    Object.defineProperty(participant, 'reader', { value: { sql: () => Promise.reject(full) } })
+
+  test('is not away while batches have theirs', async () => {
+    const remote = new Remote('a', crowded)
+    const home = await opened({ dataDir: newFolder(), remotes: [remote] })
+    const batch = await put(home, [remote], 1)
+    remote.fault = (call) => (call === 'prepare' ? 'refused' : null)
+    await expect(batch.commit(recordFor(1))).rejects.toMatchObject({ retryable: true })
+    remote.fault = () => null
+    await commit(home, [remote], 1)
+  })
+
+  test('has answered: a slow statement is its own fault', async () => {
+    const remote = new Remote('a', (participant) => crowded(slowIn('database', participant)))
+    const batch = await (await opened({ dataDir: newFolder(), remotes: [remote] })).begin(['a'], [])
+    expect(await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))).toBe('engine-timeout')
+    await batch.abort()
+  })
+})
+
+test('a database that is lost while a command is undone is the failure of the batch, whatever the command did', async () => {
+  const remote = new Remote('a', (participant) => slowIn('rollbackToSavepoint', participant))
+  const batch = await put(await opened({ dataDir: newFolder(), remotes: [remote] }), [remote], 1)
+  await batch.savepoint()
+  expect(await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))).toBe('sql-failed')
+  await codeOf(batch.rollbackToSavepoint())
+  expect(batch.failure).toMatchObject({ code: 'engine-unavailable' })
+  await batch.abort()
 })
 
 describe.concurrent('a slow statement', () => {

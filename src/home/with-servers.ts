@@ -27,7 +27,7 @@ import { Lifetime } from '../std/lifetime.ts'
 import { within } from '../std/within.ts'
 import { type CommitReceipt, type Coordinator, createCoordinator, type GlobalTransaction } from '../transaction/index.ts'
 import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from './contract.ts'
-import { awayRetryMs, Failures, orAway, rowWaitMs } from './failures.ts'
+import { awayRetryMs, Failures, markedAway, orAway, rowWaitMs } from './failures.ts'
 import { Presence } from './presence.ts'
 import { deploymentOf, takeOver } from './take-over.ts'
 
@@ -37,6 +37,8 @@ const batchTimeoutMs = 3_600_000
 const connectionsBeside = 4
 /** How long a batch waits for phase 2; then its outcomes wait for it, and the next batch may begin on other databases. */
 const phase2WaitMs = 50
+/** A database whose phase 2 takes longer counts as away, though it answers, in milliseconds. */
+const phase2AwayMs = 1_000
 /** Longest wait for the databases to close, in milliseconds: after a start that failed, and after work, when there may be something to finish. */
 const closeMsMax = { failed: 500, worked: 5_000 }
 
@@ -44,7 +46,7 @@ const closeMsMax = { failed: 500, worked: 5_000 }
 export async function withServers(home: DecidingHome, servers: readonly ParticipantHandle[], options: HomeOptions): Promise<Home> {
   try {
     const { coordinator, epoch } = await takeServers(home, servers, options)
-    return joined(home, coordinator, epoch)
+    return joined(home, coordinator, epoch, options)
   } catch (error) {
     await home.close()
     throw error
@@ -81,13 +83,20 @@ export async function takeServers(
 }
 
 /** Home as it is, but for its batches and its end. */
-function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEpoch): Home {
+function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEpoch, { statementTimeoutMs }: HomeOptions): Home {
   const { participants } = coordinator.deployment
   const [begin, close] = [home.begin.bind(home), home.close.bind(home)]
-  /** Decided transactions whose phase 2 goes on, with their databases. */
-  const unfinished = new Map<string, readonly string[]>()
+  /** Decided transactions whose phase 2 goes on, with their databases, and since when. */
+  const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number }>()
   const life = new Lifetime()
-  const presence = new Presence(participants, life)
+  let questions = 0
+  // By a branch, as a batch would: readers have other connections, and can do without a primary.
+  const ask = async (name: string): Promise<void> => {
+    const gid = `ask_${epoch.deployment}_${epoch.epoch}_${++questions}`
+    const branch = await participants.get(name)?.begin({ gid, epochs: [epoch], statementTimeoutMs, lockTimeoutMs: rowWaitMs })
+    await branch?.abort()
+  }
+  const presence = new Presence(ask, life)
   const shows = async (name: string, gid: string): Promise<boolean> => {
     try {
       return (await participants.get(name)?.marker(gid)) === 'committed'
@@ -98,14 +107,15 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
   }
   const mustShow = async (name: string): Promise<void> => {
     await presence.check(name)
-    for (const [gid, names] of unfinished) {
+    for (const [gid, { names, since }] of unfinished) {
       // Another of its databases may be the one that is away.
       if (!names.includes(name) || (await shows(name, gid))) continue
-      throw new HeadraceError(
+      const error = new HeadraceError(
         'engine-unavailable',
         `Database '${name}' does not show yet what was committed: it was away when a batch was decided. Try again later.`,
         { retryAfterMs: awayRetryMs, details: { database: name } },
       )
+      throw performance.now() - since < phase2AwayMs ? error : markedAway(name, error)
     }
   }
   return Object.assign(home, {
@@ -121,7 +131,7 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
         const global = await coordinator.begin({ databases: remote, epochs: [epoch], lockTimeoutMs: rowWaitMs })
         return new WideBatch(inner, global, participants, {
           async unfinished({ gid, plan, finishing }) {
-            unfinished.set(gid, plan.prepare)
+            unfinished.set(gid, { names: plan.prepare, since: performance.now() })
             // What the end of this process leaves, the next start finishes: nobody may be told here.
             if (!(await finishing) && life.isOver) await new Promise(() => {})
             unfinished.delete(gid)
@@ -200,8 +210,7 @@ class WideBatch implements Batch {
       await this.#global.rollbackToSavepoint()
       await this.#global.releaseSavepoint()
     }
-    await bothOf(this.#inner.rollbackToSavepoint(), this.#failures.own(undo()))
-    this.#failures.first = null
+    await bothOf(this.#inner.rollbackToSavepoint(), this.#failures.undone(undo()))
   }
 
   async releaseSavepoint(): Promise<void> {

@@ -50,9 +50,8 @@ export class PostgresBatch implements Batch {
     return this.#failures.own(this.#parts.branch.savepoint())
   }
 
-  async rollbackToSavepoint(): Promise<void> {
-    await this.#parts.branch.rollbackToSavepoint()
-    this.#failures.first = null
+  rollbackToSavepoint(): Promise<void> {
+    return this.#failures.undone(this.#parts.branch.rollbackToSavepoint())
   }
 
   async releaseSavepoint(): Promise<void> {

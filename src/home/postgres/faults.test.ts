@@ -3,9 +3,11 @@ import pg from 'pg'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
 import type { PostgresOptions } from '../../databases/postgres/options.ts'
+import { pause } from '../../std/backoff.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { Home, HomeOptions } from '../contract.ts'
+import { rowWaitMs } from '../failures.ts'
 import { codeOf, commitOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
 import { type DatabaseStore, opened, store } from './database-harness.ts'
 import { outcomesOf } from './statements.ts'
@@ -291,6 +293,29 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const committing = codeOf(batch.commit(recordOf({ position: 1, outcomes: [outcomeOf(entryOf(1))] })))
     await home.close()
     expect(await committing).toBe('storage-failed')
+  })
+
+  it('that is lost while a command is undone says so as the failure of the batch', async () => {
+    const { proxy, home } = await behindProxy(await store())
+    const batch = await home.begin(['left'], [])
+    await batch.savepoint()
+    proxy.drop()
+    await codeOf(batch.rollbackToSavepoint())
+    expect(batch.failure).toMatchObject({ code: 'engine-unavailable' })
+  })
+
+  it('whose own table is locked is busy for a batch, and is waited for by who reads', async () => {
+    const at = await store()
+    const home = await opened(at.open())
+    const person = new pg.Client(at.url)
+    await person.connect()
+    onTestFinished(() => person.end())
+    await person.query('begin; lock table headrace_outcome_0')
+    const begun = await codeOf(home.begin([], ['id-1']))
+    const reading = codeOf(home.outcomes(['id-1']))
+    await pause(4 * rowWaitMs)
+    await person.query('commit')
+    expect([begun, await reading]).toEqual(['sql-busy', 'nothing'])
   })
 
   it('remembers which command is tried, whatever was asked for meanwhile', async () => {

@@ -19,6 +19,8 @@ import { plain } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { late, within } from '../../std/within.ts'
+import { answers } from '../failures.ts'
 import type { Changes, Counts } from './changes.ts'
 import * as sql from './statements.ts'
 
@@ -28,6 +30,8 @@ const askBaseMs = 20
 const askPauseMsMax = 1_000
 /** How long it may take to count what waits, in milliseconds: after an outage it is much, and comes from the disk. */
 const countMsMax = 60_000
+/** How often the server is asked meanwhile whether it is there, in milliseconds. */
+const countLookMs = 1_000
 /** Longest wait for a commit that may be under way still, in milliseconds; then its session is ended. */
 const lockTimeoutMs = 2_000
 /** Errors by which home is locked for longer. */
@@ -187,8 +191,17 @@ export async function countWaiting(participant: PostgresParticipant): Promise<Co
   const connection = await participant.keep()
   try {
     const parts = [plain('begin'), plain(`set local statement_timeout = ${countMsMax}`), sql.counts(), plain('commit')]
-    const counted = (await connection.flight(parts, 'call', countMsMax + deadlineGraceMs))[2]?.rows[0] ?? {}
+    const counting = connection.flight(parts, 'call', countMsMax + deadlineGraceMs)
+    // Only a server that is there gets all that time.
+    while ((await within(counting, countLookMs)) === late)
+      if (!(await answers(participant)) && connection.pending > 0)
+        throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' does not answer any more.`)
+    const counted = (await counting)[2]?.rows[0] ?? {}
     return Object.fromEntries(Object.entries(counted).map(([name, value]) => [name, Number(value)])) as unknown as Counts
+  } catch (error) {
+    // Its transaction may be open still.
+    connection.destroy()
+    throw error
   } finally {
     connection.release()
   }

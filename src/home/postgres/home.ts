@@ -30,7 +30,7 @@ import {
   type StoredOutcome,
 } from '../contract.ts'
 import { newerThan, redriven, sortOut } from '../entries.ts'
-import { homeClosed, orAway, rowWaitMs, unlessClosed } from '../failures.ts'
+import { homeClosed, orAway, orBusy, rowWaitMs, unlessClosed } from '../failures.ts'
 import { closeSoon } from '../take-over.ts'
 import { PostgresBatch } from './batch.ts'
 import { Changes } from './changes.ts'
@@ -38,9 +38,10 @@ import type { Hold } from './hold.ts'
 import * as sql from './statements.ts'
 import { countOf, emptied, expired, turned, type Turns, withMore, withMoved } from './turns.ts'
 
-/** How long a read waits for a server that is away, and the pause between two tries, in milliseconds. */
+/** How long a read waits for a server that is away or a table that is locked, and the pause between two tries, in milliseconds. */
 const readMsMax = 10_000
 const readPauseMs = 50
+const waitedFor: ReadonlySet<string> = new Set(['engine-unavailable', 'sql-busy'])
 /** Dead letters that are looked at in one read, and whose outcomes move in one commit. */
 const lettersPerMove = 500
 
@@ -174,7 +175,7 @@ export class PostgresHome implements Home {
     } catch (error) {
       await branch?.abort()
       this.#turn.release()
-      throw orAway(error)
+      throw orBusy(error)
     }
   }
 
@@ -350,7 +351,7 @@ export class PostgresHome implements Home {
       this.#hold.mustWork()
       return (await this.#participant.ask(parts)).map(({ rows }) => rows) as unknown as Rows
     }
-    const passes = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'engine-unavailable' && performance.now() < until
+    const passes = (error: unknown): boolean => HeadraceError.is(error) && waitedFor.has(error.code) && performance.now() < until
     try {
       return await insist(ask, { passes, signal: undefined, baseMs: readPauseMs, maxMs: readPauseMs })
     } catch (error) {

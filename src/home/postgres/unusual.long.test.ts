@@ -1,9 +1,11 @@
-/** All that a home promises, where PostgreSQL is not as usual: behind PgBouncer in transaction mode, and with serializable transactions. */
-import { afterAll, describe, it } from 'vitest'
+/** All that a home promises, where PostgreSQL is not as usual: behind PgBouncer in transaction mode, with serializable transactions, or silent. */
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
 import { serverMissing, startPgbouncer, type Server } from '../../testing/servers/index.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { homeConformance } from '../conformance.ts'
-import { newStore } from './database-harness.ts'
+import { codeOf } from '../harness.ts'
+import { newStore, store } from './database-harness.ts'
 
 const withoutPostgres = serverMissing('postgres')
 const missing = withoutPostgres ?? serverMissing('pgbouncer')
@@ -31,5 +33,24 @@ describe.skipIf(withoutPostgres !== null)(`with serializable transactions${becau
       const at = await newStore()
       return { ...at, open: (options) => at.openWith({ ...options }, { isolation: 'serializable' }) }
     },
+  })
+})
+
+describe.skipIf(withoutPostgres !== null)(`a server that falls silent${because(withoutPostgres)}`, () => {
+  it('while it is counted what waits holds the start no longer than at any other step', { timeout: 30_000 }, async () => {
+    const at = await store()
+    await (await at.open()).close()
+    await at.sql(`alter table headrace_event rename to slow;
+      create view headrace_event as select * from slow where pg_sleep(20) is not null;
+      insert into slow values (1, '{}')`)
+    const url = new URL(at.url)
+    const proxy = await TcpProxy.to(Number(url.port))
+    onTestFinished(() => proxy.close())
+    url.port = String(proxy.port)
+    const start = codeOf(at.openWith({ databaseWaitMs: 0 }, { url: url.href, connectTimeoutMs: 1_500 }))
+    const sleeping = "select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'"
+    await expect.poll(() => at.sql(sleeping), { timeout: 15_000 }).toHaveLength(1)
+    proxy.hold()
+    expect(await start).toBe('engine-unavailable')
   })
 })

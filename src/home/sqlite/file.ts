@@ -112,9 +112,9 @@ export class AppFile {
   }
 
   /** Waits for other programs that write to the file. Throws 'sql-busy'. */
-  async begin(): Promise<void> {
+  async begin(waitMs?: number): Promise<void> {
     this.#tidy()
-    await whenFree(this.name, () => this.run('begin immediate').run())
+    await whenFree(this.name, () => this.run('begin immediate').run(), waitMs)
     this.#after = []
   }
 
@@ -218,8 +218,8 @@ export class AppFile {
 }
 
 /** Tries again, by timer, while another program writes to the file. Throws 'sql-busy'. */
-export function whenFree<T>(name: string, action: () => T): Promise<T> {
-  return retryWhileBusy(name, performance.now() + lockWaitMsMax, action)
+export function whenFree<T>(name: string, action: () => T, waitMs = lockWaitMsMax): Promise<T> {
+  return retryWhileBusy(name, performance.now() + waitMs, action)
 }
 
 export function isFull(error: unknown): boolean {

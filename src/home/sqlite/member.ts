@@ -40,8 +40,9 @@ export class Member {
     this.#keyless = new KeylessRows(file)
   }
 
-  async begin(): Promise<void> {
-    await this.file.begin()
+  /** `waitMs`: for other programs that write to the file. */
+  async begin(waitMs?: number): Promise<void> {
+    await this.file.begin(waitMs)
     while (this.#schemaVersion !== this.#schemaNow) {
       this.file.rollback()
       this.checkTables()

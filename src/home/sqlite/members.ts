@@ -4,9 +4,13 @@
  *
  * When the disk has no room for one of them, the batch is decided all the same:
  * the file is *behind*, and no batch begins on it before it has its redo.
+ *
+ * One that another program keeps locked is *away*, as a server can be: its commands
+ * make way for others (owner/outage.ts), and only the first batch waits for it.
  */
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { markedAway } from '../failures.ts'
 import { type AppFile, isFull, ownError } from './file.ts'
 import type { Mark } from './mark.ts'
 import type { Member } from './member.ts'
@@ -17,6 +21,8 @@ export class Members {
   readonly #redo: RedoLog
   /** Those that home has decided a batch for that they could not take. */
   readonly #behind = new Set<Member>()
+  /** Those that were locked when a batch last wanted them. */
+  readonly #away = new Set<Member>()
 
   constructor(members: ReadonlyMap<string, Member>, redo: RedoLog) {
     this.#members = members
@@ -36,7 +42,7 @@ export class Members {
         if (member === undefined) throw new HeadraceError('internal', `There is no SQLite database '${name}' in this app.`)
         if (this.#behind.has(member)) await this.#catchUp(member)
         begun.push(member)
-        await member.begin()
+        await this.#begin(member)
       }
       return new MemberBatch(begun, this.#behind)
     } catch (error) {
@@ -60,6 +66,16 @@ export class Members {
       has.set(member.file.name, (member.file.mark as Mark).batch)
     }
     return has
+  }
+
+  async #begin(member: Member): Promise<void> {
+    try {
+      await member.begin(this.#away.delete(member) ? 0 : undefined)
+    } catch (error) {
+      if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
+      this.#away.add(member)
+      throw markedAway(member.file.name, error)
+    }
   }
 
   async #catchUp(member: Member): Promise<void> {

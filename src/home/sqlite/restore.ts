@@ -4,7 +4,8 @@
  */
 import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToWrite } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { copyFile, followFile, makeFolderForOwner } from '../../std/private-files.ts'
@@ -89,8 +90,8 @@ function refuseOpen(path: string): void {
   if (!existsSync(path)) return
   let database: DatabaseSyncInstance | null = null
   try {
-    database = new DatabaseSync(path, { timeout: 0 })
-    database.exec('pragma locking_mode = exclusive; begin exclusive; rollback')
+    database = openToWrite(path)
+    database.exec('pragma busy_timeout = 0; pragma locking_mode = exclusive; begin exclusive; rollback')
   } catch (error) {
     // A damaged file is what a restore is for.
     if (sqliteError(path, error).code !== 'sql-busy') return

@@ -58,6 +58,22 @@ describe('another program', () => {
     await put(home, one, 2)
   })
 
+  test('that keeps a file beside home locked is waited for once: the file is away, and holds up no other', async () => {
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, two)
+    const program = other(dataDir, 'right')
+    program.exec('begin immediate')
+    const away = { code: 'sql-busy', details: { away: 'right' } }
+    vi.useFakeTimers({ toFake: ['setTimeout', 'performance'] })
+    await Promise.all([expect(put(home, two, 1)).rejects.toMatchObject(away), vi.advanceTimersByTimeAsync(2_000)])
+    // No time passes from here on.
+    await expect(put(home, two, 2)).rejects.toMatchObject(away)
+    await put(home, one, 3)
+    program.exec('rollback')
+    program.close()
+    await put(home, two, 4)
+  })
+
   test('that moves the log of a file at the same moment is not taken to have done it: its redo is kept', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, two)
