@@ -262,6 +262,24 @@ describe('versions and floors', () => {
     expect([await before, await mine]).toEqual(['before', 'mine'])
   })
 
+  it('answers those who have joined a reader of its own writes, while that one still waits for its version', async () => {
+    const cache = cacheOf()
+    let version = 3
+    const load = () => cached(`read ${version}`, { version })
+    const mine = cache.get('a', load, { minVersion: 9 })
+    expect(await cache.get('a', load)).toBe('read 3')
+    version = 9
+    expect(await mine).toBe('read 9')
+  })
+
+  it('lets "there is nothing" replace a value with a version whose time is over', async () => {
+    const cache = cacheOf({ ttlMs: 100 })
+    await cache.get('a', () => cached('row', { version: 7 }))
+    clock += 100
+    await cache.get('a', () => null)
+    expect(cache.getSync('a')).toBeNull()
+  })
+
   it('lets no claim of a reader raise the floor for others', async () => {
     const cache = cacheOf()
     await cache.get('a', () => 'plain', { minVersion: 2 ** 53 - 1 })
@@ -355,6 +373,17 @@ describe('tags', () => {
     await cache.invalidateTag('red', 7)
     expect(cache.getSync('a')).toBeUndefined()
     expect(await cache.get('a', ({ floor }) => cached(`floor ${floor}`, { version: floor }), { tags: ['red'] })).toBe('floor 7')
+  })
+
+  it('keep a floor that came before any value, also over clear()', async () => {
+    const cache = cacheOf()
+    const floor = () => cache.get('a', (context) => context.floor, { tags: ['t'] })
+    await cache.invalidateTag('t', 5)
+    expect(await floor()).toBe(5)
+    await cache.clear()
+    expect(await floor()).toBe(5)
+    await cache.set('b', 'set', { tags: ['t'] })
+    expect(cache.getSync('b')).toBe('set')
   })
 
   it('keep a load that began before they fell out of the cache, and new callers out of that load', async () => {
@@ -763,6 +792,15 @@ describe('getMany', () => {
     )
     expect(cache.getSync('a')).toBe('old')
     expect(cache.getSync('b')).toBeUndefined()
+  })
+
+  it('is one of loadsMax, until its load has run out of time', async () => {
+    const cache = cacheOf({ loadsMax: 1 })
+    const hung = cache.getMany(['a', 'b'], () => new Promise<never>(() => {}), { loadTimeoutMs: 20 }).catch((error) => error.code)
+    const load = () => new Map([['c', 1]])
+    await expect(cache.getMany(['c'], load)).rejects.toMatchObject({ code: 'cache-busy' })
+    expect(await hung).toBe('cache-load-timeout')
+    expect(await cache.getMany(['c'], load)).toEqual(load())
   })
 
   it('takes more keys than loads are allowed at once, as one load', async () => {

@@ -136,7 +136,7 @@ export interface CacheBus {
   readonly trustMs: number
   /** Joins, and goes on trying when that fails; the promise tells of the first try. */
   join(listener: BusListener): Promise<void>
-  /** The moment, on `performance.now()`, until which nothing is missed; 0 while out of touch. */
+  /** The moment, on `performance.now()`, until which nothing is missed; 0 while out of touch. It comes nearer when the machine sleeps. */
   trustedUntil(): number
   /** Resolves when no other node trusts anything older than the messages. Rejects when they may not have got through. */
   publish(messages: readonly BusMessage[]): Promise<void>
@@ -144,6 +144,8 @@ export interface CacheBus {
 }
 
 export interface BusListener {
+  /** True when nodes rely on their trust: `publish` then also waits out the trust of those that the bus may have forgotten. */
+  readonly strict?: boolean
   /** A message of another node. It must have taken full effect when this returns. */
   apply(message: BusMessage): void
   /** Out of touch: messages may be missed from now on. */

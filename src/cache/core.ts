@@ -35,8 +35,8 @@ export class Core {
     this.bypass = this.bus !== null && options.whenBusLost === 'bypass'
     this.now = options.now ?? (() => performance.now())
     const hitClock = new HitClock(this.now)
-    // A clock that was handed in is asked each time; so is the real one where trust depends on it.
-    this.hitNow = options.now !== undefined || this.bypass ? this.now : () => hitClock.now()
+    // A clock that was handed in is asked each time.
+    this.hitNow = options.now !== undefined ? this.now : () => hitClock.now()
     this.random = options.random ?? Math.random
     this.hot = this.limits.hotKeysMax === 0 ? null : new HotKeys(this.limits.hotKeysMax)
     this.pool = new S3Fifo({ bytesMax: this.limits.bytesMax, entriesMax: this.limits.entriesMax }, (entry) => {
@@ -54,23 +54,28 @@ export class Core {
     return this.bus !== null && performance.now() < this.bus.trustedUntil()
   }
 
-  /** Whether L1 may be trusted now. */
-  trusted(now: number): boolean {
-    return !this.bypass || now < (this.bus as CacheBus).trustedUntil()
+  /** Whether what this process knows may be trusted now: L1, the loads under way, the eras. */
+  trusted(): boolean {
+    return !this.bypass || this.busInTouch()
   }
 
   /** Refuses a load or a wait past its bound. */
   admit(starts: boolean): HeadraceError | null {
     if (this.life.isOver) return this.closedError()
-    const { loadsMax, waitersMax } = this.limits
-    if (starts && this.stats.loading >= loadsMax)
-      return new HeadraceError('cache-busy', `The cache '${this.name}' has ${loadsMax} loads under way (loadsMax).`, {
-        retryAfterMs: 1_000,
-      })
+    const { waitersMax } = this.limits
+    const refused = starts ? this.admitLoad() : null
+    if (refused !== null) return refused
     if (this.stats.waiting >= waitersMax)
       return new HeadraceError('cache-busy', `In the cache '${this.name}' ${waitersMax} gets wait for loads (waitersMax).`, {
         retryAfterMs: 1_000,
       })
     return null
+  }
+
+  /** Refuses a load past its bound. */
+  admitLoad(): HeadraceError | null {
+    const { loadsMax } = this.limits
+    if (this.stats.loading < loadsMax) return null
+    return new HeadraceError('cache-busy', `The cache '${this.name}' has ${loadsMax} loads under way (loadsMax).`, { retryAfterMs: 1_000 })
   }
 }

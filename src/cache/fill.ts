@@ -22,8 +22,8 @@ import { HeadraceError } from '../std/errors.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { unless } from '../std/within.ts'
 import type { Core } from './core.ts'
-import { isDueEarly } from './l1/entry.ts'
-import { Flight } from './single-flight.ts'
+import { type Entry, isDueEarly } from './l1/entry.ts'
+import { Flight, type Stale } from './single-flight.ts'
 import { type Settings, ttlOf } from './options.ts'
 import { Cached, type Load, type Loaded, type Loader } from './load.ts'
 import type { Local } from './local.ts'
@@ -45,12 +45,22 @@ export class Filler {
   readonly #shared: Shared | null
   /** Whether other processes invalidate without a word to this one, and a get is to see it all the same. */
   readonly #untold: boolean
+  /** Whether only the store knows what has become of a value in L1. */
+  readonly #storeDecides: boolean
 
   constructor(core: Core, local: Local, shared: Shared | null) {
     this.#core = core
     this.#local = local
     this.#shared = shared
     this.#untold = core.bus === null && !core.l1
+    this.#storeDecides = core.bus === null && core.l1 && shared !== null
+  }
+
+  /** The entry as a stale value, if it may be served without a question to the store. */
+  staleAtOnce(entry: Entry, now: number): Stale | null {
+    // In the pause after a failed load the store has just been asked.
+    const known = this.#storeDecides ? now < entry.retryAt : this.#core.trusted()
+    return known ? this.#local.staleOf(entry, now) : null
   }
 
   /** Starts a flight, unless the loads are at their bound. */
@@ -82,7 +92,8 @@ export class Filler {
       flight.resolve(found.value)
     } catch (error) {
       const entry = this.#local.index.get(flight.key)
-      if (entry !== undefined) entry.retryAt = this.#core.now() + settings.errorPauseMs
+      const pauseMs = this.#storeDecides ? Math.min(settings.errorPauseMs, this.#core.limits.l1TtlMsWithoutBus) : settings.errorPauseMs
+      if (entry !== undefined) entry.retryAt = this.#core.now() + pauseMs
       end()
       flight.reject(error)
     } finally {
@@ -92,6 +103,10 @@ export class Filler {
   }
 
   async #alone(flight: Flight, loader: Loader, settings: Settings): Promise<Found> {
+    // The store is out: what L1 has is the best that is known.
+    const entry = this.#storeDecides && flight.stale === null ? this.#local.index.get(flight.key) : undefined
+    const stale = entry === undefined ? null : this.#local.staleOf(entry, this.#core.now())
+    if (stale !== null) flight.offer(stale)
     const loaded = await this.#load(flight, loader, settings, 0)
     this.#keep(flight, loaded, settings)
     return { value: loaded.value, again: false }
@@ -145,20 +160,18 @@ export class Filler {
         if (entry !== undefined) entry.retryAt = Math.min(this.#core.now() + this.#core.limits.leaseMs, entry.freshUntil)
         return { value: undefined, again: false }
       }
-      if (lease.state === 'hit') {
-        // Fresh by its time and floor, yet not good here: one of its tags has fallen.
-        refresh = true
-        continue
-      }
-      loader.passes?.()
       const leftMs = Math.max(deadline - this.#core.now(), 0)
-      await lease.filled(leftMs, flight.signal)
+      if (lease.state === 'wait') {
+        loader.passes?.()
+        await lease.filled(leftMs, flight.signal)
+      }
       if (leftMs === 0)
         throw new HeadraceError(
           'cache-load-timeout',
           `The load of cache key ${JSON.stringify(key)} by another process did not end within loadTimeoutMs (${settings.loadTimeoutMs}).`,
         )
-      refresh = false
+      // Fresh by its time and floor, yet not good here: one of its tags has fallen.
+      refresh = lease.state === 'hit'
     }
   }
 
@@ -177,12 +190,20 @@ export class Filler {
     // A tag may have fallen since the seals were looked at.
     const good = seals !== null && sealsHold(seals, Number.MAX_SAFE_INTEGER) ? seals : null
     flight.seals = good ?? noSeals
-    if (content === null) return null
+    if (content === null || good === null) {
+      if (this.#storeDecides) this.#local.forget(flight.key)
+      return null
+    }
     const now = this.#core.now()
-    const reached = Math.max(this.#local.floorOf(flight.key, flight.seals), flight.minVersion, floor)
-    if (good === null || !sealsHold(good, content.version) || content.version < reached || content.freshUntil <= now) {
-      if (good !== null)
-        flight.offer({ ...content, seals: good, belowSince: belowSince > 0 || content.version >= reached ? belowSince : now })
+    const reached = Math.max(this.#local.floorOf(flight.key, good), flight.minVersion, floor)
+    if (!sealsHold(good, content.version) || content.version < reached || content.freshUntil <= now) {
+      if (this.#storeDecides) {
+        // Should the load fail, what is in L1 stands in for a while: that must be what the store has.
+        this.#local.forget(flight.key)
+        if (content.version >= floor && this.#local.storable(flight, content.version, good))
+          this.#local.put(flight.key, shared.forL1({ ...content, seals: good }), settings.earlyRefresh)
+      }
+      flight.offer({ ...content, seals: good, belowSince: belowSince > 0 || content.version >= reached ? belowSince : now })
       return null
     }
     if (this.#core.l1 && this.#local.storable(flight, content.version, good))
@@ -266,7 +287,11 @@ export class Filler {
       known = Math.max(known, sealsFloor(chosen))
       flight.overtaken ||= changed(chosen)
       const version = about.version ?? Math.max(floor, known)
-      if (about.version === undefined || version >= Math.max(needed, known)) {
+      if (
+        about.version === undefined ||
+        version >= Math.max(needed, known) ||
+        (version >= Math.max(floor, known) && flight.settlesFor(version))
+      ) {
         flight.seals = [...seals, ...chosen]
         return { value, version, freshMs: about.ttlMs ?? ttlOf(value, settings), loadMs, seals: flight.seals }
       }
@@ -303,11 +328,7 @@ export class Filler {
       this.#core.stats.refusedFills++
       return
     }
-    if (loaded.freshMs === 0) {
-      const old = this.#local.index.get(key)
-      if (old !== undefined) this.#local.drop(old)
-      return
-    }
+    if (loaded.freshMs === 0) return this.#local.forget(key)
     const content = { ...loaded, freshUntil: this.#core.now() + loaded.freshMs }
     this.#local.put(key, this.#shared === null ? content : this.#shared.forL1(content), settings.earlyRefresh)
   }

@@ -5,6 +5,9 @@
  * The store comes first: a node that drops its value must not find the old one in the
  * store, nor the old mark of a tag, and a node that joins after the message has gone out
  * learns from the store only.
+ *
+ * Past `pendingChangesMax`, what does not get through is kept as one `clear()` of its
+ * namespace, for the stores that have missed it.
  */
 import type { CacheBus, Change } from './contract.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -21,6 +24,10 @@ interface Pending {
   readonly change: Change
   /** In force here already, and not to be sent yet. */
   held: boolean
+  /** The stores that do not know of it yet. */
+  stores: readonly SafeStore[]
+  /** Whether the bus has brought it: it does so once more when the last store has it. */
+  told: boolean
 }
 
 const retryPauseMs = 50
@@ -29,6 +36,11 @@ const retryPauseMsMax = 2_000
 /** Changes in one call of a retry: all that an outage has left would not get through within the time of one call. */
 const retryChangesMax = 200
 
+/** Changes in one call of a store, which has the same time however many they are. */
+const callChangesMax = 1_000
+
+const clearing: Change = { kind: 'tag', name: everyTag, version: null }
+
 /** On top of the time that a publisher waits for other nodes. */
 const busSlackMs = 1_000
 
@@ -36,13 +48,15 @@ export class Delivery {
   readonly #core: Core
   readonly #ring: Ring<SafeStore> | null
   readonly #bus: CacheBus | null
+  readonly #eraEnded: (namespace: string) => void
   /** By namespace, kind and name; of two changes of one name with a version the higher one. */
   readonly #pending = new Map<string, Pending>()
   #cancelRetry: (() => void) | null = null
   #attempt = 0
   #retrying = false
 
-  constructor(core: Core, ring: Ring<SafeStore> | null, bus: CacheBus | null) {
+  constructor(core: Core, ring: Ring<SafeStore> | null, bus: CacheBus | null, eraEnded: (namespace: string) => void) {
+    this.#eraEnded = eraEnded
     this.#core = core
     this.#ring = ring
     this.#bus = bus
@@ -53,6 +67,11 @@ export class Delivery {
     return this.#pending.size > 0 && this.#pending.has(idOf(namespace, { kind, name, version: null }))
   }
 
+  /** Whether the namespace was cleared, and this store does not know of it yet. */
+  isCleared(namespace: string, store: SafeStore): boolean {
+    return this.#pending.size > 0 && this.#pending.get(idOf(namespace, clearing))?.stores.includes(store) === true
+  }
+
   /** The floor that a tag is getting, which the store may not know of yet; else 0. */
   floorOf(namespace: string, tag: string): number {
     return this.#pending.get(idOf(namespace, { kind: 'tag', name: tag, version: 0 }))?.change.version ?? 0
@@ -60,28 +79,38 @@ export class Delivery {
 
   /**
    * Resolves when the changes are in force everywhere; they are sent once `after` is
-   * over. Rejects with 'cache-unavailable' when that is not known in time; it goes on trying.
+   * over. Rejects with 'cache-unavailable' or 'cache-busy' when that is not known in time; it goes on trying.
    */
   async deliver(namespace: string, changes: readonly Change[], after: Promise<void> | null = null): Promise<void> {
-    if (this.#pending.size + changes.length > this.#core.limits.pendingChangesMax) {
-      throw new HeadraceError(
-        'cache-busy',
-        `More than ${this.#core.limits.pendingChangesMax} invalidations wait for the shared cache (pendingChangesMax). This one is in force in this process only: send it again.`,
-      )
-    }
+    const batch = changes.map((change) => ({
+      namespace,
+      change,
+      held: after !== null,
+      stores: this.#storesOf(namespace, change),
+      told: false,
+    }))
     // From here on reads of the store know of the cuts.
-    const batch = changes.map((change) => ({ namespace, change, held: after !== null }))
-    for (const item of batch) this.#remember(item)
+    const added = batch.filter((item) => this.#remember(item))
     if (after !== null) {
       await after
       for (const item of batch) item.held = false
     }
-    await this.#attemptAll(batch)
+    try {
+      await this.#attemptAll(batch)
+    } catch (cause) {
+      const { pendingChangesMax } = this.#core.limits
+      if (this.#pending.size <= pendingChangesMax || !this.#fold(namespace, added)) throw cause
+      throw new HeadraceError(
+        'cache-busy',
+        `More than ${pendingChangesMax} invalidations wait for the shared cache (pendingChangesMax). This one is in force in this process; elsewhere the namespace '${namespace}' is cleared in its place as soon as that can be done. Send it again if it has a version.`,
+        { cause },
+      )
+    }
   }
 
   /** Tells the other nodes only: the store knows already. */
   async tell(namespace: string, changes: readonly Change[]): Promise<void> {
-    await this.#toBus(changes.map((change) => ({ namespace, change, held: false })))
+    await this.#toBus(changes.map((change) => ({ namespace, change })))
   }
 
   /** Tries what is left, now. */
@@ -91,44 +120,78 @@ export class Delivery {
     if (this.#pending.size > 0) this.#schedule(0)
   }
 
-  async #attemptAll(batch: readonly Pending[]): Promise<void> {
-    const stores = this.#ring === null ? [] : this.#toStores(batch)
-    await Promise.allSettled(stores)
-    const answers = await Promise.allSettled([...stores, this.#toBus(batch)])
-    const failed = answers.find((answer) => answer.status === 'rejected')
-    if (failed === undefined) {
-      for (const item of batch) this.#forget(item)
-      return
+  #storesOf(namespace: string, { name }: Change): readonly SafeStore[] {
+    if (this.#ring === null) return []
+    return name === everyTag ? this.#ring.all : [this.#ring.of(`${namespace}:${name}`)]
+  }
+
+  /** Puts one `clear()` in the place of those that still wait. False when none does. */
+  #fold(namespace: string, items: readonly Pending[]): boolean {
+    // A later change of the same name may have the place by now.
+    const left = items
+      .flatMap(({ change }) => this.#pending.get(idOf(namespace, change)) ?? [])
+      .filter(({ change, held }) => change.name !== everyTag && !held)
+    if (left.length === 0) return false
+    const before = this.#pending.get(idOf(namespace, clearing))
+    const stores = new Set(before?.stores)
+    for (const item of left) {
+      this.#forget(item)
+      // The values that carry a tag are on all stores.
+      const missed = item.change.kind === 'tag' && item.stores.length > 0 ? this.#storesOf(namespace, clearing) : item.stores
+      for (const store of missed) stores.add(store)
     }
+    const told = before?.told !== false && left.every((item) => item.told)
+    this.#remember({ namespace, change: clearing, held: false, stores: [...stores], told })
+    return true
+  }
+
+  async #attemptAll(batch: readonly Pending[]): Promise<void> {
+    const stores = this.#toStores(batch)
+    await Promise.allSettled(stores)
+    const done = batch.filter((item) => item.stores.length === 0)
+    // Told at each try, the other nodes would drop their values again and again for as long as a store is out.
+    const due = batch.filter((item) => item.stores.length === 0 || !item.told)
+    const bus = this.#toBus(due).then(() => {
+      for (const item of due) item.told = true
+      for (const item of done) this.#forget(item)
+    })
+    const failed = (await Promise.allSettled([...stores, bus])).find((answer) => answer.status === 'rejected')
+    if (failed === undefined) return
     this.#schedule(backoffMs(this.#attempt, retryPauseMs, retryPauseMsMax, this.#core.random))
     throw failed.reason
   }
 
-  /** One call for each store that has one of the keys. */
+  /** For each store that lacks one of the changes, its answer. */
   #toStores(batch: readonly Pending[]): Promise<void>[] {
-    const ring = this.#ring as Ring<SafeStore>
-    const groups = new Map<SafeStore, Change[]>()
-    for (const { namespace, change } of batch) {
-      const name = `${namespace}:${change.name}`
-      for (const store of change.name === everyTag ? ring.all : [ring.of(name)]) {
+    const groups = new Map<SafeStore, Pending[]>()
+    for (const item of batch) {
+      for (const store of item.stores) {
         const group = groups.get(store)
-        const full = { ...change, name }
-        if (group === undefined) groups.set(store, [full])
-        else group.push(full)
+        if (group === undefined) groups.set(store, [item])
+        else group.push(item)
       }
     }
-    return [...groups].map(async ([store, changes]) => {
-      const done = await store.call(async (driver) => {
-        await driver.change(changes, this.#core.limits.floorKeepMs)
-        return true
-      })
-      if (done === null) throw store.unavailable()
+    return [...groups].map(async ([store, items]) => {
+      for (let from = 0; from < items.length; from += callChangesMax) await this.#toStore(store, items.slice(from, from + callChangesMax))
     })
   }
 
-  async #toBus(batch: readonly Pending[]): Promise<void> {
+  async #toStore(store: SafeStore, items: readonly Pending[]): Promise<void> {
+    const changes = items.map(({ namespace, change }) => ({ ...change, name: `${namespace}:${change.name}` }))
+    const done = await store.call(async (driver) => {
+      await driver.change(changes, this.#core.limits.floorKeepMs)
+      return true
+    })
+    if (done === null) throw store.unavailable()
+    for (const item of items) {
+      item.stores = item.stores.filter((each) => each !== store)
+      if (item.change.name === everyTag) this.#eraEnded(item.namespace)
+    }
+  }
+
+  async #toBus(batch: readonly Pick<Pending, 'namespace' | 'change'>[]): Promise<void> {
     const bus = this.#bus
-    if (bus === null) return
+    if (bus === null || batch.length === 0) return
     const byNamespace = new Map<string, Change[]>()
     for (const { namespace, change } of batch) {
       const changes = byNamespace.get(namespace)
@@ -149,11 +212,13 @@ export class Delivery {
     }
   }
 
-  #remember(item: Pending): void {
+  /** True when it takes a place that was free. */
+  #remember(item: Pending): boolean {
     const id = idOf(item.namespace, item.change)
     const known = this.#pending.get(id)
     if (known === undefined || item.change.version === null || (known.change.version ?? 0) < item.change.version)
       this.#pending.set(id, item)
+    return known === undefined
   }
 
   /** A cut is done only with the last one of its name; a raise with any that is as high. */

@@ -174,6 +174,16 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
+      'lets any load at the floor replace a value whose time is over',
+      withTwo(async (one, other) => {
+        const key = newKey()
+        await one.fill(key, await one.lease(key), 8, 'eight', { freshMs: 1 })
+        await new Promise((resolve) => setTimeout(resolve, 5))
+        assert.equal(await other.fill(key, await other.lease(key), 0, 'gone'), 'stored')
+      }),
+    )
+
+    it(
       'does not let an older load replace a newer value',
       withTwo(async (one, other) => {
         const key = newKey()

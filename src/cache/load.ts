@@ -1,6 +1,8 @@
 /** What the code of the user sees of a load, and the loads of many keys in one call. */
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { detach } from '../std/detach.ts'
+import { unless } from '../std/within.ts'
+import type { Core } from './core.ts'
 import { type About, checkAbout } from './options.ts'
 import type { Seal } from './tags.ts'
 
@@ -71,12 +73,14 @@ export interface Loader {
  * was too old, is loaded with all that find so in the same turn.
  */
 export class BatchLoad {
+  readonly #core: Core
   readonly #load: LoadMany<unknown>
   #undecided = 0
   #gathering = false
   #wanted = new Map<string, { readonly floor: number; readonly signal: AbortSignal; readonly answer: Deferred<unknown> }>()
 
-  constructor(load: LoadMany<unknown>) {
+  constructor(core: Core, load: LoadMany<unknown>) {
+    this.#core = core
     this.#load = load
   }
 
@@ -125,10 +129,25 @@ export class BatchLoad {
     for (const [key, { floor }] of wanted) floors.set(key, floor)
     const signal = AbortSignal.any([...wanted.values()].map((one) => one.signal))
     try {
-      const values = await this.#load([...wanted.keys()], { floors, signal })
+      const values = await this.#counted([...wanted.keys()], { floors, signal })
       for (const [key, { answer }] of wanted) answer.resolve(values.get(key))
     } catch (error) {
       for (const { answer } of wanted.values()) answer.reject(error)
+    }
+  }
+
+  /** One of `loadsMax`, until it ends or is told to. */
+  async #counted(keys: readonly string[], context: LoadManyContext): Promise<ReadonlyMap<string, unknown>> {
+    const refused = this.#core.admitLoad()
+    if (refused !== null) throw refused
+    const { signal } = context
+    this.#core.stats.loading++
+    try {
+      return await unless(Promise.resolve(this.#load(keys, context)), signal, () => {
+        throw signal.reason
+      })
+    } finally {
+      this.#core.stats.loading--
     }
   }
 }

@@ -42,7 +42,7 @@ export class Local {
     this.#sharedTags = options.sharedTags
     this.#seed = hash32(namespace)
     this.floors = new Floors(core.limits.floorsMax)
-    this.tags = new Tags(core.limits.tagsMax, core.now)
+    this.tags = new Tags(core.limits.tagsMax, new Floors(core.limits.floorsMax), core.now)
   }
 
   /** Whether the entry may be served without further thought, but for its time. */
@@ -73,12 +73,12 @@ export class Local {
     )
   }
 
-  /** Puts a value in L1, unless a newer one is there. `force` is for a value that the caller sets. */
+  /** Puts a value in L1, unless a newer one is there and fresh: a row that is gone has no version. `force` is for a value that the caller sets. */
   put(key: string, content: Content, earlyRefresh: number, force = false): void {
     if (!this.#core.l1) return
     const { pool, stats } = this.#core
     const old = this.index.get(key)
-    if (old !== undefined && !force && this.holds(old) && old.version > content.version) return
+    if (old !== undefined && !force && old.version > content.version && this.holds(old) && this.#core.now() < old.freshUntil) return
     const size = entryBytes + stringBytes(key) + measure(content.value, this.#freeze)
     const entry = new Entry(this.index, key, old?.hash ?? (hash32(key) ^ this.#seed) >>> 0, size, content, earlyRefresh, !this.#core.bypass)
     this.index.set(key, entry)
@@ -116,6 +116,11 @@ export class Local {
   #cut(key: string): void {
     this.#core.stats.cuts++
     this.flights.cut(key)
+    this.forget(key)
+  }
+
+  /** Takes the value of a key out of L1. */
+  forget(key: string): void {
     const entry = this.index.get(key)
     if (entry !== undefined) this.drop(entry)
   }

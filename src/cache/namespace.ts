@@ -120,7 +120,7 @@ export class Namespace {
       result.set(key, entry.value as T)
     }
     if (misses.length > 0) {
-      const batch = new BatchLoad(load as LoadMany<unknown>)
+      const batch = new BatchLoad(this.#core, load as LoadMany<unknown>)
       const loaders = misses.map((key) => batch.loaderOf(key))
       const answers = await Promise.all(misses.map((key, place) => this.#miss(key, loaders[place] as Loader, options)))
       for (const [place, key] of misses.entries()) result.set(key, answers[place] as T)
@@ -150,7 +150,8 @@ export class Namespace {
     if (version !== undefined && version < this.#local.floors.get(key)) return this.#tiers.deliver(this.#local, [change])
     const freshMs = ttlOf(value, { ttlMs, negativeTtlMs: this.#settings.negativeTtlMs })
     if (this.#shared === null) {
-      this.#keep(key, { value, version: version ?? this.#local.floors.get(key), loadMs: 0, seals: this.#local.seal(tags) }, freshMs)
+      const seals = this.#local.seal(tags)
+      this.#keep(key, { value, version: version ?? this.#local.floorOf(key, seals), loadMs: 0, seals }, freshMs)
       return this.#tiers.deliver(this.#local, [change])
     }
     // Stands in for a load, so that an invalidation on the way keeps the value out of L1.
@@ -236,7 +237,7 @@ export class Namespace {
       entry.belowSince === 0 &&
       (entry.seals === null || sealsHold(entry.seals, entry.version)) &&
       (options === undefined || options.minVersion === undefined || entry.version >= options.minVersion) &&
-      this.#core.trusted(now)
+      this.#core.trusted()
     )
   }
 
@@ -275,7 +276,7 @@ export class Namespace {
     if (--this.#untilSample === 0) this.#sample(key)
     const now = clock()
     const entry = this.#index.get(key)
-    const stale = entry !== undefined && this.#core.trusted(now) ? this.#local.staleOf(entry, now) : null
+    const stale = entry === undefined ? null : this.#filler.staleAtOnce(entry, now)
     const needMs = Math.max(settings.staleMs, settings.staleIfErrorMs)
     const serveStale = (value: unknown): Promise<unknown> => {
       stats.stale++
@@ -296,7 +297,7 @@ export class Namespace {
   }
 
   #join(key: string, loader: Loader, settings: Settings): Flight | HeadraceError {
-    const joined = this.#local.flights.joinable(key, settings.minVersion)
+    const joined = this.#local.flights.joinable(key, settings.minVersion, this.#core.trusted())
     const answer = joined === null ? this.#filler.start(key, loader, settings, 'miss') : (this.#core.admit(false) ?? joined)
     if (joined !== null) this.#core.stats.joined++
     if (joined !== null || !(answer instanceof Flight)) loader.passes?.()

@@ -50,7 +50,7 @@ export const limitTable = Object.freeze({
     10_000,
     1,
     1_000_000,
-    'Invalidations that wait for a store or bus that does not answer; past it 503 cache-busy.',
+    'Invalidations that wait for a store or bus that does not answer; past it 503 cache-busy, and the whole namespace falls in their place.',
   ),
   hotKeysMax: whole(128, 0, 10_000, 'Keys that the hot-key detection follows; 0 turns it off.'),
 })
@@ -109,7 +109,7 @@ export interface CacheOptions extends NamespaceOptions, Partial<Limits> {
    * Default: 'serve'.
    */
   readonly whenBusLost?: 'serve' | 'bypass'
-  /** Milliseconds on a clock that never goes back. Default: performance.now. */
+  /** Milliseconds above 0, on a clock that never goes back. Default: performance.now. */
   readonly now?: () => number
   /** From 0 up to 1. Default: Math.random. */
   readonly random?: () => number

@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { redisCache } from './redis/store.ts'
 import { type Server, serverMissing, startRedis } from '../testing/servers/index.ts'
+import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { Breaker } from './l2/safe-store.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'
 import { Ring } from './l2/ring.ts'
@@ -121,6 +122,36 @@ describe.skipIf(missing !== null)(`a cache over several servers${missing === nul
     const read = (): Promise<string[]> => Promise.all(keys.map((key) => other.get(key, ({ floor }) => `loaded at ${floor}`)))
     await expect.poll(read).toEqual(keys.map(() => 'loaded at 2'))
     await Promise.all([cache.close(), other.close()])
+  })
+
+  it('serves nothing old past pendingChangesMax, and clears only the server that has missed something', async () => {
+    const [living, dead] = servers as [Server, Server]
+    const proxy = await TcpProxy.to(dead.port)
+    const open = (): Cache =>
+      createCache({
+        store: [living.port, proxy.port].map((port) =>
+          redisCache({ url: `redis://127.0.0.1:${port}`, prefix: 'full:', timeoutMs: 20_000 }),
+        ),
+        l1: false,
+        l1TtlMsWithoutBus: 1,
+        storeTimeoutMs: 20_000,
+        breakerFailures: 1,
+        breakerPauseMs: 20,
+        pendingChangesMax: 2,
+      })
+    const [cache, other] = [open(), open()]
+    onTestFinished(async () => void (await Promise.all([cache.close(), other.close(), proxy.close()])))
+    const read = (from: Cache, some: string[], value: string) => Promise.all(some.map((key) => from.get(key, () => value)))
+    const [changed, untouched] = [keys.slice(0, 30), keys.slice(30)]
+    await read(cache, keys, 'old')
+    proxy.cut()
+    const ends = await Promise.all(changed.map((key) => cache.invalidate(key).catch((error) => error.code)))
+    expect(ends).toEqual(expect.arrayContaining([undefined, 'cache-busy']))
+    expect(await read(cache, changed, 'new')).not.toContain('old')
+    proxy.heal()
+    await expect.poll(() => other.ready().then(() => read(other, changed, 'new'))).not.toContain('old')
+    expect(await read(cache, changed, 'new')).not.toContain('old')
+    expect(await read(other, untouched, 'new')).toContain('old')
   })
 
   it('starts while one of its servers is down', async () => {

@@ -84,7 +84,7 @@ export interface FlightCore {
 
 export class Flight {
   readonly key: string
-  /** The highest version that an waiter needs. */
+  /** The version that it aims at; waiters who need a higher one go on when it ends. */
   minVersion: number
   open = true
   cut = false
@@ -130,6 +130,13 @@ export class Flight {
     return this.#waiters.size
   }
 
+  /** Aims no higher than this version if that is enough for a waiter, who is not to fail by what another one needs. */
+  settlesFor(version: number): boolean {
+    if (![...this.#waiters].some(({ settings }) => settings.minVersion <= version)) return false
+    this.minVersion = Math.min(this.minVersion, version)
+    return true
+  }
+
   /** Waits for the result as these settings say. `goOn` is asked when the result is too old for this caller. */
   wait(settings: Settings, goOn: GoOn): Promise<unknown> {
     return new Promise((resolve, reject) => {
@@ -165,7 +172,8 @@ export class Flight {
   /** Answers all for whom the value is new enough; the others go on. Only when it has ended, so that nobody can join it again. */
   resolve(value: unknown): void {
     for (const waiter of [...this.#waiters]) {
-      if (!this.overtaken || waiter.joinedAfter < this.loads) this.#answer(waiter, value)
+      const inTime = !this.overtaken || waiter.joinedAfter < this.loads
+      if (inTime && waiter.settings.minVersion <= this.minVersion) this.#answer(waiter, value)
       else this.#sendOn(waiter)
     }
   }
@@ -249,13 +257,14 @@ export class Flights {
   readonly #keys = new Map<string, KeyFlights>()
   readonly #watches = new Set<Flight>()
 
-  /** The flight that an waiter may join, or null. */
-  joinable(key: string, minVersion: number): Flight | null {
+  /** The flight that a waiter may join, or null. Unless `trusted`, anything may have fallen unheard: only one that has not begun will do. */
+  joinable(key: string, minVersion: number, trusted: boolean): Flight | null {
     const flights = this.#keys.get(key)
     if (flights === undefined) return null
-    const open = flights.loading.find((flight) => flight.takes(minVersion))
+    const open = trusted ? flights.loading.find((flight) => flight.takes(minVersion)) : undefined
     if (open !== undefined) return open
     if (flights.waiting === null) return null
+    if (!trusted) flights.waiting.flight.stale = null
     // The flight has not begun, so it can still aim at what this caller needs.
     flights.waiting.flight.minVersion = Math.max(flights.waiting.flight.minVersion, minVersion)
     return flights.waiting.flight

@@ -7,6 +7,7 @@
  * costs nothing but the change of one mark, however many entries carry it.
  */
 import type { TagMark } from './contract.ts'
+import type { Floors } from './floors.ts'
 
 /** The tag that every key carries, by which `clear()` lets a whole namespace fall. Users cannot name it. */
 export const everyTag = ''
@@ -34,6 +35,8 @@ export interface Seal {
 
 export class Tags {
   readonly #marks = new Map<string, Mark>()
+  /** They outlive the marks, and are there for tags that have none yet. */
+  readonly #floors: Floors
   readonly #max: number
   readonly #now: () => number
   #stamps = 0
@@ -44,7 +47,8 @@ export class Tags {
   /** Grows with every change of a tag that is made here or told by the bus. */
   changes = 0
 
-  constructor(max: number, now: () => number) {
+  constructor(max: number, floors: Floors, now: () => number) {
+    this.#floors = floors
     this.#max = max
     this.#now = now
   }
@@ -65,7 +69,7 @@ export class Tags {
     return tags.map((tag) => {
       let mark = this.#marks.get(tag)
       if (mark === undefined) {
-        mark = { stamp: this.#newStamp(), floor: 0, own: true }
+        mark = { stamp: this.#newStamp(), floor: this.#floors.get(tag), own: true }
         this.#marks.set(tag, mark)
       }
       return seal(tag, mark)
@@ -88,9 +92,10 @@ export class Tags {
   learn(tag: string, { stamp, floor, changedMs }: TagMark): void {
     // The store counts whole milliseconds: by up to one, the change may be later than it says.
     if (changedMs < changesKeptMs) this.#changed(tag, this.#now() - changedMs + 1)
+    if (floor > 0) this.#floors.raise(tag, floor)
     const mark = this.#marks.get(tag)
     if (mark === undefined) {
-      this.#marks.set(tag, { stamp, floor, own: false })
+      this.#marks.set(tag, { stamp, floor: this.#floors.get(tag), own: false })
       return
     }
     mark.stamp = stamp
@@ -100,6 +105,7 @@ export class Tags {
 
   raise(tag: string, version: number): void {
     this.changes++
+    this.#floors.raise(tag, version)
     this.#changed(tag, this.#now())
     const mark = this.#marks.get(tag)
     if (mark !== undefined && mark.floor < version) mark.floor = version
@@ -119,7 +125,7 @@ export class Tags {
     return this.#marks.size > this.#max
   }
 
-  /** Forgets all marks; what was sealed under them falls. */
+  /** Forgets all marks, but not the floors; what was sealed under them falls. */
   clear(): void {
     this.changes++
     for (const mark of this.#marks.values()) mark.stamp = this.#newStamp()

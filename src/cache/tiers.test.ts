@@ -1,11 +1,12 @@
 import { Redis } from 'ioredis'
-import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { redisCache } from './redis/store.ts'
 import { redisCacheBus } from './redis/bus.ts'
 import type { CacheStore } from './contract.ts'
 import { deferred } from '../std/deferred.ts'
 import { createRandom } from '../std/random.ts'
 import { type Server, serverMissing, startRedis } from '../testing/servers/index.ts'
+import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { type Cache, type CacheOptions, createCache, type Serializer, cached } from './index.ts'
 
 const missing = serverMissing('redis')
@@ -121,6 +122,22 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       out = false
       await other.set('b', 'shared', { tags: ['shop'] })
       expect(await one.get('b', () => 'loaded', { tags: ['shop'] })).toBe('shared')
+    })
+
+    it('are hits of a node that bypasses L1 while it is in touch, whatever clock it was given', async () => {
+      const cache = await node({ whenBusLost: 'bypass', now: () => performance.now() + 1e9 })
+      await cache.get('a', () => 1)
+      expect(cache.getSync('a')).toBe(1)
+    })
+
+    it('stand in from L1 for a load that fails while the store is out, also without a bus', async () => {
+      let now = 1
+      const its = store()
+      const cache = await node({ store: its, bus: undefined as never, now: () => now, staleIfErrorMs: 60_000 })
+      await cache.get('a', () => 'kept')
+      await its.close()
+      now += 1_000
+      expect(await cache.get('a', () => Promise.reject(new Error('away')))).toBe('kept')
     })
 
     it('that do not exist are known to all nodes', async () => {
@@ -545,6 +562,34 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
+    it('by set without a version hold when an outdated one takes its place in line', async () => {
+      const [one, other] = [await node({ bus: undefined as never }), await node({ bus: undefined as never, l1: false })]
+      await other.set('a', 'first', { version: 9 })
+      await Promise.all([one.set('a', 'second'), one.set('a', 'third'), one.set('a', 'outdated', { version: 2 })])
+      expect(await other.get('a', () => 'third')).toBe('third')
+    })
+
+    it.each([
+      [2, 'staleMs'],
+      [undefined, 'staleMs'],
+      [undefined, 'staleIfErrorMs'],
+    ])('with version %s leave no value for %s on a node without a bus', async (version, option) => {
+      let now = 1
+      const options = { bus: undefined as never, now: () => now, [option]: 3_600_000 }
+      const [one, other] = [await node(options), await node(options)]
+      await other.get('a', () => cached('old', { version: 1 }))
+      await one.invalidate('a', version)
+      now += 1_000
+      for (let n = 0; n < 2; n++) await expect(other.get('a', () => Promise.reject(new Error('away')))).rejects.toThrow('away')
+    })
+
+    it('that are more than pendingChangesMax get through to a store that answers', async () => {
+      const cache = await node({ pendingChangesMax: 2 })
+      await cache.set('k2', 'old')
+      await cache.change(['k0', 'k1', 'k2'].map((name) => ({ kind: 'key', name, version: null })))
+      expect(await cache.get('k2', () => 'new')).toBe('new')
+    })
+
     it('by set bring the value to all', async () => {
       const [one, other] = [await node(), await node()]
       await other.get('a', () => cached('old', { version: 1 }))
@@ -638,6 +683,40 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
         server.resume()
       }
       await expect.poll(() => strict.getSync('a')).toBeDefined()
+    })
+  })
+
+  describe('a node that bypasses L1, and has lost the bus', () => {
+    async function cutOff(options: CacheOptions): Promise<Cache> {
+      const proxy = await TcpProxy.to(server.port)
+      onTestFinished(() => proxy.close())
+      const its = redisCacheBus({ url: `redis://127.0.0.1:${proxy.port}`, prefix: `apart${prefix}:`, trustMs: 20_000, timeoutMs: 20_000 })
+      const cache = await node({ whenBusLost: 'bypass', bus: its, ...options })
+      proxy.cut()
+      await expect.poll(() => its.trustedUntil(), { interval: 2 }).toBe(0)
+      return cache
+    }
+
+    it('lets nobody join a load that has begun', async () => {
+      const [writer, reader] = [await node(), await cutOff({})]
+      const [begun, go] = [deferred<void>(), deferred<string>()]
+      const slow = (): Promise<string> => {
+        begun.resolve()
+        return go.promise
+      }
+      const before = reader.get('a', slow, { tags: ['t'] })
+      await begun.promise
+      await writer.invalidateTag('t')
+      const after = reader.get('a', () => 'new', { tags: ['t'] })
+      go.resolve('old')
+      expect([await before, await after]).toEqual(['old', 'new'])
+    })
+
+    it('sees a clear() at once', async () => {
+      const [writer, reader] = [await node(), await cutOff({ l1TtlMsWithoutBus: 60_000 })]
+      await reader.get('a', () => 'old')
+      await writer.clear()
+      expect(await reader.get('a', () => 'new')).toBe('new')
     })
   })
 

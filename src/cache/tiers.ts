@@ -27,7 +27,7 @@ export class Tiers {
     this.#stores = drivers.map((driver) => new SafeStore(driver, core, () => this.#delivery.retry()))
     this.#ring = drivers.length === 0 ? null : new Ring(this.#stores, ({ driver }) => driver.name)
     this.#bus = core.bus
-    this.#delivery = new Delivery(core, this.#ring, this.#bus)
+    this.#delivery = new Delivery(core, this.#ring, this.#bus, (namespace) => this.#locals.get(namespace)?.flush())
     this.#joined = this.#join()
     // Told to those who ask `ready`; the bus goes on trying by itself.
     this.#joined.catch(() => {})
@@ -86,6 +86,7 @@ export class Tiers {
     if (this.#bus === null) return
     const { name } = this.#bus
     await this.#bus.join({
+      strict: this.#core.bypass,
       apply: ({ namespace, changes }) => {
         const local = this.#locals.get(namespace)
         if (local === undefined) return

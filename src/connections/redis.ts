@@ -84,6 +84,9 @@ export class RedisConnection {
   readonly cluster: boolean
   /** Where it goes, for messages: host, port and database, without credentials. */
   readonly address: string
+  /** What the client puts before every key, though not before channels. */
+  readonly keyPrefix: string
+  readonly database: number
   readonly timeoutMs: number
   /** Whatever runs on this connection ends with it. */
   readonly life = new Lifetime(() => this.#isClosed())
@@ -124,11 +127,15 @@ export class RedisConnection {
         maxRetriesPerRequest: 0,
         retryStrategy,
       })
+      // Only the drivers read its answers, and a parameter of the url would come before an option.
+      this.client.options.stringNumbers = false
     } else {
       this.client = client
       this.address = addressOf(client)
     }
     this.cluster = this.client.isCluster
+    this.keyPrefix = this.client.options.keyPrefix ?? ''
+    this.database = this.cluster ? 0 : Number((this.client as Redis).options.db ?? 0)
     this.client.on('error', this.#rememberError)
     this.client.on('ready', this.#noteReady)
     this.client.on('close', this.#takeSubscribersAlong)

@@ -55,7 +55,11 @@ export class LastWins<Stored, End> {
     line.next = waiting
     before?.end.resolve(
       waiting.end.promise.then(
-        () => (before.raises && !waiting.raises ? before.finish(null) : null),
+        (end) => {
+          // A floor is still to be raised; or the store has kept what it had, which the write without a version was to replace.
+          const isLeft = before.raises ? !waiting.raises : waiting.raises && end === null
+          return isLeft ? before.finish(null) : null
+        },
         (error: unknown) => {
           if (!waiting.refused) throw error
           // Nothing took its place. Its value may be gone, but nothing older may stay.

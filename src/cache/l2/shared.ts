@@ -10,7 +10,7 @@ import type { Loaded } from '../load.ts'
 import type { Local } from '../local.ts'
 import type { Settings } from '../options.ts'
 import type { Flight } from '../single-flight.ts'
-import { everyTag, type Seal, sealsHold } from '../tags.ts'
+import { type Seal, sealsHold } from '../tags.ts'
 import { pack, type Serializer, unpack } from './codec.ts'
 import type { Content } from '../l1/entry.ts'
 import { LastWins } from './last-wins.ts'
@@ -261,7 +261,7 @@ export class Shared {
   /** Whether the store may be asked about a name: not while it does not know that it fell, nor before the namespace is ours. */
   #usable(kind: 'key' | 'tag', name: string, store: SafeStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
-    if (this.standings.refused !== null || this.#delivery.isCut(namespace, kind, name) || this.#delivery.isCut(namespace, 'tag', everyTag))
+    if (this.standings.refused !== null || this.#delivery.isCut(namespace, kind, name) || this.#delivery.isCleared(namespace, store))
       return false
     return this.standings.stands(store)
   }

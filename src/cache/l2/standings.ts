@@ -52,6 +52,8 @@ export class Standings {
   /** Whether the namespace is ours on this store, and its era is known. Never rejects. */
   stands(store: SafeStore): true | Promise<boolean> {
     const known = this.#standings.get(store)
+    // A `clear()` may have been acknowledged at any moment, also since a question that is on its way.
+    if (!this.#core.trusted()) return this.#ask(store, known)
     if (known !== undefined && this.#isRecent(known, 1)) {
       // Asked in time, so that no hit has to wait for the answer.
       if (!this.#isRecent(known, 0.5)) detach(this.#askOnce(store, known))
@@ -90,7 +92,8 @@ export class Standings {
     if (found === null) return false
     const [serializer, { stamp: era }] = found
     if (serializer === mine) {
-      if (flushes >= (this.#standings.get(store)?.flushes ?? 0))
+      const last = this.#standings.get(store)
+      if (last === undefined || (flushes >= last.flushes && askedAt >= last.askedAt))
         this.#standings.set(store, { era, format: `${mine} ${era}`, askedAt, flushes })
       return true
     }

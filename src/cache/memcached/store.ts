@@ -137,7 +137,7 @@ class MemcachedCacheStore implements CacheStore {
         const own = version ?? record.floor
         if (raises && own > record.floor) raise(record, own, now)
         const ended = { ...record, leaseUntil: 0, token: noToken }
-        if (own < record.floor || (version !== null && own < record.version))
+        if (own < record.floor || (version !== null && own < record.version && record.freshUntil > now))
           return { record: ended, keepMs: this.#keepOf(record, now), answer: 'below-floor' }
         const filled = { ...ended, version: own, freshUntil: now + freshMs, belowSince: 0, body }
         return { record: filled, keepMs: record.floor > 0 ? Math.max(keepMs, this.#floorKeepMs) : keepMs, answer: 'stored' }

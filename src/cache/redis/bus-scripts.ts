@@ -31,12 +31,6 @@ redis.call('HSET', B, 'n' .. ARGV[1], text(now + tonumber(ARGV[3])))
 return { epoch, tonumber(redis.call('HGET', B, 's')) }
 `
 
-/** ARGV: client. */
-const leave = `
-redis.call('HDEL', KEYS[1], 'n' .. ARGV[1])
-return 1
-`
-
 /**
  * ARGV: those of the prelude, then the message. Answers epoch,
  * number, how long trust from before the epoch may last, how many heard it, and
@@ -65,5 +59,5 @@ return answer
 `
 
 export function busScripts(channel: string) {
-  return { renew: prelude + renew, leave, publish: prelude + publish(channel) }
+  return { renew: prelude + renew, publish: prelude + publish(channel) }
 }

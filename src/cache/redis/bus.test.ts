@@ -1,5 +1,5 @@
 import { Redis } from 'ioredis'
-import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { BusListener, BusMessage, CacheBus } from '../contract.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
@@ -21,6 +21,10 @@ interface NodeOptions {
   readonly through?: TcpProxy
   readonly trust?: number
   readonly timeoutMs?: number
+  /** What follows the port in the url. */
+  readonly path?: string
+  readonly client?: Redis
+  readonly strict?: boolean
 }
 
 /** One node: its bus, and what it was told. */
@@ -76,9 +80,16 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     await server.stop()
   })
 
-  async function node({ through, trust = longTrustMs, timeoutMs = 20_000 }: NodeOptions = {}): Promise<Node> {
+  async function node({
+    through,
+    trust = longTrustMs,
+    timeoutMs = 20_000,
+    path = '',
+    client,
+    strict = false,
+  }: NodeOptions = {}): Promise<Node> {
     const bus = redisCacheBus({
-      url: `redis://127.0.0.1:${through?.port ?? server.port}`,
+      ...(client ? { client } : { url: `redis://127.0.0.1:${through?.port ?? server.port}${path}` }),
       prefix: `bus${prefix}:`,
       trustMs: trust,
       timeoutMs,
@@ -87,6 +98,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     const names: string[] = []
     const events: string[] = []
     const listener: BusListener = {
+      strict,
       apply: ({ changes }) => names.push(...changes.map(({ name }) => name)),
       lost: () => events.push('lost'),
       regained: (missed) => events.push(missed ? 'regained, missed' : 'regained'),
@@ -144,6 +156,62 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
       ['a', 'b'],
       ['regained, missed', 'regained, missed'],
     ])
+  })
+
+  it.each(['/1', '?keyPrefix=other:'])('leaves alone the messages of an app on %s', async (path) => {
+    const [writer, reader] = [await node(), await node()]
+    await admin.hset(`bus${prefix}:{nodes}`, 'b', 0)
+    await (await node({ path, trust: 100 })).bus.publish(message('theirs'))
+    await writer.bus.publish(message('ours'))
+    expect([reader.names, reader.events]).toEqual([['ours'], ['regained, missed']])
+  })
+
+  it('works through a client that gives numbers as text', async () => {
+    const client = new Redis(server.url, { stringNumbers: true })
+    onTestFinished(() => client.disconnect())
+    const [writer, reader] = [await node(), await node({ client })]
+    await writer.bus.publish(message('a'))
+    await reader.bus.publish(message('b'))
+    expect([writer.names, reader.names, reader.events]).toEqual([['b'], ['a'], ['regained, missed']])
+  })
+
+  it('has no trust left after the machine has slept', async () => {
+    const { trusts } = await node()
+    const date = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + longTrustMs + 1)
+    const trusted = trusts()
+    date.mockRestore()
+    expect(trusted).toBe(false)
+  })
+
+  it('is in the list of the server whenever it trusts, also when its leaving was slow', async () => {
+    const port = await TcpProxy.to(server.port)
+    const client = new Redis(port.port, '127.0.0.1')
+    onTestFinished(() => port.close().then(() => client.disconnect()))
+    // Its subscription goes past the proxy.
+    const listening = new Redis(server.url)
+    vi.spyOn(client, 'duplicate').mockReturnValue(listening as never)
+    await admin.script('FLUSH')
+    const { events } = await node({ client })
+    port.hold('up')
+    const renewals = vi.spyOn(client, 'evalsha')
+    listening.stream.destroy()
+    await expect.poll(() => renewals.mock.calls.some((call) => call.length > 4), { interval: 5 }).toBe(true)
+    port.heal()
+    await expect.poll(() => events, { interval: 5 }).toHaveLength(3)
+    await client.ping()
+    expect(await admin.hlen(`bus${prefix}:{nodes}`)).toBe(4)
+  })
+
+  it('waits, where nodes rely on it, for one that trusts a server which was replaced', async () => {
+    const writer = await node({ trust: trustMs, strict: true })
+    const cut = await node({ through: proxy, trust: trustMs })
+    proxy.hold()
+    const subscribers = String(await admin.call('client', 'list', 'type', 'pubsub'))
+    const last = Math.max(...[...subscribers.matchAll(/^id=(\d+)/gm)].map(([, id]) => Number(id)))
+    await admin.call('client', 'kill', 'id', last)
+    await admin.flushall()
+    await writer.bus.publish(message('a'))
+    expect(cut.trusts()).toBe(false)
   })
 
   it('does not wait when no other node is there', async () => {

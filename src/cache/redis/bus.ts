@@ -12,12 +12,18 @@
  *
  * Renewing counts only once every message that the server had numbered at that
  * moment has been applied here. Trust is measured from before the renewal was
- * sent, on the monotonic clock, so it ends here before it ends for the others.
+ * sent, so it ends here before it ends for the others. The monotonic clock stands
+ * still while the machine sleeps: trust lasts only as long as the wall clock agrees.
+ *
+ * A channel is the same for all databases of a server, and for every `keyPrefix`.
+ * So the name of a node ends in its *scope*, by which other apps leave its messages
+ * alone. A name without one is of any scope.
  */
 import { randomBytes } from 'node:crypto'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { hash32 } from '../../std/hash.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import type { BusListener, BusMessage, CacheBus } from '../contract.ts'
 import { clientName } from '../../std/client-name.ts'
@@ -40,6 +46,12 @@ export interface RedisCacheBusOptions extends RedisConnectionOptions {
   readonly trustMs?: number
 }
 
+/** When trust ends, by `performance.now()` and by `Date.now()`. */
+interface Trust {
+  readonly until: number
+  readonly untilDate: number
+}
+
 /** Invalidations in one message. */
 const changesPerMessageMax = 1_000
 
@@ -55,7 +67,8 @@ class RedisCacheBus implements CacheBus {
   readonly #key: string
   readonly #channel: string
   readonly #acks: string
-  readonly #client = clientName()
+  readonly #scope: string
+  readonly #client: string
   readonly #scripts: { readonly [K in keyof ReturnType<typeof busScripts>]: RedisScript }
   readonly #life = new Lifetime(() => new HeadraceError('engine-unavailable', `The cache bus on ${this.name} is closed.`))
   readonly #waits = new BusWaits(this.#life)
@@ -67,12 +80,14 @@ class RedisCacheBus implements CacheBus {
   #epoch: string | null = null
   /** The epoch of `#seen`. */
   #lastEpoch = ''
+  /** Any other epoch has taken the place of one in which nodes may still hold trust. */
+  #firstEpoch: string | null = null
   #seen = 0
-  #trustedUntil = 0
+  #trust: Trust | null = null
   #inTouch = false
   #missed = true
   /** A renewal that waits for messages on their way. */
-  #promised: { readonly number: number; readonly until: number; readonly madeAt: number } | null = null
+  #promised: { readonly number: number; readonly trust: Trust; readonly madeAt: number } | null = null
   /** Answers to publishers, gathered for one turn: epoch and number of the last message. */
   readonly #owed = new Map<string, string>()
 
@@ -84,11 +99,13 @@ class RedisCacheBus implements CacheBus {
     this.trustMs = trustMs
     this.#connection = new RedisConnection(connection)
     this.name = `Redis at ${this.#connection.address}`
+    this.#scope = String(hash32(`${this.#connection.database} ${this.#connection.keyPrefix}`) >>> 0)
+    this.#client = `${clientName()}@${this.#scope}`
     this.#key = `${prefix}{nodes}`
     this.#channel = `${prefix}changes`
     this.#acks = `${prefix}applied:`
     const texts = busScripts(this.#channel)
-    this.#scripts = { renew: script(texts.renew), leave: script(texts.leave), publish: script(texts.publish) }
+    this.#scripts = { renew: script(texts.renew), publish: script(texts.publish) }
   }
 
   async join(listener: BusListener): Promise<void> {
@@ -109,7 +126,8 @@ class RedisCacheBus implements CacheBus {
   }
 
   trustedUntil(): number {
-    return this.#trustedUntil
+    const trust = this.#trust
+    return trust === null ? 0 : Math.min(trust.until, performance.now() + trust.untilDate - Date.now())
   }
 
   async publish(messages: readonly BusMessage[]): Promise<void> {
@@ -121,7 +139,7 @@ class RedisCacheBus implements CacheBus {
       const isListed = this.#stretch !== null
       this.#stretch = null
       this.#promised = null
-      this.#trustedUntil = 0
+      this.#trust = null
       if (isListed) await this.#leave()
       await this.#connection.close()
     })
@@ -129,20 +147,15 @@ class RedisCacheBus implements CacheBus {
 
   async #publishOne(text: string): Promise<void> {
     this.#life.check()
-    const reply = (await this.#run('telling of invalidations', this.#scripts.publish, text)) as [
-      string,
-      number,
-      number,
-      number,
-      ...(string | number)[],
-    ]
+    const reply = (await this.#run('telling of invalidations', this.#scripts.publish, text)) as [string, ...(string | number)[]]
     const [epoch, number, youngMs, heardBy, ...trusted] = reply
     const now = performance.now()
     const nodes = new Map<string, number>()
     for (let place = 0; place + 1 < trusted.length; place += 2) nodes.set(String(trusted[place]), now + Number(trusted[place + 1]))
-    // In a cluster the server counts only those who listen on the same node.
-    const needed = this.#connection.cluster ? Number.POSITIVE_INFINITY : heardBy - (this.#stretch === null ? 0 : 1)
-    await this.#waits.until(epoch, number, nodes, { needed, until: now + youngMs })
+    // The server counts neither those who listen on another node of a cluster, nor those who still trust the server before it.
+    const uncounted = this.#connection.cluster || (this.#listener?.strict === true && epoch !== (this.#firstEpoch ?? epoch))
+    const needed = uncounted ? Number.POSITIVE_INFINITY : Number(heardBy) - (this.#stretch === null ? 0 : 1)
+    await this.#waits.until(epoch, Number(number), nodes, { needed, until: now + Number(youngMs) })
   }
 
   #hear(channel: string, text: string): void {
@@ -153,6 +166,7 @@ class RedisCacheBus implements CacheBus {
     }
     const [head, epoch, digits, from] = /^(\S+) (\d+) (\S+)\n/.exec(text) ?? []
     if (head === undefined || epoch === undefined || from === undefined) return
+    if (epoch !== this.#epoch && (/@(\d+)$/.exec(from)?.[1] ?? this.#scope) !== this.#scope) return
     const number = Number(digits)
     if (epoch === this.#epoch && number <= this.#seen) return
     const next = epoch === this.#epoch && number === this.#seen + 1
@@ -168,6 +182,7 @@ class RedisCacheBus implements CacheBus {
   #see(epoch: string, number: number): void {
     this.#epoch = epoch
     this.#lastEpoch = epoch
+    this.#firstEpoch ??= epoch
     this.#seen = number
   }
 
@@ -198,7 +213,7 @@ class RedisCacheBus implements CacheBus {
   }
 
   #tick(): void {
-    if (this.#inTouch && performance.now() >= this.#trustedUntil) this.#out('Redis did not answer')
+    if (this.#inTouch && performance.now() >= this.trustedUntil()) this.#out('Redis did not answer')
     detach(this.#renew()?.catch(() => {}))
   }
 
@@ -207,9 +222,11 @@ class RedisCacheBus implements CacheBus {
     const stretch = this.#stretch
     if (stretch === null || this.#life.isOver) return undefined
     const sentAt = performance.now()
+    const trust = { until: sentAt + this.trustMs, untilDate: Date.now() + this.trustMs }
     stretch.renewal ??= this.#run('renewing trust in L1', this.#scripts.renew)
       .then((reply) => {
-        if (this.#stretch === stretch) this.#renewed(reply as [string, number], sentAt)
+        const [epoch, number] = reply as [string, number | string]
+        if (this.#stretch === stretch) this.#renewed(epoch, Number(number), sentAt, trust)
       })
       .finally(() => {
         stretch.renewal = null
@@ -217,7 +234,7 @@ class RedisCacheBus implements CacheBus {
     return stretch.renewal
   }
 
-  #renewed([epoch, number]: [string, number], sentAt: number): void {
+  #renewed(epoch: string, number: number, sentAt: number, trust: Trust): void {
     if (epoch !== this.#epoch) {
       this.#see(epoch, number)
       this.#promised = null
@@ -226,8 +243,7 @@ class RedisCacheBus implements CacheBus {
     }
     const overdue = this.#promised !== null && this.#promised.number > this.#seen && sentAt - this.#promised.madeAt >= this.trustMs / 4
     if (overdue) return this.#listenAnew()
-    if (this.#promised === null || this.#seen >= this.#promised.number)
-      this.#promised = { number, until: sentAt + this.trustMs, madeAt: sentAt }
+    if (this.#promised === null || this.#seen >= this.#promised.number) this.#promised = { number, trust, madeAt: sentAt }
     this.#keepPromise()
   }
 
@@ -235,8 +251,8 @@ class RedisCacheBus implements CacheBus {
     const promised = this.#promised
     if (promised === null || this.#seen < promised.number) return
     this.#promised = null
-    if (this.#inTouch && performance.now() >= this.#trustedUntil) this.#out('Redis did not answer')
-    this.#trustedUntil = promised.until
+    if (this.#inTouch && performance.now() >= this.trustedUntil()) this.#out('Redis did not answer')
+    this.#trust = promised.trust
     if (this.#inTouch) return
     this.#inTouch = true
     const missed = this.#missed
@@ -261,14 +277,15 @@ class RedisCacheBus implements CacheBus {
     this.#stretch = null
     this.#missed = true
     this.#promised = null
-    this.#trustedUntil = 0
+    this.#trust = null
     this.#out(reason)
     detach(this.#leave())
   }
 
   /** Spares publishers the wait for this node. When it fails they wait until its trust is over. */
   async #leave(): Promise<void> {
-    await this.#connection.script('leaving the cache bus', this.#scripts.leave, this.#key, [this.#client]).catch(() => {})
+    // No script: one that the server does not know is sent again, behind the next renewal.
+    await this.#connection.call('leaving the cache bus', (client) => client.hdel(this.#key, `n${this.#client}`)).catch(() => {})
   }
 
   #out(reason: string): void {

@@ -95,7 +95,7 @@ if ARGV[8] ~= '' and now > tonumber(ARGV[8]) then return { 3, now } end
 local v = ARGV[2] == '' and floor or tonumber(ARGV[2])
 if ARGV[3] == '1' and v > floor then raise(v) end
 endLease()
-if v < floor or (ARGV[2] ~= '' and v < version) then
+if v < floor or (ARGV[2] ~= '' and v < version and fresh > now) then
   write(tonumber(ARGV[7]))
   wake()
   return { 2, now }

@@ -1,8 +1,8 @@
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { type CacheStore, nothingStored } from '../contract.ts'
-import { floorKeepMs } from '../conformance-client.ts'
+import { floorKeepMs, StoreClient } from '../conformance-client.ts'
 import { cacheConformance } from '../conformance.ts'
 import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
 import { redisCache, type RedisCacheOptions } from './store.ts'
@@ -55,6 +55,19 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
       })
     expect(Math.max(...(await Promise.all(waits)))).toBeLessThan(20_000)
     await Promise.all([one.close(), other.close()])
+  })
+
+  it.each([{ keyPrefix: 'app:' }, { stringNumbers: true }])('leases, wakes and fills through a client with %j', async (options) => {
+    const client = new Redis(server.url, options)
+    const store = redisCache({ client, prefix: 'own:', timeoutMs: 20_000 })
+    onTestFinished(() => store.close().then(() => client.disconnect()))
+    const one = new StoreClient(store)
+    const token = await one.lease('a', { leaseMs: 600_000 })
+    const other = await one.ask('a')
+    if (other.state !== 'wait') throw new Error('the lease is not where it should be')
+    expect(await store.extend('a', token, 600_000)).toBe(true)
+    expect(await one.fill('a', token, 1, 'x')).toBe('stored')
+    await other.filled(600_000)
   })
 
   it('leaves nothing behind that does not end by itself', async () => {

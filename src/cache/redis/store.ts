@@ -46,6 +46,9 @@ const bodyBytesMax = 64 * 1024 ** 2
 
 const fillAnswers: readonly FillAnswer[] = ['stored', 'below-floor', 'superseded']
 
+/** The first places of an answer: a client with `stringNumbers` gives them as text. */
+const numbersOf = (reply: unknown, count: number): number[] => (reply as unknown[]).slice(0, count).map(Number)
+
 /** The shared tier on Redis: `createCache({ store: redisCache({ url }) })`. */
 export function redisCache(options: RedisCacheOptions = {}): CacheStore {
   return new RedisCacheStore(options)
@@ -98,7 +101,7 @@ class RedisCacheStore implements CacheStore {
   async lease({ key, floor, minVersion, leaseMs, refresh, floorKeepMs = floorKeepMsDefault }: LeaseRequest): Promise<LeaseAnswer> {
     const name = this.#key(key)
     await this.#pushes.ready()
-    const waiter = this.#pushes.announce(name)
+    const waiter = this.#pushes.announce(this.#connection.keyPrefix + name)
     const token = newToken()
     try {
       const sentAt = performance.now()
@@ -112,7 +115,8 @@ class RedisCacheStore implements CacheStore {
         emptyKeepMs,
         floorKeepMs,
       ])
-      const [state, now, leftMs, record] = reply as [number, number, number, Buffer]
+      const [state, now, leftMs] = numbersOf(reply, 3) as [number, number, number]
+      const record = (reply as Buffer[])[3] as Buffer
       this.#clock.sample(now, sentAt, performance.now())
       const read = viewRecord(record, now)
       if (state === 2) return { state: 'wait', read, filled: (forMs, signal) => waiter.wait(Math.min(forMs, leftMs), signal) }
@@ -125,7 +129,7 @@ class RedisCacheStore implements CacheStore {
   }
 
   async extend(key: string, token: string, leaseMs: number): Promise<boolean> {
-    return (await this.#run('extending a load lease', this.#scripts.extend, this.#key(key), [token, leaseMs])) === 1
+    return Number(await this.#run('extending a load lease', this.#scripts.extend, this.#key(key), [token, leaseMs])) === 1
   }
 
   async fill({
@@ -151,7 +155,7 @@ class RedisCacheStore implements CacheStore {
       raise ? floorKeepMs : emptyKeepMs,
       until,
     ]
-    const [answer, now] = (await this.#run('filling the cache', this.#scripts.fill, this.#key(key), args)) as [number, number]
+    const [answer, now] = numbersOf(await this.#run('filling the cache', this.#scripts.fill, this.#key(key), args), 2) as [number, number]
     this.#clock.sample(now, sentAt, performance.now())
     return fillAnswers[answer - 1] ?? 'superseded'
   }
@@ -173,8 +177,8 @@ class RedisCacheStore implements CacheStore {
 
   async mark(tag: string, proposed: string): Promise<TagMark> {
     const mark = await this.#run('reading a tag', this.#scripts.mark, this.#tag(tag), ['?', proposed, tagKeepMs])
-    const [stamp, floor, changedMs] = mark as [Buffer, Buffer, number]
-    return { stamp: stamp.toString('latin1'), floor: Number(floor), changedMs }
+    const [stamp, floor, changedMs] = mark as [Buffer, Buffer, number | string]
+    return { stamp: stamp.toString('latin1'), floor: Number(floor), changedMs: Number(changedMs) }
   }
 
   async claim(name: string, text: string): Promise<string> {
