@@ -10,6 +10,9 @@ import { withinTime } from './within-time.ts'
 /** Issues told to the caller; a hostile input could make thousands. */
 const issuesMax = 20
 
+/** What an owner says of itself, and nodes act on. From a schema it is about another app. */
+const ofOwners: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed', 'command-unknown'])
+
 /**
  * The value that the schema makes of `input`; a promise only when the schema has
  * checks that take time. Throws, or rejects with, 'input-invalid' with the
@@ -34,7 +37,7 @@ function ask<Output>(
   read: (result: StandardSchemaV1.Result<Output>) => Output,
 ): Output | Promise<Output> {
   const failed = (error: unknown): never => {
-    throw HeadraceError.is(error)
+    throw HeadraceError.is(error) && !ofOwners.has(error.code)
       ? error
       : new HeadraceError('handler-failed', `The ${what} failed: ${errorMessage(error)}`, { cause: error })
   }

@@ -53,7 +53,8 @@ function servedApp(app: App, log: Logger): Served {
     limits: definition.options,
     load: async () => {},
     start: async () => {
-      if ((await app.status()).state === 'starting') await app.start()
+      // One that has failed or was stopped refuses to start.
+      if ((await app.status()).state !== 'ready') await app.start()
     },
     stop: () => app.stop(),
     release: async () => {

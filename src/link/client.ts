@@ -30,7 +30,7 @@ import type {
   Settled,
   Taken,
 } from './contract.ts'
-import { broken, type Frame, FrameWriter } from './frames.ts'
+import { broken, fitsFrame, type Frame, FrameWriter, textBytesMax } from './frames.ts'
 import { Line } from './line.ts'
 import { errorOf, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
 import { endedBefore, type Sent, SentCommand, SentRequest } from './sent.ts'
@@ -47,15 +47,18 @@ export interface LinkClientOptions {
   readonly waitingUnitsMax: number
   /** An owner is on its way: callers wait for the first one, too. */
   readonly expected?: boolean
+  /** Processes that may end while they have a query, or are asked who is calling: that may be what ends them. */
+  readonly requestTriesMax?: number
   /** The owner has gone. */
   readonly gone?: () => void
 }
 
 /** What was sent may not have been read when a sign of life takes longer, in milliseconds. */
 const unreadMsMax = 200
-/** Requests that run code of the app, and the processes that may end while they have one: it may be what ends them. */
+/** Requests that run code of the app. */
 const runsCode: ReadonlySet<string> = new Set(['ask', 'identify'])
-const requestTriesMax = 2
+/** Owners are ended by commands, several times by each, and know a query that has ended one: this is for what they do not know. */
+const requestTriesDefault = 32
 
 type LinkState = 'starting' | 'owned' | 'away' | 'lost' | 'closed'
 
@@ -136,7 +139,7 @@ export class LinkClient implements Link {
 
   #take(message: CommandMessage, caller: Caller): Taken {
     const waiting = new SentCommand(this, this.#nextNumber(), message, caller)
-    const refusal = this.#refusal()
+    const refusal = this.#refusal() ?? tooLarge(message.input)
     if (refusal === null) this.#add(waiting.number, waiting)
     else caller.refused(refusal)
     return waiting
@@ -243,7 +246,8 @@ export class LinkClient implements Link {
   }
 
   async #text(method: string, given: readonly unknown[], signal?: AbortSignal): Promise<string> {
-    const refusal = this.#refusal()
+    const text = JSON.stringify(given)
+    const refusal = this.#refusal() ?? tooLarge(text)
     if (refusal !== null) throw refusal
     const answer = deferred<string>()
     const number = this.#nextNumber()
@@ -255,7 +259,7 @@ export class LinkClient implements Link {
       this.#frames.number(number)
       this.#schedule()
     }
-    this.#add(number, new SentRequest(number, method, JSON.stringify(given), answer))
+    this.#add(number, new SentRequest(number, method, text, answer))
     if (signal?.aborted === true) cancel()
     signal?.addEventListener('abort', cancel, { once: true })
     try {
@@ -290,6 +294,7 @@ export class LinkClient implements Link {
   }
 
   #away(): void {
+    const { requestTriesMax = requestTriesDefault } = this.#options
     this.#state = 'away'
     this.#options.gone?.()
     this.#frames = new FrameWriter()
@@ -370,4 +375,9 @@ export class LinkClient implements Link {
     frames.text(this.#toldFigures)
     if (socket.writable) socket.write(frames.take())
   }
+}
+
+/** The owner would take its frame for garbage, each time that it is sent. */
+function tooLarge(text: string): HeadraceError | null {
+  return fitsFrame(text) ? null : new HeadraceError('body-too-large', `The input has more than ${textBytesMax} bytes.`)
 }

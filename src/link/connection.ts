@@ -6,7 +6,7 @@ import { Numbered } from '../std/numbered.ts'
 import { errorMessage, isInstance } from '../std/thrown.ts'
 import { within } from '../std/within.ts'
 import type { Caller, CommandMessage, Link, Operations, Settled, Taken } from './contract.ts'
-import { broken, type Frame, FrameReader, FrameWriter, textBytesMax } from './frames.ts'
+import { broken, fitsFrame, type Frame, FrameReader, FrameWriter, textBytesMax } from './frames.ts'
 import { Outlet } from './outlet.ts'
 import { answeredAsText, commandFlags, errorText, linkVersion, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
 
@@ -15,6 +15,9 @@ const figuresMsMax = 500
 /** An edge that sends hears something in return after so long, in milliseconds. */
 const muteMsMax = 1_000
 
+/** What callers ask, between their commands. The rest is asked by operators, and may take longer than a schema. */
+const ofCallers: ReadonlySet<string> = new Set(['ask', 'identify', 'outcome', 'awaitOutcome'])
+
 /**
  * Sees what is handed to the owner: schemas and keys of the app run then, and
  * may never return. `client` names an edge, and `number` what it sent; both are
@@ -22,7 +25,11 @@ const muteMsMax = 1_000
  */
 export interface CheckWatch {
   checks(client: number, numbers: readonly number[]): void
+  /** The next of them has its turn, and all of its time: that of a command, if it is one. */
+  next?(command: string | null): void
   checked(): void
+  /** Whether what is checked alone keeps its name after an `await`. */
+  readonly follows?: boolean
 }
 
 let checkedNow: readonly [client: number, numbers: readonly number[]] | null = null
@@ -62,6 +69,11 @@ export interface ConnectionParts {
 /** Something that an edge sent, and waits for. */
 interface Heard {
   readonly number: number
+  /** Its name, if it is one. */
+  readonly command: string | null
+  /** Whether it may have been checked by the last owner. */
+  readonly mayBeOld: boolean
+  readonly isOfCaller: boolean
   start(suspect: boolean): void
   refused(error: HeadraceError): void
 }
@@ -150,14 +162,14 @@ export class Connection {
     const client = this.#client as number
     const together: Heard[] = []
     for (const each of heard) {
-      const verdict = past?.verdict(client, each.number) ?? null
-      if (verdict === null) together.push(each)
+      const verdict = past?.verdict(client, each.number) ?? (watch?.follows === true && each.mayBeOld ? 'doubted' : null)
+      if (verdict === null && each.isOfCaller) together.push(each)
       else if (verdict === 'guilty')
         each.refused(new HeadraceError('handler-failed', 'The process of the app ended while it checked this input. Nothing was applied.'))
       else {
         // Alone, so that it is known by its name if it ends this process, too; and after those before it.
         this.#startAll(together.splice(0), watch, false)
-        this.#startAll([each], watch, verdict === 'suspect')
+        this.#startAll([each], each.isOfCaller ? watch : undefined, verdict === 'suspect')
       }
     }
     this.#startAll(together, watch, false)
@@ -167,7 +179,10 @@ export class Connection {
     if (heard.length === 0) return
     const numbers = heard.map(({ number }) => number)
     checking(watch, this.#client as number, numbers, () => {
-      for (const each of heard) each.start(suspect)
+      for (const each of heard) {
+        watch?.next?.(each.command)
+        each.start(suspect)
+      }
     })
   }
 
@@ -291,6 +306,18 @@ export class RemoteCaller implements Caller, Heard {
     return [this.#connection.client, this.number]
   }
 
+  get command(): string {
+    return this.#message.command
+  }
+
+  get mayBeOld(): boolean {
+    return this.#message.again
+  }
+
+  get isOfCaller(): boolean {
+    return true
+  }
+
   get isNode(): boolean {
     return this.#connection.isToNode
   }
@@ -316,6 +343,7 @@ export class RemoteCaller implements Caller, Heard {
 class RemoteRequest implements Heard {
   readonly number: number
   readonly method: string
+  readonly command = null
   readonly #connection: Connection
   readonly #given: readonly unknown[]
 
@@ -326,6 +354,14 @@ class RemoteRequest implements Heard {
     const given: unknown = JSON.parse(frame.text())
     if (!Array.isArray(given)) throw broken('a request without its arguments')
     this.#given = given
+  }
+
+  get mayBeOld(): boolean {
+    return this.method === 'ask'
+  }
+
+  get isOfCaller(): boolean {
+    return ofCallers.has(this.method)
   }
 
   start(): void {
@@ -346,8 +382,7 @@ class RemoteRequest implements Heard {
       this.refused(isInstance(error, RangeError) ? tooLarge() : new HeadraceError('internal', errorMessage(error)))
       return
     }
-    // A UTF-16 unit takes three bytes at most.
-    if (text.length * 3 > textBytesMax && Buffer.byteLength(text) > textBytesMax) this.refused(tooLarge())
+    if (!fitsFrame(text)) this.refused(tooLarge())
     else this.#connection.answered(this.number, toEdge.answered, text)
   }
 

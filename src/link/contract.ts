@@ -207,7 +207,7 @@ export interface QueryLoader {
 export interface PastOwner {
   /** Positions in home of the commands that were in its batch and had no caller; null when nobody knows, since the whole node had died. */
   readonly suspects: readonly number[] | null
-  /** Whether its process was killed from outside, by a signal that is not ours. Else it ended by itself: it exited, aborted, hung, or ran out of memory. */
+  /** Whether its process was killed from outside, or ended in the check of an input. Else its batch may be the cause: it exited, aborted, hung, or ran out of memory. */
   readonly killed: boolean
 }
 

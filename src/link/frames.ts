@@ -22,6 +22,9 @@ export const textBytesMax = frameBytesMax - 1024 * 1024
 /** UTF-16 units after which a frame ends and the next begins. */
 const frameUnits = 64 * 1024
 
+/** A UTF-16 unit takes three bytes at most, so few texts have to be measured. */
+export const fitsFrame = (text: string): boolean => text.length * 3 <= textBytesMax || Buffer.byteLength(text) <= textBytesMax
+
 export class FrameWriter {
   #numbers: number[] = []
   #text = ''

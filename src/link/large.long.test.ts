@@ -29,7 +29,7 @@ async function linked() {
   await edge.describe()
   const bytesOf = async (bytes: number): Promise<number> =>
     (await edge.ask({ query: 'q', tenant: '', caller: '', input: `${bytes}` })).length
-  return { seen, server, socket, ownersEnd: ownersEnds[0] as Socket, bytesOf }
+  return { seen, edge, server, socket, ownersEnd: ownersEnds[0] as Socket, bytesOf }
 }
 
 test.each([
@@ -45,6 +45,18 @@ test.each([
 test('an answer that no frame can hold is refused once', async () => {
   const { seen, bytesOf } = await linked()
   await expect(bytesOf(textBytesMax + 2 * mebibyte)).rejects.toMatchObject({ code: 'message-too-large' })
+  expect(seen).toEqual({ asked: 1, lost: 0 })
+})
+
+test('a command or a query that no frame can hold is refused, and not sent', async () => {
+  const { seen, edge, bytesOf } = await linked()
+  const message = { tenant: '', caller: '', input: 'x'.repeat(textBytesMax + 2 * mebibyte) }
+  const refused = vi.fn()
+  const flags = { patient: false, prompt: false, again: false, suspect: false }
+  edge.take({ ...message, ...flags, command: 'c', id: '1' }, { refused, settled: () => {}, kept: () => {} })
+  expect(refused.mock.calls).toMatchObject([[{ code: 'body-too-large' }]])
+  await expect(edge.ask({ ...message, query: 'q' })).rejects.toMatchObject({ code: 'body-too-large' })
+  expect(await bytesOf(1)).toBe(1)
   expect(seen).toEqual({ asked: 1, lost: 0 })
 })
 

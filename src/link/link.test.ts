@@ -590,3 +590,26 @@ test('an edge that is taken and never greeted, as by another version, tries ever
   expect(sockets.length).toBeGreaterThan(20)
   expect(sockets.length).toBeLessThan(60)
 })
+
+test('who is calling is asked again when other things end the owner twice', async () => {
+  const path = temporaryPath()
+  let asked = 0
+  const identify: Link['identify'] = async () => {
+    if (++asked <= 2) server.drop()
+    return { tenant: 't', caller: '' }
+  }
+  const server = await serve(testOwner({ identify }).link, path)
+  const link = client(path)
+  await link.describe()
+  expect(await link.identify({})).toMatchObject({ tenant: 't' })
+})
+
+test('what an operator asks is not held to the time of a schema', async () => {
+  const path = temporaryPath()
+  const checks = vi.fn()
+  await serve(testOwner().link, path, { watch: { checks, checked: () => {} } })
+  const link = client(path)
+  await link.describe()
+  await link.operations.deadLetters({ after: 0, limit: 1_000 })
+  expect(checks).not.toHaveBeenCalled()
+})

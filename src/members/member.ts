@@ -165,19 +165,24 @@ export class Member implements Link, Holder {
       if (early.has(command.name) && (command.isLate || !this.#mayServe(command.name)))
         command.giveUp(new HeadraceError('not-ready', `No node that knows the command '${command.name}' can apply commands now.`))
       else if (early.has(command.name) || this.#held.precede(command)) this.#keep(command)
-      else this.#checking(command.sent, () => command.send(link))
+      else this.#checking(command.name, command.sent, () => command.send(link))
     }
   }
 
   /** Schemas and keys of the app run then, and may never return. */
-  #checking<T>(sent: Caller['sent'], run: () => T): T {
-    return sent === undefined ? run() : checking(this.#parts.links.watch, sent[0], [sent[1]], run)
+  #checking<T>(command: string, sent: Caller['sent'], run: () => T): T {
+    if (sent === undefined) return run()
+    const { watch } = this.#parts.links
+    return checking(watch, sent[0], [sent[1]], () => {
+      watch?.next?.(command)
+      return run()
+    })
   }
 
   keyOf(message: CommandMessage, sent: Caller['sent']): string | null {
     const { commands, options } = this.#parts.definition
     try {
-      const checked = this.#checking(sent, () => check(commands, options, message))
+      const checked = this.#checking(message.command, sent, () => check(commands, options, message))
       if (!(checked instanceof Promise)) return checked.key
       checked.catch(() => undefined)
     } catch {

@@ -31,6 +31,9 @@ const startTriesMax = 8
 /** Lives in a row that may end within `shortLifeMs` before the next start is delayed: a command that kills is tried a few times. */
 const shortLivesMax = 5
 const shortLifeMs = 10_000
+/** Time of a later process to read the app: so many milliseconds, or so many times what the first one took. */
+const readMsMin = 30_000
+const readTimesMax = 4
 const pauseBaseMs = 100
 const pauseMaxMs = 5_000
 
@@ -74,8 +77,10 @@ export interface ChildOptions<Order> {
   readonly name: string
   /** Starts its process, which calls `obey`. */
   readonly fork: () => ChildProcess
-  /** The files of its signs. */
+  /** The files of its signs. The work of a later one takes the thread from that of those before it. */
   readonly signs: readonly string[]
+  /** It runs the file of the app, which may await what never comes. Nobody sees that of a later process, so those have a time for it. */
+  readonly readsApp?: boolean
   readonly log: Logger
   /** What it is told at its start, and how the last life ended; null for the first. */
   readonly order: (past: Ended | null) => Order
@@ -104,8 +109,8 @@ export class Child<Order> {
   readonly #running: Promise<void>
   #process: ChildProcess | null = null
   #killedByUs = false
-  /** Whether any of its processes has read the app: before that, none has opened anything. */
-  #hasRead = false
+  /** How long its first process took to read the app; null until then, and nothing is opened. */
+  #readMs: number | null = null
 
   constructor(options: ChildOptions<Order>) {
     this.#options = options
@@ -121,7 +126,7 @@ export class Child<Order> {
   stop(ms: number): Promise<void> {
     return this.#lifetime.close(async () => {
       if (this.#process?.connected === true) this.#process.send({ kind: 'stop' } satisfies ToChild<Order>)
-      if ((await within(this.#running, this.#hasRead ? ms : 0)) === late) this.#kill()
+      if ((await within(this.#running, this.#readMs === null ? 0 : ms)) === late) this.#kill()
       await this.#running
     })
   }
@@ -173,21 +178,30 @@ export class Child<Order> {
     this.#killedByUs = false
     let ran = false
     let error: HeadraceError | null = null
+    const watching = this.#watch()
+    const startedAt = performance.now()
+    const endLimit =
+      this.#options.readsApp === true && this.#readMs !== null
+        ? watching.after(Math.max(readMsMin, readTimesMax * this.#readMs), 'busy', () => this.#kill())
+        : null
+    const hasRead = (): void => {
+      endLimit?.()
+      this.#readMs ??= performance.now() - startedAt
+    }
     child.on('message', (message: ToParent) => {
       if (message.kind === 'here') {
         if (this.#lifetime.isOver) child.kill('SIGKILL')
         else child.send({ kind: 'start', order } satisfies ToChild<Order>)
       } else if (message.kind === 'loaded') {
-        this.#hasRead = true
+        hasRead()
         this.#loaded.resolve(message.reads)
       } else if (message.kind === 'ready') {
-        this.#hasRead = true
+        hasRead()
         ran = true
         this.#ready.resolve(message.listening)
       } else if (message.kind === 'failed') error = errorOf(message.error)
       else log[message.level](message.fields, message.message)
     })
-    const watching = this.#watch()
     const ending = new Promise<readonly [number | null, string | null]>((resolve) => {
       child.on('exit', (code, signal) => resolve([code, signal]))
       // Other errors are of the channel, and the exit comes after them.
@@ -216,9 +230,12 @@ export class Child<Order> {
     watching.every(lookMs, 'busy', () => {
       const now = performance.now()
       // When this process did not get its turn, the other one may not have got its own either.
-      const passedMs = Math.min(now - lookedAt, 2 * lookMs)
+      let passedMs = Math.min(now - lookedAt, 2 * lookMs)
       lookedAt = now
-      if (this.#signs.some((sign) => sign.late(passedMs, lateMsMax))) this.#kill()
+      for (const sign of this.#signs.toReversed()) {
+        if (sign.late(passedMs, lateMsMax)) this.#kill()
+        if (sign.isBusy) passedMs = 0
+      }
     })
     return watching
   }

@@ -71,6 +71,7 @@ export class Node implements Served {
       name: 'owner',
       fork: () => fork(mainModule('owner-main')),
       signs: [places.batchSigns, places.checkSigns],
+      readsApp: true,
       log,
       order: (past) => ({
         ...app,
@@ -120,6 +121,7 @@ export class Node implements Served {
       name: 'reader',
       fork: () => fork(mainModule('reader-main')),
       signs: [places.querySigns],
+      readsApp: true,
       log,
       order: () => ({ ...app, places }),
       cannotStart: () => {},
@@ -130,6 +132,8 @@ export class Node implements Served {
   #fail(error: HeadraceError): void {
     this.link.close(error)
     this.#failure.resolve(error)
+    // An owner without its reader would keep home from other nodes. Whoever stops the node hears how that went.
+    this.stop().catch(() => undefined)
     // Whoever started it heard why it cannot start; of a later end only the log tells.
     detach(
       this.#started.then(

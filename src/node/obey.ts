@@ -23,10 +23,9 @@ export interface Superior {
  * handler that never gives the main thread back would keep the files of the app
  * for ever. (10 MB, and 40 ms of CPU once.)
  */
-const orphanGuard = `
-  const { ppid } = process
+const orphanGuard = (ppid: number): string => `
   setInterval(() => {
-    if (process.ppid !== ppid) process.kill(process.pid, 'SIGKILL')
+    if (process.ppid !== ${ppid}) process.kill(process.pid, 'SIGKILL')
   }, 250)`
 
 export interface Started extends Listening {
@@ -36,6 +35,7 @@ export interface Started extends Listening {
 /** Does what the parent says: starts, and stops with what `start` returned. */
 export function obey<Order extends { readonly places: Places }>(start: (order: Order, superior: Superior) => Promise<Started>): void {
   showCrashes()
+  const { ppid } = process
   // Signals are meant for the node, and Ctrl-C reaches all of its processes: the parent says when to stop.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})
   const tell = (message: ToParent, then?: () => void): void => void process.send?.(message, undefined, undefined, then)
@@ -53,11 +53,10 @@ export function obey<Order extends { readonly places: Places }>(start: (order: O
         rmSync(message.order.places.folder, { recursive: true, force: true })
         process.exit(1)
       })
+      // Before any code of the app. The parent may have gone by the time that the thread runs.
+      new Worker(orphanGuard(ppid), { eval: true }).unref()
       started = start(message.order, superior)
-      started.then(({ url, operationsUrl }) => {
-        tell({ kind: 'ready', listening: { url, operationsUrl } })
-        new Worker(orphanGuard, { eval: true }).unref()
-      }, failed)
+      started.then(({ url, operationsUrl }) => tell({ kind: 'ready', listening: { url, operationsUrl } }), failed)
       return
     }
     started?.then((running) => running.stop()).then(() => process.exit(0), failed)

@@ -69,6 +69,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   })
   rmSync(places.owner, { force: true })
   if (address !== null) await owner.operations.reached(...address)
+  watch.turns()
   const server = await LinkServer.open(owner, { at: { path: places.owner }, ...links })
   watch.flushing(() => {
     server.flush()
@@ -90,9 +91,9 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   turning.every(turnEveryMs, 'idle', () => watch.turns())
   return {
     async stop() {
-      turning.end()
       await owner.stop()
       await server.close()
+      turning.end()
     },
   }
 })

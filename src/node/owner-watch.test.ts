@@ -1,18 +1,20 @@
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { accept, command, defineApp } from '../index.ts'
-import { OwnerWatch, pastMessages, pastOwner } from './owner-watch.ts'
+import { checking } from '../link/connection.ts'
+import type { Caller } from '../link/contract.ts'
+import { OwnerWatch, type PastSent, pastMessages, pastOwner } from './owner-watch.ts'
 import { SignReader } from './signs.ts'
 
-function watched() {
+function watched(past?: PastSent) {
   const folder = temporaryFolder()
   const files = { batchSigns: join(folder, 'batch'), checkSigns: join(folder, 'check') }
   const [batch, check] = [new SignReader(files.batchSigns), new SignReader(files.checkSigns)]
   afterTest(() => [batch.close(), check.close()])
   const long = command('long', { input: z.object({}), key: () => 'k', timeoutMs: 100_000, run: () => accept() })
-  const watch = new OwnerWatch(files, defineApp({ name: 'watched', commands: [long] }).definition, undefined)
+  const watch = new OwnerWatch(files, defineApp({ name: 'watched', commands: [long] }).definition, past)
   return { watch, check, ended: () => ({ killed: false, signs: [batch.read(), check.read()] }) }
 }
 
@@ -29,4 +31,37 @@ it('remembers a message that has ended an owner when another one ends the next',
   watch.checks(7, [2])
   const { verdict } = pastMessages(pastOwner(ended(), first.sent))
   expect([1, 2, 3].map((number) => verdict(7, number))).toEqual(['guilty', 'guilty', null])
+})
+
+it('owes a sign from its first check on', () => {
+  const { watch, check } = watched()
+  watch.checks(7, [1])
+  watch.checked()
+  expect([0, 170_000].map((passedMs) => check.late(passedMs, 100))).toEqual([false, true])
+})
+
+it('does not blame the batch that waited while a check ended the process', () => {
+  const { watch, ended } = watched()
+  watch.begins([{ sent: [7, 1] } as unknown as Caller], [5], 500)
+  watch.checks(7, [2])
+  expect(pastOwner(ended())).toMatchObject({ killed: true, suspects: [], sent: { inBatch: [], guilty: [[7, 2]] } })
+})
+
+it('names a check that awaits without ever letting the event loop turn, and gives no more signs for it', async () => {
+  vi.useFakeTimers({ toFake: ['performance'] })
+  afterTest(() => vi.useRealTimers())
+  const { watch, check, ended } = watched(pastOwner(watched().ended()).sent)
+  const turns = new Set<number>()
+  const spin = async (): Promise<void> => {
+    for (let n = 0; n < 5; n++) {
+      await Promise.resolve()
+      if (n === 0) vi.advanceTimersByTime(200_000)
+      turns.add(check.read().turn)
+    }
+  }
+  watch.turns()
+  await checking(watch, 7, [1], spin)
+  const { guilty } = pastOwner(ended()).sent
+  watch.turns()
+  expect({ signs: turns.size, guilty, follows: watch.follows }).toEqual({ signs: 1, guilty: [[7, 1]], follows: false })
 })

@@ -12,6 +12,8 @@ const waitingMax = 1_000_000
 const waitingUnitsMax = 256 * 1024 * 1024
 /** Longest time without a reader for which queries wait, in milliseconds. */
 const awayMsMax = 10_000
+/** Readers that may end while they have one question: nothing else runs there. */
+const requestTriesMax = 2
 
 /** What a check may answer instead of a caller. */
 const answers: ReadonlySet<ErrorCode> = new Set(['caller-unknown', 'caller-refused', 'identify-failed'])
@@ -54,7 +56,14 @@ export class ReaderLink implements QueryLoader {
   }
 
   #link(): LinkClient {
-    this.#client ??= new LinkClient({ connect: () => connect(this.#path), awayMsMax, waitingMax, waitingUnitsMax, expected: true })
+    this.#client ??= new LinkClient({
+      connect: () => connect(this.#path),
+      awayMsMax,
+      waitingMax,
+      waitingUnitsMax,
+      expected: true,
+      requestTriesMax,
+    })
     return this.#client
   }
 }

@@ -105,6 +105,11 @@ export class SignReader {
     return ms > 0 && this.#stoodMs > ms + lateMsMax
   }
 
+  /** Whether code of the app ran when `late` looked last. */
+  get isBusy(): boolean {
+    return this.#head.readUInt32LE(4) === phases.busy
+  }
+
   read(): Sign {
     readSync(this.#file, this.#head, 0, headBytes, 0)
     const [callers, positions] = [this.#head.readUInt32LE(12), this.#head.readUInt32LE(16)]

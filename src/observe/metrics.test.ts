@@ -1,6 +1,8 @@
-import { afterEach, describe, expect, test } from 'vitest'
-import { tell } from '../std/diagnostics.ts'
+import { PerformanceObserver } from 'node:perf_hooks'
+import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
+import { listen, tell } from '../std/diagnostics.ts'
 import { AggregatorRegistry } from 'prom-client'
+import { resolveEdgeOptions } from '../edge/options.ts'
 import type { OwnerStatus } from '../link/contract.ts'
 import { createMetrics, type Metrics } from './metrics.ts'
 
@@ -143,4 +145,24 @@ test('every metric of ours has the prefix, and the process tells of itself too',
   const names = (await metrics.registry.getMetricsAsJSON()).map(({ name }) => name)
   expect(names.filter((name) => !/^(headrace|process|nodejs)_/.test(name))).toEqual([])
   expect(names).toContain('process_cpu_seconds_total')
+})
+
+test('the process is observed once, however many apps come and go', async () => {
+  metricsOf('a').close()
+  const observe = vi.spyOn(PerformanceObserver.prototype, 'observe')
+  onTestFinished(() => observe.mockRestore())
+  expect(await sampleOf(metricsOf('b'), 'process_cpu_seconds_total')).toBeGreaterThan(0)
+  expect(observe).not.toHaveBeenCalled()
+})
+
+test('a queue that is silent leaves the figures time to reach a scrape', async () => {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  onTestFinished(() => void vi.useRealTimers())
+  onTestFinished(listen('headrace:queue-look', ({ add }) => add('silent', new Promise(() => {}))))
+  const told = vi.fn()
+  const scraped = metricsOf('a').figures(status).then(told)
+  await vi.advanceTimersByTimeAsync(resolveEdgeOptions({}, {}).statusTimeoutMs * 0.6)
+  await new Promise(setImmediate)
+  expect(told).toHaveBeenCalled()
+  await scraped
 })

@@ -5,13 +5,14 @@
  * Every app has a registry of its own. Names begin with `headrace_` and end
  * with the unit; label values are names of the app, never input of a caller.
  */
-import { collectDefaultMetrics, Gauge, Registry } from 'prom-client'
+import { Gauge, Registry } from 'prom-client'
 import { addOldMetrics } from '../deprecated/observe/metrics.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import type { OwnerStatus } from '../link/contract.ts'
 import type { AppEventName } from './app-events.ts'
 import { countBusyTime } from './busy.ts'
 import { type CacheFigures, listenToCache } from './cache-metrics.ts'
+import { addProcessMetrics } from './process-metrics.ts'
 import { listenToQueues } from './queue-metrics.ts'
 import { listenToSagas } from './saga-metrics.ts'
 import { Counters, Histograms } from './series.ts'
@@ -38,7 +39,7 @@ const sizes = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]
 
 export function createMetrics(source: MetricsSource): Metrics {
   const registry = new Registry()
-  collectDefaultMetrics({ register: registry })
+  addProcessMetrics(registry)
   countBusyTime(registry, 'owner')
   const cache = listenToCache(registry, source.name, durations)
   const closers = [

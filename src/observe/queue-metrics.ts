@@ -13,8 +13,8 @@ import { within } from '../std/within.ts'
 import { type GroupCounts, type PartitionCounts, partitionName } from '../queue/contract.ts'
 import { Counters, Histograms, seriesMax } from './series.ts'
 
-/** How long a scrape waits for the depths of an engine, in milliseconds. */
-const lookTimeoutMsDefault = 1_000
+/** How long a scrape waits for the depths of an engine, in milliseconds: half of what an edge waits for all figures (`statusTimeoutMs`). */
+const lookTimeoutMsDefault = 500
 
 /** The depths behind one series. */
 type Depths = Pick<PartitionCounts, 'depth' | 'delayed' | 'dead' | 'oldestPublishedAt'>

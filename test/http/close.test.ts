@@ -282,3 +282,13 @@ describe('signals', () => {
     expect(await ended.promise).toBe(1)
   })
 })
+
+test('an app whose start has failed is not served', async () => {
+  const dataDir = temporaryFolder()
+  const [first, second] = [shop({ dataDir }), shop({ dataDir })]
+  await first.start()
+  await expect(serve(second, { port: 0, logLevel: 'silent' })).rejects.toMatchObject({ code: 'data-in-use' })
+  await first.stop()
+  for (const app of [second, first])
+    await expect(serve(app, { port: 0, logLevel: 'silent' })).rejects.toMatchObject({ code: 'app-invalid' })
+})

@@ -47,6 +47,25 @@ const add = command('note.add', {
   },
 })
 
+/** Its schema has its fault after an `await`. */
+const awaits = command('note.awaits', {
+  input: z.object({ fault }).refine(async (input) => {
+    await new Promise((resolve) => setTimeout(resolve, 1))
+    return faults[input.fault]?.() ?? true
+  }),
+  key: () => 'awaits',
+  run: () => accept(),
+})
+
+/** Its schema holds the thread for `ms`. */
+const computing = {
+  input: z.object({ ms: z.int() }).refine(({ ms }) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)),
+  key: () => 'computes',
+  run: () => accept(),
+}
+const computes = command('note.computes', computing)
+const computesLong = command('note.computes-long', { ...computing, timeoutMs: 60_000 })
+
 /** Says that it runs, and waits for `ms`; for ever, and with the thread, when that is below 0. */
 const slow = command('note.slow', {
   input: z.object({ file: z.string(), ms: z.int() }),
@@ -100,6 +119,6 @@ const later = query('note.later', {
 
 export default defineApp({
   name: 'notes',
-  commands: [add, slow],
+  commands: [add, slow, awaits, computes, computesLong],
   queries: process.env.SHORT_QUERIES === undefined ? [count, long, cached] : [later],
 })

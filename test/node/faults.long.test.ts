@@ -1,8 +1,9 @@
 /** A node whose owner or reader is killed, hangs or runs out of memory: callers wait a little longer, and get their answers. */
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
-import { get, outsideNpm, type Node, post, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { get, outsideNpm, type Node, post, spawnHeadrace, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { nextPart, partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -73,6 +74,22 @@ describe('a command that ends the process of the owner', () => {
     expect(Object.keys(answers)).toEqual(['200 committed'])
     expect(await notesOf(node)).toBe(answers['200 committed'])
   })
+})
+
+test('an input whose schema ends the process after an await is refused by its name, and those beside it are applied', async () => {
+  const node = await start()
+  const answers = await Promise.all(['none', 'exit', 'none'].map((fault, n) => post(node.url, 'note.awaits', `${n}`, { fault })))
+  expect(answers.map(({ body }) => body['code'] ?? body['status'])).toEqual(['committed', 'handler-failed', 'committed'])
+})
+
+test('schemas that are within their time end no owner, however many come at once', async () => {
+  const node = await start()
+  const owners = partsOf(node.child.pid as number, 'owner')
+  const body = Array.from({ length: 200 }, (_, n) => JSON.stringify({ id: `${n}`, input: { ms: 5 } })).join('\n')
+  const headers = { 'content-type': 'application/x-ndjson' }
+  await (await fetch(`${node.url}/commands/note.computes`, { method: 'POST', headers, body })).text()
+  expect(partsOf(node.child.pid as number, 'owner')).toEqual(owners)
+  expect(await post(node.url, 'note.computes-long', 'long', { ms: 900 })).toMatchObject({ status: 200 })
 })
 
 describe('messages of the queue in front that never give the thread back', () => {
@@ -192,4 +209,20 @@ test('a second SIGTERM under load ends a node at once, and cleanly', async () =>
     stderr: '',
   })
   await ended
+})
+
+test('an owner that hangs before it is ready ends with its node', async ({ onTestFinished }) => {
+  const [file, hangs] = [`${folder.path}/hanging.mjs`, `${folder.path}/hangs`]
+  writeFileSync(
+    file,
+    `import { writeFileSync } from 'node:fs'
+    if (process.argv[1].includes('owner-main')) writeFileSync('${hangs}', '')
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60_000)`,
+  )
+  const { child } = spawnHeadrace(['start', file, '--port', '0', '--data', `${folder.path}/hanging`])
+  onTestFinished(() => void child.kill('SIGKILL'))
+  await expect.poll(() => existsSync(hangs), { timeout: 60_000 }).toBe(true)
+  const [owner] = partsOf(child.pid as number, 'owner')
+  child.kill('SIGKILL')
+  await expect.poll(() => existsSync(`/proc/${owner}`) && readFileSync(`/proc/${owner}/cmdline`, 'utf8'), { timeout: 20_000 }).toBeFalsy()
 })

@@ -1,0 +1,17 @@
+import { expect, test } from 'vitest'
+import { z } from 'zod'
+import { codeOf } from '../../test/support/apps.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { validated } from './validate.ts'
+
+test.each([
+  ['stopping', 'handler-failed'],
+  ['fenced', 'handler-failed'],
+  ['command-unknown', 'handler-failed'],
+  ['overloaded', 'overloaded'],
+] as const)("a schema that hears '%s' of another app fails with '%s'", async (heard, told) => {
+  const schema = z.string().refine(async () => {
+    throw new HeadraceError(heard)
+  })
+  expect(await codeOf(Promise.resolve(validated('c', schema, 'x', 60_000)))).toBe(told)
+})
