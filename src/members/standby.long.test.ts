@@ -1,5 +1,6 @@
 /** A failover of PostgreSQL as it is seen from a node: its address leads to the standby first, which is promoted later. */
 import { expect, it, onTestFinished } from 'vitest'
+import { postgres } from '../databases/postgres/database.ts'
 import { serverMissing, startPostgres } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { connected, countingApp, migrated, started } from './nodes-harness.ts'
@@ -45,13 +46,11 @@ it.skipIf(missing !== null)('a standby that has not replayed all yet answers no 
     heard.add(said)
     return said
   }
-  const asked = `select count(*)::int as times from pg_stat_activity where query like '%headrace_stale%' and pid <> pg_backend_pid()`
-  await expect
-    .poll(async () => {
-      await answer()
-      return (await here.query(asked)).rows[0].times
-    })
-    .toBeGreaterThan(0)
+  const beside = await postgres('stock', { url: standby.url }).connect()
+  onTestFinished(() => beside.close())
+  await expect(beside.reader.sql`select 1`).rejects.toMatchObject({ code: 'engine-unavailable' })
+  expect(await beside.check()).toContainEqual(expect.objectContaining({ name: 'writable', level: 'error' }))
+  await expect.poll(() => ask().catch(String)).toMatch(/is a standby/)
   expect(await answer()).toBe('engine-unavailable')
   await here.query('select pg_wal_replay_resume()')
   await here.query('select pg_promote()')

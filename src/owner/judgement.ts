@@ -1,5 +1,6 @@
 /** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
 import type { Limits } from '../app/options.ts'
+import { readOnlyDatabase } from '../databases/sql/read-only.ts'
 import type { DeadLetter, Entry, Home, StoredOutcome } from '../home/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
@@ -47,7 +48,7 @@ const passing: readonly ErrorCode[] = [
 ]
 
 /** Errors after which this owner must not go on. */
-const fatal: readonly ErrorCode[] = ['storage-failed', 'fenced', 'data-corrupt']
+const fatal: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated', 'data-corrupt']
 
 /** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */
 const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
@@ -74,14 +75,22 @@ export function isOfTemporaryFile({ code, message }: HeadraceError): boolean {
 /**
  * Whether a command can bring this failure about on a server that is well: it has
  * ended its session, or needs more locks, memory or temporary files than there are.
- * A server that is slow, or whose tables cannot grow, is like that for everybody.
+ * A server that is slow or read-only, or whose tables cannot grow, is like that for everybody.
  */
 export function mayBeItsOwn(error: HeadraceError): boolean {
   if (error.code !== 'engine-unavailable') return isOfTemporaryFile(error)
   const { cause, details } = error
-  if (crowded.includes(details?.['errno'] ?? details?.['sqlState'])) return false
+  if (crowded.includes(details?.['errno'] ?? details?.['sqlState']) || readOnlyDatabase(error) !== null) return false
   if (!HeadraceError.is(cause)) return true
   return cause.code === 'transaction-unknown' || mayBeItsOwn(cause)
+}
+
+/** The database beside home that takes no batch for now, so that only those who use it need wait; else null. */
+export function awayDatabase(error: HeadraceError, home: Pick<Home, 'shared'>): string | null {
+  const away = error.details?.['away']
+  if (typeof away === 'string') return away
+  // A home that is shared is the only database of its app.
+  return home.shared ? null : readOnlyDatabase(error)
 }
 
 export function isOfStorage(error: unknown): boolean {

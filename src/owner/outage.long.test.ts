@@ -1,4 +1,5 @@
 /** Failures of a server that look like an outage, and concern only some of the commands. */
+import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { afterTest, codeOf, next, started, temporaryFolder } from '../../test/support/apps.ts'
@@ -29,6 +30,7 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
   const direct = await postgres('stock', { url: url.href, schema }).connect()
   await direct.migrate()
   await direct.close()
+  const { href: directUrl } = url
   const proxy = await TcpProxy.to(Number(url.port))
   afterTest(() => proxy.close())
   url.port = String(proxy.port)
@@ -60,12 +62,29 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
   const commands = withFile ? [remote, local] : [remote]
   const app = await started(defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), retryBaseMs: 2, retryMaxMs: 50, ...limits }))
   afterTest(() => proxy.heal())
-  return { app, remote, local, proxy, state, order }
+  return { app, remote, local, proxy, state, order, directUrl }
 }
 
 const committed = { status: 'committed' }
 
 describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %s${skipped}`, { timeout: 60_000 }, (home) => {
+  it('commands wait while their server is read-only, hold up no others, and are no dead letters', async () => {
+    const { app, remote, local, proxy, directUrl } = await shop(home === 'a file', { batchRetriesMax: 100 })
+    const admin = new pg.Client(directUrl)
+    await admin.connect()
+    afterTest(() => admin.end())
+    const database = new URL(directUrl).pathname.slice(1)
+    await admin.query(`alter database ${database} set default_transaction_read_only = on`)
+    proxy.drop()
+    const kept = home === 'a file' ? await app.enqueue(remote, { key: 'a' }) : null
+    const outcome = kept?.outcome() ?? app.submit(remote, { key: 'a' })
+    await pause(700)
+    if (home === 'a file') expect(await app.submit(local, { key: 'b' })).toMatchObject(committed)
+    await admin.query(`alter database ${database} reset default_transaction_read_only`)
+    expect(await outcome).toMatchObject(committed)
+    expect(await app.deadLetters.list()).toEqual([])
+  })
+
   it.each(['locks', 'sort', 'session'] as const)('a command that its server fails for (%s) is a dead letter, alone', async (fault) => {
     const { app, remote } = await shop(home === 'a file')
     const all = await Promise.all(['a', 'b', 'bad', 'c'].map((key) => app.enqueue(remote, key === 'bad' ? { key, fault } : { key })))

@@ -19,7 +19,7 @@ import { backoffMs, pause } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { type Command, usesDatabase } from './command.ts'
-import { isFatal, isOfTemporaryFile, mayBeItsOwn } from './judgement.ts'
+import { awayDatabase, isFatal, isOfTemporaryFile, mayBeItsOwn } from './judgement.ts'
 
 /** Failures in a row, with a write that went through after each, until a batch is split; and until a lone command is blamed. */
 const splitFailuresMin = 3
@@ -84,8 +84,8 @@ export class Outage {
     const { retried, stopped } = this.#context
     retried(tried.all.length, 'whole', error)
     if (stopped.aborted) throw error
-    const away = error.details?.['away']
-    if (typeof away === 'string') return this.#without(away, error, tried)
+    const away = awayDatabase(error, this.#context.home)
+    if (away !== null) return this.#without(away, error, tried)
     if (await this.#failsAlone(error, tried)) return this.#narrow(error, tried.ready)
     this.#lone = 0
     return this.#repeat(error, tried.all, (ms) => pause(ms, stopped))

@@ -1,5 +1,6 @@
 /** What would fail later, found now: one look at each thing that the participant relies on. */
 import { HeadraceError } from '../../std/errors.ts'
+import { readOnlyDatabase } from '../sql/read-only.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { preparedOn } from './prepared-branches.ts'
 import { xidOf } from './own-tables.ts'
@@ -139,9 +140,10 @@ async function rights(ask: Ask, name: string, layout: Layout): Promise<Finding[]
       try {
         await ask(text)
       } catch (error) {
-        if (!HeadraceError.is(error) || error.code === 'engine-unavailable') throw error
         // That they are missing, or the server read-only, is a finding of its own.
-        if (error.code === 'engine-refused' && !/read.only/i.test(error.message)) refused.push(error.message)
+        if (readOnlyDatabase(error) !== null) continue
+        if (!HeadraceError.is(error) || error.code === 'engine-unavailable') throw error
+        if (error.code === 'engine-refused') refused.push(error.message)
       }
     }
   }

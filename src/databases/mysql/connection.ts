@@ -12,6 +12,7 @@ import { answerLimit } from '../../std/answer-limit.ts'
 import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { late, within } from '../../std/within.ts'
+import { readOnlyNow } from '../sql/read-only.ts'
 import { coreOf, cutOff } from './driver.ts'
 import { errno, type ErrorContext, isLost, isReadOnly, type MysqlClientError, mysqlError } from './errors.ts'
 import { type Result, reading, resultsOf } from './values.ts'
@@ -40,12 +41,16 @@ export interface ConnectionState {
   lockWaitS: number | null
   /** The deployment whose session it is, as others can find out. */
   owner: string | null
+  /** The name of a lock that this session alone has, on any server; null where there are no such locks. */
+  mark: string | null
+  /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
+  trustedUntil: number
 }
 
 export interface ConnectionHost {
   readonly context: ErrorContext
   /** Ends the statement of a connection, from another one; rejects when it cannot. */
-  killQuery(id: number): Promise<void>
+  killQuery(connection: Connection): Promise<void>
   give(connection: Connection, whole: boolean): void
 }
 
@@ -110,9 +115,11 @@ export class Connection {
     } catch (error) {
       this.#doubtful ??= ahead
       if (!HeadraceError.is(error) && isLost(error)) this.#lost = true
+      // Where queries read, no write will ever pass.
+      if (!isReadOnly(error) || this.state.readOnly) throw mysqlError(error, context)
       // After a failover the address may lead to another server, and only a new connection gets there.
-      if (isReadOnly(error)) this.#tainted = true
-      throw mysqlError(error, context)
+      this.#tainted = true
+      throw readOnlyNow(mysqlError(error, context))
     }
   }
 
@@ -157,7 +164,7 @@ export class Connection {
       }
       const kill = async (error: HeadraceError): Promise<void> => {
         // The statement may end by itself meanwhile; the kill must have come through all the same, or it would hit the next one.
-        const ends = await within(Promise.allSettled([this.#host.killQuery(this.id), running]), interruptGraceMs)
+        const ends = await within(Promise.allSettled([this.#host.killQuery(this), running]), interruptGraceMs)
         if (this.#lost) return
         if (ends === late || ends[0].status === 'rejected') return giveUp(error)
         end()

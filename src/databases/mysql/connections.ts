@@ -7,11 +7,13 @@
  * alone. Nothing is reset on release: a reset after XA PREPARE breaks a
  * connection of MariaDB for good.
  */
+import { randomUUID } from 'node:crypto'
 import type { Pool, PoolConnection } from 'mysql2/promise'
 import { deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { unless, within } from '../../std/within.ts'
+import { trustedMs } from '../sql/read-only.ts'
 import { coreOf, cutOff } from './driver.ts'
 import { type ErrorContext, mysqlError } from './errors.ts'
 import { type Layout, layoutColumn, layoutOf } from './layout.ts'
@@ -52,7 +54,7 @@ export interface ConnectionsOptions {
   readonly life: Lifetime
   /** How long a connection may be left without a statement, in milliseconds. */
   readonly idleMsMin: number
-  killQuery(id: number): Promise<void>
+  killQuery(connection: Connection): Promise<void>
   /** Called when all are in use: closes one that can be spared, if there is one. */
   spare(): void
 }
@@ -94,8 +96,8 @@ export class Connections implements ConnectionHost {
     return this.#server
   }
 
-  killQuery(id: number): Promise<void> {
-    return this.#options.killQuery(id)
+  killQuery(connection: Connection): Promise<void> {
+    return this.#options.killQuery(connection)
   }
 
   acquire(use: Use): Promise<Connection> {
@@ -118,14 +120,22 @@ export class Connections implements ConnectionHost {
     life.check()
     if (this.#used < max) this.#used += 1
     else await this.#waitForPlace(timeoutMs, signal)
+    const leftMs = (): number => Math.max(1, deadline - performance.now())
     let connection: Connection | null = null
     try {
-      life.check()
-      const client = await this.#connect(Math.max(1, deadline - performance.now()))
-      connection = new Connection(client, this.#stateOf(client), this)
-      life.check()
-      this.#taken.add(connection)
-      await this.#ready(connection, Math.max(1, deadline - performance.now()), lockWaitS, readOnly)
+      for (;;) {
+        life.check()
+        const client = await this.#connect(leftMs())
+        connection = new Connection(client, this.#stateOf(client), this)
+        life.check()
+        this.#taken.add(connection)
+        if (!readOnly || (await isTrusted(connection, leftMs()))) break
+        // Its place is kept for the next one.
+        this.#taken.delete(connection)
+        cutOff(coreOf(client))
+        connection = null
+      }
+      await this.#ready(connection, leftMs(), lockWaitS, readOnly)
       return connection
     } catch (error) {
       if (connection === null) this.#free()
@@ -191,7 +201,7 @@ export class Connections implements ConnectionHost {
     // The two settings that the client takes per connection alone: values arrive the same whatever the pool says.
     connection.config.jsonStrings = true
     connection.config.decimalNumbers = false
-    const state: ConnectionState = { idleS: null, readOnly: false, lockWaitS: null, owner: null }
+    const state: ConnectionState = { idleS: null, readOnly: false, lockWaitS: null, owner: null, mark: null, trustedUntil: 0 }
     states.set(connection, state)
     return state
   }
@@ -199,6 +209,18 @@ export class Connections implements ConnectionHost {
   async #ready(connection: Connection, timeoutMs: number, lockWaitS: number, readOnly: boolean): Promise<void> {
     const { state } = connection
     const run = (text: string) => connection.run(text, { timeoutMs, shape: text, interruptible: false })
+    if (state.idleS === null) {
+      state.trustedUntil = performance.now() + trustedMs
+      const mark = `headrace ${randomUUID()}`
+      // Clusters may refuse named locks.
+      state.mark = await run(`do get_lock('${mark}', 0)`).then(
+        () => mark,
+        (error: unknown) => {
+          if (connection.lost) throw error
+          return null
+        },
+      )
+    }
     if (state.idleS === null || state.idleS < this.#idleS) {
       await run(pin(this.#idleS))
       await run('set session transaction isolation level read committed')
@@ -216,6 +238,19 @@ export class Connections implements ConnectionHost {
       state.readOnly = readOnly
     }
   }
+}
+
+/** Whether it reads the last writes: it is new, or its server takes writes. */
+async function isTrusted(connection: Connection, timeoutMs: number): Promise<boolean> {
+  const { state } = connection
+  const askedAt = performance.now()
+  if (state.idleS === null || askedAt < state.trustedUntil) return true
+  const [result] = await connection.run('select @@global.read_only or @@global.innodb_read_only as read_only', {
+    timeoutMs,
+    interruptible: false,
+  })
+  state.trustedUntil = askedAt + trustedMs
+  return Number(rowsOf(result)[0]?.['read_only']) === 0
 }
 
 async function serverOf(connection: Connection, timeoutMs: number): Promise<Server> {

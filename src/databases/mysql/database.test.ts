@@ -222,8 +222,8 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
     await admin.query('set global read_only = 1')
     try {
       const branch = await begin(one)
-      expect(await codeOf(branch.database.insertMany('item', [{ id: newGid(), n: 1 }]))).toBe('engine-refused')
-      expect(await codeOf(branch.prepare())).toBe('engine-refused')
+      expect(await codeOf(branch.database.insertMany('item', [{ id: newGid(), n: 1 }]))).toBe('engine-unavailable')
+      expect(await codeOf(branch.prepare())).toBe('engine-unavailable')
       await branch.abort()
       expect((await one.check()).filter(({ level }) => level === 'error').map(({ name }) => name)).toEqual(['read-only'])
     } finally {

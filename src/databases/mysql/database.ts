@@ -19,7 +19,7 @@ export interface MysqlOptions {
   readonly pool?: Pool
   /** SQL that makes your tables, run by `headrace migrate` after Headrace's own: write it so that a second run changes nothing. */
   readonly schema?: string
-  /** Connections for branches, at most; four more serve reads and recovery. Default: 10. */
+  /** Connections for branches, at most; five more serve reads, recovery and KILL QUERY. Default: 10. */
   readonly poolMax?: number
   /** The longest that a statement outside of a branch may take, in milliseconds. Default: 10,000. */
   readonly statementTimeoutMs?: number
@@ -80,7 +80,8 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
       const max = branchesMax ?? poolMax
       const base = { ...target?.options(driver), ...poolOptions(connectTimeoutMs) }
       const branches = driver.createPool({ ...base, connectionLimit: max, maxIdle: Math.max(1, max - 1) })
-      const aside = driver.createPool({ ...base, connectionLimit: asideMax, maxIdle: asideMax - 1 })
+      // One more ends statements that take too long.
+      const aside = driver.createPool({ ...base, connectionLimit: asideMax + 1, maxIdle: asideMax - 1 })
       return new MysqlParticipant({
         ...common,
         branches: { pool: branches, max },

@@ -74,8 +74,12 @@ const refusals: ReadonlyMap<number, string> = new Map([
   [3159, 'Encrypt the connection, by sslmode=require in the url.'],
 ])
 
-/** Whether the server has refused a write because it is read-only. */
-export const isReadOnly = (error: unknown): boolean => isError(error) && [1290, 1836].includes((error as MysqlClientError).errno ?? 0)
+/** Whether the server has refused a write because it is read-only. 1290 is for any option, and names it in every language. */
+export function isReadOnly(error: unknown): boolean {
+  if (!isError(error)) return false
+  const { errno: number, message } = error as MysqlClientError
+  return number === 1836 || (number === 1290 && /read.only/.test(message))
+}
 
 /** Whether the connection is gone, so that nothing is known of what was under way on it. */
 export function isLost(error: unknown): boolean {

@@ -78,6 +78,8 @@ export class MysqlParticipant implements Participant {
   readonly #context: ErrorContext
   readonly #branches: Connections
   readonly #aside: Connections
+  /** One more of the pool of `#aside`: a kill must not wait behind the statements that it is to end. */
+  readonly #kills: Connections
   readonly #prepared: PreparedBranches
   readonly #catalog: Catalog
   readonly #names: Names
@@ -99,10 +101,11 @@ export class MysqlParticipant implements Participant {
       context: this.#context,
       life: this.#life,
       idleMsMin: options.idleMsMin,
-      killQuery: (id: number) => this.#killQuery(id),
+      killQuery: (busy: Connection) => this.#killQuery(busy),
     }
     this.#branches = new Connections({ ...options.branches, ...common, spare: () => this.#spare() })
     this.#aside = new Connections({ ...options.aside, ...common, spare: () => {} })
+    this.#kills = new Connections({ pool: options.aside.pool, max: 1, ...common, spare: () => {} })
     this.#prepared = new PreparedBranches({
       name: options.name,
       timeoutMs: this.#lockingTimeoutMs,
@@ -348,10 +351,14 @@ export class MysqlParticipant implements Participant {
   }
 
   /** Within a bound of its own: whoever interrupts waits for it. */
-  async #killQuery(id: number): Promise<void> {
-    const connection = await this.#aside.acquire({ timeoutMs: this.#options.connectTimeoutMs, lockWaitS: asideLockWaitS })
+  async #killQuery({ id, state: { mark } }: Connection): Promise<void> {
+    const options = { timeoutMs: this.#options.connectTimeoutMs, interruptible: false }
+    const connection = await this.#kills.acquire({ timeoutMs: options.timeoutMs, lockWaitS: asideLockWaitS })
     try {
-      await connection.run(`kill query ${id}`, { timeoutMs: this.#options.connectTimeoutMs, interruptible: false })
+      // After a failover or a restart, its number is that of somebody else's session.
+      if (mark !== null && rowsOf((await connection.run(`select is_used_lock('${mark}') as id`, options))[0])[0]?.['id'] === null)
+        throw new HeadraceError('engine-unavailable', `MySQL '${this.name}' does not have the session whose statement is to end.`)
+      await connection.run(`kill query ${id}`, options)
     } finally {
       connection.release()
     }

@@ -1,4 +1,7 @@
-/** After a restart of the server, the session number in the marker of a prepared branch is that of a stranger. */
+/** After a restart of the server, or a failover, the number of a session is that of a stranger. */
+import { once } from 'node:events'
+import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
+import { pipeline } from 'node:stream'
 import mysql2 from 'mysql2/promise'
 import { expect, it, onTestFinished } from 'vitest'
 import { codeOf } from '../../home/harness.ts'
@@ -58,3 +61,38 @@ it.skipIf(missing !== null)(
     expect(await other.marker('kept')).toBe('committed')
   },
 )
+
+it.skipIf(missing !== null)('ends no statement of a stranger on the server that its address has moved to', async () => {
+  const [old, next] = await Promise.all([startMariadb(), startMariadb()])
+  onTestFinished(async () => void (await Promise.all([old.stop(), next.stop()])))
+  // As a name in DNS: connections that are open stay where they are.
+  let { port } = old
+  const address = createServer((client) => pipeline(client, connectTo(port, '127.0.0.1'), client, () => {})).listen(0, '127.0.0.1')
+  onTestFinished(() => void address.close())
+  await once(address, 'listening')
+  for (let n = 0; n < 10; n++) await (await mysql2.createConnection(old.url)).end()
+  const url = Object.assign(new URL(old.url), { port: (address.address() as AddressInfo).port }).href
+  const participant = await mysql('wallet', { url, connectTimeoutMs: 20_000 }).connect()
+  onTestFinished(() => participant.close())
+  const branch = await participant.begin({ gid: 'slow', statementTimeoutMs: 60_000 })
+  const [{ id } = { id: 0 }] = await branch.database.sql<{ id: number }>`select connection_id() as id`
+  const slow = codeOf(branch.database.sql`select sleep(60)`)
+
+  const holder = await mysql2.createConnection(next.url)
+  await holder.query("do get_lock('held', 0)")
+  let stranger = await mysql2.createConnection(next.url)
+  while (stranger.threadId < id) {
+    await stranger.end()
+    stranger = await mysql2.createConnection(next.url)
+  }
+  expect(stranger.threadId).toBe(id)
+  const its = stranger.query("select get_lock('held', 60) as got")
+  await expect
+    .poll(async () => (await holder.query("select 1 from information_schema.processlist where state = 'User lock'"))[0])
+    .toHaveLength(1)
+  port = next.port
+  await Promise.all([branch.abort(), slow])
+  await holder.end()
+  expect((await its)[0]).toEqual([{ got: 1 }])
+  await stranger.end()
+})

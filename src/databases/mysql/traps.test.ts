@@ -1,12 +1,14 @@
 /** What MySQL and MariaDB do that a participant must not fall for, each on a real MariaDB. */
 import mysql2 from 'mysql2/promise'
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Branch, BranchStart, Participant } from '../participant-contract.ts'
 import { codeOf } from '../../home/harness.ts'
 import { type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { endByHand } from '../../testing/mysql-by-hand.ts'
+import { trustedMs } from '../sql/read-only.ts'
 import { type MysqlOptions, mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')
@@ -256,9 +258,39 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await admin.query('set global read_only = on')
     const code = await codeOf(refused.database.insertMany('item', [{ id: newId(), n: 1 }]))
     await admin.query('set global read_only = off')
-    expect(code).toBe('engine-refused')
+    expect(code).toBe('engine-unavailable')
     await refused.abort()
     expect(await sessionOf(await begin(one))).not.toBe(session)
+  })
+
+  it('reads go on while a server is read-only, but over new connections', async () => {
+    const one = await open()
+    const session = async (): Promise<unknown> => {
+      await pause(trustedMs + 5)
+      return (await one.reader.sql`select connection_id() as id`)[0]?.['id']
+    }
+    const before = await session()
+    expect(await session()).toBe(before)
+    onTestFinished(async () => void (await admin.query('set global read_only = off')))
+    await admin.query('set global read_only = on')
+    expect(await session()).not.toBe(before)
+  })
+
+  it('a statement is ended on the server while slow reads have all their connections', async () => {
+    const one = await open({ statementTimeoutMs: 600_000 })
+    const reads = Array.from({ length: 8 }, () => codeOf(one.reader.sql`select sleep(60) as slow_read`))
+    const slow = () => rows("select id from information_schema.processlist where info like 'select sleep(60) as slow_read'")
+    await expect.poll(slow).toHaveLength(4)
+    const branch = await begin(one, newGid(), { statementTimeoutMs: 600_000 })
+    const session = await sessionOf(branch)
+    const told = codeOf(branch.database.sql`select sleep(60)`)
+    await expect.poll(() => sleeping(session)).toHaveLength(1)
+    await branch.abort()
+    await told
+    await expect.poll(() => sleeping(session), { timeout: 4_000 }).toEqual([])
+    await one.close()
+    await Promise.all(reads)
+    for (const { id } of await slow()) await admin.query(`kill ${Number(id)}`).catch(() => undefined)
   })
 
   it('a table that was refused for its engine is written to once it is InnoDB', async () => {

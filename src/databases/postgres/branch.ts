@@ -25,8 +25,8 @@ import { epochOutdated } from '../sql/own-tables.ts'
 import { lostInCommit } from '../../connections/postgres-errors.ts'
 import { type Catalog, mayBeOutdated } from './catalog.ts'
 import { type Connection, deadlineGraceMs } from './connection.ts'
-import type { Part, Result } from './flight.ts'
-import { decisionPart, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
+import { noResult, type Part, type Result } from './flight.ts'
+import { decisionPart, durably, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
 import { isPlainRead } from './statement.ts'
 import type { Statement, Verbs } from './verbs.ts'
 
@@ -49,7 +49,6 @@ export interface BranchContext {
 }
 
 const noop = (): void => {}
-const noResult: Result = { rows: [], rowCount: 0, command: '' }
 
 export class PostgresBranch implements Branch {
   readonly participant: string
@@ -86,7 +85,6 @@ export class PostgresBranch implements Branch {
       // Never by a name that the server may have forgotten: what is sent behind it would run without it.
       once(`begin isolation level ${isolation}`),
       ...times.map((time) => plain(`set local ${time}`)),
-      ...(connection.greeting.loosely ? [plain('set local synchronous_commit = on')] : []),
     ]
     this.database = databaseOf((verb) => this.#run(verb))
   }
@@ -209,7 +207,7 @@ export class PostgresBranch implements Branch {
       // From here on nothing is given up: nobody would know how the branch ended.
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#stop)
-      const ahead = this.#takeAhead()
+      const ahead = [...this.#takeAhead(), durably]
       const results = await connection.flight([...ahead, ...parts], doing, this.#deadlineMs)
       const command = results.at(-1)?.command
       // In a transaction that has failed, both succeed with ROLLBACK.

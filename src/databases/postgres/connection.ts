@@ -14,6 +14,7 @@ import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { within } from '../../std/within.ts'
 import { connectionLost, type Doing, isPlanTrouble, postgresError, sqlState } from '../../connections/postgres-errors.ts'
+import { readOnlyNow, trustedMs } from '../sql/read-only.ts'
 import { requestCancel } from './cancel.ts'
 import { flightClassOf, fly, type Part, type Result } from './flight.ts'
 import type { PreparedStatements } from './prepared-statements.ts'
@@ -24,14 +25,21 @@ const cancelTimeoutMs = 1_000
 /** The server ends a statement by itself; the client waits this much longer for it to say so, in milliseconds. */
 export const deadlineGraceMs = 1_000
 
+/** Whether the server takes no writes, whatever this session has set for itself. */
+export const serverIsReadOnly = "pg_is_in_recovery() or set_config('default_transaction_read_only', null, true) = 'on'"
+const askReadOnly: Part = { text: `select ${serverIsReadOnly} as read_only`, values: [], keep: false, rows: true }
+/** A branch leaves its short wait for locks in the session. */
+const waitForLocks: Part = { text: "select set_config('lock_timeout', null, true)", values: [], keep: true, rows: true }
+
 /** What a connection says about its server when it is used for the first time. */
 export interface Greeting {
   readonly version: number
   readonly preparedMax: number
   /** A pooler is between, which may give each transaction another session: nothing may be left in one. */
   readonly pooled: boolean
-  /** Commits may not wait for the disk, unless told to. */
-  readonly loosely: boolean
+  readonly standby: boolean
+  /** It takes no writes: a standby, or by a setting. */
+  readonly readOnly: boolean
 }
 
 /** What is known of a client from one use to the next. */
@@ -40,6 +48,8 @@ export interface Memory {
   readonly prepared: PreparedStatements
   /** The statement that set its session as it is; null: as the server starts it. */
   settings: string | null
+  /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
+  trustedUntil: number
 }
 
 export class Connection {
@@ -55,7 +65,8 @@ export class Connection {
   #watchdog: (() => void) | null = null
   #lost: HeadraceError | null = null
   #tainted = false
-  /** The server has refused a write as read-only. After a failover its address may lead to another server, and only a new connection gets there. */
+  /** As of when it was taken, so that a new one is trusted however slow its server is. */
+  readonly #isTrusted: boolean
   #isReadOnly = false
   #done = false
 
@@ -65,6 +76,7 @@ export class Connection {
     this.#memory = memory
     this.pipelined = client.pipeline === true && flightClassOf(client) !== null
     this.#over = over
+    this.#isTrusted = performance.now() < memory.trustedUntil
     client.on('error', this.#broke)
     client.on('end', this.#broke)
   }
@@ -78,6 +90,11 @@ export class Connection {
     if (this.#lost === null && this.#done)
       this.#lost = new HeadraceError('engine-unavailable', `The connection to PostgreSQL '${this.#name}' was given back, or closed.`)
     return this.#lost
+  }
+
+  /** The server has turned out read-only. Its address may lead to another server by now, and only a new connection gets there. */
+  get isReadOnly(): boolean {
+    return this.#isReadOnly
   }
 
   get pending(): number {
@@ -115,6 +132,19 @@ export class Connection {
     const said = parts.at(-1)?.text ?? ''
     const send = (): Promise<Result[]> => (Flight === null ? this.#oneByOne(parts) : fly(client, Flight, this.#memory.prepared, parts))
     return (await this.#within(said, doing, deadlineMs, send)) as Result[]
+  }
+
+  /** A flight outside of branches. Null: its server has turned read-only and may lack the last writes, so ask over another connection. */
+  async read(parts: readonly Part[], doing: Doing, deadlineMs: number): Promise<Result[] | null> {
+    const askedAt = performance.now()
+    const ahead = [...(this.#isTrusted ? [] : [askReadOnly]), ...(this.#memory.settings === null ? [] : [waitForLocks])]
+    const results = await this.flight([...ahead, ...parts], doing, deadlineMs)
+    if (!this.#isTrusted) {
+      this.#isReadOnly ||= results[0]?.rows[0]?.['read_only'] === true
+      if (this.#isReadOnly) return null
+      this.#memory.trustedUntil = askedAt + trustedMs
+    }
+    return results.slice(ahead.length)
   }
 
   /** Sets the session once, until another text is asked for. Settings that the app changes through its client are set again. */
@@ -163,11 +193,13 @@ export class Connection {
         throw late
       }
       if (isPlanTrouble(error)) this.#memory.prepared.renewPlans()
-      if (sqlState(error) === '25006' && doing !== 'read') this.#isReadOnly = true
       if (sqlState(error) === '26000') this.#memory.prepared.doubtAll()
       const known = postgresError(this.#name, error, doing, doing === 'statement' || doing === 'read' ? text : undefined)
       if (connectionLost(error)) this.#lose(postgresError(this.#name, error, 'statement'))
-      throw known
+      // Where queries read, it is the session that is read-only.
+      if (sqlState(error) !== '25006' || doing === 'read') throw known
+      this.#isReadOnly = true
+      throw readOnlyNow(known)
     } finally {
       this.#deadlines.shift()
       this.#watch()

@@ -12,7 +12,8 @@ import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { unless, within } from '../../std/within.ts'
 import { givenUp } from '../sql/given-up.ts'
-import { Connection, cutOff, type Memory } from './connection.ts'
+import { readOnlyNow, trustedMs } from '../sql/read-only.ts'
+import { Connection, cutOff, type Memory, serverIsReadOnly } from './connection.ts'
 import { postgresError } from '../../connections/postgres-errors.ts'
 import { hearClients } from '../../connections/postgres-pool.ts'
 import { Plans, PreparedStatements } from './prepared-statements.ts'
@@ -22,13 +23,14 @@ const memories = new WeakMap<object, Memory>()
 const unkept = new Plans(0)
 
 const greetingQuery = `select current_setting('server_version_num')::int as version,
-  current_setting('max_prepared_transactions')::int as prepared_max, current_setting('synchronous_commit') = 'off' as loosely,
-  pg_backend_pid() as process`
+  current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
+  ${serverIsReadOnly} as read_only, pg_backend_pid() as process`
 
 interface GreetingRow {
   readonly version: number
   readonly prepared_max: number
-  readonly loosely: boolean
+  readonly standby: boolean
+  readonly read_only: boolean
   readonly process: number
 }
 
@@ -92,12 +94,29 @@ export class Connections {
     return new Connections(name, pool, options, clients)
   }
 
-  /** `signal` ends the wait. */
+  /** `signal` ends the wait. A standby is refused: what it answers may be old. */
   take(signal?: AbortSignal): Promise<Connection> {
     const refuse = (): never => {
       throw givenUp(`PostgreSQL '${this.#name}'`, signal)
     }
     return unless(this.#take(), signal, refuse, (unwanted) => unwanted.release())
+  }
+
+  /** Also to a standby, for whoever only wants to know what server it is. */
+  async takeAny(): Promise<Connection> {
+    for (;;) {
+      this.life.check()
+      const client = await this.#checkOut()
+      const known = memories.get(client)
+      const memory = known ?? (await this.#greet(client))
+      if (this.life.isOver) client.release()
+      this.life.check()
+      const connection = new Connection(this.#name, client, memory, (over) => this.#taken.delete(over))
+      this.#taken.add(connection)
+      if (known?.greeting.readOnly !== true || performance.now() < known.trustedUntil) return connection
+      // Its address may lead to a new primary by now.
+      connection.destroy()
+    }
   }
 
   close(): Promise<void> {
@@ -115,27 +134,31 @@ export class Connections {
   }
 
   async #take(): Promise<Connection> {
-    this.life.check()
-    const client = await this.#checkOut()
-    const memory = memories.get(client) ?? (await this.#greet(client))
-    if (this.life.isOver) client.release()
-    this.life.check()
-    const connection = new Connection(this.#name, client, memory, (over) => this.#taken.delete(over))
-    this.#taken.add(connection)
-    return connection
+    const connection = await this.takeAny()
+    if (!connection.greeting.standby) return connection
+    connection.release()
+    throw readOnlyNow({
+      message: `PostgreSQL '${this.#name}' is a standby: it takes no writes, and may lack the last ones. Use the url of the primary.`,
+      details: { database: this.#name },
+    })
   }
 
   async #greet(client: PoolClient): Promise<Memory> {
     const { connectTimeoutMs, sessionSettings, plans } = this.#options
     const ask = async (): Promise<Memory> => {
       const { rows } = await client.query<GreetingRow>({ text: greetingQuery, types: columnTypes })
-      const { version, prepared_max: preparedMax, loosely, process } = rows[0] as GreetingRow
+      const { version, prepared_max: preparedMax, standby, read_only: readOnly, process } = rows[0] as GreetingRow
       // A pooler answers the start of a connection itself, with a number of its own.
       const { processID = process } = client as { readonly processID?: number }
       const pooled = processID !== process
       if (sessionSettings !== undefined && !pooled) await client.query(sessionSettings)
-      const greeting = { version, preparedMax, pooled, loosely: loosely || pooled }
-      return { greeting, prepared: new PreparedStatements(pooled ? unkept : plans), settings: null }
+      const greeting = { version, preparedMax, pooled, standby, readOnly }
+      return {
+        greeting,
+        prepared: new PreparedStatements(pooled ? unkept : plans),
+        settings: null,
+        trustedUntil: performance.now() + trustedMs,
+      }
     }
     try {
       const memory = await within(this.life.during(ask()), connectTimeoutMs, () => {

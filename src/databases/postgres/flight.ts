@@ -21,6 +21,8 @@ export interface Result {
   readonly rows: Row[]
 }
 
+export const noResult: Result = { rows: [], rowCount: 0, command: '' }
+
 /** One statement of a message. */
 export interface Part {
   readonly text: string

@@ -35,6 +35,14 @@ export const plain = (text: string): Part => ({ text, values: [], keep: true, ro
 /** A statement whose text has values in it. */
 export const once = (text: string): Part => ({ text, values: [], keep: false, rows: false })
 
+/** Lets the end of this transaction wait for the disk. Each one asks: a reload of the server's settings changes open sessions, too. */
+export const durably: Part = {
+  text: "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)",
+  values: [],
+  keep: true,
+  rows: true,
+}
+
 /** The name of a branch among all prepared transactions of the cluster: databases of one cluster share a gid, but not a name. */
 export const preparedName = (gid: string, participant: string): string => `${gid}.${participant}`
 

@@ -21,7 +21,7 @@ import { type Connection, deadlineGraceMs } from './connection.ts'
 import type { Connections } from './connections.ts'
 import { endOlder, lockOf } from './epoch-locks.ts'
 import { sqlState } from '../../connections/postgres-errors.ts'
-import type { Part, Result } from './flight.ts'
+import { noResult, type Part, type Result } from './flight.ts'
 import type { KnownOptions } from './options.ts'
 import { decideFirst, migrationSql, once, plain, raisedEpochs, upgradeScript } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
@@ -119,8 +119,8 @@ export class PostgresParticipant implements Participant {
   }
 
   /** Reads what a home in this database keeps, committed. */
-  ask(parts: readonly Part[]): Promise<readonly Result[]> {
-    return this.#with((connection) => connection.flight(parts, 'call', this.#callDeadlineMs))
+  async ask(parts: readonly Part[]): Promise<readonly Result[]> {
+    return (await this.#with((connection) => connection.read(parts, 'call', this.#callDeadlineMs))) ?? this.ask(parts)
   }
 
   /** A connection that is kept for long: its session is that of its owner alone, unless a pooler is between. */
@@ -253,7 +253,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   async check(asHome = false): Promise<Finding[]> {
     let connection: Connection
     try {
-      connection = await this.#branches.take()
+      connection = await this.#branches.takeAny()
     } catch (error) {
       if (!HeadraceError.is(error)) throw error
       return [{ name: 'connection', level: 'error', message: error.message }]
@@ -328,8 +328,13 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 
   async #read(verb: Verb): Promise<Row[] | number> {
+    return (await this.#tryToRead(verb)) ?? this.#read(verb)
+  }
+
+  /** Null as in `Connection.read`. */
+  async #tryToRead(verb: Verb): Promise<Row[] | number | null> {
     const connection = await (this.#readers ?? this.#branches).take()
-    const run = async (): Promise<Row[] | number> => {
+    const run = async (): Promise<Row[] | number | null> => {
       const { text, values, read } =
         verb.verb === 'sql'
           ? this.#verbs.sql(verb)
@@ -342,7 +347,8 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
                 this.#callDeadlineMs,
               ),
             )
-      return read(await connection.query(text, values, 'read', this.#callDeadlineMs))
+      const results = await connection.read([{ text, values, keep: false, rows: true }], 'read', this.#callDeadlineMs)
+      return results === null ? null : read(results[0] ?? noResult)
     }
     try {
       if (this.#readers !== null && !connection.greeting.pooled) return await run()

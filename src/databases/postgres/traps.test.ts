@@ -1,13 +1,16 @@
 /** What PostgreSQL does that would surprise, each as a promise of the participant. */
 import { inspect } from 'node:util'
 import pg from 'pg'
-import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Branch, Participant } from '../participant-contract.ts'
 import { type Server, serverMissing, startPostgres } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { trustedMs } from '../sql/read-only.ts'
 import { postgres } from './database.ts'
 import type { PostgresOptions } from './options.ts'
+import type { PostgresParticipant } from './participant.ts'
 
 const missing = serverMissing('postgres')
 const start = { statementTimeoutMs: 20_000 }
@@ -41,6 +44,20 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await participant.migrate()
     return participant
   }
+
+  /** Changes a setting of the server, and of its open sessions, for one test. */
+  const reload = async (setting: string, value: string): Promise<void> => {
+    const alter = async (change: string, becomes: string): Promise<void> => {
+      await admin.query(`alter system ${change}`)
+      await admin.query('select pg_reload_conf()')
+      await expect.poll(async () => (await admin.query(`show ${setting}`)).rows[0][setting], { interval: 5 }).toBe(becomes)
+    }
+    const before = (await admin.query('select boot_val from pg_settings where name = $1', [setting])).rows[0].boot_val
+    onTestFinished(() => alter(`reset ${setting}`, before))
+    await alter(`set ${setting} = ${value}`, value)
+  }
+  const asked = async (one: Participant, what: string): Promise<unknown> =>
+    (await (one as PostgresParticipant).ask([{ text: `select ${what} as it`, values: [], keep: false, rows: true }]))[0]?.rows[0]?.['it']
 
   beforeAll(async () => {
     server = await startPostgres({ maxPreparedTransactions: 2 })
@@ -149,12 +166,19 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect((await left.reader.selectIn('item', 'id', [gid])).length).toBe(1)
   })
 
-  it('a session with synchronous_commit = off commits on disk all the same', async () => {
-    const one = await ready({ url: `${urlOf(server, 'shop')}?options=-c%20synchronous_commit%3Doff` })
-    const branch = await one.begin({ gid: newGid(), ...start })
-    const [row] = await branch.database.sql`select current_setting('synchronous_commit') as durability`
-    expect(row).toEqual({ durability: 'on' })
-    await branch.abort()
+  it('a session commits on disk, also when synchronous_commit is turned off while it is open', async () => {
+    const one = await ready({ poolMax: 1 })
+    await admin.query(`create table durable (setting text);
+      create function note_durability() returns trigger language plpgsql as $$
+        begin update durable set setting = current_setting('synchronous_commit'); return null; end $$;
+      create constraint trigger at_commit after insert on durable deferrable initially deferred for each row execute function note_durability()`)
+    for (const [set, used] of Object.entries({ off: 'on', remote_apply: 'remote_apply' })) {
+      const branch = await one.begin({ gid: newGid(), ...start })
+      await branch.database.sql`insert into durable values (null)`
+      await reload('synchronous_commit', set)
+      await branch.commit()
+      expect((await admin.query('delete from durable returning setting')).rows).toEqual([{ setting: used }])
+    }
   })
 
   it('deferred constraints fail at the vote, and nothing is left', async () => {
@@ -474,8 +498,27 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const { code } = await refusal(write())
     await client.query('alter database shop reset default_transaction_read_only')
     client.release()
-    expect(code).toBe('engine-refused')
+    expect(code).toBe('engine-unavailable')
     await write()
+  })
+
+  it('reads go on while a server is read-only, but over new connections: the address may lead to a new primary', async () => {
+    const one = await ready()
+    const sessions = async (): Promise<unknown[]> => {
+      await pause(trustedMs + 5)
+      return [(await one.reader.sql`select pg_backend_pid() as it`)[0]?.['it'], await asked(one, 'pg_backend_pid()')]
+    }
+    const before = await sessions()
+    expect(await sessions()).toEqual(before)
+    await reload('default_transaction_read_only', 'on')
+    expect(new Set([...before, ...(await sessions()), ...(await sessions())]).size).toBe(6)
+    expect((await refusal(one.reader.sql`select * from item for update`)).code).toBe('statement-refused')
+  })
+
+  it('the short wait of a branch for locks does not hold for what is asked in its session afterwards', async () => {
+    const one = await ready({ poolMax: 1 })
+    await (await one.begin({ gid: newGid(), ...start, lockTimeoutMs: 50 })).commit()
+    expect(await asked(one, "current_setting('lock_timeout')")).toBe('0')
   })
 
   it('a migration locks no table of home that is as it should be', async () => {
@@ -641,7 +684,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       const one = await open('left', { url: `${urlOf(server, 'shop')}?options=-c%20default_transaction_read_only%3Don` })
       expect((await one.check())[0]).toMatchObject({ level: 'error', name: 'writable' })
       const branch = await one.begin({ gid: newGid(), ...start })
-      expect((await refusal(branch.database.insertMany('item', [{ id: newGid(), n: 1 }]))).code).toBe('engine-refused')
+      expect((await refusal(branch.database.insertMany('item', [{ id: newGid(), n: 1 }]))).code).toBe('engine-unavailable')
       await branch.abort()
     })
   })

@@ -275,3 +275,17 @@ describe.skipIf(missing !== null)(`a node that drains${because(missing)}`, () =>
     expect(await draining(await joined(options, 'a', 'life 2'))).toEqual([false])
   })
 })
+
+it.skipIf(missing !== null)(`a node leaves a session that is read-only, and gives signs again${because(missing)}`, async () => {
+  const direct = await newDatabase('postgres')
+  const { proxy, url } = await behindProxy(direct)
+  const node = await joined(await newHome(url), 'a')
+  const admin = await connected(direct)
+  const database = new URL(direct).pathname.slice(1)
+  const said = (): Promise<unknown> => node.beat(about).then(() => 'a sign', String)
+  await admin.query(`alter database ${database} set default_transaction_read_only = on`)
+  proxy.drop()
+  await expect.poll(said).toMatch(/read-only/)
+  await admin.query(`alter database ${database} reset default_transaction_read_only`)
+  expect(await said()).toBe('a sign')
+})

@@ -71,7 +71,7 @@ class PostgresNodes implements SharedHome {
   readonly #self: Life
   readonly #life = new Lifetime(homeClosed)
   #connection: Connection
-  /** Resolves when there is another session in place of one that was lost. */
+  /** Resolves when there is another session in place of one that was lost, or whose server takes no writes. */
   #renewing: Promise<void> | null = null
   /** The opening whose lock is to be held here. */
   #owner: string | null = null
@@ -192,7 +192,7 @@ class PostgresNodes implements SharedHome {
   /** Over the session that is kept, in this order, and each in a transaction of its own. */
   async #tell(...parts: readonly Part[]): Promise<readonly Row[][]> {
     this.#life.check()
-    if (this.#connection.lost !== null) {
+    if (this.#connection.lost !== null || this.#connection.isReadOnly) {
       this.#renewing ??= this.#renew().finally(() => (this.#renewing = null))
       await this.#renewing
       this.#life.check()

@@ -3,13 +3,16 @@ import { atOnce, done, type Reader, read, rowsOf, whole } from './statement.ts'
 import type { AppTable, Result, Session, Statement, Values } from './contract.ts'
 import { list, type Row, type Value } from './wire.ts'
 
-const server: Row = { version: 170_000, version_num: 170_000, prepared_max: 64, loosely: false, database: 'sim', account: 'sim' }
+const server: Row = { version: 170_000, version_num: 170_000, prepared_max: 64, database: 'sim', account: 'sim' }
 const writable: Row = { standby: false, read_only: false, no_fsync: false }
 
 const first: readonly (readonly [RegExp, (session: Session, values: Values) => Result])[] = [
   [
     /^select current_setting\('server_version_num'\)::int as version,\n/,
-    (session) => rowsOf('version:int prepared_max:int loosely:bool process:int', [{ ...server, process: session.process }]),
+    (session) =>
+      rowsOf('version:int prepared_max:int standby:bool read_only:bool process:int', [
+        { ...server, ...writable, process: session.process },
+      ]),
   ],
   [
     /^select current_setting\('server_version'\) as version/,
@@ -28,6 +31,15 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
   ],
   [/^select count\(\*\)::int as number, min\(gid\)/, () => rowsOf('number:int gid:text owner:text', [{ number: 0 }])],
   [/^select value.* from headrace_meta/, () => rowsOf('value:int', [{ value: 1 }])],
+  [/^select pg_is_in_recovery\(\) or set_config/, () => rowsOf('read_only:bool', [writable])],
+  [/^select set_config\('synchronous_commit', coalesce/, () => rowsOf('set_config:text', [{ set_config: 'on' }])],
+  [
+    /^select set_config\('lock_timeout', null, true\)$/,
+    (session) => {
+      session.transaction?.settings.set('lock_timeout', 0)
+      return rowsOf('set_config:text', [{ set_config: '0' }])
+    },
+  ],
   [/^select 1$/, () => rowsOf('?column?:int', [{ '?column?': 1 }])],
   [
     /^\nselect a.attname as name/,
