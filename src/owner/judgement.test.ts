@@ -5,7 +5,7 @@ import { commandFor } from '../../test/support/commands.ts'
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { accept, command, type OnDeadLetter } from '../app/command.ts'
-import { hopelessSuspect, judge, killsMax } from './judgement.ts'
+import { hopelessSuspect, isFatal, judge, killsMax } from './judgement.ts'
 import { resolveOptions } from '../app/options.ts'
 import type { Command } from './command.ts'
 
@@ -128,4 +128,8 @@ describe('a suspect', () => {
     expect(hopelessSuspect(failing(1, { suspect: true, kills: killsMax }))?.code).toBe('handler-died')
     expect(hopelessSuspect(failing(1, { attempts: 4 }))).toBeNull()
   })
+})
+
+it('an owner ends, and blames no command, when a database knows a newer one', () => {
+  expect(isFatal(new HeadraceError('epoch-outdated'))).toBe(true)
 })

@@ -53,9 +53,15 @@ const fatal: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated
 /** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */
 const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
 
+/** How they refuse an account or its password, which may be about to be changed: that is no command's fault. */
+const shutOut: readonly unknown[] = ['28000', '28P01', 1045, 1862]
+
+const isShutOut = ({ code, details }: HeadraceError): boolean =>
+  code === 'engine-refused' && shutOut.includes(details?.['errno'] ?? details?.['sqlState'])
+
 /** These ask only about errors of home and of the databases, never about what a handler threw: that may be any error. */
 export function isPassing(error: unknown): error is HeadraceError {
-  return HeadraceError.is(error) && passing.includes(error.code)
+  return HeadraceError.is(error) && (passing.includes(error.code) || isShutOut(error))
 }
 
 export function isFatal(error: unknown): error is HeadraceError {
@@ -90,7 +96,8 @@ export function awayDatabase(error: HeadraceError, home: Pick<Home, 'shared'>): 
   const away = error.details?.['away']
   if (typeof away === 'string') return away
   // A home that is shared is the only database of its app.
-  return home.shared ? null : readOnlyDatabase(error)
+  if (home.shared) return null
+  return isShutOut(error) ? String(error.details?.['database']) : readOnlyDatabase(error)
 }
 
 export function isOfStorage(error: unknown): boolean {

@@ -30,7 +30,12 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
   const direct = await postgres('stock', { url: url.href, schema }).connect()
   await direct.migrate()
   await direct.close()
-  const { href: directUrl } = url
+  const admin = new pg.Client(url.href)
+  await admin.connect()
+  afterTest(() => admin.end())
+  url.username = `of_${url.pathname.slice(1)}`
+  await admin.query(`create role ${url.username} superuser login`)
+  const alterAccount = (change: string) => admin.query(`alter role ${url.username} ${change}`)
   const proxy = await TcpProxy.to(Number(url.port))
   afterTest(() => proxy.close())
   url.port = String(proxy.port)
@@ -62,25 +67,24 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
   const commands = withFile ? [remote, local] : [remote]
   const app = await started(defineApp({ name: 'shop', commands, dataDir: temporaryFolder(), retryBaseMs: 2, retryMaxMs: 50, ...limits }))
   afterTest(() => proxy.heal())
-  return { app, remote, local, proxy, state, order, directUrl }
+  return { app, remote, local, proxy, state, order, alterAccount }
 }
 
 const committed = { status: 'committed' }
 
 describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %s${skipped}`, { timeout: 60_000 }, (home) => {
-  it('commands wait while their server is read-only, hold up no others, and are no dead letters', async () => {
-    const { app, remote, local, proxy, directUrl } = await shop(home === 'a file', { batchRetriesMax: 100 })
-    const admin = new pg.Client(directUrl)
-    await admin.connect()
-    afterTest(() => admin.end())
-    const database = new URL(directUrl).pathname.slice(1)
-    await admin.query(`alter database ${database} set default_transaction_read_only = on`)
+  it.each([
+    ['is read-only', 'set default_transaction_read_only = on', 'reset all'],
+    ['refuses their account', 'nologin', 'login'],
+  ])('commands wait while their server %s, hold up no others, and are no dead letters', async (_, change, undo) => {
+    const { app, remote, local, proxy, alterAccount } = await shop(home === 'a file', { batchRetriesMax: 100, retryMaxMs: 200 })
+    await alterAccount(change)
     proxy.drop()
     const kept = home === 'a file' ? await app.enqueue(remote, { key: 'a' }) : null
     const outcome = kept?.outcome() ?? app.submit(remote, { key: 'a' })
-    await pause(700)
+    await pause(500)
     if (home === 'a file') expect(await app.submit(local, { key: 'b' })).toMatchObject(committed)
-    await admin.query(`alter database ${database} reset default_transaction_read_only`)
+    await alterAccount(undo)
     expect(await outcome).toMatchObject(committed)
     expect(await app.deadLetters.list()).toEqual([])
   })

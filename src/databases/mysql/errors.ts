@@ -77,8 +77,8 @@ const refusals: ReadonlyMap<number, string> = new Map([
 /** Whether the server has refused a write because it is read-only. 1290 is for any option, and names it in every language. */
 export function isReadOnly(error: unknown): boolean {
   if (!isError(error)) return false
-  const { errno: number, message } = error as MysqlClientError
-  return number === 1836 || (number === 1290 && /read.only/.test(message))
+  const { errno: number } = error as MysqlClientError
+  return number === 1836 || (number === 1290 && /read.only/.test(errorMessage(error)))
 }
 
 /** Whether the connection is gone, so that nothing is known of what was under way on it. */

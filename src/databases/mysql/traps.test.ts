@@ -285,9 +285,11 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const session = await sessionOf(branch)
     const told = codeOf(branch.database.sql`select sleep(60)`)
     await expect.poll(() => sleeping(session)).toHaveLength(1)
-    await branch.abort()
-    await told
-    await expect.poll(() => sleeping(session), { timeout: 4_000 }).toEqual([])
+    // That it is gone would not tell: SLEEP ends by itself when it finds its connection closed.
+    const kills = async (): Promise<number> => Number((await rows("show global status like 'Com_kill'"))[0]?.['Value'])
+    const before = await kills()
+    await Promise.all([branch.abort(), told])
+    await expect.poll(kills).toBe(before + 1)
     await one.close()
     await Promise.all(reads)
     for (const { id } of await slow()) await admin.query(`kill ${Number(id)}`).catch(() => undefined)
