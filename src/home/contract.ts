@@ -81,7 +81,7 @@ export interface Redriven {
    * applied or rejected. An id applies once, so the dead letter was only dropped.
    */
   readonly known: KnownId['known'] | undefined
-  /** As of `drop`; true when the command waits again. */
+  /** As of `drop`. When the command waits again: false while another dead letter blocks its key. */
   readonly blocked: boolean
 }
 
@@ -245,7 +245,8 @@ export interface Home {
   deadLetters(options: { readonly after: number; readonly limit: number }): Promise<DeadLetter[]>
   deadLetter(position: number): Promise<DeadLetter | null>
   /**
-   * Parks a dead letter under its own position with no attempts, blocks its key (retryAt 0), and forgets its outcome.
+   * Parks a dead letter under its own position with no attempts, and forgets its outcome. Its key goes on (retryAt 0), unless
+   * another dead letter blocks it.
    * Drops it instead when its id has been used since (`known`). Null when there is none.
    */
   redrive(position: number): Promise<Redriven | null>

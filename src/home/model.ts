@@ -149,14 +149,16 @@ async function raise(home: Home, model: Model, random: Random): Promise<void> {
   const waits = [...model.waiting.values(), ...model.parked.values()].some(({ id }) => id === entry.id)
   const known = waits ? 'waiting' : outcome === undefined || outcome.status === 'failed' ? undefined : 'decided'
   if (!drops) assert.equal((place as Redriven).known, known)
+  const { key } = entry
+  const isHeld = [...model.dead.values()].some(({ entry, blocks }) => blocks && entry.key === key)
   if (!drops && known === undefined) {
+    assert.equal(place?.blocked, !isHeld)
     model.outcomes.delete(entry.id)
     model.parked.set(position, { ...entry, attempts: 0, suspect: false })
-    model.blocked.set(entry.key, 0)
+    if (!isHeld || !model.blocked.has(key)) model.blocked.set(key, 0)
     return
   }
-  const { key } = entry
-  const lets = letter.blocks && ![...model.dead.values()].some(({ entry, blocks }) => blocks && entry.key === key)
+  const lets = letter.blocks && !isHeld
   assert.equal(place?.blocked, lets)
   if (!lets) return
   model.blocked.set(key, 0)

@@ -226,11 +226,13 @@ export class PostgresHome implements Home {
       const [decided, waiting] = await this.#read(sql.outcomesOf([id]), sql.knownAmong([id]))
       const known = newerThan(letter, sql.outcomesIn(decided).get(id), waiting.length > 0)
       if (known !== undefined) return { result: { key, known, blocked: await this.#drop(changes, letter) } }
+      const [blocking] = await this.#read(sql.blockingLetters(key))
       changes.forgetOutcome(id)
       changes.raise(position)
       changes.park([redriven(letter)])
-      changes.block(key)
-      return { result: { key, known, blocked: true } }
+      const goesOn = blocking.length === (letter.blocks ? 1 : 0)
+      if (goesOn) changes.block(key)
+      return { result: { key, known, blocked: goesOn } }
     })
   }
 

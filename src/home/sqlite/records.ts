@@ -88,6 +88,7 @@ export class Records {
     this.outcomes.forget(id)
     this.dead.delete(letter.position)
     this.#park([redriven(letter)])
+    if (this.dead.blocks(key)) return { key, known, blocked: false }
     this.commands.block(key, 0)
     return { key, known, blocked: true }
   }
