@@ -97,9 +97,15 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
       } else {
         context.retried(ready.length, 'split', why)
         const half = Math.ceil(rest.length / 2)
-        await applyPart(whole, rest.slice(0, half), failed, outage.ofPart())
-        rest = rest.slice(half)
-        failed = []
+        // A verdict commits in its place in the order: it may block its key.
+        const middle = (rest[half] as Command).entry.position
+        const earlier = failed.filter(({ entry }) => entry.position < middle)
+        const later = failed.filter(({ entry }) => entry.position >= middle)
+        await applyPart(whole, rest.slice(0, half), earlier, outage.ofPart())
+        // Behind a key that the first half has blocked it is void, and its command has its turn later.
+        const behind = later.flatMap(({ command }) => (whole.blocked.has(command.entry.key) ? [command] : []))
+        rest = [...rest.slice(half), ...behind].sort((a, b) => a.entry.position - b.entry.position)
+        failed = later.filter(({ entry }) => !whole.blocked.has(entry.key))
       }
       continue
     }
