@@ -111,8 +111,13 @@ export class Connection {
       if (this.#frames.empty && performance.now() - this.#toldAt >= muteMsMax) this.answered(nobody, toEdge.answered, '')
     })
     socket.on('close', () => {
-      for (const each of this.#open) if (each instanceof AbortController) each.abort()
+      const open = [...this.#open]
       this.#open.clear()
+      for (const each of open) {
+        if (each instanceof AbortController) each.abort()
+        // Else it counts as a caller for as long as its command waits.
+        else each.taken?.keep()
+      }
     })
   }
 

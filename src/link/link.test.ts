@@ -523,6 +523,18 @@ test('an owner that breaks off in the middle of an answer costs its caller nothi
   expect(await caller.heard).toEqual({ status: 'committed', body: '"a"' })
 })
 
+test('the callers of an edge that has gone wait for no outcome', async () => {
+  const { link, taken, arrived } = testOwner()
+  const path = temporaryPath()
+  await serve(link, path)
+  const edge = client(path)
+  await edge.describe()
+  edge.take(command('k'), listener())
+  await arrived(1)
+  await edge.close()
+  await expect.poll(() => taken[0]?.kept).toBe(true)
+})
+
 test('an owner can tell what other nodes send from what its own edges send', async () => {
   for (const toNodes of [true, false]) {
     const path = temporaryPath()

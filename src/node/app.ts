@@ -192,7 +192,7 @@ export class HeadraceApp implements App {
     input: NoInfer<Input>,
     options: SubmitOptions = {},
   ): Promise<Outcome<Result, Code>> {
-    const settled = await abortable(this.#send(this.#message(command.name, input, options), false), options.signal)
+    const settled = await this.#send(this.#message(command.name, input, options), false, options.signal)
     return JSON.parse((settled as Settled).body) as Outcome<Result, Code>
   }
 
@@ -202,7 +202,7 @@ export class HeadraceApp implements App {
     options: SubmitOptions = {},
   ): Promise<Enqueued<Result, Code> & Receipt> {
     const message = this.#message(command.name, input, options)
-    const known = await abortable(this.#send(message, true), options.signal)
+    const known = await this.#send(message, true, options.signal)
     const address = { command: message.command, tenant: message.tenant, id: message.id }
     const settled = async (signal = new AbortController().signal): Promise<Settled> => known ?? this.link.awaitOutcome(address, signal)
     const enqueued: Enqueued<Result, Code> = {
@@ -236,10 +236,17 @@ export class HeadraceApp implements App {
   }
 
   /** Resolves with the outcome, or with null when the command is kept and nothing else was asked for. */
-  #send(message: CommandMessage, keep: boolean): Promise<Settled | null> {
-    return new Promise((resolve, reject) => {
-      const taken: Taken = this.link.take(message, { settled: resolve, kept: () => resolve(null), refused: reject })
+  #send(message: CommandMessage, keep: boolean, signal: AbortSignal | undefined): Promise<Settled | null> {
+    let taken: Taken | undefined
+    const told = new Promise<Settled | null>((resolve, reject) => {
+      taken = this.link.take(message, { settled: resolve, kept: () => resolve(null), refused: reject })
       if (keep) taken.keep()
+    })
+    if (signal === undefined) return told
+    return abortable(told, signal).catch((error: unknown) => {
+      // Else it counts as a caller for as long as its command waits.
+      if (signal.aborted && !keep) taken?.keep()
+      throw error
     })
   }
 

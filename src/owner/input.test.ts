@@ -213,4 +213,13 @@ describe('what comes with a command', () => {
     })
     expect(n.effects()).toHaveLength(1)
   })
+
+  it('a caller whose signal has aborted takes no room', async () => {
+    const n = notes({ inFlightMax: 1, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
+    await started(n.app)
+    await n.app.submit(n.run, { key: 'a', value: 1 })
+    expect(await codeOf(n.app.submit(n.run, { key: 'a', value: 2 }, { signal: AbortSignal.timeout(10) }))).toBe('wait-aborted')
+    await expect.poll(async () => (await n.app.status()).inFlight).toBe(0)
+    expect(await n.app.submit(n.run, { key: 'b', value: 3 })).toMatchObject({ status: 'committed' })
+  })
 })
