@@ -15,6 +15,8 @@ interface Checks {
   passed: number
   /** Since when none has gone through, on the monotonic clock; null when the last one did. */
   failingSince: number | null
+  /** When one failed last. */
+  failedAt: number
 }
 
 export class FailedChecks {
@@ -38,12 +40,15 @@ export class FailedChecks {
 
   /** How often a message has failed where others passed, this time included; without end when nothing passes for too long. */
   failed(command: string, message: string, now: number): number {
-    const checks = this.#checks.get(command) ?? { passed: 0, failingSince: null }
+    const checks = this.#checks.get(command) ?? { passed: 0, failingSince: null, failedAt: now }
     this.#checks.set(command, checks)
+    const before = this.#failed.get(message)
+    // Nothing was checked for long: this is another outage.
+    if (before === undefined && now - checks.failedAt > failingMsMax) checks.failingSince = null
+    checks.failedAt = now
     checks.failingSince ??= now
     if (now - checks.failingSince > failingMsMax) return Number.POSITIVE_INFINITY
     const { passed } = checks
-    const before = this.#failed.get(message)
     const tries = before === undefined ? 0 : before.tries + (passed > before.passed ? 1 : 0)
     this.#failed.set(message, { tries, passed })
     return tries

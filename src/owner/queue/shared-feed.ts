@@ -29,8 +29,8 @@ export class SharedFeed {
   readonly #limits: ConsumerLimits
   readonly #life = new Lifetime()
   readonly #running: Promise<void>
-  /** Since when the checks of a command fail, by its name. */
-  readonly #failing = new Map<string | undefined, number>()
+  /** Since when the checks of a command fail, and when one did last, by its name. */
+  readonly #failing = new Map<string | undefined, { readonly since: number; readonly last: number }>()
 
   constructor(context: SharedFeedContext) {
     this.#context = context
@@ -103,14 +103,16 @@ export class SharedFeed {
   async #isAdmitted(message: QueueMessage, delivery: Delivery, alike: QueueMessage | undefined): Promise<boolean> {
     const { admit, probe, retryBaseMs, retryMaxMs } = this.#context
     const type = message.headers['type']
+    // What was put back would have come again by now: that outage is over.
+    if (performance.now() - (this.#failing.get(type)?.last ?? 0) > holdMsMax + 2 * retryMaxMs) this.#failing.delete(type)
     for (let failures = 0; !delivery.over.aborted; failures++) {
       try {
         await abortable(admit(message, delivery) ?? Promise.resolve(), delivery.over)
         this.#failing.delete(type)
         return true
       } catch {
-        const since = this.#failing.get(type) ?? performance.now()
-        this.#failing.set(type, since)
+        const since = this.#failing.get(type)?.since ?? performance.now()
+        this.#failing.set(type, { since, last: performance.now() })
         if (performance.now() - since > holdMsMax && !delivery.over.aborted) return false
         if (alike !== undefined) await abortable(probe(alike), delivery.over).catch(() => undefined)
         await pause(backoffMs(failures, retryBaseMs, retryMaxMs), delivery.over)
