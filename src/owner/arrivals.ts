@@ -5,9 +5,10 @@
  *   arrived ──checked──> let in (waiting.ts, or the queue in front)
  *      └────refused────> told so; if it was sent before, told what became of it
  *
- * Those of one name are let in in the order in which they came.
+ * Those of one name are let in in the order in which they came. Other names do not
+ * wait: the key is not known before the check, so one slow schema would hold up all.
  */
-import type { Caller, CommandAddress, CommandMessage, Settled, Taken } from '../link/contract.ts'
+import type { Caller, CommandAddress, CommandMessage, Taken } from '../link/contract.ts'
 import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Checked } from './accept.ts'
@@ -20,13 +21,13 @@ export interface ArrivalsParts {
   readonly app: string
   /** Throws what refuses the command. */
   readonly letIn: (checked: Checked, message: CommandMessage, caller: Caller) => Taken
-  /** Resolves with the outcome of a command that an earlier owner has taken; with null when none has. */
-  readonly past: (address: CommandAddress) => Promise<Settled | null>
+  /** Resolves with what became of a command that an earlier owner has taken; with null when none has. */
+  readonly past: (message: CommandMessage, keepAsked: AbortSignal) => Promise<Told | null>
   /** A command has gone, and its caller was told why. Others may wait for its id. */
   readonly refused: (address: CommandAddress, error: HeadraceError) => void
 }
 
-class Arrival extends Waiter implements Taken {
+export class Arrival extends Waiter implements Taken {
   readonly message: CommandMessage
   #keep = false
   #taken: Taken | null = null
@@ -41,8 +42,8 @@ class Arrival extends Waiter implements Taken {
     this.#taken?.keep()
   }
 
-  letIn(taken: Taken): void {
-    this.leave()
+  /** Who is told from now on, or at once, that the caller asks to have it kept. */
+  goesOn(taken: Taken): void {
     this.#taken = taken
     if (this.#keep) taken.keep()
   }
@@ -121,7 +122,11 @@ export class Arrivals {
     try {
       const [checked] = await Promise.all([checking, before])
       // Nobody waits for it once this is closed.
-      if (arrival.caller !== null) arrival.letIn(this.#parts.letIn(checked, arrival.message, arrival.caller))
+      if (arrival.caller !== null) {
+        const taken = this.#parts.letIn(checked, arrival.message, arrival.caller)
+        arrival.leave()
+        arrival.goesOn(taken)
+      }
       this.#here.delete(arrival)
     } catch (error) {
       await before
@@ -134,15 +139,17 @@ export class Arrivals {
     const { message } = arrival
     const error = HeadraceError.is(cause) ? cause : new HeadraceError('internal', undefined, { cause })
     reportRefusal(this.#parts.app, message, error)
-    arrival.tell(message.again ? await this.#past(message, error) : error)
+    arrival.tell(message.again ? await this.#past(arrival, error) : error)
     this.#here.delete(arrival)
     this.#parts.refused(message, error)
   }
 
   /** An earlier owner may have taken it, whatever this one thinks of it. */
-  async #past(message: CommandMessage, error: HeadraceError): Promise<Told> {
+  async #past(arrival: Arrival, error: HeadraceError): Promise<Told> {
+    const keepAsked = new AbortController()
+    arrival.goesOn({ keep: () => keepAsked.abort() })
     try {
-      return (await this.#parts.past(message)) ?? error
+      return (await this.#parts.past(arrival.message, keepAsked.signal)) ?? error
     } catch (cause) {
       // Home is lost or left: the next owner knows.
       if (HeadraceError.is(cause) && (cause.code === 'stopping' || isFatal(cause))) return cause

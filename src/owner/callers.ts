@@ -48,6 +48,8 @@ export class Callers {
   #closed: HeadraceError | null = null
   /** Home may show their outcomes already, and cached answers are as old as before. */
   committing: readonly Pick<Awaiting, 'entry'>[] = []
+  /** Their commands were sent to an earlier owner, too. */
+  readonly resent = new WeakSet<Awaiting>()
   /** Outcomes that a database does not show yet, by id. */
   readonly #unshown = new Map<string, StoredOutcome>()
 
@@ -112,6 +114,12 @@ export class Callers {
     const refused = this.#awaiting(id).filter(({ entry }) => entry.digest === digest)
     this.tell(refused.map((to) => ({ to, told: error })))
     return refused.length > 0
+  }
+
+  /** Why a command goes without having been looked up. An earlier owner may have applied it; once this is closed, the next one tells. */
+  refusalFor(awaiting: Awaiting, error: HeadraceError): HeadraceError {
+    if (this.#closed !== null || !this.resent.has(awaiting)) return error
+    return new HeadraceError('outcome-unknown', undefined, { retryAfterMs: 1_000, cause: error })
   }
 
   /** What those are to be told now who wait for the id of this outcome. */

@@ -147,6 +147,27 @@ describe('a command whose save fails', () => {
       ['split', 2],
     ])
   })
+
+  it.each([
+    { first: 3, applied: [3, 4], dead: 9 },
+    // It fails only after the split, in the half before that of the other failure.
+    { first: 1, applied: [], dead: 1 },
+  ])('lets no later failure of a key pass what came before it ($first)', async ({ first, applied, dead }) => {
+    const retries = heard('headrace:retry')
+    const once = failing({ 1: 1 })
+    const isSplit = (): boolean => retries.some(({ way }) => way === 'split')
+    const does = (note: NoteContext) => (note.value === 9 ? 'throw' : isSplit() ? once(note) : 'accept')
+    const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does })
+    await started(n.app)
+    const release = await n.hold()
+    const send = (key: string, value: number) => n.app.enqueue(n.batch, { key, value })
+    const sent = [send('x', 0.5), send('k', first), send('y', 2), send('k', 4), send('k', 9)]
+    await release()
+    await Promise.all(sent)
+    await expect.poll(async () => (await n.app.deadLetters.list()).length).toBe(2)
+    await expect.poll(() => valuesOf(n, 'k')).toEqual(applied)
+    expect(await n.app.deadLetters.list()).toMatchObject([{ key: 'x' }, { input: JSON.stringify({ key: 'k', value: dead }) }])
+  })
 })
 
 describe('a dead letter', () => {
@@ -216,6 +237,24 @@ describe('a dead letter', () => {
     expect(valuesOf(n)).toEqual([2, 3, 4])
     expect(await n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'first' })).toMatchObject({ status: 'failed', position })
     expect(await n.app.deadLetters.list()).toEqual([])
+  })
+
+  it('that is redriven waits while another one blocks its key', async () => {
+    const dataDir = temporaryFolder()
+    const before = notes({ dataDir, retries: 0, does: () => 'throw' })
+    await started(before.app)
+    const old = await before.app.submit(before.run, { key: 'a', value: 1 })
+    await before.app.stop()
+    const n = notes({ dataDir, retries: 0, onDeadLetter: 'block', does: failing({ 2: 1 }) })
+    await started(n.app)
+    const blocking = await n.app.submit(n.run, { key: 'a', value: 2 })
+    const behind = n.app.submit(n.run, { key: 'a', value: 3 })
+    await n.app.deadLetters.redrive(old.position)
+    for (const value of [4, 5]) await n.app.submit(n.run, { key: 'b', value })
+    expect(await n.app.deadLetters.blockedKeys()).toEqual([{ key: 'a', retryAt: null, parked: 2 }])
+    await n.app.deadLetters.redrive(blocking.position)
+    await behind
+    expect(valuesOf(n, 'a')).toEqual([1, 2, 3])
   })
 
   it('that is not there is refused by name', async () => {

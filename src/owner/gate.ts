@@ -4,7 +4,6 @@
  */
 import { Deque } from '../std/deque.ts'
 import type { HeadraceError } from '../std/errors.ts'
-import type { CommandState } from './command.ts'
 
 /** Commands that wait here at once. Edges let fewer in, by their own limits. */
 const commandsMax = 1_000_000
@@ -12,8 +11,14 @@ const commandsMax = 1_000_000
 /** Refusals that concern one command, and no others behind it. */
 export const isItsOwn = ({ code }: HeadraceError): boolean => code === 'key-blocked'
 
-export class Gate {
-  #commands = new Deque<CommandState>()
+interface AtGate {
+  readonly entry: { readonly id: string }
+  /** When it came, on the monotonic clock. */
+  readonly takenAt: number
+}
+
+export class Gate<Line extends AtGate> {
+  #commands = new Deque<Line>()
   /** How many wait under each id: whoever asks for one must not hold up the owner by a walk through all. */
   readonly #ids = new Map<string, number>()
   readonly #waitMsMax: number
@@ -34,17 +39,14 @@ export class Gate {
     return this.#ids.has(id)
   }
 
-  push(command: CommandState): void {
+  push(command: Line): void {
     const { id } = command.entry
     this.#commands.push(command)
     this.#ids.set(id, (this.#ids.get(id) ?? 0) + 1)
   }
 
   /** Gives away those for whom there is room, and with a refusal those that have waited for too long. */
-  open(
-    refusalOf: (command: CommandState) => HeadraceError | null,
-    goes: (command: CommandState, refusal: HeadraceError | null) => void,
-  ): void {
+  open(refusalOf: (command: Line) => HeadraceError | null, goes: (command: Line, refusal: HeadraceError | null) => void): void {
     for (let next = this.#commands.peek(); next !== undefined; next = this.#commands.peek()) {
       const refusal = refusalOf(next)
       const late = performance.now() - next.takenAt > this.#waitMsMax
@@ -59,7 +61,7 @@ export class Gate {
   }
 
   /** Gives away everybody who waits here. */
-  clear(): CommandState[] {
+  clear(): Line[] {
     const commands = [...this.#commands]
     this.#commands = new Deque()
     this.#ids.clear()

@@ -76,6 +76,31 @@ it('whoever waits for a command that its schema refuses hears that there is none
   expect(await waiting).toBe('outcome-missing')
 })
 
+describe('a command that is sent again, and that this owner would refuse,', () => {
+  const rates = { key: { commands: 2, seconds: 3_600 } }
+
+  it('gets the outcome of its own input alone', async () => {
+    const n = notes({ rates })
+    await started(n.app)
+    for (const id of ['x', 'y']) await n.app.submit(n.run, { key: 'a', value: 1 }, { id })
+    const again = (value: number) => take(n.app, 'note.run', { value, key: 'a' }, { id: 'x', again: true }).outcome
+    expect(await again(1)).toMatchObject({ status: 'committed' })
+    expect(await codeOf(again(2))).toBe('id-reused')
+  })
+
+  it('is told that home keeps it', { timeout: 5_000 }, async () => {
+    const n = notes({ rates, retries: 0, onDeadLetter: 'block', does: () => 'throw' })
+    await started(n.app)
+    await n.app.submit(n.run, { key: 'a', value: 1 })
+    await n.app.enqueue(n.run, { key: 'a', value: 2 }, { id: 'x' })
+    const again = (value: number) => take(n.app, 'note.run', { key: 'a', value }, { id: 'x', again: true })
+    const same = again(2)
+    await expect.poll(async () => (await n.app.status()).inFlight).toBe(2)
+    await same.kept()
+    expect(await codeOf(again(3).outcome)).toBe('id-reused')
+  })
+})
+
 it('whoever asks while the queue in front may still have a command hears when it has none', async () => {
   const { app } = notes({ queuePartitions: 1 })
   afterTest(() => app.stop())

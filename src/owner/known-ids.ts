@@ -13,15 +13,18 @@
  */
 import type { AnyCommand } from '../app/command.ts'
 import type { Home, Redriven } from '../home/contract.ts'
-import type { Caller, CommandAddress, OutcomeState, Settled } from '../link/contract.ts'
+import type { Caller, CommandAddress, CommandMessage, OutcomeState, Settled } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
 import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { digestOfJson, isSameInput } from '../std/json-digest.ts'
+import { parseJson } from '../std/json-input.ts'
 import { abortable } from './abortable.ts'
 import { checkAddress, knownCommand } from './accept.ts'
 import type { Arrivals } from './arrivals.ts'
-import { scopedId } from './outcome.ts'
+import { idReused, scopedId } from './outcome.ts'
+import type { Told } from './waiter.ts'
 import type { Waiting } from './waiting.ts'
 
 export interface KnownIdsParts {
@@ -37,6 +40,8 @@ export interface KnownIdsParts {
   readonly lookForNext: (() => Promise<void>) | undefined
 }
 
+/** With the digest of the input that an outcome is of. */
+type Known = Exclude<OutcomeState, Settled> | (Extract<OutcomeState, Settled> & { readonly digest: string })
 type Look = () => Promise<OutcomeState>
 
 /** How often it is looked whether the queue can still have a command, in milliseconds. */
@@ -61,7 +66,8 @@ export class KnownIds {
     checkAddress(address)
     const arrived = this.#parts.arrivals.has(address)
     const taken = await this.#taken(idOf(address))
-    if (taken.state !== 'unknown') return taken
+    if (taken.state === 'done') return { state: 'done', status: taken.status, body: taken.body }
+    if (taken.state === 'pending') return taken
     // The next owner may know it. What was refused by this one is sent there.
     await this.#parts.lookForNext?.()
     const { closed } = this.#parts.waiting.callers
@@ -76,10 +82,26 @@ export class KnownIds {
     return outcome
   }
 
-  /** Waits for the outcome of a command that an earlier owner has taken; null when none has. */
-  past(address: CommandAddress): Promise<Settled | null> {
-    const id = idOf(address)
-    return this.#wait(id, () => this.#taken(id), undefined)
+  /** Waits for what became of a command that an earlier owner has taken; null when none has. Once `keepAsked` aborts, it is enough that home keeps it. */
+  async past(message: CommandMessage, keepAsked: AbortSignal): Promise<Told | null> {
+    const id = idOf(message)
+    const { input } = message
+    const digest = digestIn(input)
+    if (digest === null) return null
+    const look = (): Promise<Known> => this.#taken(id)
+    for (;;) {
+      const isEnough = keepAsked.aborted
+      const known = await look()
+      if (known.state === 'unknown') return null
+      if (known.state === 'done') return isSameInput(known.digest, { digest, input }) ? known : idReused({ id })
+      const kept = await this.#parts.home.waiting(id)
+      if (kept !== null && kept.digest !== digest) return idReused({ id })
+      if (kept !== null && isEnough) return 'kept'
+      // What is heard may be of another input: the next look tells.
+      await this.#hear(id, look, isEnough ? undefined : keepAsked).catch((error: unknown) => {
+        if (!HeadraceError.is(error) || error.code !== 'wait-aborted') throw error
+      })
+    }
   }
 
   /** A command under this id was refused: whoever waits by the id alone looks again. */
@@ -111,14 +133,14 @@ export class KnownIds {
     return null
   }
 
-  async #taken(id: string): Promise<OutcomeState> {
+  async #taken(id: string): Promise<Known> {
     const { home, waiting, mayBeQueued } = this.#parts
     const { ended } = this.#redrives
     const waits = mayBeQueued(id) || waiting.has(id) || (await home.waiting(id)) !== null
     const outcome = (await home.outcomes([id])).get(id)
     // Asked last: it may have been decided since the first look.
     if (waiting.callers.hides(id)) return { state: 'pending' }
-    if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body }
+    if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body, digest: outcome.digest }
     if (waits) return { state: 'pending' }
     if (this.#redrives.begun === ended) return { state: 'unknown' }
     // A redrive moves a command from its outcome back to what waits, against the order of the looks.
@@ -126,7 +148,7 @@ export class KnownIds {
     return this.#taken(id)
   }
 
-  async #wait(id: string, look: Look, signal: AbortSignal | undefined): Promise<Settled | null> {
+  async #wait(id: string, look: Look, signal: AbortSignal): Promise<Settled | null> {
     for (;;) {
       const known = await look()
       if (known.state === 'done') return known
@@ -162,6 +184,15 @@ export class KnownIds {
       over.abort()
       callers.unawait(id, caller)
     }
+  }
+}
+
+/** Null for an input that no owner can have taken. */
+function digestIn(input: string): string | null {
+  try {
+    return digestOfJson(parseJson(input, { name: 'The input' }))
+  } catch {
+    return null
   }
 }
 

@@ -43,6 +43,8 @@ export interface LoopParts {
   readonly queries: Queries
   readonly queues: Queues
   readonly watch: BatchWatch | null
+  /** A batch has made room. */
+  readonly openGates: () => void
   /** The storage failed, or another owner took over: nothing goes on. */
   readonly fail: (error: HeadraceError) => void
 }
@@ -149,7 +151,7 @@ export class Loop {
   }
 
   async #apply(commands: readonly Command[], due: boolean): Promise<void> {
-    const { watch, definition, waiting } = this.#parts
+    const { watch, definition, waiting, openGates } = this.#parts
     if (commands.length === 0) return
     if (watch !== null) {
       const callers = commands.flatMap(({ caller }) => (caller === null ? [] : [caller]))
@@ -165,7 +167,7 @@ export class Loop {
       this.#givenMs = null
       watch?.ended()
     }
-    waiting.openGate()
+    openGates()
   }
 
   #makeContext(): ApplyContext {
@@ -198,6 +200,7 @@ export class Loop {
         tell('headrace:retry', () => ({ app, commands, way, error }))
       },
       othersWait: (database) => this.#othersWait(database),
+      givenUpAt: new Map(),
       stopped: this.#life.signal,
     }
   }

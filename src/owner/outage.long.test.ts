@@ -2,7 +2,7 @@
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { afterTest, codeOf, next, started, temporaryFolder } from '../../test/support/apps.ts'
+import { afterTest, codeOf, heard, next, started, temporaryFolder } from '../../test/support/apps.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite } from '../entries/sqlite.ts'
@@ -121,6 +121,21 @@ describe.skipIf(missing !== null)(`a database beside home that is away${skipped}
     expect([await kept.outcome(), await behind]).toMatchObject([committed, committed])
     expect(order).toEqual(['one', 'two', 'behind'])
     expect(await app.deadLetters.list()).toEqual([])
+  })
+
+  it('has its tries once, and not for each batch of a backlog that hides other commands', async () => {
+    const { app, remote, local, proxy } = await shop(true, {
+      batchCommandsMax: 2,
+      memoryCommandsMax: 16,
+      batchRetriesMax: 8,
+      retryMaxMs: 100,
+    })
+    proxy.cut()
+    const retries = heard('headrace:retry')
+    await Promise.all(Array.from({ length: 40 }, (_, key) => app.enqueue(remote, { key: String(key) })))
+    expect(await app.submit(local, { key: 'a' })).toMatchObject(committed)
+    // Twenty batches, as many of what is set aside, and the tries.
+    expect(retries.length).toBeLessThan(80)
   })
 
   it('for a moment only delays its commands, while no others wait', async () => {

@@ -37,6 +37,8 @@ export interface OutageContext {
   readonly retried: (commands: number, way: 'whole' | 'split' | 'alone', error: unknown) => void
   /** Whether a command that does not use this database waits in memory, or may wait where nobody sees it. */
   readonly othersWait: (database: string) => 'yes' | 'perhaps' | 'no'
+  /** Databases that are away and have had their tries: when their commands made way last, on the monotonic clock. */
+  readonly givenUpAt: Map<string, number>
   /** Aborts when the owner stops: then nothing is waited for. */
   readonly stopped: AbortSignal
 }
@@ -62,6 +64,7 @@ const unchanged: NextTry = { refused: new Set(), aside: [], isAmongThem: false }
 
 export class Outage {
   readonly #context: OutageContext
+  readonly #startedAt = performance.now()
   #failures = 0
   /** Failures in a row after which home took a write. */
   #lone = 0
@@ -113,12 +116,17 @@ export class Outage {
   }
 
   async #without(database: string, error: HeadraceError, { ready, all }: FailedTry): Promise<NextTry> {
-    const { othersWait, limits, stopped } = this.#context
+    const { othersWait, givenUpAt, limits, stopped } = this.#context
     this.#lone = 0
     const users = ready.filter(({ definition }) => usesDatabase(definition, database))
     const others = users.length < ready.length ? 'yes' : othersWait(database)
-    if (others === 'yes' || (others === 'perhaps' && this.#failures >= limits.batchRetriesMax))
+    // The tries count for the outage, not for each batch of a backlog. What is set aside comes again within retryMaxMs.
+    const lasts = this.#startedAt - (givenUpAt.get(database) ?? Number.NEGATIVE_INFINITY) <= 2 * limits.retryMaxMs
+    const hadTries = lasts || this.#failures >= limits.batchRetriesMax
+    if (others === 'yes' || (others === 'perhaps' && hadTries)) {
+      if (hadTries) givenUpAt.set(database, performance.now())
       return { ...unchanged, refused: this.#refuse(error, users), aside: users }
+    }
     return this.#repeat(error, all, async (ms) => {
       for (let left = ms; left > 0 && !stopped.aborted && othersWait(database) !== 'yes'; left -= lookMs)
         await pause(Math.min(left, lookMs), stopped)

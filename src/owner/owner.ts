@@ -40,6 +40,7 @@ import type { Identifier } from './identifier.ts'
 import { KnownIds } from './known-ids.ts'
 import { Loop } from './loop.ts'
 import type { Queries } from './queries.ts'
+import { Lines } from './queue/lines.ts'
 import type { Queues } from './queue/open.ts'
 import type { QueueWatch } from './queue/watch.ts'
 import { RateCounts } from './rates.ts'
@@ -87,6 +88,8 @@ export class Owner implements Link {
   readonly #letInLast = new Map<number, number>()
   readonly #arrivals: Arrivals
   readonly #ids: KnownIds
+  /** Null without a queue in front. */
+  readonly #lines: Lines | null
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
 
@@ -97,19 +100,21 @@ export class Owner implements Link {
     this.#home = home
     this.#waiting = waiting
     this.#rates = new RateCounts(definition.rates, definition.commands)
-    this.#loop = new Loop({ ...parts, waiting, fail: (error) => this.#fail(error) })
+    this.#loop = new Loop({ ...parts, waiting, openGates: () => this.#openGates(), fail: (error) => this.#fail(error) })
     this.#arrivals = new Arrivals({
       app: definition.name,
       letIn: (checked, message, caller) => this.#letIn(checked, message, caller),
-      past: (address) => this.#ids.past(address),
+      past: (message, keepAsked) => this.#ids.past(message, keepAsked),
       refused: (address, error) => this.#ids.refused(address, error),
     })
+    const queue = parts.queues.commands
+    this.#lines = queue === null ? null : new Lines(queue, waiting.load, this.#arrivals, definition.options.expectedWaitMsMax)
     this.#ids = new KnownIds({
       commands: definition.commands,
       home,
       waiting,
       arrivals: this.#arrivals,
-      mayBeQueued: (id) => parts.queues.commands?.mayHold(id) === true,
+      mayBeQueued: (id) => this.#lines?.has(id) === true || queue?.mayHold(id) === true,
       lateMs: parts.lateMs,
       lookForNext: parts.lookForNext,
     })
@@ -150,7 +155,7 @@ export class Owner implements Link {
   #letIn(checked: Checked, message: CommandMessage, caller: Caller): Taken {
     const names = { tenant: message.tenant, key: checked.key }
     this.#rates.check(message.command, names)
-    const taken = (this.#parts.queues.commands ?? this.#waiting).add(checked, message, caller)
+    const taken = (this.#lines ?? this.#waiting).add(checked, message, caller)
     // A client that has lost its connection sends again what was counted.
     if (!this.#wasLetIn(caller) || !message.again) this.#rates.count(message.command, names)
     tell('headrace:admission', () => ({ app: this.#parts.definition.name, command: message.command, answer: 'taken' }))
@@ -238,6 +243,12 @@ export class Owner implements Link {
   #close(error: HeadraceError): void {
     this.#arrivals.close(error)
     this.#waiting.close(error)
+    this.#lines?.close(error)
+  }
+
+  #openGates(): void {
+    this.#waiting.openGate()
+    if (this.#state === 'ready') this.#lines?.open()
   }
 
   #closed(): HeadraceError | null {
@@ -250,7 +261,7 @@ export class Owner implements Link {
     if (this.#state !== 'ready') return
     try {
       await this.#loop.probe()
-      this.#waiting.openGate()
+      this.#openGates()
       const { commands } = this.#parts.queues
       const mayForget = (): boolean => commands?.mayForget(this.#parts.definition.options.outcomeRetentionMs) ?? true
       for (let dropped = 1; dropped > 0 && this.#state === 'ready' && mayForget(); ) {
@@ -339,7 +350,7 @@ function operationsOf(owner: Owner, { home, waiting, ids }: Operated, services: 
       const letter = await home.deadLetter(position)
       const { key, known, blocked } = (await ids.redrive(position)) ?? unknown(position)
       if (known === undefined) waiting.redriven(key, letter?.input.length ?? 0)
-      else if (blocked) waiting.dropped(key)
+      if (blocked) waiting.dropped(key)
       return known
     },
     drop: async (position) => {

@@ -147,3 +147,24 @@ it('nothing passes a suspect that waits for another one under its id', () => {
   waiting.kept(waiting.takeToKeep(), [], new Map())
   expect(waiting.takeBatch().map(({ entry }) => entry.id)).toEqual(['thing.do/default/b'])
 })
+
+it.each(['in memory', 'in a batch'])('a caller hears that its command is kept when a later one has taken it to home: %s', (place) => {
+  const { waiting, heard, add } = waitingRoom()
+  const first = add('a')
+  add('b').keep()
+  waiting.kept(waiting.takeToKeep(), [], new Map())
+  if (place === 'in a batch') waiting.takeBatch()
+  first.keep()
+  expect(heard).toEqual(['b kept', 'a kept'])
+  expect(waiting.load.callers).toBe(0)
+})
+
+it('a command that was sent before, and that the storage does not take, may have been applied', () => {
+  const { waiting, heard, add } = waitingRoom()
+  add('a', { again: true })
+  add('b')
+  waiting.refuse(waiting.takeBatch(), new HeadraceError('engine-unavailable'))
+  add('c', { again: true })
+  waiting.close(lost)
+  expect(heard).toEqual(['a outcome-unknown', 'b engine-unavailable', 'c storage-failed'])
+})

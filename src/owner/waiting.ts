@@ -42,7 +42,7 @@ export class Waiting {
   readonly callers: Callers
   readonly #limits: Limits
   readonly #commands: ReadonlyMap<string, AnyCommand>
-  readonly #gate: Gate
+  readonly #gate: Gate<CommandState>
   readonly #crowd = new Crowd()
   readonly #ready: Ready
   readonly #keys: BlockedKeys
@@ -110,7 +110,8 @@ export class Waiting {
     const command = new CommandState(entryOf(checked, message, this.position), checked.command, checked, caller, 'gate', this.#onKeep)
     if (waits) this.#gate.push(command)
     else this.#admit(command)
-    if (prompt && !again) this.#crowd.join(command)
+    if (again) this.callers.resent.add(command)
+    else if (prompt) this.#crowd.join(command)
     return command
   }
 
@@ -180,10 +181,10 @@ export class Waiting {
     if (place === 'ready' && !inHome) {
       this.#toKeep.push(command)
       this.wake()
-    } else if (((place === 'home' && inHome) || place === 'over') && caller !== null && this.callers.unawait(entry.id, caller)) {
-      // Home has it, or another one under its id, and its caller waited for the outcome until now.
-      caller.kept()
-    }
+    } else if (place === 'over') {
+      // Home has another one under its id, and its caller waited for that outcome until now.
+      if (caller !== null && this.callers.unawait(entry.id, caller)) caller.kept()
+    } else if (inHome) this.#letWait(command)
   }
 
   // The owner takes work out.
@@ -298,7 +299,7 @@ export class Waiting {
     for (const command of commands as readonly CommandState[]) {
       if (command.place === 'home' && !command.inHome) this.#spilling -= 1
       command.place = 'over'
-      this.callers.tell([{ to: command, told: error }])
+      this.callers.tell([{ to: command, told: this.callers.refusalFor(command, error) }])
       this.callers.refuse(command.entry.id, null, error)
     }
   }
@@ -381,10 +382,9 @@ export class Waiting {
     this.load.kept(1, bytes)
     this.load.parked += 1
     this.#keys.parkMore(key)
-    this.#keys.block(key, 0)
   }
 
-  /** The dead letter that blocked a key is gone. */
+  /** A dead letter is gone, and no other blocks its key. */
   dropped(key: string): void {
     this.#keys.block(key, 0)
   }

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { onTestFinished } from 'vitest'
 import { z } from 'zod'
+import type { Rates } from '../../src/app/rates.ts'
 import { type DiagnosticEvents, type DiagnosticName, listen } from '../../src/std/diagnostics.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { type App, type AppOptions, accept, command, defineApp, HeadraceError, type OnDeadLetter, reject } from '../../src/index.ts'
@@ -88,14 +89,15 @@ export function take(
     readonly suspect?: boolean
     readonly prompt?: boolean
     readonly patient?: boolean
+    readonly again?: boolean
   } = {},
 ): TestReceipt {
-  const { id = randomUUID() as string, tenant = 'default', suspect = false, prompt = false, patient = false } = given
+  const { id = randomUUID() as string, tenant = 'default', suspect = false, prompt = false, patient = false, again = suspect } = given
   const outcome = deferred<Settled>()
   const kept = deferred<void>()
   for (const { promise } of [outcome, kept]) promise.catch(() => undefined)
   const address = { command: name, tenant, id }
-  const message = { ...address, caller: '', input: JSON.stringify(input), patient, prompt, again: suspect, suspect }
+  const message = { ...address, caller: '', input: JSON.stringify(input), patient, prompt, again, suspect }
   const taken = app.link.take(message, {
     settled(end) {
       outcome.resolve(end)
@@ -186,6 +188,7 @@ export interface NoteContext extends Note {
 export interface NotesOptions extends AppOptions {
   /** Decides what each note does; asked each time it is applied. Default: accept. */
   readonly does?: (note: NoteContext) => Does
+  readonly rates?: Rates
   readonly retries?: number
   readonly onDeadLetter?: OnDeadLetter
   readonly timeoutMs?: number

@@ -303,6 +303,28 @@ describe('a command in a queue', () => {
     expect(checks.failed('say', 'one', 60_002)).toBe(1)
   })
 
+  it('waits for its check in an outage that comes long after another one', () => {
+    const checks = new FailedChecks()
+    checks.failed('say', 'one', 0)
+    checks.forget('one')
+    expect(checks.failed('say', 'two', 3_600_000)).toBe(0)
+  })
+
+  it('waits for room when it is a line of a bulk request, and keeps its place', async () => {
+    const n = notes({ inFlightMax: 2, queuePartitions: 2 })
+    afterTest(() => n.app.stop())
+    await n.app.start({ queue: (await place()).engine() })
+    const line = (value: number) => take(n.app, 'note.run', { key: 'a', value }, { id: `l${value}`, patient: true })
+    const values = [0, 1, 2, 3, 4, 5]
+    const lines = values.map(line)
+    expect(await stateOf(n.app, 'note.run', 'l5')).toEqual({ state: 'pending' })
+    await Promise.all(lines.map(({ outcome }) => outcome))
+    expect(n.effects().map(({ value }) => value)).toEqual(values)
+    const [, , last] = [6, 7, 8].map(line)
+    await n.app.stop()
+    await expect(last?.outcome).rejects.toMatchObject({ code: 'stopping' })
+  })
+
   it('is not said to be nowhere before the queue has taken what was sent after it', () => {
     const stopped = new AbortController().signal
     const underWay = new UnderWay({ home: {} as Home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped })
