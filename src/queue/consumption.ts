@@ -13,7 +13,8 @@ import { Lifetime } from '../std/lifetime.ts'
 import { late, within } from '../std/within.ts'
 import { Dispatcher } from './dispatch.ts'
 import { type ConsumerLimits, consumerLimitTable } from './options.ts'
-import { type BatchHandler, type ConsumerCounts, PartitionRun } from './partition-run.ts'
+import { PartitionRun } from './partition-run.ts'
+import type { BatchHandler, ConsumerCounts } from './run-options.ts'
 import { Share } from './share.ts'
 import { Stragglers } from './stragglers.ts'
 
@@ -63,6 +64,7 @@ export class Consumption implements AsyncDisposable {
   /** Starts no handler and takes nothing until `resume`; keeps its partitions. Handlers that run go on. */
   pause(): void {
     this.#dispatcher.pause()
+    for (const run of this.#runs) run.interrupt()
   }
 
   resume(): void {
@@ -127,9 +129,10 @@ export class Consumption implements AsyncDisposable {
     const consumers = Math.max(1, await topic.consumers(group))
     this.#limitRate(consumers)
     const share = new Share(topic.partitions, consumers)
-    const inOrder = [...this.#runs].sort((a, b) => Number(a.isOver) - Number(b.isOver) || b.state.held - a.state.held)
+    const inOrder = [...this.#runs].sort((a, b) => a.readinessToGo - b.readinessToGo || b.state.held - a.state.held)
     const excess = share.excess(inOrder.map(({ partition }) => partition))
-    for (const run of this.#runs) if (excess.includes(run.partition)) run.stop()
+    const now = performance.now()
+    for (const run of inOrder) run.review(consumers, excess.includes(run.partition), now)
     // As many at once as it may have; then others in the place of those that are taken.
     const first = Math.floor(random() * topic.partitions)
     const untried = new Set(Array.from({ length: topic.partitions }, (_, index) => (first + index) % topic.partitions))

@@ -19,6 +19,8 @@ export interface Startable {
 
 /** How much of the time without a call may be made up for at once, in milliseconds: timers are no more exact. */
 const burstMs = 10
+/** How long handlers are started without a turn of the event loop, in milliseconds: extensions and acknowledgements need one. */
+const sliceMs = 25
 
 export class Dispatcher {
   readonly #ready = new Deque<Startable>()
@@ -32,6 +34,8 @@ export class Dispatcher {
   #intervalMs = 0
   #nextAt = 0
   #hasTimer = false
+  #sliceEndsAt = 0
+  #awaitsTurn = false
   readonly #suspects: (() => void)[] = []
 
   constructor(concurrency: number, life: Lifetime) {
@@ -41,6 +45,11 @@ export class Dispatcher {
 
   get paused(): boolean {
     return this.#paused
+  }
+
+  /** No handler can begin, whatever its rate allows. */
+  get isBusy(): boolean {
+    return this.#paused || this.#free === 0
   }
 
   /** The partition has something to start. */
@@ -91,9 +100,10 @@ export class Dispatcher {
     if (this.#starting) return
     this.#starting = true
     try {
-      while (this.#free > 0 && !this.#paused && this.#isTime()) {
-        const partition = this.#ready.shift()
-        if (partition === undefined) return
+      while (!this.isBusy && this.#ready.length > 0) {
+        const now = performance.now()
+        if (!this.#isTime(now) || !this.#isInSlice(now)) return
+        const partition = this.#ready.shift() as Startable
         this.#waiting.delete(partition)
         this.#free -= 1
         const started = partition.start()
@@ -107,8 +117,21 @@ export class Dispatcher {
     }
   }
 
-  #isTime(): boolean {
-    const leftMs = this.#nextAt - performance.now()
+  /** A slice begins at once if the event loop has turned since the last one began. */
+  #isInSlice(now: number): boolean {
+    if (now < this.#sliceEndsAt) return true
+    if (this.#awaitsTurn) return false
+    this.#awaitsTurn = true
+    this.#sliceEndsAt = now + sliceMs
+    setImmediate(() => {
+      this.#awaitsTurn = false
+      this.#start()
+    })
+    return true
+  }
+
+  #isTime(now: number): boolean {
+    const leftMs = this.#nextAt - now
     if (this.#intervalMs === 0 || leftMs <= 0) return true
     if (this.#hasTimer) return false
     this.#hasTimer = true

@@ -54,7 +54,7 @@ export interface Inbox {
   ): (deliveries: readonly Delivery<T>[]) => Promise<unknown>
   /** For a transaction of your own: the deliveries that are not done yet. Do their work in the same transaction. Throws 'fenced'. */
   fresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]>
-  /** Drops rows past their retention, in steps; called now and then by the inbox itself. Returns how many. */
+  /** Drops rows past their retention, in steps; called now and then by `once` and `onceBatch`. Returns how many. */
   prune(): Promise<number>
 }
 
@@ -95,7 +95,8 @@ class MessageInbox implements Inbox {
   readonly #ownerQuery: TemplateStringsArray
   /** The epoch that this inbox has raised each scope to, or is raising it to. */
   readonly #claims = new Map<string, { readonly epoch: number; readonly done: Promise<void> }>()
-  #sincePruned = 0
+  /** Begins anywhere, so that processes with few messages each do their part, too. */
+  #sincePruned = Math.floor(Math.random() * pruneEvery)
 
   constructor(options: InboxOptions) {
     checkNames('createInbox', options, ['engine', 'transact', 'retentionMs'])

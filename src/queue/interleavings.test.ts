@@ -4,12 +4,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest'
 import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
+import { Companion } from '../deprecated/queue/companion.ts'
+import { FencedError } from '../lock/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { late, within } from '../std/within.ts'
 import { type QueueEngine, type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
-import { createInbox, createQueue, type Delivery, inboxSchema, type Queue, type QueueOptions } from './index.ts'
+import { createInbox, createQueue, type Delivery, inboxSchema, type Queue, type QueueOptions, Unprocessable } from './index.ts'
+import { partitionOf } from './partition.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-interleavings-'))
@@ -307,7 +310,221 @@ describe('a consumer', () => {
   })
 })
 
+/** Lets the monotonic clock run so many times as fast. */
+function hurry(factor: number): void {
+  const now = performance.now.bind(performance)
+  const start = now()
+  vi.spyOn(performance, 'now').mockImplementation(() => start + (now() - start) * factor)
+}
+
+describe('handlers that take long', () => {
+  const patient = { ...fast, leaseTtlMs: 3_600_000, drainTimeoutMs: 0 }
+
+  it('let the event loop turn, also when they wait for nothing', async () => {
+    const { queue, name } = await staged()
+    await Promise.all([1, 2, 3].map((value) => queue.producer.publish(name, value)))
+    const order: string[] = []
+    const handler = (): void => {
+      order.push('call')
+      setImmediate(() => order.push('turn'))
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30)
+    }
+    await queue.consumer.run(name, handler, fast)
+    await expect.poll(() => order.length, soon).toBe(6)
+    expect(order.indexOf('turn')).toBeLessThan(3)
+  })
+
+  it('do not stop the other keys when their key fills the prefetch', async () => {
+    hurry(20)
+    const { queue, name } = await staged()
+    await Promise.all(Array.from({ length: 40 }, (_, n) => queue.producer.publish(name, n, { key: 'slow' })))
+    await queue.producer.publish(name, 0, { key: 'other' })
+    const consumption = await queue.consumer.run(name, ({ key }) => (key === 'slow' ? never : null), patient)
+    await expect.poll(() => consumption.stats().handled, soon).toBe(1)
+  })
+
+  it('do not stop the other keys of a partition that is to go to another consumer', async () => {
+    hurry(20)
+    let [consumers, looks] = [1, 0]
+    const { queue, name } = await staged(
+      (topic) => {
+        topic.consumers = async () => {
+          looks += 1
+          return consumers
+        }
+      },
+      { partitions: 2 },
+    )
+    const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
+    const gate = deferred<void>()
+    let begun = 0
+    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, patient)
+    const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
+    await publish(0)
+    await expect.poll(() => begun, soon).toBe(2)
+    ;[consumers, looks] = [2, 0]
+    await expect.poll(() => looks, soon).toBeGreaterThan(1)
+    await publish(1)
+    await expect.poll(() => consumption.stats().handled, soon).toBe(2)
+    gate.resolve()
+    await expect.poll(() => consumption.stats().partitions, soon).toHaveLength(2)
+  })
+
+  it.for(['busy', 'paused'])('leave messages without a key to others when their consumer is %s', async (why) => {
+    hurry(20)
+    const { queue, name } = await staged()
+    const gate = deferred<void>()
+    let begun = 0
+    const first = await queue.consumer.run(name, () => ++begun && gate.promise, { ...patient, concurrency: 1 })
+    await queue.producer.publish(name, 'long', { key: 'a' })
+    await expect.poll(() => begun, soon).toBe(1)
+    await queue.producer.publish(name, 'waits')
+    await expect.poll(() => first.stats().partitions.at(-1)?.held, soon).toBe(1)
+    if (why === 'paused') {
+      first.pause()
+      gate.resolve()
+    }
+    const second = await queue.consumer.run(name, () => {}, patient)
+    await expect.poll(() => second.stats().handled, soon).toBe(1)
+    await second.close()
+    gate.resolve()
+    first.resume()
+    await queue.producer.publish(name, 'later')
+    await expect.poll(() => begun, soon).toBe(2)
+  })
+
+  it('take turns with messages without a key that were given back, and that nobody else took', async () => {
+    hurry(20)
+    const { queue, name } = await staged((topic) => {
+      topic.consumers = async () => 2
+    })
+    const gates: (() => void)[] = []
+    const keys: string[] = []
+    const handler = ({ key }: Delivery) => new Promise<void>((resolve) => keys.push(key) && gates.push(resolve))
+    const consumption = await queue.consumer.run(name, handler, { ...patient, concurrency: 1 })
+    await Promise.all([1, 2, 3, 4].map((n) => queue.producer.publish(name, n, { key: `k${n}` })))
+    await expect.poll(() => keys, soon).toHaveLength(1)
+    await queue.producer.publish(name, 0)
+    await pause(100)
+    await expect.poll(() => consumption.stats().partitions.at(-1)?.held, soon).toBe(0)
+    for (const count of [2, 3]) {
+      gates.shift()?.()
+      await expect.poll(() => keys, soon).toHaveLength(count)
+    }
+    expect(keys).toContain('')
+  })
+})
+
+describe('a message whose consumer died', () => {
+  it('is no dead letter before it was tried as a suspect', async () => {
+    const { queue, name, admin, depth } = await staged(
+      eachLease((lease) => {
+        const take = lease.take.bind(lease)
+        lease.take = async (asked) =>
+          (await take(asked)).map((message) => ({ ...message, interrupted: true, attempts: 2, crashes: Number(message.body) }))
+      }),
+    )
+    await Promise.all([0, 1, 2].map((crashes) => queue.producer.publish(name, crashes)))
+    await queue.consumer.run(name, () => {}, { ...fast, retries: 2 })
+    await expect.poll(depth, { ...soon, interval: 20 }).toBe(0)
+    expect(await admin.deadLetters()).toMatchObject([{ message: { body: '2' }, reason: { code: 'handler-died' } }])
+  })
+})
+
+describe('a status', () => {
+  it('is open after a redrive, and dead again after the next death', async () => {
+    const { queue, name, admin } = await staged()
+    const consumption = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), fast)
+    const ids = await Promise.all([1, 2].map(async (n) => (await queue.producer.publish(name, n, { track: true })).id))
+    const states = (waitMs: number) => Promise.all(ids.map(async (id) => (await admin.status(id, { waitMs })).state))
+    await expect.poll(() => admin.deadLetters(), soon).toHaveLength(2)
+    consumption.pause()
+    await admin.redrive({ limit: 1 })
+    expect(await states(0)).toEqual(['open', 'dead'])
+    consumption.resume()
+    expect(await states(20_000)).toEqual(['dead', 'dead'])
+  })
+
+  it.for([{}, { key: 'a' }])('is not written by a consumer that stood still for longer than its lease: %o', async (options) => {
+    let isGone = false
+    const { queue, name, admin } = await staged(
+      eachLease((lease) => {
+        const extend = lease.extend.bind(lease)
+        lease.extend = async () => !isGone && extend()
+      }),
+    )
+    const handler = ({ progress }: Delivery): unknown => {
+      if (isGone) return never
+      isGone = true
+      const now = performance.now.bind(performance)
+      vi.spyOn(performance, 'now').mockImplementation(() => now() + 2 * fast.leaseTtlMs)
+      progress('late')
+      return 'late'
+    }
+    const consumption = await queue.consumer.run(name, handler, { ...fast, drainTimeoutMs: 0 })
+    const { id } = await queue.producer.publish(name, 1, { ...options, track: true })
+    await expect.poll(() => isGone, soon).toBe(true)
+    await consumption.close()
+    await admin.resume()
+    expect(await admin.status(id)).toMatchObject({ state: 'open', progress: null })
+  })
+
+  it('rejects with what its onProgress rejects with', async () => {
+    const { queue, name, admin } = await staged()
+    await queue.consumer.run(name, ({ progress }) => Promise.resolve(progress(1)).then(() => never), { ...fast, drainTimeoutMs: 0 })
+    const { id } = await queue.producer.publish(name, 1, { track: true })
+    await expect(admin.status(id, { waitMs: 20_000, onProgress: () => Promise.reject(new Error('mine')) })).rejects.toThrow('mine')
+  })
+})
+
+describe('an inbox', () => {
+  it('is heard of when it refuses the epoch of a consumer', async () => {
+    const told: string[] = []
+    const { queue, name } = await staged(undefined, { onError: ({ code }) => told.push(code) })
+    await queue.consumer.run(name, ({ epoch }) => Promise.reject(new FencedError(name, epoch, epoch + 1)), fast)
+    await queue.producer.publish(name, 1, { key: 'a' })
+    await expect.poll(() => told, soon).toContain('fenced')
+  })
+
+  it('prunes also where no process handles many messages', async () => {
+    const shop = sqliteTransactions({ file: join(directory, 'brief.sqlite'), schema: inboxSchema.sqlite })
+    vi.spyOn(Math, 'random').mockReturnValueOnce(0.99999)
+    const inbox = createInbox({ engine: 'sqlite', transact: shop.transact })
+    const prune = vi.spyOn(inbox, 'prune')
+    await inbox.once(() => {})({ topic: 't', group: 'g', partition: sharedPartition, id: 'a' } as Delivery)
+    await prune.mock.results[0]?.value
+    shop.close()
+    expect(prune).toHaveBeenCalledOnce()
+  })
+})
+
+describe('a companion', () => {
+  it('starts one relay for two declarations at once', async () => {
+    const { queue, name } = await staged()
+    const run = vi.spyOn(queue.consumer, 'run')
+    await queue.declare(name, { partitions: 1, groups: ['relay'] })
+    const companion = new Companion(queue, queueOf())
+    await Promise.all([companion.relay(name), companion.relay(name)])
+    expect(run).toHaveBeenCalledOnce()
+  })
+})
+
 describe('a schedule', () => {
+  it('goes on when a clock that was ahead is right again', async () => {
+    const now = Date.now.bind(Date)
+    const due: number[] = []
+    let aheadMs = 0
+    vi.spyOn(Date, 'now').mockImplementation(() => now() + aheadMs)
+    const { queue, name } = await staged((topic) => {
+      topic.appendDue = async (_name, at) => {
+        if (due.push(at) === 1) aheadMs = 86_400_000
+        else if (due.length === 2) setImmediate(() => (aheadMs = 0))
+      }
+    })
+    await queue.schedule(name, { topic: name, cron: '* * * * * *', message: 1 })
+    await expect.poll(() => due.length, soon).toBeGreaterThan(2)
+  })
+
   it('has the definition of the later call, whichever is answered first', async () => {
     const gate = deferred<void>()
     const due: string[] = []

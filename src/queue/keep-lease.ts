@@ -9,7 +9,7 @@ export function endsLease(error: unknown): boolean {
 }
 
 /** Whether a database refuses what a handler writes under this epoch. The errors of other leases, such as those of locks, are failures like any other. */
-export function isFenced(error: unknown, epoch: number): boolean {
+export function isFenced(error: unknown, epoch: number): error is HeadraceError {
   return HeadraceError.is(error) && error.code === 'fenced' && error.details?.['token'] === epoch
 }
 
@@ -23,6 +23,8 @@ export interface KeptLease {
    * else may be further. The next answer of the engine tells.
    */
   readonly isSure: boolean
+  /** Before what the engine keeps under no lease. Asks it if the lease may have run out; rejects with 'lease-lost'. */
+  confirm(): Promise<void>
   stop(): void
 }
 
@@ -49,7 +51,7 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
     if (!isSure()) await lease.record([])
     return lease.extend()
   }
-  const life = new Lifetime()
+  const life = new Lifetime(() => new HeadraceError('lease-lost', 'The lease of this partition is over.'))
   const lose = (): void => {
     if (life.isOver) return
     life.end()
@@ -93,6 +95,11 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
       isConfirmed = false
       if (!life.isOver) ask()
       return false
+    },
+    async confirm() {
+      const mayBeOver = performance.now() - heldAt > ttlMs || Date.now() - heldAtWall > ttlMs
+      if (!life.isOver && mayBeOver && !(await extend())) lose()
+      life.check()
     },
     stop: () => life.end(),
   }

@@ -10,7 +10,7 @@
  * A key that failed is *suspect* until a message of it is done at its first try:
  * its messages go to the handler alone, so that it fails no batch of others.
  */
-import type { QueueMessage } from './contract.ts'
+import type { QueueMessage, Tries } from './contract.ts'
 import { Deque } from '../std/deque.ts'
 import { readMessage } from './message.ts'
 import type { Reporter } from './status.ts'
@@ -37,6 +37,12 @@ export function itemOf(message: QueueMessage, reporter: Reporter | null): Item {
   const { attempts, crashes, interrupted } = message
   const [value, malformed] = 'value' in read ? [read.value, null] : [undefined, read.malformed]
   return { message, value, malformed, attempts, crashes, interrupted, alone: false, reporter }
+}
+
+/** Its tries, with the one that may have died. */
+export function triesOf({ attempts, crashes, interrupted }: Item): Tries {
+  const died = interrupted ? 1 : 0
+  return { attempts: attempts + died, crashes: crashes + died }
 }
 
 interface Lane {
@@ -69,6 +75,7 @@ export class KeyLanes {
   readonly #suspects = new Set<string>()
   #held = 0
   #parked = 0
+  #characters = 0
 
   /** Messages that wait or run, the parked ones not included. */
   get held(): number {
@@ -79,6 +86,11 @@ export class KeyLanes {
     return this.#parked
   }
 
+  /** Of all bodies. */
+  get characters(): number {
+    return this.#characters
+  }
+
   get hasReady(): boolean {
     return this.#ready.length > 0
   }
@@ -87,6 +99,7 @@ export class KeyLanes {
     const { partition, position } = item.message
     const key = partition < 0 ? `${partition} ${position}` : item.message.key
     this.#held += 1
+    this.#characters += item.message.body.length
     const known = this.#lanes.get(key)
     if (known === undefined) {
       const lane: Lane = { key, items: new Deque(), state: 'ready' }
@@ -127,6 +140,7 @@ export class KeyLanes {
   /** The messages are done with. True when the lane has more to do. */
   finish({ lane, items }: Taken): boolean {
     this.#held -= items.length
+    for (const { message } of items) this.#characters -= message.body.length
     if (this.#suspects.size > 0 && items.every(({ attempts, malformed }) => attempts === 0 && malformed === null))
       this.#suspects.delete(lane.key)
     if (lane.items.length === 0) {

@@ -100,6 +100,11 @@ export class LeaseCalls {
     return this.insist(() => lease.record(failed))
   }
 
+  /** `settled` waits for it, too. */
+  keep(work: Promise<void>): Promise<void> {
+    return this.#records.keep(work)
+  }
+
   /** One call at a time: what is done meanwhile goes with the next. */
   acknowledge(messages: readonly Place[]): void {
     this.#done.push(...messages)

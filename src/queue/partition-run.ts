@@ -24,46 +24,19 @@ import { type DiagnosticEvents, tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { isThenable } from '../std/thenable.ts'
-import { type DeathReason, type QueueLease, type QueueMessage, type QueueTopic, sharedPartition, type Tries } from './contract.ts'
+import { type DeathReason, type QueueMessage, sharedPartition, type Tries } from './contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import { isInstance } from '../std/thrown.ts'
-import type { Dispatcher, Startable, Started } from './dispatch.ts'
+import type { Startable, Started } from './dispatch.ts'
 import { reasonOf, Unprocessable } from './failure.ts'
 import { Handed, HandlerCall } from './handler-call.ts'
+import { Handover } from './handover.ts'
 import { Intake } from './intake.ts'
 import { isFenced, type KeptLease, keepLease } from './keep-lease.ts'
-import { type Item, itemOf, itemsOf, KeyLanes, type Taken } from './key-lanes.ts'
+import { type Item, itemOf, itemsOf, KeyLanes, type Taken, triesOf } from './key-lanes.ts'
 import { LeaseCalls } from './lease-calls.ts'
-import type { Delivery } from './message.ts'
-import type { ConsumerLimits } from './options.ts'
+import type { RunOptions } from './run-options.ts'
 import { reporterOf } from './status.ts'
-import type { Stragglers } from './stragglers.ts'
-
-export type BatchHandler = (deliveries: readonly Delivery[]) => unknown
-
-/** Counts of a consumer, over all of its partitions. */
-export interface ConsumerCounts {
-  handled: number
-  retried: number
-  dead: number
-  lost: number
-}
-
-export interface RunOptions {
-  readonly topic: QueueTopic
-  readonly lease: QueueLease
-  readonly limits: ConsumerLimits
-  /** Messages in memory; undefined finds it by measurement. */
-  readonly prefetch: number | undefined
-  readonly handler: BatchHandler
-  readonly dispatcher: Dispatcher
-  readonly counts: ConsumerCounts
-  readonly stragglers: Stragglers
-  readonly random: () => number
-  /** Ends when the engine is closed: no timer is of use after that. */
-  readonly engineLife: Lifetime
-  readonly onError: (error: HeadraceError) => void
-}
 
 const partitionLost = (): HeadraceError =>
   new HeadraceError('lease-lost', 'The partition of this message was lost: another consumer has it.')
@@ -79,6 +52,13 @@ export class PartitionRun implements Startable {
   readonly #running = new Map<Promise<void>, readonly Taken[]>()
   readonly #calls: LeaseCalls
   readonly #kept: KeptLease
+  readonly #handover = new Handover({
+    calls: () => [...this.#running.keys()],
+    hasReady: () => this.#lanes.hasReady,
+    isBusy: () => this.#options.dispatcher.isBusy,
+    goOn: () => this.#options.dispatcher.ready(this),
+    stop: () => this.stop(),
+  })
 
   constructor(options: RunOptions) {
     this.#options = options
@@ -98,6 +78,12 @@ export class PartitionRun implements Startable {
 
   get isLost(): boolean {
     return this.#holding.isOver
+  }
+
+  /** Of too many partitions, those with the highest number go. */
+  get readinessToGo(): number {
+    if (this.isOver || this.#handover.isLeaving) return 1
+    return this.#handover.isStaying ? -1 : 0
   }
 
   get state(): {
@@ -146,15 +132,27 @@ export class PartitionRun implements Startable {
     this.#lose()
   }
 
+  /** Called now and then: how many consumers the group has, and whether this partition belongs to another one. */
+  review(consumers: number, isExcess: boolean, now: number): void {
+    this.#intake.review(consumers, now)
+    this.#handover.review(isExcess, now)
+  }
+
+  /** The consumer is paused. */
+  interrupt(): void {
+    this.#intake.interrupt()
+  }
+
   /** Something may go on that was held back by a pause. */
   nudge(): void {
     this.#intake.refill()
   }
 
   start(): Started {
-    if (this.isOver || !this.#kept.isSure) return 'nothing'
+    if (this.isOver || this.#handover.isLeaving || !this.#kept.isSure) return 'nothing'
     const ready = this.#lanes.take(this.#options.limits.batch)
-    if (ready.length === 0) return 'nothing'
+    if (ready.length === 0) return this.#intake.reserve(this.#startReserved) ? 'running' : 'nothing'
+    this.#intake.served()
     const taken = this.#options.stragglers.isEmpty ? ready : ready.filter((each) => !this.#parksBehindStraggler(each))
     const running = taken.length === 0 ? null : this.#handle(taken)
     if (running === null) {
@@ -163,11 +161,19 @@ export class PartitionRun implements Startable {
     }
     const call = running.finally(() => {
       this.#running.delete(call)
+      if (this.#handover.isLeaving && this.#running.size === 0) this.stop()
       this.#options.dispatcher.ended()
       this.#intake.refill()
     })
     this.#running.set(call, taken)
     return 'running'
+  }
+
+  /** In the place that was kept free for a take. */
+  readonly #startReserved = (): void => {
+    const { dispatcher } = this.#options
+    if (dispatcher.paused || !this.#lanes.hasReady || this.start() !== 'running') dispatcher.ended()
+    dispatcher.ready(this)
   }
 
   get #isShared(): boolean {
@@ -202,7 +208,7 @@ export class PartitionRun implements Startable {
 
   #admit(messages: readonly QueueMessage[]): void {
     const { topic, lease, limits } = this.#options
-    const reporting = { ...limits, topic, group: lease.group }
+    const reporting = { ...limits, topic, group: lease.group, kept: this.#kept }
     for (const message of messages) this.#lanes.push(itemOf(message, reporterOf(reporting, message)))
     this.#options.dispatcher.ready(this)
   }
@@ -239,17 +245,16 @@ export class PartitionRun implements Startable {
   async #handleAfterCrash(taken: readonly [Taken], item: Item): Promise<void> {
     const { limits, dispatcher } = this.#options
     const [only] = taken
-    const died = item.interrupted ? 1 : 0
-    const tries = { attempts: item.attempts + died, crashes: item.crashes + died }
-    // Whether its first try had begun is not known: it gets one that surely does.
-    if (item.attempts > 0 && tries.attempts > limits.retries) {
+    const tries = triesOf(item)
+    // Only a try as a suspect tells that it is to blame: before that it may have waited, or run beside the one that is.
+    if (item.interrupted && item.crashes > 1 && tries.attempts > limits.retries) {
       const message = `The process of its handler died ${tries.crashes} times.`
       return this.#bury(taken, { code: 'handler-died', message, attempts: tries.attempts })
     }
     const isSuspect = tries.crashes > 1
     if (isSuspect && !dispatcher.admitSuspect(() => this.#resume(only))) return this.#lanes.park(only)
     try {
-      if (died > 0 && !(await this.#calls.insist(async () => this.#recorded(only, item, tries)))) return
+      if (item.interrupted && !(await this.#calls.insist(async () => this.#recorded(only, item, tries)))) return
       if (!this.isOver) await this.#try(taken, [item])
     } finally {
       if (isSuspect) dispatcher.suspectEnded()
@@ -276,7 +281,12 @@ export class PartitionRun implements Startable {
   async #failed(call: HandlerCall, taken: readonly Taken[], items: readonly Item[], error: unknown): Promise<void> {
     call.end()
     const { limits, counts, random, lease } = this.#options
-    if (this.isLost || isFenced(error, lease.epoch)) return this.#lose()
+    if (this.isLost) return
+    if (isFenced(error, lease.epoch)) {
+      this.#lose()
+      // A database that stays ahead of the queue refuses every lease: somebody must hear of it.
+      return this.#options.onError(error)
+    }
     // No fault of the message, which goes back with the lease. The other handlers finish.
     if (this.isOver && HeadraceError.is(error) && error.code === 'queue-closed') return items[0]?.reporter?.settled()
     const [first] = items as [Item]

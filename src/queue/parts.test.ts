@@ -54,7 +54,7 @@ describe('the share of a consumer', () => {
 })
 
 const item = (key: string, position: number, tried: Partial<Item> = {}): Item => ({
-  message: { key, position, partition: 0 } as QueueMessage,
+  message: { key, position, partition: 0, body: '' } as QueueMessage,
   value: position,
   malformed: null,
   attempts: 0,

@@ -44,7 +44,7 @@ import {
   topicLimitTable,
 } from './options.ts'
 import { placeOf } from './partition.ts'
-import type { BatchHandler } from './partition-run.ts'
+import type { BatchHandler } from './run-options.ts'
 import { type Schedule, Schedules } from './schedules.ts'
 import { type Published, TopicProducer } from './producer.ts'
 import { admin, type TopicAdmin } from './topic-admin.ts'

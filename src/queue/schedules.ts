@@ -84,11 +84,18 @@ export class Schedules {
   }
 
   async #run(name: string, schedule: Schedule, cron: Cron, last: Date, life: Lifetime): Promise<void> {
-    for (let at = cron.nextRun(last); at !== null; at = cron.nextRun(new Date(Math.max(at.getTime(), Date.now())))) {
-      while (at.getTime() > Date.now() && !life.isOver) await pause(Math.min(at.getTime() - Date.now(), lookEveryMs), life.signal)
-      if (life.isOver) return
+    let done = last.getTime()
+    for (let from = done; !life.isOver; from = Math.max(done, Date.now())) {
+      const at = cron.nextRun(new Date(from))
+      if (at === null) return
+      // A clock that is set back may have an earlier time before it.
+      const isSetBack = (): boolean => from > done && Date.now() < from
+      while (at.getTime() > Date.now() && !life.isOver && !isSetBack())
+        await pause(Math.min(at.getTime() - Date.now(), lookEveryMs), life.signal)
+      if (life.isOver || at.getTime() > Date.now()) continue
       // Any error may pass here, and each is told: somebody may declare the topic again. Only an end gets through.
       await this.#append(name, at, schedule, life, () => true).catch(() => life.end())
+      done = at.getTime()
     }
   }
 

@@ -6,12 +6,18 @@
  * cost nothing: a header asks for it. The engine keeps the newest status of a
  * message as a text. That of its end is kept before the message is acknowledged
  * or buried, so a crash in between repeats the message, and loses no result.
+ *
+ * A redrive must not write that status: a consumer may have kept a result by
+ * then. It notes under a name of its own which death is undone (`redrive`).
  */
 import { checkNames, checkWhole } from '../std/bounds.ts'
+import { isThenable } from '../std/thenable.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import type { DeathReason, QueueMessage, QueueTopic } from './contract.ts'
+import type { KeptLease } from './keep-lease.ts'
 import { bodyOf } from './message.ts'
+import { consumerLimitTable } from './options.ts'
 import { trackHeader } from './partition.ts'
 
 export interface MessageStatus {
@@ -33,13 +39,55 @@ export interface StatusOptions {
   /** Ends the waiting. */
   readonly signal?: AbortSignal
   /** Called with each report that is seen while it waits; of many in a row, with the newest. */
-  readonly onProgress?: (progress: unknown) => void
+  readonly onProgress?: (progress: unknown) => unknown
+}
+
+/** As the engine keeps it. */
+interface KeptStatus extends Partial<MessageStatus> {
+  /** Of a dead letter: tells this death from others under its id. */
+  readonly death?: string
 }
 
 const unknown: MessageStatus = Object.freeze({ state: 'open', progress: null, result: null, reason: null })
 const waitMsMax = 24 * 3_600_000
 /** How long the word of the engine is trusted that a status changes, in milliseconds. */
 const trustMs = 5_000
+/** Dead letters among which a redrive looks for tracked ones: the oldest. */
+const lettersMax = 1_000
+/** Notes of a redrive that are on their way to the engine at once. */
+const notesMax = 50
+
+const deathOf = ({ publishedAt, redriven }: QueueMessage): string => `${publishedAt} ${redriven}`
+/** No id has a space. */
+const undoneName = (id: string): string => `${id} undone`
+const isTracked = ({ headers }: QueueMessage): boolean => headers[trackHeader] !== undefined
+
+async function read(topic: QueueTopic, group: string, id: string): Promise<MessageStatus> {
+  const text = await topic.status(group, id)
+  if (text === null) return unknown
+  const { death, ...status } = JSON.parse(text) as KeptStatus
+  return death !== undefined && death === (await topic.status(group, undoneName(id))) ? unknown : { ...unknown, ...status }
+}
+
+/** The redrive of the engine; afterwards its tracked messages are 'open' again. */
+export async function redrive(topic: QueueTopic, options: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
+  const { group, letters } = options
+  const list = async () => (await topic.deadLetters({ group, limit: lettersMax })).filter(({ message }) => isTracked(message))
+  const before = (await list()).filter(({ letter }) => letters?.includes(letter) ?? true)
+  const count = await topic.redrive(options)
+  const note = async (): Promise<void> => {
+    const left = new Set((await list()).map(({ letter }) => letter))
+    const gone = before.filter(({ letter }) => !left.has(letter))
+    const retentionMs = consumerLimitTable.statusRetentionMs.max
+    while (gone.length > 0)
+      await Promise.all(
+        gone.splice(0, notesMax).map(({ message }) => topic.keepStatus(group, undoneName(message.id), deathOf(message), retentionMs)),
+      )
+  }
+  // The messages are back, whatever becomes of the notes.
+  if (count > 0 && before.length > 0) await note().catch(() => {})
+  return count
+}
 
 /** The status of a message: at its end, or when the time is up. */
 export async function statusOf(topic: QueueTopic, group: string, id: string, options: StatusOptions): Promise<MessageStatus> {
@@ -50,12 +98,18 @@ export async function statusOf(topic: QueueTopic, group: string, id: string, opt
   const wakeup = new Wakeup()
   // Before the first look, so that nothing that comes meanwhile is missed.
   const stop = waitMs === 0 ? null : await topic.watchStatus(group, id, () => wakeup.wake())
+  const failures: unknown[] = []
+  const fail = (error: unknown): void => {
+    failures.push(error)
+    wakeup.wake()
+  }
   try {
     for (let told = 'null'; ; ) {
-      const text = await topic.status(group, id)
-      const status = text === null ? unknown : { ...unknown, ...(JSON.parse(text) as Partial<MessageStatus>) }
+      const status = await read(topic, group, id)
+      if (failures.length > 0) throw failures[0]
       const progress = JSON.stringify(status.progress)
-      if (progress !== told) onProgress?.(status.progress)
+      const telling = progress === told ? undefined : onProgress?.(status.progress)
+      if (isThenable(telling)) Promise.resolve(telling).catch(fail)
       told = progress
       const leftMs = deadline - performance.now()
       if (status.state !== 'open' || leftMs <= 0 || signal?.aborted === true) return status
@@ -69,6 +123,7 @@ export async function statusOf(topic: QueueTopic, group: string, id: string, opt
 export interface ReporterOptions {
   readonly topic: QueueTopic
   readonly group: string
+  readonly kept: KeptLease
   readonly statusBytesMax: number
   readonly statusRetentionMs: number
 }
@@ -76,16 +131,16 @@ export interface ReporterOptions {
 /** Tells how a message stands that a consumer has. One call to the engine at a time: of what is reported meanwhile the newest goes next. */
 export class Reporter {
   readonly #options: ReporterOptions
-  readonly #id: string
+  readonly #message: QueueMessage
   /** An inbox has found that its work is done. */
   wasDone = false
   #progress: unknown = null
   #next: string | null = null
   #writing: Promise<void> | null = null
 
-  constructor(options: ReporterOptions, id: string) {
+  constructor(options: ReporterOptions, message: QueueMessage) {
     this.#options = options
-    this.#id = id
+    this.#message = message
   }
 
   /** Throws 'message-invalid' and 'message-too-large'. An engine that is away misses the report. */
@@ -106,14 +161,18 @@ export class Reporter {
     await this.settled()
     const { topic, group } = this.#options
     // An inbox lets no handler run again that was done: its result is there.
-    if (result === undefined && (isRepeated || this.wasDone) && (await topic.status(group, this.#id))?.startsWith(doneStart) === true)
+    if (
+      result === undefined &&
+      (isRepeated || this.wasDone) &&
+      (await topic.status(group, this.#message.id))?.startsWith(doneStart) === true
+    )
       return
     await this.#keep(this.#ended(result))
   }
 
   async dead(reason: DeathReason): Promise<void> {
     await this.settled()
-    await this.#keep(this.#reasoned({ state: 'dead', reason }))
+    await this.#keep(this.#reasoned({ state: 'dead', reason, death: deathOf(this.#message) }))
   }
 
   #ended(result: unknown): string {
@@ -126,7 +185,7 @@ export class Reporter {
   }
 
   /** Rather without what was reported last than not at all: the message would never end. */
-  #reasoned(status: Pick<MessageStatus, 'state' | 'reason'>): string {
+  #reasoned(status: KeptStatus): string {
     try {
       return this.#text({ ...status, progress: this.#progress })
     } catch {
@@ -134,7 +193,7 @@ export class Reporter {
     }
   }
 
-  #text(status: Partial<MessageStatus>): string {
+  #text(status: KeptStatus): string {
     return bodyOf(status, this.#options.statusBytesMax, 'statusBytesMax')
   }
 
@@ -146,13 +205,15 @@ export class Reporter {
     this.#writing = null
   }
 
-  #keep(text: string): Promise<void> {
-    const { topic, group, statusRetentionMs } = this.#options
-    return topic.keepStatus(group, this.#id, text, statusRetentionMs)
+  async #keep(text: string): Promise<void> {
+    const { topic, group, kept, statusRetentionMs } = this.#options
+    // After this process stood still, another consumer may have kept the result.
+    await kept.confirm()
+    await topic.keepStatus(group, this.#message.id, text, statusRetentionMs)
   }
 }
 
 const doneStart = '{"state":"done"'
 
-export const reporterOf = (options: ReporterOptions, { headers, id }: QueueMessage): Reporter | null =>
-  headers[trackHeader] === undefined ? null : new Reporter(options, id)
+export const reporterOf = (options: ReporterOptions, message: QueueMessage): Reporter | null =>
+  isTracked(message) ? new Reporter(options, message) : null

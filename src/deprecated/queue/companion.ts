@@ -15,18 +15,30 @@ interface Queue {
 export class Companion {
   readonly #companion: Queue
   readonly #queue: Queue
-  readonly #relayed = new Set<string>()
+  readonly #relays = new Map<string, Promise<void>>()
 
   constructor(companion: Queue, queue: Queue) {
     this.#companion = companion
     this.#queue = queue
   }
 
-  async relay(topic: string): Promise<void> {
-    if (this.#relayed.has(topic) || !(await this.#companion.topics()).includes(topic)) return
+  relay(topic: string): Promise<void> {
+    const relay = this.#relays.get(topic) ?? this.#start(topic)
+    this.#relays.set(topic, relay)
+    return relay
+  }
+
+  /** A start that fails, or finds no topic, is forgotten: the next call tries again. */
+  async #start(topic: string): Promise<void> {
     const forward = ({ value, key, id, headers }: Delivery): unknown => this.#queue.producer.publish(topic, value, { key, id, headers })
-    await this.#companion.consumer.run(topic, forward, { group: 'relay', retries: consumerLimitTable.retries.max })
-    this.#relayed.add(topic)
+    let runs = false
+    try {
+      if (!(await this.#companion.topics()).includes(topic)) return
+      await this.#companion.consumer.run(topic, forward, { group: 'relay', retries: consumerLimitTable.retries.max })
+      runs = true
+    } finally {
+      if (!runs) this.#relays.delete(topic)
+    }
   }
 
   close(): Promise<void> {
