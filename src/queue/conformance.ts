@@ -795,6 +795,20 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       )
     })
 
+    itIf(
+      capabilities.exactBounds,
+      'lets no message pass those that were due before, however many, while nobody takes',
+      async ({ topic, lease }) => {
+        const dueAt = Date.now() + 150
+        const due = numbered(1_010, { availableAt: dueAt })
+        await topic.append(due)
+        await pause(Math.max(0, dueAt + 5 - Date.now()))
+        const last = message()
+        await topic.append([last])
+        assert.equal((await taken(await lease(), due.length + 1)).at(-1)?.id, last.id)
+      },
+    )
+
     it('shows what is delayed, and lets it be moved and cancelled', async ({ topic, lease }) => {
       const dueAt = Date.now() + 60_000
       const [a, b, c] = [3, 1, 2].map((minutes) => message({ body: String(minutes), availableAt: dueAt + minutes * 60_000 }))
@@ -992,6 +1006,15 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(idsOf(await taken(await lease(), 3)), idsOf(sent))
     })
 
+    it('takes nobody for dead who has only looked at messages without a key', async ({ topic, lease }) => {
+      const sent = numbered(40, { key: '', partition: sharedPartition })
+      await topic.append(sent)
+      for (const limit of [1, 3]) assert.deepEqual(idsOf(await topic.peek('g', sharedPartition, limit)), idsOf(sent.slice(0, limit)))
+      assert.equal((await topic.counts('g')).find(({ partition }) => partition === sharedPartition)?.depth, sent.length)
+      const got = await taken(await lease({ partition: sharedPartition }), sent.length)
+      assert.deepEqual(idsOf(got.filter(({ interrupted }) => !interrupted)), idsOf(sent))
+    })
+
     it('leaves the order as it was, however often and however far somebody looks', async ({ topic, lease }) => {
       const sent = numbered(100)
       await topic.append(sent)
@@ -1010,6 +1033,10 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         seen.push(...(await topic.deadLetters({ group: 'g', limit, ...(after === undefined ? {} : { after }) })))
       }
       assert.deepEqual(idsOf(seen.map((letter) => letter.message)), idsOf(sent))
+      const gone = seen.slice(10, 20).map(({ letter }) => letter)
+      await topic.drop({ group: 'g', letters: gone })
+      const behind = await topic.deadLetters({ group: 'g', limit: 5, after: gone.at(-1) as string })
+      assert.deepEqual(idsOf(behind.map((letter) => letter.message)), idsOf(sent.slice(20, 25)))
       const last = seen.at(-1)?.letter as string
       await topic.drop({ group: 'g', letters: [last] })
       assert.deepEqual(await topic.deadLetters({ group: 'g', limit: 10, after: last }), [])

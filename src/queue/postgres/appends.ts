@@ -10,6 +10,7 @@ import type { Appended, NewMessage } from '../contract.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { detach } from '../../std/detach.ts'
 import { type QueueClient, queueClosed } from './client.ts'
+import { Placing } from './placing.ts'
 import { appendedOf, rowOf } from './rows.ts'
 
 interface Call {
@@ -24,6 +25,7 @@ const messagesMax = 1_000
 const sideBySideMax = 4
 
 export class QueueAppends {
+  readonly placing: Placing
   readonly #client: QueueClient
   readonly #topic: number
   readonly #busy = new Set<number>()
@@ -34,6 +36,7 @@ export class QueueAppends {
   constructor(client: QueueClient, topic: number) {
     this.#client = client
     this.#topic = topic
+    this.placing = new Placing(client, topic)
   }
 
   append(messages: readonly NewMessage[]): Promise<Appended[]> {
@@ -81,10 +84,10 @@ export class QueueAppends {
     this.#running += 1
     try {
       const rows = group.flatMap(({ messages }) => messages.map(rowOf))
-      const answers = await this.#client.query(this.#client.calls.append, [this.#topic, partitions, JSON.stringify(rows)])
+      const answers = await this.placing.append(this.#client.calls.append, [this.#topic, partitions, JSON.stringify(rows)], partitions)
       let next = 0
       for (const { messages, answer } of group) {
-        answer.resolve(messages.map(() => appendedOf(answers.rows[next++]?.['state'])))
+        answer.resolve(messages.map(() => appendedOf(answers[next++]?.['state'])))
       }
     } catch (error) {
       for (const { answer } of group) answer.reject(error)

@@ -151,13 +151,19 @@ class PostgresTopic implements QueueTopic {
 
   async appendDue(schedule: string, at: number, message: NewMessage): Promise<void> {
     const values = [this.#n, message.partition, JSON.stringify(rowOf(message)), schedule, at]
-    const { rows } = await this.#client.query(this.#client.calls.appendDue, values)
+    const rows = await this.#appends.placing.append(this.#client.calls.appendDue, values, [message.partition])
     if (appendedOf(rows[0]?.['state']) === 'full') throw topicFull(this.name)
   }
 
   async appendWithin(transaction: unknown, messages: readonly NewMessage[]): Promise<Appended[]> {
-    const rows = await callWithin(transaction, this.#client.calls.publish, [this.#n, JSON.stringify(messages.map(rowOf))])
-    return rows.map((row) => appendedOf(row['state']))
+    const answers: Appended[] = []
+    for (const message of messages) {
+      const values = [this.#n, JSON.stringify([rowOf(message)]), message.partition, message.id]
+      const [row] = await callWithin(transaction, this.#client.calls.publish, values)
+      answers.push(row === undefined ? 'full' : appendedOf(row['state']))
+    }
+    this.#appends.placing.placeSoon()
+    return answers
   }
 
   async lease(options: LeaseOptions): Promise<QueueLease | null> {
@@ -247,6 +253,7 @@ class PostgresTopic implements QueueTopic {
 
   async purge(group: string): Promise<number> {
     await this.isPaused(group)
+    await this.#appends.placing.placeDue(null)
     const { rows } = await this.#client.query(this.#client.calls.purge, [this.#n, group])
     return Number(rows[0]?.['purged'])
   }

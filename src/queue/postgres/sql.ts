@@ -27,6 +27,9 @@ export const queueChannel = 'headrace_queue'
 /** What the functions raise when a lease is over. */
 export const leaseOver = 'HR001'
 
+/** Messages of a partition and group that one call of `promote` places, and so one append. */
+export const promotedMax = 1_000
+
 /** Quotes a name that has been checked to be plain. */
 export const quoted = (name: string): string => `"${name}"`
 
@@ -164,7 +167,7 @@ begin
   perform ${s}.headrace_queue_lock(p_topic, array[p_partition]);
   with due as (
     select position, row_number() over (order by due, position desc) as nth from ${s}.headrace_queue_message m
-    where ${here('m')} and due <= ${nowMs} order by due, position desc limit 1000
+    where ${here('m')} and due <= ${nowMs} order by due, position desc limit ${promotedMax}
   ), moved as (
     update ${s}.headrace_queue_message m set position = q.next - 1 + nth, due = null, origin = case when origin < 1 then q.next - 1 + nth else origin end
     from due, ${s}.headrace_queue_part q where ${here('m')} and m.position = due.position and ${here('q')}

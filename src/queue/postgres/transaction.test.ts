@@ -108,6 +108,37 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     }
   })
 
+  it('bounds, counts, shows and purges such messages while nobody consumes', async () => {
+    const topic = await queue.declare('unheard', { partitions: 1, messagesMax: 3 })
+    const publish = (id: string, delay = 0): Promise<unknown> =>
+      queue.producer.publish('unheard', 1, { id, key: 'a', delay, transaction: pool })
+    await publish('later', 3_600_000)
+    await publish('a')
+    await publish('b')
+    await expect(publish('c')).rejects.toMatchObject({ code: 'queue-full' })
+    expect(await publish('a')).toEqual({ id: 'a', duplicate: true })
+    expect((await topic.counts())[0]).toMatchObject({ depth: 2, delayed: 1, oldestPublishedAt: expect.any(Number) })
+    expect(await topic.peek({ partition: 0 })).toMatchObject([
+      { id: 'a', position: 1 },
+      { id: 'b', position: 2 },
+    ])
+    expect(await topic.delayed()).toMatchObject([{ id: 'later' }])
+    expect(await topic.purge()).toBe(2)
+    expect((await topic.counts())[0]).toMatchObject({ depth: 0, delayed: 1, oldestPublishedAt: null })
+  })
+
+  it('lets serializable transactions publish side by side', async () => {
+    await queue.declare('strict', { partitions: 1, messagesMax: 2 })
+    const both = [await pool.connect(), await pool.connect()]
+    try {
+      for (const client of both) await client.query('begin isolation level serializable')
+      for (const transaction of both) await queue.producer.publish('strict', 1, { key: 'a', transaction })
+      for (const client of both) await client.query('commit')
+    } finally {
+      for (const client of both) client.release(true)
+    }
+  })
+
   it('says so when it is none, or when the queue is elsewhere', async () => {
     await expect(queue.producer.publish('placed', 1, { transaction: {} })).rejects.toMatchObject({ code: 'option-invalid' })
     const elsewhere = new pg.Client({ connectionString: await newDatabase('postgres') })

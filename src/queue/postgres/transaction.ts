@@ -25,7 +25,7 @@ export async function callWithin(transaction: unknown, text: string, values: Val
   } catch (thrown) {
     // Drizzle wraps what its driver throws.
     const error = fieldOf(thrown, 'cause') ?? thrown
-    if (sqlState(error) === '42883' || sqlState(error) === '3F000')
+    if (['42883', '42P01', '3F000'].includes(sqlState(error) ?? ''))
       throw new HeadraceError(
         'tables-missing',
         'The database of this transaction has no queue. Publish within a transaction of the database that postgresQueue({ url }) names.',

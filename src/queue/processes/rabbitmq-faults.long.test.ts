@@ -7,6 +7,7 @@ import { sampled } from '../../../test/support/sample.ts'
 import { pause } from '../../std/backoff.ts'
 import { listen } from '../../std/diagnostics.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
+import { sharedPartition } from '../contract.ts'
 import {
   closeClients,
   declare,
@@ -202,6 +203,11 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
       const taken = await takenUpTo(lease, 10)
       const notices: string[] = []
       const stop = listen('headrace:notice', ({ message }) => notices.push(message))
+      const { engine: quiet } = await newClient(server, { timeoutMs: 100_000 })
+      const holder = await declare(quiet, name)
+      const others = { group, partition: (home + 1) % partitions, ttlMs: 60_000 }
+      await expect.poll(() => holder.lease(others)).not.toBeNull()
+      await holder.consumers(group)
       await server.ctl(...raise)
       try {
         const sending = topic.append(numbered(10, 5))
@@ -212,6 +218,10 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
         const refused = await refusal(there.append(numbered(90, 1)))
         expect(refused.code).toBe('engine-timeout')
         await expect.poll(async () => (await refusal(there.append(numbered(91, 1)))).message).toContain(`low on ${what}`)
+        // Nobody can take a partition now: who asks hears why, and who has one hears of no consumer to give it to.
+        expect((await refusal(there.lease({ ...others, partition: home }))).message).toContain(`low on ${what}`)
+        await there.lease({ ...others, partition: sharedPartition })
+        expect((await refusal(holder.consumers(group))).message).toContain(`low on ${what}`)
         // It sends nothing more: the broker would not read it.
         const { unconfirmed } = engine.status()
         const waiting = topic.append(numbered(15, 5))
@@ -221,6 +231,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
         await server.ctl(...clear)
         await Promise.all([sending, waiting])
         expect(engine.status()).toMatchObject({ blocked: null, unconfirmed: 0 })
+        await expect.poll(() => holder.consumers(group)).toBe(1)
         const rest = await takenUpTo(lease, 10)
         expect(firsts(rest).filter((number) => number < 90)).toEqual([10, 11, 12, 13, 14, 15, 16, 17, 18, 19])
       } finally {

@@ -72,7 +72,7 @@ export async function browse<T>(
     const { ready } = await stateOf(channel, options, queue)
     const count = Math.min(limit, ready, browseMax, held)
     if (count === 0) return { answer: await look([], async () => {}), left: 0 }
-    const messages = await first(channel, options, queue, count, held)
+    const { messages } = await holdFirst(channel, options, queue, count, held)
     let left = ready
     const answer = await look(messages, async (gone) => {
       if (gone.length === 0) return
@@ -101,7 +101,14 @@ async function areBack(channel: Channel, options: KnownOptions, queue: string, c
   }
 }
 
-async function first(channel: Channel, options: KnownOptions, queue: string, count: number, held: number): Promise<ConsumeMessage[]> {
+/** The first `count` messages, by a consumer that may hold `held`. */
+export async function holdFirst(
+  channel: Channel,
+  options: KnownOptions,
+  queue: string,
+  count: number,
+  held: number,
+): Promise<{ readonly messages: ConsumeMessage[]; readonly consumerTag: string }> {
   const messages: ConsumeMessage[] = []
   await answered(options, `looking at queue '${queue}'`, channel.prefetch(held))
   let more = deferred<void>()
@@ -110,7 +117,7 @@ async function first(channel: Channel, options: KnownOptions, queue: string, cou
     if (raw !== null && messages.length < count) messages.push(raw)
     more.resolve()
   }
-  await answered(options, `looking at queue '${queue}'`, channel.consume(queue, deliver))
+  const { consumerTag } = await answered(options, `looking at queue '${queue}'`, channel.consume(queue, deliver))
   for (let seen = -1; seen < messages.length && messages.length < count; ) {
     seen = messages.length
     more = deferred()
@@ -118,5 +125,5 @@ async function first(channel: Channel, options: KnownOptions, queue: string, cou
     // A broker that is silent or gone must not pass for a queue that has no more.
     if (messages.length === seen) await stateOf(channel, options, queue)
   }
-  return messages
+  return { messages, consumerTag }
 }

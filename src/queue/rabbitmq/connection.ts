@@ -74,6 +74,12 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     return this.#blocked
   }
 
+  /** Calls `tell` when the broker says that it takes no messages. Returns what takes that back. */
+  onBlocked(tell: () => void): () => void {
+    this.on('blocked', tell)
+    return () => this.off('blocked', tell)
+  }
+
   /** How often it was opened. */
   get opened(): number {
     return this.#opened

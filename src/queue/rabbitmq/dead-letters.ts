@@ -5,7 +5,7 @@
  * Looking, redriving and dropping hold the letters for a moment, one at a time
  * in a process; another process that looks meanwhile sees fewer.
  */
-import { createHash, randomUUID } from 'node:crypto'
+import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, reasonCharactersMax } from '../contract.ts'
 import { Mutex } from '../../std/mutex.ts'
@@ -59,6 +59,8 @@ export class DeadLetters {
   readonly #queue: string
   readonly #group: string
   readonly #turn = new Mutex()
+  /** The time in the name of the last letter, in microseconds since 1970: it grows with each. */
+  #buriedUs = 0
   #counted: { readonly ready: number; readonly counts: Map<number, number>; readonly at: number } | null = null
 
   constructor(host: DeadLettersHost, group: string) {
@@ -70,10 +72,11 @@ export class DeadLetters {
   /** Writes a letter durably. `raw` is the message as it came, when it says more than ours. */
   async bury(message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void> {
     this.#counted = null
+    this.#buriedUs = Math.max(this.#buriedUs + 1, Date.now() * 1_000)
     const { position, redriven } = message
     const death: Record<string, string> = {
-      // By chance: consumers that share a partition may count the same positions.
-      [letterHeader]: randomUUID(),
+      // The time tells where the letter stood when it is gone. The rest is by chance: others may bury in the same moment.
+      [letterHeader]: `d${this.#buriedUs}-${randomBytes(8).toString('hex')}`,
       [positionHeader]: String(position),
       [codeHeader]: reason.code,
       [reasonHeader]: reason.message.slice(0, reasonCharactersMax),
@@ -92,8 +95,7 @@ export class DeadLetters {
   /** Letters after the one named, in the order in which they died. */
   async list(after: string | undefined, limit: number): Promise<DeadMessage[]> {
     return this.#look(after === undefined ? limit : browseMax, async (letters) => {
-      const from = after === undefined ? 0 : letters.findIndex(({ letter }) => letter === after) + 1
-      if (after !== undefined && from === 0) return []
+      const from = after === undefined ? 0 : indexAfter(letters, after)
       return letters.slice(from, from + limit).map((letter) => this.#read(letter))
     })
   }
@@ -176,6 +178,21 @@ export class DeadLetters {
       diedAt: headerNumber(raw, diedHeader) ?? 0,
     }
   }
+}
+
+/** Where the letters after one begin. One that is gone stood before the first that died later; without a time in its name, before all. */
+function indexAfter(letters: readonly Letter[], name: string): number {
+  const found = letters.findIndex(({ letter }) => letter === name)
+  const diedUs = timeIn(name)
+  if (found >= 0 || diedUs === null) return found + 1
+  const later = letters.findIndex(({ letter, raw }) => (timeIn(letter) ?? (headerNumber(raw, diedHeader) ?? 0) * 1_000) >= diedUs)
+  return later < 0 ? letters.length : later
+}
+
+/** Letters of earlier releases and of other programs have none. */
+function timeIn(name: string): number | null {
+  const digits = /^d(\d{16})-/.exec(name)?.[1]
+  return digits === undefined ? null : Number(digits)
 }
 
 /**

@@ -35,6 +35,17 @@ export class LeaseQueues {
     }
   }
 
+  /** Throws while no lease can be claimed: that takes a message. */
+  async checkClaimable(): Promise<void> {
+    const { publisher, options } = this.#host
+    const alarm = await publisher.alarm()
+    if (alarm === null) return
+    throw new HeadraceError(
+      'engine-unavailable',
+      `RabbitMQ at ${options.target.address} takes no messages (${alarm}), so no consumer can take a partition: this one keeps those that it has. Free memory or disk there.`,
+    )
+  }
+
   /**
    * A quorum queue that another process makes at this moment is there before its
    * leader is. Whoever consumes it then loses the connection, with all of its
@@ -45,8 +56,8 @@ export class LeaseQueues {
     try {
       return (await this.#host.publisher.send([ready], readyMs))[0] === 'confirmed'
     } catch (error) {
-      // A missing right would pass for a lease that somebody else has, for ever.
-      if (isPassing(error)) return false
+      // A missing right, or an alarm of the broker, would pass for a lease that somebody else has.
+      if (isPassing(error) && !this.#host.publisher.isBlocked) return false
       throw error
     }
   }

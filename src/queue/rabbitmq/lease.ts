@@ -38,7 +38,7 @@ import type { Outgoing } from './publisher.ts'
 import type { LeaseToken, TokenHost } from './token.ts'
 import { againName, messagesName } from './topology.ts'
 import { delayed } from './waiting.ts'
-import { attemptsHeader, crashesHeader, idOf, messageFrom, placeFor, propertiesAgain } from './wire.ts'
+import { attemptsHeader, crashesHeader, headerNumber, idOf, messageFrom, placeFor, propertiesAgain, redrivenHeader } from './wire.ts'
 
 /** Acknowledgements that the broker passes on at once, at least, and how long it may hold back others, about, in milliseconds. */
 const passedOnMin = 30
@@ -52,6 +52,9 @@ const filledLookMs = 5
 
 /** Names the consumer that a lease begins with: of its partition, or of the messages that died with their process. */
 const firstTag = 'headrace'
+
+/** Under which name a token has the tries of a message. Those from before a redrive stay on record when their holder is killed. */
+const triedName = ({ id, redriven }: Pick<QueueMessage, 'id' | 'redriven'>): string => (redriven === 0 ? id : `${id} ${redriven}`)
 
 /** The topic, as a lease sees it. */
 export interface LeaseHost extends TokenHost, Partitioning {
@@ -153,7 +156,8 @@ export class RabbitLease implements QueueLease {
       const held = this.#deliveries.get(position)
       if (held === undefined) continue
       this.#deliveries.remove(held, this.#token === null ? this.#prefetch : Number.POSITIVE_INFINITY)
-      if (this.#token?.hasTries === true) this.#token.forget(idOf(held.raw) ?? '')
+      if (this.#token?.hasTries === true)
+        this.#token.forget(triedName({ id: idOf(held.raw) ?? '', redriven: headerNumber(held.raw, redrivenHeader) ?? 0 }))
       gone.push(held.raw)
     }
     const channel = this.#channel
@@ -178,7 +182,7 @@ export class RabbitLease implements QueueLease {
       await Promise.all(tried.map(({ message, ...tries }) => this.putBack(message, tries, 0)))
       return false
     }
-    await this.#token.note(tried.map(({ message, attempts, crashes }) => [message.id, { attempts, crashes }]))
+    await this.#token.note(tried.map(({ message, attempts, crashes }) => [triedName(message), { attempts, crashes }]))
     return true
   }
 
@@ -341,7 +345,9 @@ export class RabbitLease implements QueueLease {
   #read({ position, partition, raw }: Delivered): QueueMessage {
     const message = messageFrom(raw, partition, this.#host, position)
     const token = this.#token
-    return token === null ? message : { ...message, ...token.triesOf(message.id), interrupted: message.interrupted && token.previousDied }
+    return token === null
+      ? message
+      : { ...message, ...token.triesOf(triedName(message)), interrupted: message.interrupted && token.previousDied }
   }
 
   #positionOf(raw: ConsumeMessage): number {

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { newVirtualHost } from '../../../test/support/shared-servers.ts'
+import { pause } from '../../std/backoff.ts'
 import { deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { insist, isPassing } from '../../std/insist.ts'
@@ -31,6 +32,8 @@ const methods = {
   channelOpen: [20, 10],
   channelOpenOk: [20, 11],
   channelClose: [20, 40],
+  queueDeclare: [50, 10],
+  deliver: [60, 60],
   consumeOk: [60, 21],
   publish: [60, 40],
   confirmSelectOk: [85, 11],
@@ -305,6 +308,45 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     }
     const { topic } = await opened({ meddle })
     await expect(topic.peek('g', 0, 1)).rejects.toMatchObject({ code: 'engine-unavailable' })
+  })
+
+  it('declares the stream of statuses once, however many come first', async () => {
+    let declared = 0
+    const meddle: Meddle = (piece, way) => {
+      if (way === 'up') declared += count(piece, 'queueDeclare')
+      return piece
+    }
+    const { topic } = await opened({ meddle })
+    declared = 0
+    await Promise.all(['a', 'b', 'c'].map((id) => topic.keepStatus('g', id, 'done')))
+    expect(declared).toBe(1)
+  })
+
+  it('reads statuses for longer than timeoutMs, as long as they come', async () => {
+    const { topic: direct } = await opened()
+    await Promise.all(Array.from({ length: 8 }, (_, n) => direct.keepStatus('g', `slow-${n}`, 'x'.repeat(64_000))))
+    let isSlow = false
+    const meddle: Meddle = async (piece, way) => {
+      isSlow ||= way === 'down' && count(piece, 'deliver') > 0
+      if (isSlow && way === 'down') await pause(piece.length / 256)
+      return piece
+    }
+    const { topic } = await opened({ meddle, timeoutMs: 1_500 })
+    await patiently(() => topic.keepStatus('g', 'last', 'done'))
+    expect(await topic.status('g', 'last')).toBe('done')
+  })
+
+  it('counts the tries of a redriven message anew, though the consumer that buried it was killed', async () => {
+    const { engine, topic } = await emptied()
+    await topic.append([message('a')])
+    const lease = await granted(topic, 0)
+    const [first] = (await take(lease)) as [QueueMessage]
+    await lease.record([{ message: first, attempts: 5, crashes: 1 }])
+    await lease.bury(first, { code: 'handler-failed', message: 'no', attempts: 6 })
+    await engine.close()
+    const { topic: next } = await emptied()
+    await next.redrive({ group: 'g', limit: 1 })
+    expect(await take(await granted(next, 0))).toMatchObject([{ id: 'a', redriven: 1, attempts: 0, crashes: 0 }])
   })
 
   it('counts and purges messages that died with their process twice, and those of every consumer of its process', async () => {

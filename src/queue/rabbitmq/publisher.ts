@@ -22,7 +22,7 @@ import { Deque } from '../../std/deque.ts'
 import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import { within } from '../../std/within.ts'
+import { bounded, within } from '../../std/within.ts'
 import type { RabbitConnection } from './connection.ts'
 import { channelError, queueClosed, reasonIn, replyCode } from './errors.ts'
 import type { KnownOptions } from './options.ts'
@@ -64,6 +64,8 @@ interface Answer {
   readonly multiple: boolean
 }
 
+/** No queue of a topic has this name. */
+const nowhere = 'headrace:'
 /** Bytes of a message beside its body, about. */
 const overheadBytes = 300
 /** How much of the window is free before it is filled again. */
@@ -100,6 +102,10 @@ export class Publisher {
     connection.on('lost', () => {
       this.#bytesMaxUntil = 0
     })
+  }
+
+  get isBlocked(): boolean {
+    return this.#connection.blocked !== null
   }
 
   get inFlight(): number {
@@ -142,6 +148,20 @@ export class Publisher {
       call.over = true
       throw this.#late(timeoutMs)
     })
+  }
+
+  /** Why the broker takes no messages; null when it has not said so. It tells only who publishes: this sends one that goes nowhere. */
+  async alarm(): Promise<string | null> {
+    const connection = this.#connection
+    if (connection.blocked !== null) return connection.blocked
+    const probe = { exchange: '', routingKey: nowhere, content: Buffer.from('?'), properties: { messageId: 'probe' } }
+    const sent = this.send([probe]).catch(() => null)
+    await bounded(
+      sent,
+      (cut) => connection.onBlocked(cut),
+      () => null,
+    )
+    return connection.blocked
   }
 
   close(): void {

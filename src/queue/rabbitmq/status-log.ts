@@ -8,11 +8,12 @@
  * asked for a while. A topic whose messages nobody tracks has no stream.
  */
 import { randomUUID } from 'node:crypto'
-import type { Channel } from 'amqplib'
+import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
 import { deferred } from '../../std/deferred.ts'
 import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { late, within } from '../../std/within.ts'
 import { answered, closeChannel, openChannel, withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
 import { declareStatuses, statusesName, statusLogBytes } from './topology.ts'
@@ -28,7 +29,8 @@ export class StatusLog {
   readonly #host: DeadLettersHost
   readonly #queue: string
   readonly #watching = new Map<string, Set<() => void>>()
-  #isDeclared = false
+  /** One for all: the broker answers a second declaration before the stream is there, and ends the connection that publishes then. */
+  #declared: Promise<void> | null = null
   /** Null from the moment in which its reader ends. */
   #newest: Promise<Newest> | null = null
   #wasAsked = false
@@ -40,14 +42,15 @@ export class StatusLog {
 
   async keep(group: string, id: string, status: string): Promise<void> {
     const { consuming, options, name } = this.#host
-    if (!this.#isDeclared) await withChannel(consuming, options, (channel) => declareStatuses(channel, options, name))
-    this.#isDeclared = true
+    this.#declared ??= withChannel(consuming, options, (channel) => declareStatuses(channel, options, name))
+    const declared = this.#declared
     const properties = { messageId: id, headers: { [groupHeader]: group } }
     try {
+      await declared
       await this.#host.keep([{ exchange: '', routingKey: this.#queue, content: Buffer.from(status), properties }])
     } catch (error) {
       // Somebody may have deleted it: the next call makes it again.
-      this.#isDeclared = false
+      if (this.#declared === declared) this.#declared = null
       throw error
     }
   }
@@ -68,13 +71,14 @@ export class StatusLog {
     }
   }
 
-  /** Resolves when all is read that was there before. */
+  /** Resolves when all is read that was there before. `timeoutMs` bounds a silence; the size of the stream bounds the whole. */
   async #read(): Promise<Newest> {
     const { consuming, options } = this.#host
     const mark = randomUUID()
     const newest = new Newest()
     const isRead = deferred<boolean>()
     const reader = new Lifetime()
+    let characters = 0
     reader.atClose(() => {
       this.#newest = null
       isRead.resolve(false)
@@ -91,10 +95,19 @@ export class StatusLog {
       await this.#consume(channel, reader, (id, group, status) => {
         if (id === mark) return isRead.resolve(true)
         const key = keyOf(group, id)
+        characters += key.length + status.length
+        // More than the stream holds: the broker has dropped the mark before the reader came to it.
+        if (characters > 2 * statusLogBytes) isRead.resolve(true)
         newest.set(key, status)
         for (const wake of this.#watching.get(key) ?? []) wake()
       })
-      if (!(await answered(options, `reading '${this.#queue}'`, isRead.promise)))
+      for (let before = characters; (await within(isRead.promise, options.timeoutMs)) === late; before = characters)
+        if (characters === before)
+          throw new HeadraceError(
+            'engine-timeout',
+            `RabbitMQ at ${options.target.address} sent nothing of '${this.#queue}' for ${options.timeoutMs} ms.`,
+          )
+      if (!(await isRead.promise))
         throw new HeadraceError('engine-unavailable', `RabbitMQ at ${options.target.address} went away while '${this.#queue}' was read.`)
     } catch (error) {
       reader.end()
@@ -111,9 +124,21 @@ export class StatusLog {
     const { options } = this.#host
     await answered(options, 'setting the prefetch', channel.prefetch(readAhead))
     const fromStart = { arguments: { 'x-stream-offset': 'first' } }
+    let last: ConsumeMessage | null = null
+    // All of one turn in one call: the broker is slow with single ones.
+    const acknowledge = (): void => {
+      try {
+        if (last !== null) channel.ack(last, true)
+      } catch {
+        // The channel or its connection is closing.
+        reader.end()
+      }
+      last = null
+    }
     const deliver: Parameters<Channel['consume']>[1] = (raw) => {
       if (raw === null) return reader.end()
-      channel.ack(raw)
+      if (last === null) setImmediate(acknowledge)
+      last = raw
       tell(String(raw.properties.messageId), headerText(raw, groupHeader) ?? '', raw.content.toString())
     }
     await answered(options, `consuming '${this.#queue}'`, channel.consume(this.#queue, deliver, fromStart))

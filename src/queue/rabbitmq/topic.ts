@@ -38,6 +38,7 @@ import { Intake } from './intake.ts'
 import { LeaseQueues } from './lease-queues.ts'
 import { type LeaseHost, RabbitLease } from './lease.ts'
 import type { KnownOptions } from './options.ts'
+import { peekUnordered } from './peek-unordered.ts'
 import type { Outgoing, Publisher } from './publisher.ts'
 import { StatusLog } from './status-log.ts'
 import type { TokenHost } from './token.ts'
@@ -59,6 +60,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly publisher: Publisher
   readonly #groups = new Map<string, DeadLetters>()
   readonly #paused = new Set<string>()
+  /** By group, the last answer of `consumers`. */
+  readonly #consumersTold = new Map<string, number>()
   readonly #leases = new Set<RabbitLease>()
   readonly #leaseQueues = new LeaseQueues(this)
   readonly #depths: Depths
@@ -161,7 +164,12 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     this.#deadLetters(group)
     // Each of them has one consumer there, whatever it takes at the moment.
     const queue = againName(this.name, group)
-    return (await withChannel(this.consuming, this.options, (channel) => stateOf(channel, this.options, queue))).consumers
+    const { consumers } = await withChannel(this.consuming, this.options, (channel) => stateOf(channel, this.options, queue))
+    // Who hears another number gives partitions back: somebody must be able to take them.
+    const hasOrdered = [...this.#leases].some((lease) => lease.group === group && lease.partition >= 0)
+    if (hasOrdered && consumers !== this.#consumersTold.get(group)) await this.#leaseQueues.checkClaimable()
+    this.#consumersTold.set(group, consumers)
+    return consumers
   }
 
   async groups(): Promise<string[]> {
@@ -209,9 +217,10 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
         'queue-unsupported',
         `Another process consumes partition ${partition} of '${this.name}', and RabbitMQ shows nobody else what it has delivered. Look there, or stop that consumer.`,
       )
-    return browse(this.consuming, this.options, queue, limit, async (messages) =>
-      messages.map((raw, index) => messageFrom(raw, partition, this, index + 1)),
-    )
+    const messages = await (partition < 0
+      ? peekUnordered(this, queue, limit)
+      : browse(this.consuming, this.options, queue, limit, async (held) => held))
+    return messages.map((raw, index) => messageFrom(raw, partition, this, index + 1))
   }
 
   async delayed(group: string, limit: number): Promise<QueueMessage[]> {

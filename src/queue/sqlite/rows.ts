@@ -10,6 +10,17 @@ export interface TopicRow {
   readonly is_first_format?: number
 }
 
+export interface PlaceRow {
+  readonly next: number
+  readonly gone: number
+  readonly delayed: number
+  readonly taken: number
+  readonly epoch: number
+  readonly held: number
+  readonly from_us: number
+  readonly ttl_us: number
+}
+
 export interface MessageRow {
   readonly partition: number
   readonly position: number

@@ -1,7 +1,7 @@
 /**
  * The queue in a SQLite file, as synchronous steps. Each runs inside a
  * transaction that its caller begins and commits (`engine.ts`). A step that
- * throws one of our errors has written nothing. Each group has its own copy of
+ * throws one of our errors has done nothing of its call. Each group has its own copy of
  * a message until it is acknowledged.
  *
  * Leases run on the monotonic clock of the machine, which all its processes
@@ -29,19 +29,8 @@ import {
 } from '../contract.ts'
 import { allPartitions, withoutKey } from '../partition.ts'
 import { rangesOf } from '../ranges.ts'
-import { type DeadRow, messageOf, type MessageRow, type TopicRow } from './rows.ts'
+import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
-
-interface PlaceRow {
-  readonly next: number
-  readonly gone: number
-  readonly delayed: number
-  readonly taken: number
-  readonly epoch: number
-  readonly held: number
-  readonly from_us: number
-  readonly ttl_us: number
-}
 
 /** A lease as the file knows it, or a partition that it is for: good while nobody has taken the partition since. */
 export interface Held {
@@ -120,7 +109,7 @@ export class QueueStore {
       const { partition, id, availableAt } = message
       let end = ends.get(partition)
       if (end === undefined) {
-        const places = groups.map((group) => this.#end(topic, group, partition))
+        const places = groups.map((group) => this.#end(topic, group, partition, now))
         end = { ends: places, room: topic.messages_max - Math.max(...places.map(({ held }) => held)) }
         ends.set(partition, end)
       }
@@ -146,12 +135,14 @@ export class QueueStore {
     return (this.#sql.nextDue.get(topic.n, partition, group) as { at: number | null }).at ?? Number.POSITIVE_INFINITY
   }
 
-  /** Gives delayed messages that are due their place in the order. */
-  promote({ topic, group, partition }: Held, now: number): void {
+  /** Gives delayed messages that are due their place in the order. False when there was none. */
+  promote({ topic, group, partition }: Omit<Held, 'epoch'>, now: number): boolean {
     const due = this.#sql.due.all(topic.n, partition, group, now, promotedMax) as { position: number }[]
+    if (due.length === 0) return false
     const { next } = this.#place(topic, group, partition)
     for (const [index, { position }] of due.entries()) this.#sql.move.run(topic.n, partition, group, position, next + index, null)
     this.#sql.count.run(topic.n, partition, group, due.length, 0, -due.length)
+    return true
   }
 
   /** The epoch of a new lease; null while somebody else has the partition. */
@@ -356,8 +347,12 @@ export class QueueStore {
     })
   }
 
-  #end(topic: TopicRow, group: string, partition: number): End {
-    const { next, gone, delayed } = this.#place(topic, group, partition)
+  /** With `now`, behind all that is due by then. */
+  #end(topic: TopicRow, group: string, partition: number, now?: number): End {
+    let place = this.#place(topic, group, partition)
+    while (now !== undefined && place.delayed > 0 && this.promote({ topic, group, partition }, now))
+      place = this.#place(topic, group, partition)
+    const { next, gone, delayed } = place
     const { position } = this.#sql.lowest.get(topic.n, partition, group) as { position: number | null }
     return { topic, group, partition, held: next - 1 - gone + delayed, next, first: Math.min(position ?? 0, 0), added: 0, delayed: 0 }
   }

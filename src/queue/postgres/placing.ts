@@ -1,0 +1,54 @@
+/**
+ * Messages that are due, and those of users' transactions, get their place in the order from
+ * whoever takes or appends next, a thousand at a time. Here are the calls that need all of
+ * them placed. Each step is a transaction of its own: what it did stays when the time is up.
+ */
+import { HeadraceError } from '../../std/errors.ts'
+import type { QueueClient, QueueRow } from './client.ts'
+
+/** How long after a publish in a user's transaction its message is placed, unless somebody else did, in milliseconds. */
+const placeAfterMs = 1_000
+
+export class Placing {
+  readonly #client: QueueClient
+  readonly #topic: number
+  #isPlanned = false
+
+  constructor(client: QueueClient, topic: number) {
+    this.#client = client
+    this.#topic = topic
+  }
+
+  /** Sends a statement that appends, and that gives no row while it would pass messages that are due. */
+  async append(text: string, values: readonly unknown[], partitions: readonly number[]): Promise<QueueRow[]> {
+    const deadline = performance.now() + this.#client.timeoutMs
+    for (;;) {
+      const { rows } = await this.#client.query(text, values)
+      if (rows.length > 0) return rows
+      await this.placeDue(partitions, deadline)
+    }
+  }
+
+  /** Null for all partitions. Throws 'engine-timeout' at the deadline. */
+  async placeDue(partitions: readonly number[] | null, deadline = performance.now() + this.#client.timeoutMs): Promise<void> {
+    while (performance.now() < deadline) {
+      const { rows } = await this.#client.query(this.#client.calls.promote, [this.#topic, partitions])
+      if (!rows.some((row) => row['more'] === true)) return
+    }
+    throw new HeadraceError(
+      'engine-timeout',
+      `PostgreSQL did not put all messages that are due in order within ${this.#client.timeoutMs} ms. Try again: it goes on where it stopped.`,
+    )
+  }
+
+  /** While no consumer runs, this keeps few the messages that a publish in a transaction has to count. */
+  placeSoon(): void {
+    if (this.#isPlanned) return
+    this.#isPlanned = true
+    this.#client.after(placeAfterMs, async () => {
+      // The next publish, append or take makes up for it.
+      await this.placeDue(null).catch(() => {})
+      this.#isPlanned = false
+    })
+  }
+}
