@@ -801,7 +801,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       async ({ topic, lease }) => {
         const dueAt = Date.now() + 150
         const due = numbered(1_010, { availableAt: dueAt })
-        await topic.append(due)
+        await atTime(dueAt - 1, () => topic.append(due))
         await pause(Math.max(0, dueAt + 5 - Date.now()))
         const last = message()
         await topic.append([last])

@@ -24,11 +24,13 @@ export function queueCalls(schema: string) {
   /** Messages of users' transactions in the partition of a row, which are in no counter until they are placed. */
   const unplaced = (row: string): string =>
     `${s}.headrace_queue_message m where m.topic = ${row}.topic and m.partition = ${row}.partition and m.name = ${row}.name and m.position < ${outside}`
+  // As text: a client that knows the type of a parameter would make JSON of it again.
+  const publish = `select * from ${s}.headrace_queue_publish($1, $2::text::json)`
   return {
     version: `select case when to_regclass('${s}.headrace_queue_meta') is null then null else 0 end as found`,
     tables: `select * from ${s}.headrace_queue_meta`,
     declare: call('declare', 4),
-    open: `select n, partitions from ${s}.headrace_queue_topic where name = $1`,
+    open: `select n, partitions, messages_max from ${s}.headrace_queue_topic where name = $1`,
     topics: `select name from ${s}.headrace_queue_topic order by name`,
     groups: `select name from ${s}.headrace_queue_group where topic = $1 order by name`,
     append: `${call('append', 3)} ${unlessBehind('$2')}`,
@@ -39,17 +41,13 @@ export function queueCalls(schema: string) {
         select count(*) as n from (select from ${s}.headrace_queue_message m where m.topic = $1 and m.partition = q.partition and m.name = q.name
           and m.due <= ${nowMs} order by m.due limit ${promotedMax + 1}) first) d
       where q.topic = $1 and ($2::integer[] is null or q.partition = any ($2)) and d.n > 0 order by q.partition, q.name limit ${promotedPartsMax}) parts`,
-    // One message, with its partition and id; no row when that is full. As text: a client that knows the type of a parameter
-    // would make JSON of it again. What is not placed is counted only when its positions span enough to fill the partition,
-    // and not by serializable transactions: each would read where the other writes, and one of them fail.
-    publish: `select * from ${s}.headrace_queue_publish($1, $2::text::json) where (
-      select 1 from ${s}.headrace_queue_part q join ${s}.headrace_queue_place l using (topic, partition, name),
-        lateral (select (select messages_max from ${s}.headrace_queue_topic where n = $1) - (q.next - 1 - l.gone + q.delayed) as room) r
-      where q.topic = $1 and q.partition = $3 and case
-        when room <= 0 then true
-        when current_setting('transaction_isolation') = 'serializable' then false
-        when (select max(position) - min(position) + 1 from ${unplaced('q')}) >= room then (select count(*) from ${unplaced('q')}) >= room
-      end limit 1) is null or exists (select from ${s}.headrace_queue_message where topic = $1 and id = $4 and partition = $3)`,
+    publish,
+    // Of one message, with its partition and id: no row when that is full with those that are not placed.
+    publishCounting: `${publish} where (
+      select max(q.next - 1 - l.gone + q.delayed + (select count(*) from ${unplaced('q')}))
+      from ${s}.headrace_queue_part q join ${s}.headrace_queue_place l using (topic, partition, name) where q.topic = $1 and q.partition = $3
+      ) < (select messages_max from ${s}.headrace_queue_topic where n = $1)
+      or exists (select from ${s}.headrace_queue_message where topic = $1 and id = $4 and partition = $3)`,
     lease: call('lease', 4),
     consumers: `select count(*) as n from ${s}.headrace_queue_member where topic = $1 and name = $2 and ends > clock_timestamp()`,
     take: call('take', 8),

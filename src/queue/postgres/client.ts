@@ -81,11 +81,6 @@ export class QueueClient {
     return this.#options.timeoutMs
   }
 
-  /** Runs `action` after `ms`, unless the client is closed by then. Keeps no process alive. */
-  after(ms: number, action: () => unknown): void {
-    this.#life.after(ms, 'idle', action)
-  }
-
   /** Of a topic by its number, after the first call. */
   isFirstFormat(topic: number): boolean {
     return topic <= this.#firstFormatTopics

@@ -55,6 +55,17 @@ export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities(
   pauses: true,
 })
 
+/** Up to this `messagesMax`, a publish in a user's transaction counts the messages that have no place yet. Above it, that would cost too much. */
+const countedMax = 10_000
+
+interface KnownTopic {
+  readonly n: number
+  readonly name: string
+  readonly partitions: number
+  /** When it was opened. */
+  readonly messagesMax: number
+}
+
 const optionNames = ['url', 'schema', 'setUp', 'timeoutMs', 'connectionsMax']
 
 /** A message queue on PostgreSQL: `createQueue({ engine: postgresQueue({ url }) })`. Throws 'option-invalid' and 'option-unknown'. */
@@ -91,14 +102,15 @@ class PostgresQueueEngine implements QueueEngine {
     const { rows } = await this.#client.query(this.#client.calls.declare, [name, partitions, messagesMax, groups])
     const known = Number(rows[0]?.['partitions'])
     if (known !== partitions) throw partitionsDiffer(name, known, partitions)
-    return this.#topic(Number(rows[0]?.['n']), name, known)
+    return this.#topic({ n: Number(rows[0]?.['n']), name, partitions, messagesMax })
   }
 
   async open(name: string): Promise<QueueTopic> {
     checkQueueName('topic', name)
     const { rows } = await this.#client.query(this.#client.calls.open, [name])
     if (rows[0] === undefined) throw topicUnknown(name)
-    return this.#topic(Number(rows[0]['n']), name, Number(rows[0]['partitions']))
+    const { n, partitions, messages_max: messagesMax } = rows[0]
+    return this.#topic({ n: Number(n), name, partitions: Number(partitions), messagesMax: Number(messagesMax) })
   }
 
   async topics(): Promise<string[]> {
@@ -114,13 +126,14 @@ class PostgresQueueEngine implements QueueEngine {
     return this.#client.close()
   }
 
-  #topic(n: number, name: string, partitions: number): QueueTopic {
+  #topic(known: KnownTopic): QueueTopic {
+    const { n } = known
     let appends = this.#appends.get(n)
     if (appends === undefined) {
       appends = new QueueAppends(this.#client, n)
       this.#appends.set(n, appends)
     }
-    return new PostgresTopic(this.#client, { n, name, partitions }, appends)
+    return new PostgresTopic(this.#client, known, appends)
   }
 }
 
@@ -129,18 +142,16 @@ class PostgresTopic implements QueueTopic {
   readonly partitions: number
   readonly isFirstFormat: boolean
   readonly #n: number
+  readonly #isCounted: boolean
   readonly #client: QueueClient
   readonly #appends: QueueAppends
 
-  constructor(
-    client: QueueClient,
-    { n, name, partitions }: { readonly n: number; readonly name: string; readonly partitions: number },
-    appends: QueueAppends,
-  ) {
+  constructor(client: QueueClient, { n, name, partitions, messagesMax }: KnownTopic, appends: QueueAppends) {
     this.name = name
     this.partitions = partitions
     this.isFirstFormat = client.isFirstFormat(n)
     this.#n = n
+    this.#isCounted = messagesMax <= countedMax
     this.#client = client
     this.#appends = appends
   }
@@ -156,13 +167,16 @@ class PostgresTopic implements QueueTopic {
   }
 
   async appendWithin(transaction: unknown, messages: readonly NewMessage[]): Promise<Appended[]> {
+    const { publish, publishCounting } = this.#client.calls
     const answers: Appended[] = []
     for (const message of messages) {
-      const values = [this.#n, JSON.stringify([rowOf(message)]), message.partition, message.id]
-      const [row] = await callWithin(transaction, this.#client.calls.publish, values)
+      const values = [this.#n, JSON.stringify([rowOf(message)])]
+      const [row] = await (this.#isCounted
+        ? callWithin(transaction, publishCounting, [...values, message.partition, message.id])
+        : callWithin(transaction, publish, values))
       answers.push(row === undefined ? 'full' : appendedOf(row['state']))
     }
-    this.#appends.placing.placeSoon()
+    this.#appends.placing.placeAside()
     return answers
   }
 

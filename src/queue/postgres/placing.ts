@@ -3,16 +3,17 @@
  * whoever takes or appends next, a thousand at a time. Here are the calls that need all of
  * them placed. Each step is a transaction of its own: what it did stays when the time is up.
  */
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 
-/** How long after a publish in a user's transaction its message is placed, unless somebody else did, in milliseconds. */
-const placeAfterMs = 1_000
+/** Between two placings that nobody waits for, in milliseconds. */
+const asidePauseMs = 250
 
 export class Placing {
   readonly #client: QueueClient
   readonly #topic: number
-  #isPlanned = false
+  #asideFrom = 0
 
   constructor(client: QueueClient, topic: number) {
     this.#client = client
@@ -41,14 +42,17 @@ export class Placing {
     )
   }
 
-  /** While no consumer runs, this keeps few the messages that a publish in a transaction has to count. */
-  placeSoon(): void {
-    if (this.#isPlanned) return
-    this.#isPlanned = true
-    this.#client.after(placeAfterMs, async () => {
-      // The next publish, append or take makes up for it.
-      await this.placeDue(null).catch(() => {})
-      this.#isPlanned = false
-    })
+  /**
+   * After a publish in a user's transaction: while no consumer runs, nobody else would bring
+   * those that are committed into the counters that bound a partition. Nobody waits for it.
+   */
+  placeAside(): void {
+    if (performance.now() < this.#asideFrom) return
+    this.#asideFrom = Number.POSITIVE_INFINITY
+    const ended = (): void => {
+      this.#asideFrom = performance.now() + asidePauseMs
+    }
+    // The next publish, append or take makes up for one that fails.
+    detach(this.placeDue(null).then(ended, ended))
   }
 }

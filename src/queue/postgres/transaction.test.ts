@@ -26,7 +26,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     other = postgres(url, { max: 2 })
     await pool.query('create table orders (id text primary key)')
     queue = createQueue({ engine: postgresQueue({ url }) })
-    await queue.declare('placed', { partitions: 2 })
+    await queue.declare('placed', { partitions: 2, messagesMax: 100 })
     await queue.consumer.run('placed', ({ value, key }) => void seen.push([value, key]))
   })
   afterAll(async () => {
@@ -127,16 +127,19 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     expect((await topic.counts())[0]).toMatchObject({ depth: 0, delayed: 1, oldestPublishedAt: null })
   })
 
-  it('lets serializable transactions publish side by side', async () => {
-    await queue.declare('strict', { partitions: 1, messagesMax: 2 })
-    const both = [await pool.connect(), await pool.connect()]
-    try {
-      for (const client of both) await client.query('begin isolation level serializable')
-      for (const transaction of both) await queue.producer.publish('strict', 1, { key: 'a', transaction })
-      for (const client of both) await client.query('commit')
-    } finally {
-      for (const client of both) client.release(true)
-    }
+  it('lets no publisher pass more committed messages than one append places', async () => {
+    const topic = await queue.declare('behind', { partitions: 1 })
+    const many = Array.from({ length: 1_010 }, (_, n) => ({ p: 0, i: `m-${n}`, k: 'a', h: '{}', b: '1', t: 1 }))
+    await pool.query("select headrace_queue_publish(n, $1) from headrace_queue_topic where name = 'behind'", [JSON.stringify(many)])
+    await queue.producer.publish('behind', 1, { id: 'last', key: 'a' })
+    expect((await topic.peek({ partition: 0, limit: 2_000 })).map(({ id }) => id)).toEqual([...many.map(({ i }) => i), 'last'])
+  })
+
+  it('bounds them a moment later where they are too many to count at each publish', async () => {
+    await queue.declare('large', { partitions: 1, messagesMax: 10_001 })
+    await pool.query("update headrace_queue_part set next = 10001 where topic = (select n from headrace_queue_topic where name = 'large')")
+    const publish = (): Promise<unknown> => queue.producer.publish('large', 1, { key: 'a', transaction: pool })
+    await expect.poll(() => publish().catch((error: unknown) => error), { timeout: 20_000 }).toMatchObject({ code: 'queue-full' })
   })
 
   it('says so when it is none, or when the queue is elsewhere', async () => {

@@ -338,7 +338,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
 
   it('counts the tries of a redriven message anew, though the consumer that buried it was killed', async () => {
     const { engine, topic } = await emptied()
-    await topic.append([message('a')])
+    await topic.append([{ ...message('a'), key: 'k' }])
     const lease = await granted(topic, 0)
     const [first] = (await take(lease)) as [QueueMessage]
     await lease.record([{ message: first, attempts: 5, crashes: 1 }])
