@@ -4,6 +4,7 @@
  * out of time is the command's own only when the database answers others.
  */
 import type { Database } from '../databases/contract.ts'
+import { isCrowded } from '../databases/failure-contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isPassing } from '../std/insist.ts'
@@ -13,9 +14,6 @@ import { within } from '../std/within.ts'
 export const awayRetryMs = 1_000
 /** How long a batch waits for a row that another program holds, in milliseconds; then it goes on without the key that needs the row. */
 export const rowWaitMs = 50
-
-/** How PostgreSQL and MySQL say that the server, or an account, has all the connections that it may have. */
-const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
 
 export class Failures {
   /** Of the first call that failed; null when none did. */
@@ -108,7 +106,7 @@ export async function answers({ reader }: Pick<Participant, 'reader'>): Promise<
     await reader.sql`select 1`
     return true
   } catch (error) {
-    return HeadraceError.is(error) && crowded.includes(error.details?.['errno'] ?? error.details?.['sqlState'])
+    return isCrowded(error)
   }
 }
 

@@ -531,7 +531,7 @@ test('the callers of an edge that has gone wait for no outcome', async () => {
   await edge.describe()
   edge.take(command('k'), listener())
   await arrived(1)
-  await edge.close()
+  edge.close()
   await expect.poll(() => taken[0]?.kept).toBe(true)
 })
 

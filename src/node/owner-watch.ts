@@ -67,7 +67,11 @@ export class OwnerWatch implements BatchWatch, CheckWatch {
     const guilty = new Set(past?.guilty.map(nameOf))
     const suspects = new Set(past?.inBatch.map(nameOf))
     this.queue = {
-      checking: ([client, number], check) => checking(this, client, [number], check),
+      checking: ([client, number], command, check) =>
+        checking(this, client, [number], () => {
+          this.next(command)
+          return check()
+        }),
       isGuilty: (sent) => guilty.has(nameOf(sent)),
       isSuspect: (sent) => suspects.size > 0 && suspects.delete(nameOf(sent)),
     }

@@ -1,6 +1,6 @@
 /** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
 import type { Limits } from '../app/options.ts'
-import { readOnlyDatabase } from '../databases/sql/read-only.ts'
+import { isCrowded, readOnlyDatabase } from '../databases/failure-contract.ts'
 import type { DeadLetter, Entry, Home, StoredOutcome } from '../home/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
@@ -50,9 +50,6 @@ const passing: readonly ErrorCode[] = [
 /** Errors after which this owner must not go on. */
 const fatal: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated', 'data-corrupt']
 
-/** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */
-const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
-
 /** How they refuse an account or its password, which may be about to be changed: that is no command's fault. */
 const shutOut: readonly unknown[] = ['28000', '28P01', 1045, 1862]
 
@@ -85,8 +82,8 @@ export function isOfTemporaryFile({ code, message }: HeadraceError): boolean {
  */
 export function mayBeItsOwn(error: HeadraceError): boolean {
   if (error.code !== 'engine-unavailable') return isOfTemporaryFile(error)
-  const { cause, details } = error
-  if (crowded.includes(details?.['errno'] ?? details?.['sqlState']) || readOnlyDatabase(error) !== null) return false
+  const { cause } = error
+  if (isCrowded(error) || readOnlyDatabase(error) !== null) return false
   if (!HeadraceError.is(cause)) return true
   return cause.code === 'transaction-unknown' || mayBeItsOwn(cause)
 }

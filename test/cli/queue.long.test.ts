@@ -78,7 +78,11 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         await queue.declare('orders', { partitions: 4, groups: ['billing', 'mail'] })
         const ids = Array.from({ length: 20 }, (_, index) => `order-${index}`)
         for (const [index, id] of ids.entries())
-          await queue.producer.publish('orders', { index, note: 'a\u001b[31mb' }, { id, key: index % 2 === 0 ? 'even' : `odd-${index}` })
+          await queue.producer.publish(
+            'orders',
+            { index, note: 'a\u001b[31mb' },
+            { id, key: index % 2 === 0 ? 'even' : `odd-${index}`, track: id === 'order-8' },
+          )
         const dying = ['order-4', 'order-8', 'order-12']
         await consume(queue, 'mail', 20, (id) => dying.includes(id))
         const groups = ['--group', 'billing', '--group', 'mail']
@@ -129,8 +133,11 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         // A password is not shown again.
         const place = name === 'RabbitMQ' ? `'${url().replace(':guest@', ':…@')}'` : url()
         expect(hint).toBe(`redrive orders --id ${letterOf('order-4')} --group mail --url ${place}`)
+        const state = async () => (await (await queue.topic('orders')).status('order-8', { group: 'mail' })).state
+        await expect.poll(state).toBe('dead')
         const one = await run(['redrive', 'orders', '--group', 'mail', '--id', letterOf('order-8'), '--json'], url())
         expect(documents(one)).toEqual([{ topic: 'orders', group: 'mail', redriven: 1, dead: 2 }])
+        expect(await state()).toBe('open')
         const none = await run(['redrive', 'orders', '--group', 'mail', '--id', letterOf('order-8'), '--json'], url())
         expect([none.code, onlyDocument(none)]).toEqual([1, { topic: 'orders', group: 'mail', redriven: 0, dead: 2 }])
         expect((await run(['redrive', 'orders', '--group', 'mail', '--all'], url())).stdout).toContain('Redriven: 2 dead letters')

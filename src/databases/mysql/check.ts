@@ -1,6 +1,6 @@
 /** What would fail later, found now: one look at each thing that the participant relies on. */
 import { HeadraceError } from '../../std/errors.ts'
-import { readOnlyDatabase } from '../sql/read-only.ts'
+import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { preparedOn } from './prepared-branches.ts'
 import { xidOf } from './own-tables.ts'

@@ -14,9 +14,3 @@ export const trustedMs = 100
 export function readOnlyNow({ message, details, cause }: Pick<HeadraceError, 'message' | 'details' | 'cause'>): HeadraceError {
   return new HeadraceError('engine-unavailable', message, { details: { ...details, readOnly: true }, cause })
 }
-
-/** The name of the database, when the error is one of `readOnlyNow` or was caused by one; else null. */
-export function readOnlyDatabase(error: unknown): string | null {
-  if (!HeadraceError.is(error)) return null
-  return error.details?.['readOnly'] === true ? String(error.details['database']) : readOnlyDatabase(error.cause)
-}

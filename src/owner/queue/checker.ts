@@ -35,6 +35,6 @@ export function checker({ commands, options }: Definition, watch: QueueWatch | u
     if (watch === undefined || wasChecked(scopedId(command.command, command.tenant, command.id))) return check(commands, options, command)
     const name = nameOf(message.id)
     if (watch.isGuilty(name)) throw new HeadraceError('handler-died', 'The process of the app ended while it checked this input.')
-    return watch.checking(name, () => check(commands, options, command))
+    return watch.checking(name, command.command, () => check(commands, options, command))
   }
 }

@@ -8,8 +8,8 @@ import { hash53 } from '../../std/hash.ts'
 export type MessageName = readonly [number, number]
 
 export interface QueueWatch {
-  /** Calls `check`, in which schemas and keys of the app run, and may never return. */
-  checking<T>(name: MessageName, check: () => T): T
+  /** Calls `check`, in which schemas and keys of the app run, and may never return. It has the time of its command. */
+  checking<T>(name: MessageName, command: string, check: () => T): T
   /** Whether its check has ended an earlier process. */
   isGuilty(name: MessageName): boolean
   /** Whether it was in the batch with which the last process ended. True once. */
