@@ -73,6 +73,11 @@ function isTypeChange(error: unknown, statement: string | undefined): boolean {
   return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }
 
+/** Whether the server itself takes no write. A function or a foreign table can raise the same code on one that does. */
+export function isRefusedAsReadOnly(error: unknown): boolean {
+  return sqlState(error) === '25006' && /^(?:PreventCommand|$)/.test(textFieldOf(error, 'routine'))
+}
+
 /** An error of PostgreSQL `name` in the words of Headrace. Errors that are ours already pass through. */
 export function postgresError(name: string, error: unknown, doing: Doing, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
@@ -83,7 +88,12 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
   const at = shown === undefined ? '' : ` in ${JSON.stringify(shortened(shown, statementCharactersMax))}`
   const make = (entry: ErrorCode, message: string): HeadraceError =>
     new HeadraceError(entry, `PostgreSQL '${name}' ${message}`, {
-      details: { database: name, ...(code === '' ? {} : { sqlState: code }), ...(constraint === '' ? {} : { constraint }) },
+      details: {
+        database: name,
+        ...(code === '' ? {} : { sqlState: code }),
+        ...(constraint === '' ? {} : { constraint }),
+        ...(doing === 'connect' ? { connecting: true } : {}),
+      },
       cause: error,
     })
 

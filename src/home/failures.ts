@@ -7,7 +7,7 @@ import type { Database } from '../databases/contract.ts'
 import { isCrowded } from '../databases/failure-contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { isPassing } from '../std/insist.ts'
+import { insist, isPassing } from '../std/insist.ts'
 import { within } from '../std/within.ts'
 
 /** What a caller is asked to wait before the next try, while a database is away, in milliseconds. */
@@ -50,7 +50,12 @@ export class Failures {
   /** Going back to a savepoint undoes what failed. When the database is lost meanwhile, that counts, and not what the command did. */
   async undone(rollback: Promise<void>): Promise<void> {
     try {
-      await this.own(rollback)
+      await this.note(
+        rollback.catch((error: unknown) => {
+          // A branch that has ended for the first failure tells of that again, and that is judged already.
+          throw error === this.first ? error : orAway(error)
+        }),
+      )
       this.first = null
     } catch (error) {
       if (isPassing(error)) this.first = error
@@ -93,6 +98,22 @@ export function orAway(error: unknown): unknown {
 export function orBusy(error: unknown): unknown {
   if (!HeadraceError.is(error) || error.code !== 'row-locked') return orAway(error)
   return new HeadraceError('sql-busy', error.message, { retryAfterMs: awayRetryMs, cause: error })
+}
+
+/** How long a read waits for a server that is away or a table that is locked, and the pause between two tries, in milliseconds. */
+const readMsMax = 10_000
+const readPauseMs = 50
+const waitedFor: ReadonlySet<string> = new Set(['engine-unavailable', 'sql-busy'])
+
+/** What `read` gives, tried again for a while. */
+export async function readPatiently<T>(read: () => Promise<T>): Promise<T> {
+  const until = performance.now() + readMsMax
+  const passes = (error: unknown): boolean => HeadraceError.is(error) && waitedFor.has(error.code) && performance.now() < until
+  try {
+    return await insist(read, { passes, signal: undefined, baseMs: readPauseMs, maxMs: readPauseMs })
+  } catch (error) {
+    throw orAway(error)
+  }
 }
 
 /** The error, with the name as `away` among its details: then commands of other databases pass (owner/outage.ts). */

@@ -47,18 +47,16 @@ export interface LinkClientOptions {
   readonly waitingUnitsMax: number
   /** An owner is on its way: callers wait for the first one, too. */
   readonly expected?: boolean
-  /** Processes that may end while they have a query, or are asked who is calling: that may be what ends them. */
-  readonly requestTriesMax?: number
+  /** By the name of a request that runs code of the app: the processes that may end while they have it, since it may be what ends them. */
+  readonly requestTriesMax?: Readonly<Record<string, number>>
   /** The owner has gone. */
   readonly gone?: () => void
 }
 
 /** What was sent may not have been read when a sign of life takes longer, in milliseconds. */
 const unreadMsMax = 200
-/** Requests that run code of the app. */
-const runsCode: ReadonlySet<string> = new Set(['ask', 'identify'])
-/** Owners are ended by commands, several times by each, and know a query that has ended one: this is for what they do not know. */
-const requestTriesDefault = 32
+/** An owner checks the input of a query itself. Who is calling, it asks the reader: that cannot end it. */
+const requestTriesDefault: Readonly<Record<string, number>> = { ask: 3 }
 
 type LinkState = 'starting' | 'owned' | 'away' | 'lost' | 'closed'
 
@@ -301,7 +299,7 @@ export class LinkClient implements Link {
     this.#losing = setTimeout(() => this.lose(new HeadraceError('not-ready')), this.#options.awayMsMax)
     for (const waiting of [...this.#waiting]) {
       if (!(waiting instanceof SentRequest)) continue
-      if (!waiting.mayBeDone && (waiting.sent < requestTriesMax || !runsCode.has(waiting.method))) continue
+      if (!waiting.mayBeDone && waiting.sent < (requestTriesMax[waiting.method] ?? Number.POSITIVE_INFINITY)) continue
       this.#remove(waiting.number)
       waiting.failed(
         waiting.mayBeDone

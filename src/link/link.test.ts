@@ -616,6 +616,19 @@ test('who is calling is asked again when other things end the owner twice', asyn
   expect(await link.identify({})).toMatchObject({ tenant: 't' })
 })
 
+test('a query that ends each owner is sent to three of them, and no more', async () => {
+  const path = temporaryPath()
+  const ask = vi.fn(() => {
+    server.drop()
+    return new Promise<never>(() => {})
+  })
+  const server = await serve(testOwner({ ask }).link, path)
+  const link = client(path)
+  await link.describe()
+  await expect(link.ask({} as never)).rejects.toMatchObject({ code: 'query-failed' })
+  expect(ask).toHaveBeenCalledTimes(3)
+})
+
 test('what an operator asks is not held to the time of a schema', async () => {
   const path = temporaryPath()
   const checks = vi.fn()

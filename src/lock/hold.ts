@@ -14,6 +14,7 @@
 import { checkWhole } from '../std/bounds.ts'
 import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { fieldOf } from '../std/thrown.ts'
 import { type LockEnd, type LockEngine, type LockRequest, ttlMsMax, ttlMsMin } from './contract.ts'
 import type { LockClock } from './clock.ts'
 import type { Releases } from './give-back.ts'
@@ -61,7 +62,7 @@ export class Hold {
   #term: Term
   /** Extensions that wait for their answers, each with what its answer will prove. */
   readonly #underWay: { readonly ttlMs: number; sure: Term }[] = []
-  /** The shortest extension that had no answer: the engine may still come to it, after any other. */
+  /** The shortest extension that was to shorten it, and had no answer: the engine may still come to it, after any other. */
   #unansweredMs = Number.POSITIVE_INFINITY
   #extendAt: number
   #extending = false
@@ -112,12 +113,13 @@ export class Hold {
     }
     this.#underWay.push(call)
     // An extension can make the lease shorter, and the engine may carry it out without an answer.
-    if (asked.endsAt < this.#term.endsAt) this.#countWith(asked)
+    const shortens = asked.endsAt < this.#term.endsAt
+    if (shortens) this.#countWith(asked)
     let end: LockEnd
     try {
       end = await engine.extend(this.key, this.id, this.token, ttlMs)
     } catch (error) {
-      this.#unansweredMs = Math.min(this.#unansweredMs, ttlMs)
+      if (shortens && fieldOf(error, 'code') === 'engine-timeout') this.#unansweredMs = Math.min(this.#unansweredMs, ttlMs)
       throw error
     } finally {
       this.#underWay.splice(this.#underWay.indexOf(call), 1)

@@ -364,6 +364,19 @@ describe('holding a lock', () => {
     expect([lease.held, lease.signal.aborted]).toEqual([false, true])
   })
 
+  it('counts with a long extension after one that has failed', async () => {
+    const { clock, open } = world()
+    const locks = open({}, (engine) => ({
+      ...engine,
+      extend: (...given) => (given[3] === 2_000 ? Promise.reject(new HeadraceError('sql-busy')) : engine.extend(...given)),
+    }))
+    const lease = await locks.acquire('k', { ttlMs: 2_000, extend: false })
+    expect(await codeOf(lease.extend())).toBe('sql-busy')
+    await lease.extend(60_000)
+    await clock.advance(50_000)
+    expect(lease.held).toBe(true)
+  })
+
   it('keeps a long lease that is made short', async () => {
     const { clock, open } = world()
     const lease = await open().acquire('k', { ttlMs: 600_000, extend: false })

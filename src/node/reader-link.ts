@@ -13,7 +13,7 @@ const waitingUnitsMax = 256 * 1024 * 1024
 /** Longest time without a reader for which queries wait, in milliseconds. */
 const awayMsMax = 10_000
 /** Readers that may end while they have one question: nothing else runs there. */
-const requestTriesMax = 2
+const requestTriesMax = { ask: 2, identify: 2 }
 
 /** What a check may answer instead of a caller. */
 const answers: ReadonlySet<ErrorCode> = new Set(['caller-unknown', 'caller-refused', 'identify-failed'])

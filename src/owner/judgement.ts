@@ -1,6 +1,6 @@
 /** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
 import type { Limits } from '../app/options.ts'
-import { isCrowded, readOnlyDatabase } from '../databases/failure-contract.ts'
+import { isCrowded, isShutOut, readOnlyDatabase } from '../databases/failure-contract.ts'
 import type { DeadLetter, Entry, Home, StoredOutcome } from '../home/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
@@ -49,12 +49,6 @@ const passing: readonly ErrorCode[] = [
 
 /** Errors after which this owner must not go on. */
 const fatal: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated', 'data-corrupt']
-
-/** How they refuse an account or its password, which may be about to be changed: that is no command's fault. */
-const shutOut: readonly unknown[] = ['28000', '28P01', 1045, 1862]
-
-const isShutOut = ({ code, details }: HeadraceError): boolean =>
-  code === 'engine-refused' && shutOut.includes(details?.['errno'] ?? details?.['sqlState'])
 
 /** These ask only about errors of home and of the databases, never about what a handler threw: that may be any error. */
 export function isPassing(error: unknown): error is HeadraceError {

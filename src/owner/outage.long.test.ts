@@ -21,8 +21,13 @@ const states = {
   sort: ['53100', 'could not write to file "base/pgsql_tmp/pgsql_tmp1.0": No space left on device'],
   table: ['53100', 'could not extend file "base/1/2": No space left on device'],
   conflict: ['40001', 'could not serialize access'],
+  account: ['28000', 'not your order'],
+  readOnly: ['25006', 'the books are closed'],
 } as const
-const input = z.object({ key: z.string(), fault: z.enum(['locks', 'sort', 'table', 'conflict', 'session']).optional() })
+const input = z.object({
+  key: z.string(),
+  fault: z.enum(['locks', 'sort', 'table', 'conflict', 'session', 'account', 'readOnly']).optional(),
+})
 
 /** An app on PostgreSQL, which is home unless the app has a file as well. */
 async function shop(withFile: boolean, limits: AppOptions = {}) {
@@ -89,13 +94,16 @@ describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %
     expect(await app.deadLetters.list()).toEqual([])
   })
 
-  it.each(['locks', 'sort', 'session'] as const)('a command that its server fails for (%s) is a dead letter, alone', async (fault) => {
-    const { app, remote } = await shop(home === 'a file')
-    const all = await Promise.all(['a', 'b', 'bad', 'c'].map((key) => app.enqueue(remote, key === 'bad' ? { key, fault } : { key })))
-    const outcomes = await Promise.all(all.map((each) => each.outcome()))
-    expect(outcomes.map(({ status }) => status)).toEqual(['committed', 'committed', 'failed', 'committed'])
-    expect(await app.deadLetters.list()).toMatchObject([{ key: 'bad' }])
-  })
+  it.each(['locks', 'sort', 'session', 'account', 'readOnly'] as const)(
+    'a command that its server fails for (%s) is a dead letter, alone',
+    async (fault) => {
+      const { app, remote } = await shop(home === 'a file')
+      const all = await Promise.all(['a', 'b', 'bad', 'c'].map((key) => app.enqueue(remote, key === 'bad' ? { key, fault } : { key })))
+      const outcomes = await Promise.all(all.map((each) => each.outcome()))
+      expect(outcomes.map(({ status }) => status)).toEqual(['committed', 'committed', 'failed', 'committed'])
+      expect(await app.deadLetters.list()).toMatchObject([{ key: 'bad' }])
+    },
+  )
 
   it.each(['table', 'conflict'] as const)('a command that cannot help its failure (%s) waits, and lets others pass', async (fault) => {
     const { app, remote, state } = await shop(home === 'a file')

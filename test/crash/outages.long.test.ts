@@ -81,8 +81,10 @@ interface Blow {
   readonly trouble: TroubleName
 }
 
-/** Tries that outlast every trouble: nothing is refused, and nothing may be lost. */
+/** Tries that outlast every trouble: nothing is refused for want of them, and nothing may be lost. */
 const patient = { HEADRACE_BATCH_RETRIES_MAX: 100, HEADRACE_RETRY_MAX_MS: 200, HEADRACE_BATCH_COMMANDS_MAX: 4 }
+/** Commands for a database that is away are refused when they stand in the way of commands for others, and are sent again. */
+const makingWay = { later: 'engine-unavailable' } as const
 const long: LoadShape = { senders: 8, commandsPerSender: 40, enqueued: 0.3, poisoned: 0 }
 
 describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing === null ? '' : ` (${serversMissing})`}`, () => {
@@ -125,7 +127,9 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
         { after: 60, engine: 'mariadb', trouble },
       ]
       const lives = [{ trouble: dealing(places, blows, createRandom(seed)) }]
-      mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed, shape: long, limits: patient, lives }))
+      mustHold(
+        await tell({ dataDir: temporaryFolder(onTestFinished), places, seed, shape: long, limits: patient, lives, refusals: makingWay }),
+      )
     })
   }
 
@@ -269,7 +273,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       const limits = { ...patient, HEADRACE_STATEMENT_TIMEOUT_MS: random.pick([700, 5_000]) }
       try {
         const lives = random.chance(0.5) ? [life] : [{ ...life, killAtAcknowledged: random.between(20, 200) }, life]
-        mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed, shape, limits, lives }))
+        mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed, shape, limits, lives, refusals: makingWay }))
       } catch (error) {
         throw new Error(`${error instanceof Error ? error.message : String(error)}\n${told}\nTell the story again with: ${again}`, {
           cause: error,

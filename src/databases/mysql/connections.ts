@@ -140,7 +140,7 @@ export class Connections implements ConnectionHost {
     } catch (error) {
       if (connection === null) this.#free()
       else connection.destroy()
-      throw mysqlError(error, this.context)
+      throw mysqlError(error, { ...this.context, connecting: true })
     }
   }
 

@@ -98,6 +98,8 @@ export interface ErrorContext {
   readonly statement?: string
   /** It reads or writes Headrace's own tables. */
   readonly own?: boolean
+  /** There is no connection yet. */
+  readonly connecting?: boolean
 }
 
 /** An error about the database `name` in the words of Headrace. Errors that are ours already pass through. */
@@ -111,6 +113,7 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
     database: name,
     ...(number === 0 ? {} : { errno: number }),
     ...(client.sqlState === undefined ? {} : { sqlState: client.sqlState }),
+    ...(context.connecting === true ? { connecting: true } : {}),
   }
   const failure = number === 0 ? tlsFailure(`MySQL '${name}' at ${address}`, errorMessage(error), details) : null
   if (failure !== null) return failure

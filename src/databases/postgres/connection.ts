@@ -13,7 +13,14 @@ import { answerLimit } from '../../std/answer-limit.ts'
 import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { within } from '../../std/within.ts'
-import { connectionLost, type Doing, isPlanTrouble, postgresError, sqlState } from '../../connections/postgres-errors.ts'
+import {
+  connectionLost,
+  type Doing,
+  isPlanTrouble,
+  isRefusedAsReadOnly,
+  postgresError,
+  sqlState,
+} from '../../connections/postgres-errors.ts'
 import { readOnlyNow, trustedMs } from '../sql/read-only.ts'
 import { requestCancel } from './cancel.ts'
 import { flightClassOf, fly, type Part, type Result } from './flight.ts'
@@ -197,7 +204,7 @@ export class Connection {
       const known = postgresError(this.#name, error, doing, doing === 'statement' || doing === 'read' ? text : undefined)
       if (connectionLost(error)) this.#lose(postgresError(this.#name, error, 'statement'))
       // Where queries read, it is the session that is read-only.
-      if (sqlState(error) !== '25006' || doing === 'read') throw known
+      if (!isRefusedAsReadOnly(error) || doing === 'read') throw known
       this.#isReadOnly = true
       throw readOnlyNow(known)
     } finally {

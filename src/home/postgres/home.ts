@@ -11,7 +11,6 @@ import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { insist } from '../../std/insist.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
 import { within } from '../../std/within.ts'
@@ -30,7 +29,7 @@ import {
   type StoredOutcome,
 } from '../contract.ts'
 import { newerThan, redriven, sortOut } from '../entries.ts'
-import { homeClosed, orAway, orBusy, rowWaitMs, unlessClosed } from '../failures.ts'
+import { homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessClosed } from '../failures.ts'
 import { closeSoon } from '../take-over.ts'
 import { PostgresBatch } from './batch.ts'
 import { Changes } from './changes.ts'
@@ -38,10 +37,6 @@ import type { Hold } from './hold.ts'
 import * as sql from './statements.ts'
 import { countOf, emptied, expired, turned, type Turns, withMore, withMoved } from './turns.ts'
 
-/** How long a read waits for a server that is away or a table that is locked, and the pause between two tries, in milliseconds. */
-const readMsMax = 10_000
-const readPauseMs = 50
-const waitedFor: ReadonlySet<string> = new Set(['engine-unavailable', 'sql-busy'])
 /** Dead letters that are looked at in one read, and whose outcomes move in one commit. */
 const lettersPerMove = 500
 
@@ -347,18 +342,11 @@ export class PostgresHome implements Home {
   }
 
   /** Reads what is committed. A server that is away for a moment is waited for: whoever asks for an outcome would rather wait. */
-  async #read(...parts: Parameters<PostgresParticipant['ask']>[0]): Promise<Rows> {
-    const until = performance.now() + readMsMax
-    const ask = async (): Promise<Rows> => {
+  #read(...parts: Parameters<PostgresParticipant['ask']>[0]): Promise<Rows> {
+    return readPatiently(async () => {
       this.#hold.mustWork()
       return (await this.#participant.ask(parts)).map(({ rows }) => rows) as unknown as Rows
-    }
-    const passes = (error: unknown): boolean => HeadraceError.is(error) && waitedFor.has(error.code) && performance.now() < until
-    try {
-      return await insist(ask, { passes, signal: undefined, baseMs: readPauseMs, maxMs: readPauseMs })
-    } catch (error) {
-      throw orAway(error)
-    }
+    })
   }
 
   /** Commands as they are from now on: parked, with another count. */

@@ -16,13 +16,17 @@ import type { Mark } from './mark.ts'
 import type { Member } from './member.ts'
 import type { Redo, RedoLog } from './redo.ts'
 
+/** A file that is away is not waited for so long after the last try; later for a moment, as its lock may be another one. In milliseconds. */
+const sameLockMs = 1_000
+const awayWaitMs = 100
+
 export class Members {
   readonly #members: ReadonlyMap<string, Member>
   readonly #redo: RedoLog
   /** Those that home has decided a batch for that they could not take. */
   readonly #behind = new Set<Member>()
-  /** Those that were locked when a batch last wanted them. */
-  readonly #away = new Set<Member>()
+  /** Those that were locked when a batch last wanted them, and when that was. */
+  readonly #away = new Map<Member, number>()
 
   constructor(members: ReadonlyMap<string, Member>, redo: RedoLog) {
     this.#members = members
@@ -69,11 +73,13 @@ export class Members {
   }
 
   async #begin(member: Member): Promise<void> {
+    const lockedAt = this.#away.get(member)
+    this.#away.delete(member)
     try {
-      await member.begin(this.#away.delete(member) ? 0 : undefined)
+      await member.begin(lockedAt === undefined ? undefined : performance.now() - lockedAt < sameLockMs ? 0 : awayWaitMs)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
-      this.#away.add(member)
+      this.#away.set(member, performance.now())
       throw markedAway(member.file.name, error)
     }
   }

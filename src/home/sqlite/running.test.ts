@@ -65,13 +65,19 @@ describe('another program', () => {
     program.exec('begin immediate')
     const away = { code: 'sql-busy', details: { away: 'right' } }
     vi.useFakeTimers({ toFake: ['setTimeout', 'performance'] })
-    await Promise.all([expect(put(home, two, 1)).rejects.toMatchObject(away), vi.advanceTimersByTimeAsync(2_000)])
-    // No time passes from here on.
+    await Promise.all([expect(put(home, two, 1)).rejects.toMatchObject(away), vi.advanceTimersByTimeAsync(1_500)])
+    // No time passes for these.
     await expect(put(home, two, 2)).rejects.toMatchObject(away)
     await put(home, one, 3)
+    // Later it may be another lock, and a short one.
+    await vi.advanceTimersByTimeAsync(3_000)
+    const later = put(home, two, 4)
+    await vi.advanceTimersByTimeAsync(30)
     program.exec('rollback')
     program.close()
-    await put(home, two, 4)
+    await vi.advanceTimersByTimeAsync(1_000)
+    vi.useRealTimers()
+    await later
   })
 
   test('that moves the log of a file at the same moment is not taken to have done it: its redo is kept', async () => {

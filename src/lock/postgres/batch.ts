@@ -16,7 +16,7 @@ interface Waiting<Call, Answer> {
 
 const compare = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0)
 
-export class Batch<Call extends { readonly key: string; readonly id: string }, Answer> {
+export class Batch<Call extends { readonly key: string }, Answer> {
   /** Sends some calls, in the order of their keys; their answers are in the same order. */
   readonly #send: (calls: readonly Call[]) => Promise<readonly Answer[]>
   #waiting: Waiting<Call, Answer>[] = []
@@ -36,8 +36,8 @@ export class Batch<Call extends { readonly key: string; readonly id: string }, A
   async #sendAll(): Promise<void> {
     this.#sending = true
     while (this.#waiting.length > 0) {
-      // Everybody takes the rows of keys, and of their holders, in one order, so that two batches cannot wait for each other.
-      const batch = this.#waiting.splice(0, batchCallsMax).sort((a, b) => compare(a.call.key, b.call.key) || compare(a.call.id, b.call.id))
+      // Everybody takes the rows of keys in one order, so that two batches cannot wait for each other. Calls of one key keep theirs.
+      const batch = this.#waiting.splice(0, batchCallsMax).sort((a, b) => compare(a.call.key, b.call.key))
       try {
         const answers = await this.#send(batch.map(({ call }) => call))
         for (const [place, { answer }] of batch.entries()) answer.resolve(answers[place] as Answer)

@@ -32,6 +32,16 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
   }
   lockConformance({ describe, it }, 'postgres', { open: async (options) => postgresLocks({ url, timeoutMs: 20_000, ...options }), crash })
 
+  it('serves callers that come in one moment in their order', async () => {
+    const locks = createLocks(postgresLocks({ url, timeoutMs: 20_000 }), { waitMs: 120_000 })
+    await (await locks.acquire('order')).release()
+    const callers = Array.from({ length: 40 }, (_, caller) => caller)
+    const served: number[] = []
+    await Promise.all(callers.map((caller) => locks.using('order', () => served.push(caller))))
+    expect(served).toEqual(callers)
+    await locks.close()
+  })
+
   it('drops what dead clients have left of a key that nobody asks for', async () => {
     const locks = createLocks(postgresLocks({ url, timeoutMs: 20_000 }))
     await locks.acquire('left:held', { ttlMs: 60_000 })
