@@ -63,6 +63,12 @@ export class Filler {
     return known ? this.#local.staleOf(entry, now) : null
   }
 
+  /** The stale value of a key whose store cannot be asked, being out or behind a bound: what L1 has is the best that is known. */
+  staleUnasked(key: string): Stale | null {
+    const entry = this.#storeDecides ? this.#local.index.get(key) : undefined
+    return entry === undefined ? null : this.#local.staleOf(entry, this.#core.now())
+  }
+
   /** Starts a flight, unless the loads are at their bound. */
   start(key: string, loader: Loader, settings: Settings, purpose: Purpose): Flight | HeadraceError {
     const refused = this.#core.admit(loader.batched !== true)
@@ -103,9 +109,7 @@ export class Filler {
   }
 
   async #alone(flight: Flight, loader: Loader, settings: Settings): Promise<Found> {
-    // The store is out: what L1 has is the best that is known.
-    const entry = this.#storeDecides && flight.stale === null ? this.#local.index.get(flight.key) : undefined
-    const stale = entry === undefined ? null : this.#local.staleOf(entry, this.#core.now())
+    const stale = flight.stale === null ? this.staleUnasked(flight.key) : null
     if (stale !== null) flight.offer(stale)
     const loaded = await this.#load(flight, loader, settings, 0)
     this.#keep(flight, loaded, settings)

@@ -287,8 +287,10 @@ export class Namespace {
       return serveStale(stale.value)
     }
     const flight = this.#join(key, loader, settings)
-    if (!(flight instanceof Flight))
-      return stale !== null && takesStale(stale, settings, needMs, now) ? serveStale(stale.value) : Promise.reject(flight)
+    if (!(flight instanceof Flight)) {
+      const left = stale ?? this.#filler.staleUnasked(key)
+      return left !== null && takesStale(left, settings, needMs, now) ? serveStale(left.value) : Promise.reject(flight)
+    }
     if (stale !== null) {
       if (flight.stale === null) flight.offer(stale)
       if (settings.softTimeoutMs === 0 && takesStale(stale, settings, settings.staleMs, now)) return serveStale(stale.value)

@@ -583,6 +583,19 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       for (let n = 0; n < 2; n++) await expect(other.get('a', () => Promise.reject(new Error('away')))).rejects.toThrow('away')
     })
 
+    it('that a node without a bus cannot ask for at loadsMax leave it its stale value', async () => {
+      let now = 1
+      const cache = await node({ bus: undefined as never, now: () => now, loadsMax: 1, staleIfErrorMs: 60_000 })
+      await cache.get('a', () => 'old')
+      now += 1_000
+      const slow = deferred<string>()
+      const loading = cache.get('b', () => slow.promise)
+      const answers = Promise.allSettled([cache.get('a', () => 'new'), cache.get('a', () => 'new', { staleIfErrorMs: 0 })])
+      slow.resolve('b')
+      await loading
+      expect(await answers).toMatchObject([{ value: 'old' }, { reason: { code: 'cache-busy' } }])
+    })
+
     it('that are more than pendingChangesMax get through to a store that answers', async () => {
       const cache = await node({ pendingChangesMax: 2 })
       await cache.set('k2', 'old')
