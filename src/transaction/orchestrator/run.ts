@@ -124,12 +124,6 @@ export class OwnedRun {
     this.#tell('turned', { branch, operation }, 0, code, 0)
   }
 
-  /** Notes that a call is not made again, unless that is known. */
-  noteFailure({ error, certain }: CallEnd & { readonly kind: 'failed' }): void {
-    const { branch, operation } = error
-    if (this.state.call(branch, operation).failed === null) this.note({ kind: 'failed', branch, operation, error, certain })
-  }
-
   /** Resolves when everything noted is in the log. Throws RunLeft. */
   async flush(): Promise<void> {
     // Those who note in the same turn go together.
@@ -316,4 +310,10 @@ export async function allSettled<T>(works: readonly Promise<T>[]): Promise<T[]> 
     if (end.status === 'rejected') throw end.reason
     return end.value
   })
+}
+
+/** Notes that a call is not made again, unless that is known. */
+export function noteFailure(run: OwnedRun, { error, certain }: CallEnd & { readonly kind: 'failed' }): void {
+  const { branch, operation } = error
+  if (run.state.call(branch, operation).failed === null) run.note({ kind: 'failed', branch, operation, error, certain })
 }

@@ -29,7 +29,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { type CallLimits, callLimitNames, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/records.ts'
-import { allSettled, type CallContext, type CallEnd, type OwnedRun } from '../orchestrator/run.ts'
+import { allSettled, type CallContext, type CallEnd, noteFailure, type OwnedRun } from '../orchestrator/run.ts'
 
 /** What a step is told. */
 export interface StepContext<Input, Results> extends CallContext {
@@ -222,14 +222,14 @@ async function forward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean
         if (end.kind === 'done') return
         failures.push(end)
         // At once: the run may be left before the others have ended.
-        if (end.certain && stage.length > 1) run.noteFailure(end)
+        if (end.certain && stage.length > 1) noteFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The step '${step.name}' beside it failed.`))
       }),
     )
     const [first] = failures
     if (first === undefined) continue
     if (isStuck(state, stages, failures)) throw new ParkRun(first.error)
-    for (const each of failures) run.noteFailure(each)
+    for (const each of failures) noteFailure(run, each)
     run.note({ kind: 'decided', decision: 'back', error: first.error })
     return false
   }

@@ -25,7 +25,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/records.ts'
-import { allSettled, type CallContext, type CallEnd, type OwnedRun } from '../orchestrator/run.ts'
+import { allSettled, type CallContext, type CallEnd, noteFailure, type OwnedRun } from '../orchestrator/run.ts'
 
 export interface TccTryContext<Input> extends CallContext {
   readonly input: Input
@@ -159,7 +159,7 @@ async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], 
         if (end.kind === 'done') return
         failures.push(end)
         // At once: the run may be left before the others have ended.
-        if (end.certain) run.noteFailure(end)
+        if (end.certain) noteFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The try of '${name}' beside it failed.`))
       }),
     )
@@ -172,7 +172,7 @@ async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], 
     return
   }
   const error = stop.signal.reason === late ? runError(late, first.error.branch, 'try') : first.error
-  for (const each of failures) run.noteFailure(each)
+  for (const each of failures) noteFailure(run, each)
   run.note({ kind: 'decided', decision: 'back', error })
 }
 

@@ -25,7 +25,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError } from '../orchestrator/records.ts'
-import { allSettled, type CallContext, type CallEnd, type OwnedRun } from '../orchestrator/run.ts'
+import { allSettled, type CallContext, type CallEnd, noteFailure, type OwnedRun } from '../orchestrator/run.ts'
 
 export interface ThreePhaseContext<Input> extends CallContext {
   readonly input: Input
@@ -139,7 +139,7 @@ async function vote(run: OwnedRun, participants: readonly KnownParticipant[], de
         if (end.kind === 'done') return
         failures.push(end)
         // At once: the run may be left before the others have ended.
-        if (end.certain) run.noteFailure(end)
+        if (end.certain) noteFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `'${participant.name}' did not vote yes.`))
       }),
     )
@@ -153,7 +153,7 @@ async function vote(run: OwnedRun, participants: readonly KnownParticipant[], de
     run.note({ kind: 'decided', decision: 'forward' })
     return
   }
-  for (const each of failures) run.noteFailure(each)
+  for (const each of failures) noteFailure(run, each)
   run.note({ kind: 'decided', decision: 'back', error })
 }
 
