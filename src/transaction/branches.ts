@@ -9,7 +9,7 @@
  * What must hold:
  * - a statement that failed is a vote to abort, whether or not its promise was
  *   awaited, unless a savepoint from before it was rolled back;
- * - a savepoint that undoes a statement which was not its own is a vote to abort;
+ * - a savepoint that undoes a statement which seems not to be its own warns of it;
  * - no call is left running behind the end of the transaction.
  */
 import type { Database } from '../databases/contract.ts'
@@ -118,8 +118,8 @@ export class Branches {
     const before = this.#voteBefore
     if (before === undefined) throw new HeadraceError('transaction-closed', 'No savepoint is open.')
     const strayIn = this.#scope?.strayIn ?? null
-    this.#vote = before ?? (strayIn === null ? null : { participant: strayIn, error: undoneBeside(strayIn) })
-    this.#voteBefore = this.#vote
+    if (strayIn !== null) warnOfStray(strayIn)
+    this.#vote = before
     await this.#everywhere((branch) => branch.rollbackToSavepoint())
   }
 
@@ -201,10 +201,10 @@ export class Branches {
   }
 }
 
-function undoneBeside(database: string): HeadraceError {
-  return new HeadraceError(
-    'transaction-nested',
-    `A savepoint has undone a statement on '${database}' that was sent beside it. Await savepoint() before other statements.`,
-    { details: { database } },
+/** No vote to abort: a callback of the savepoint that has lost its async context looks the same as other code. */
+function warnOfStray(database: string): void {
+  process.emitWarning(
+    `A savepoint has undone a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements; bind callbacks of its own with AsyncResource.bind().`,
+    { code: 'transaction-nested' },
   )
 }

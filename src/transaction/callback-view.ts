@@ -35,7 +35,8 @@ export function callbackView(tx: OpenTransaction, keys: ReadonlyMap<string, stri
       try {
         await tx.savepoint(() => around.getStore()?.includes(own) === true)
         try {
-          const value = await around.run([...(around.getStore() ?? []), own], run)
+          // Awaited inside: a lazy query begins only at its `then`.
+          const value = await around.run([...(around.getStore() ?? []), own], async () => await run())
           await tx.releaseSavepoint()
           return value
         } catch (error) {

@@ -79,9 +79,9 @@ export interface Transaction<Given extends DatabasesGiven = readonly string[]> {
   /** The client of the driver's library, inside the branch: counts as a write. */
   client(name: string): Promise<unknown>
   /**
-   * When `run` throws, only what `run` did is undone, in all databases. If other code
-   * has sent a statement meanwhile, the whole transaction then fails with
-   * 'transaction-nested'. Savepoints do not nest.
+   * When `run` throws, what it did is undone, in all databases, and the transaction
+   * goes on. What other code has sent meanwhile is undone too, with a warning of the
+   * process: await a savepoint before other statements. Savepoints do not nest.
    */
   savepoint<T>(run: () => Promise<T>): Promise<T>
   /** What commit would do now, and why. */

@@ -1,5 +1,6 @@
 /** A coordinator beside databases that hang, code of the user that hangs or throws, and its own close. On a clock of its own. */
-import { describe, expect, it } from 'vitest'
+import { AsyncResource } from 'node:async_hooks'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { VirtualClock } from '../../test/support/virtual-clock.ts'
 import type { DecisionLog } from '../databases/participant-contract.ts'
 import { MemoryParticipant, MemoryStore } from '../entries/memory.ts'
@@ -237,12 +238,49 @@ describe('a statement beside a savepoint', () => {
     )
   }
 
-  it('is not lost in silence when the savepoint is undone', async () => {
+  const refuse = (): never => {
+    throw new Error('no')
+  }
+
+  function warnings(): unknown[][] {
+    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    onTestFinished(() => warn.mockRestore())
+    return warn.mock.calls
+  }
+
+  /** Undoes a savepoint whose `run` is made of an insert, and commits another row. */
+  async function undone(runOf: (insert: () => Promise<unknown>) => () => Promise<unknown>): Promise<unknown> {
     const world = new World()
-    const refuse = (): never => {
-      throw new Error('no')
-    }
-    expect(await world.clock.run(beside(world, refuse))).toEqual(code('transaction-nested'))
+    const play = async () =>
+      (await world.open()).transaction({}, async (tx) => {
+        const insert = (id: number) => tx.database('orders').insertMany('item', [{ id }])
+        await ending(tx.savepoint(runOf(() => insert(1).then(refuse))))
+        await insert(2)
+      })
+    await world.clock.run(play())
+    return world.orders.store.rows('item')
+  }
+
+  it('is not lost in silence when the savepoint is undone', async () => {
+    const [world, warned] = [new World(), warnings()]
+    await world.clock.run(beside(world, refuse))
+    expect(warned).toEqual([[expect.stringContaining("'wallet'"), { code: 'transaction-nested' }]])
+  })
+
+  it('is not the lazy query that run returns', async () => {
+    const warned = warnings()
+    const lazy = (insert: () => Promise<unknown>) =>
+      new Proxy(Promise.resolve(), {
+        get: (_, name) => (name === 'then' ? (yes: () => void, no: () => void) => insert().then(yes, no) : undefined),
+      })
+    expect(await undone((insert) => () => lazy(insert))).toEqual([{ id: 2 }])
+    expect(warned).toEqual([])
+  })
+
+  it('fails no transaction, since it may be of a callback of run that has lost its async context', async () => {
+    warnings()
+    const outside = new AsyncResource('outside')
+    expect(await undone((insert) => () => outside.runInAsyncScope(insert))).toEqual([{ id: 2 }])
   })
 
   it('commits when the savepoint is kept', async () => {
