@@ -11,6 +11,7 @@ import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import {
   type DeadMessage,
+  type Death,
   type LeaseOptions,
   type NewMessage,
   type Priority,
@@ -25,7 +26,7 @@ import {
 } from './contract.ts'
 import { type ConsumerHarness, consumerConformance, type QueueRunner } from './consumer-conformance.ts'
 import { outboxConformance } from './outbox-conformance.ts'
-import { allPartitions, partitionOf, placeOf, priorityHeader } from './partition.ts'
+import { allPartitions, partitionOf, placeOf, priorityHeader, trackHeader } from './partition.ts'
 import { pause } from '../std/backoff.ts'
 
 export interface QueueHarness extends ConsumerHarness {
@@ -526,6 +527,19 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       const again = await next()
       assert.deepEqual([again.id, again.partition, again.headers, again.redriven], [urgent.id, partition, headers, 1])
       await own.acknowledge([again])
+    })
+
+    it('names the tracked messages of a redrive, as they died', async ({ topic, lease }) => {
+      const tracked = message({ headers: { [trackHeader]: '1' } })
+      await topic.append([message(), tracked])
+      const own = await lease()
+      for (const each of await taken(own, 2)) await own.bury(each, reason)
+      const told: unknown[] = []
+      const onTracked = (deaths: readonly Death[]) =>
+        told.push(...deaths.map(({ id, publishedAt, redriven }) => [id, publishedAt, redriven]))
+      assert.equal(await topic.redrive({ group: 'g', limit: 5, onTracked }), 2)
+      assert.equal(await topic.redrive({ group: 'g', limit: 5, onTracked }), 0)
+      assert.deepEqual(told, [[tracked.id, tracked.publishedAt, 0]])
     })
 
     it('counts the tries of a message anew whenever it is redriven', async ({ topic, lease }) => {

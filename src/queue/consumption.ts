@@ -126,7 +126,12 @@ export class Consumption implements AsyncDisposable {
   /** Gives back the partitions that belong to others by now, those with the least to finish first, and takes what is free. */
   async #share(): Promise<void> {
     const { topic, group, random } = this.#options
-    const consumers = Math.max(1, await topic.consumers(group))
+    const counted = await topic.consumers(group).catch((error: unknown) => {
+      // Nobody is known who would take anything over: a partition that was to go goes on.
+      for (const run of this.#runs) run.review(1, false, performance.now())
+      throw error
+    })
+    const consumers = Math.max(1, counted)
     this.#limitRate(consumers)
     const share = new Share(topic.partitions, consumers)
     const inOrder = [...this.#runs].sort((a, b) => a.readinessToGo - b.readinessToGo || b.state.held - a.state.held)

@@ -187,6 +187,15 @@ export interface DeadLetterQuery {
   readonly limit: number
 }
 
+/** What tells one death of a message from another. */
+export type Death = Pick<QueueMessage, 'id' | 'publishedAt' | 'redriven'>
+
+export interface RedriveOptions extends Pick<DeadLetterQuery, 'group' | 'limit'> {
+  readonly letters?: readonly string[]
+  /** Hears of the tracked messages among those that are back, as they died. */
+  readonly onTracked?: (deaths: readonly Death[]) => void
+}
+
 export interface PartitionCounts {
   readonly partition: number
   /** Messages that are not acknowledged; delayed ones not included. */
@@ -255,7 +264,7 @@ export interface QueueTopic {
    * appended first, and takes them out of the dead letters: those named, or
    * else the first `limit`. Of those named it takes the first `limit` in that order. Returns how many.
    */
-  redrive(options: { readonly group: string; readonly letters?: readonly string[]; readonly limit: number }): Promise<number>
+  redrive(options: RedriveOptions): Promise<number>
   /** Gives dead letters up. Returns how many there were. */
   drop(options: { readonly group: string; readonly letters: readonly string[] }): Promise<number>
   /** Acknowledges all that waits for a group, whoever holds its leases. Returns how many. Delayed messages and dead letters stay. */

@@ -1,8 +1,9 @@
 /**
  * Giving a partition to another consumer. It starts no handler any more, and goes
  * when those that run have ended. If that takes long while other keys wait, it
- * stays until those have ended, and goes on meanwhile. A consumer without a free
- * handler needs the relief, so it waits longer, and twice as long each time.
+ * stays until those have ended, and goes on meanwhile. Those that begin then may
+ * take as long, so it waits twice as long each time. A consumer without a free
+ * handler needs the relief, so it waits longer.
  *
  * States: kept ⇄ leaving → staying → kept.
  */
@@ -18,16 +19,16 @@ export interface HandoverHost {
   stop(): void
 }
 
-/** How long the other keys of a partition wait for its handlers to end, in milliseconds. */
+/** How long the other keys of a partition wait for its handlers to end the first time, in milliseconds. */
 const leaveMsMax = 1_000
-/** The same in a consumer that is busy, for the first time. */
+/** The same in a consumer that is busy. */
 const busyLeaveMsMax = 5_000
 
 export class Handover {
   readonly #host: HandoverHost
   #leavingSince: number | null = null
   #isStaying = false
-  #busyLeaveMs = busyLeaveMsMax
+  #stays = 0
 
   constructor(host: HandoverHost) {
     this.#host = host
@@ -47,9 +48,9 @@ export class Handover {
     this.#leavingSince ??= now
     const calls = this.#host.calls()
     if (calls.length === 0) return this.#host.stop()
-    const isBusy = this.#host.isBusy()
-    if (now - this.#leavingSince < (isBusy ? this.#busyLeaveMs : leaveMsMax) || !this.#host.hasReady()) return
-    if (isBusy) this.#busyLeaveMs *= 2
+    const waitMs = (this.#host.isBusy() ? busyLeaveMsMax : leaveMsMax) * 2 ** this.#stays
+    if (now - this.#leavingSince < waitMs || !this.#host.hasReady()) return
+    this.#stays += 1
     this.#isStaying = true
     detach(
       Promise.allSettled(calls).then(() => {

@@ -153,7 +153,13 @@ export class Intake {
     if (this.#unservedSince === null || now - this.#unservedSince < patienceMs) return
     this.#sparingSince = this.#unservedSince
     this.interrupt()
-    while (lanes.hasReady) for (const taken of lanes.take(1)) detach(calls.keep(this.#putBack(taken)))
+    const waiting: Taken[] = []
+    while (lanes.hasReady) waiting.push(...lanes.take(1))
+    for (const taken of waiting) {
+      // A second death goes on record only with a try: the next one makes a dead letter.
+      if (taken.items.some(({ interrupted, crashes }) => interrupted && crashes > 0)) lanes.putBack(taken)
+      else detach(calls.keep(this.#putBack(taken)))
+    }
   }
 
   async #putBack(taken: Taken): Promise<void> {

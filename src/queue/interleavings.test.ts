@@ -11,6 +11,7 @@ import { deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { late, within } from '../std/within.ts'
 import { type QueueEngine, type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
+import { Handover } from './handover.ts'
 import { createInbox, createQueue, type Delivery, inboxSchema, type Queue, type QueueOptions, Unprocessable } from './index.ts'
 import { partitionOf } from './partition.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
@@ -343,17 +344,37 @@ describe('handlers that take long', () => {
     await expect.poll(() => consumption.stats().handled, soon).toBe(1)
   })
 
-  it('do not stop the other keys of a partition that is to go to another consumer', async () => {
-    hurry(20)
+  it('let a partition go in the end, though new ones begin whenever it stays', async () => {
+    let [now, isGone] = [0, false]
+    let call = { ...deferred<void>(), endsAt: 3_000 }
+    const stop = (): void => {
+      isGone = true
+    }
+    const calls = () => (now < call.endsAt ? [call.promise] : [])
+    const handover = new Handover({ calls, hasReady: () => true, isBusy: () => false, goOn: () => {}, stop })
+    for (; now < 20_000 && !isGone; now += 500) {
+      if (now >= call.endsAt && !handover.isLeaving) {
+        call.resolve()
+        call = { ...deferred<void>(), endsAt: now + 3_000 }
+        await new Promise(setImmediate)
+      }
+      handover.review(true, now)
+    }
+    expect(isGone).toBe(true)
+  })
+
+  it.for(['answers', 'fails'])('do not stop the other keys of a partition that is to go, while the count of consumers %s', async (how) => {
+    if (how === 'answers') hurry(20)
     let [consumers, looks] = [1, 0]
     const { queue, name } = await staged(
       (topic) => {
         topic.consumers = async () => {
           looks += 1
+          if (how === 'fails' && consumers > 1 && looks > 1) throw new HeadraceError('engine-unavailable', 'An alarm.')
           return consumers
         }
       },
-      { partitions: 2 },
+      { partitions: 2, onError: () => {} },
     )
     const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
     const gate = deferred<void>()
@@ -367,7 +388,7 @@ describe('handlers that take long', () => {
     await publish(1)
     await expect.poll(() => consumption.stats().handled, soon).toBe(2)
     gate.resolve()
-    await expect.poll(() => consumption.stats().partitions, soon).toHaveLength(2)
+    await expect.poll(() => consumption.stats().partitions, soon).toHaveLength(how === 'fails' ? 3 : 2)
   })
 
   it.for(['busy', 'paused'])('leave messages without a key to others when their consumer is %s', async (why) => {
@@ -429,17 +450,42 @@ describe('a message whose consumer died', () => {
     await expect.poll(depth, { ...soon, interval: 20 }).toBe(0)
     expect(await admin.deadLetters()).toMatchObject([{ message: { body: '2' }, reason: { code: 'handler-died' } }])
   })
+
+  it('is not put on record as a suspect by a consumer that gives it back untried', async () => {
+    hurry(20)
+    const back: string[] = []
+    const { queue, name } = await staged((topic) => {
+      topic.consumers = async () => 2
+      eachLease((lease) => {
+        const [take, putBack] = [lease.take.bind(lease), lease.putBack.bind(lease)]
+        lease.take = async (asked) =>
+          (await take(asked)).map((message) => (message.body === '1' ? { ...message, interrupted: true, crashes: 1 } : message))
+        lease.putBack = (message, ...rest) => putBack(message, ...rest).then(() => void back.push(message.body))
+      })(topic)
+    })
+    const gate = deferred<void>()
+    await Promise.all([0, 1, 2].map((value) => queue.producer.publish(name, value)))
+    const consumption = await queue.consumer.run(name, () => gate.promise, { ...fast, concurrency: 1, prefetch: 4 })
+    await expect.poll(() => back, soon).toContain('2')
+    gate.resolve()
+    await expect.poll(() => consumption.stats().handled, soon).toBe(3)
+    expect(back).not.toContain('1')
+  })
 })
 
 describe('a status', () => {
   it('is open after a redrive, and dead again after the next death', async () => {
     const { queue, name, admin } = await staged()
+    const list = vi.spyOn(Object.getPrototypeOf(await queue.engine.open(name)) as QueueTopic, 'deadLetters')
     const consumption = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), fast)
     const ids = await Promise.all([1, 2].map(async (n) => (await queue.producer.publish(name, n, { track: true })).id))
     const states = (waitMs: number) => Promise.all(ids.map(async (id) => (await admin.status(id, { waitMs })).state))
     await expect.poll(() => admin.deadLetters(), soon).toHaveLength(2)
     consumption.pause()
+    list.mockClear()
     await admin.redrive({ limit: 1 })
+    // Their bodies may fill the memory.
+    expect(list).not.toHaveBeenCalled()
     expect(await states(0)).toEqual(['open', 'dead'])
     consumption.resume()
     expect(await states(20_000)).toEqual(['dead', 'dead'])
@@ -499,12 +545,13 @@ describe('an inbox', () => {
 })
 
 describe('a companion', () => {
-  it('starts one relay for two declarations at once', async () => {
+  it('starts one relay for declarations at once, also when the first finds no topic', async () => {
     const { queue, name } = await staged()
     const run = vi.spyOn(queue.consumer, 'run')
     await queue.declare(name, { partitions: 1, groups: ['relay'] })
     const companion = new Companion(queue, queueOf())
-    await Promise.all([companion.relay(name), companion.relay(name)])
+    vi.spyOn(queue, 'topics').mockResolvedValueOnce([])
+    await Promise.all([1, 2, 3].map(() => companion.relay(name)))
     expect(run).toHaveBeenCalledOnce()
   })
 })

@@ -19,6 +19,7 @@ export const lowestPartition = Math.min(...withoutKey)
 export const priorityHeader = 'headrace:priority'
 /** The header that asks the consumer to tell how the message stands (`status.ts`). */
 export const trackHeader = 'headrace:track'
+export const isTracked = ({ headers }: { readonly headers: MessageHeaders }): boolean => headers[trackHeader] !== undefined
 
 /** What of a topic says where its messages go. */
 export type Partitioning = Pick<QueueTopic, 'partitions' | 'isFirstFormat'>

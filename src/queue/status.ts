@@ -14,11 +14,11 @@ import { checkNames, checkWhole } from '../std/bounds.ts'
 import { isThenable } from '../std/thenable.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { Wakeup } from '../std/wakeup.ts'
-import type { DeathReason, QueueMessage, QueueTopic } from './contract.ts'
+import type { Death, DeathReason, QueueMessage, QueueTopic, RedriveOptions } from './contract.ts'
 import type { KeptLease } from './keep-lease.ts'
 import { bodyOf } from './message.ts'
 import { consumerLimitTable } from './options.ts'
-import { trackHeader } from './partition.ts'
+import { isTracked } from './partition.ts'
 
 export interface MessageStatus {
   /** 'open' until its handler has returned; 'dead' when it is a dead letter. */
@@ -52,15 +52,12 @@ const unknown: MessageStatus = Object.freeze({ state: 'open', progress: null, re
 const waitMsMax = 24 * 3_600_000
 /** How long the word of the engine is trusted that a status changes, in milliseconds. */
 const trustMs = 5_000
-/** Dead letters among which a redrive looks for tracked ones: the oldest. */
-const lettersMax = 1_000
 /** Notes of a redrive that are on their way to the engine at once. */
 const notesMax = 50
 
-const deathOf = ({ publishedAt, redriven }: QueueMessage): string => `${publishedAt} ${redriven}`
+const deathOf = ({ publishedAt, redriven }: Death): string => `${publishedAt} ${redriven}`
 /** No id has a space. */
 const undoneName = (id: string): string => `${id} undone`
-const isTracked = ({ headers }: QueueMessage): boolean => headers[trackHeader] !== undefined
 
 async function read(topic: QueueTopic, group: string, id: string): Promise<MessageStatus> {
   const text = await topic.status(group, id)
@@ -70,22 +67,19 @@ async function read(topic: QueueTopic, group: string, id: string): Promise<Messa
 }
 
 /** The redrive of the engine; afterwards its tracked messages are 'open' again. */
-export async function redrive(topic: QueueTopic, options: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
-  const { group, letters } = options
-  const list = async () => (await topic.deadLetters({ group, limit: lettersMax })).filter(({ message }) => isTracked(message))
-  const before = (await list()).filter(({ letter }) => letters?.includes(letter) ?? true)
-  const count = await topic.redrive(options)
-  const note = async (): Promise<void> => {
-    const left = new Set((await list()).map(({ letter }) => letter))
-    const gone = before.filter(({ letter }) => !left.has(letter))
-    const retentionMs = consumerLimitTable.statusRetentionMs.max
-    while (gone.length > 0)
-      await Promise.all(
-        gone.splice(0, notesMax).map(({ message }) => topic.keepStatus(group, undoneName(message.id), deathOf(message), retentionMs)),
-      )
+export async function redrive(topic: QueueTopic, options: Omit<RedriveOptions, 'onTracked'>): Promise<number> {
+  let deaths: Death[] = []
+  const onTracked = (tracked: readonly Death[]): void => {
+    deaths = [...tracked]
   }
-  // The messages are back, whatever becomes of the notes.
-  if (count > 0 && before.length > 0) await note().catch(() => {})
+  const count = await topic.redrive({ ...options, onTracked })
+  const note = (death: Death): Promise<void> =>
+    topic.keepStatus(options.group, undoneName(death.id), deathOf(death), consumerLimitTable.statusRetentionMs.max)
+  try {
+    while (deaths.length > 0) await Promise.all(deaths.splice(0, notesMax).map(note))
+  } catch {
+    // The messages are back, whatever becomes of the notes.
+  }
   return count
 }
 

@@ -15,30 +15,27 @@ interface Queue {
 export class Companion {
   readonly #companion: Queue
   readonly #queue: Queue
-  readonly #relays = new Map<string, Promise<void>>()
+  readonly #relays = new Map<string, Promise<boolean>>()
 
   constructor(companion: Queue, queue: Queue) {
     this.#companion = companion
     this.#queue = queue
   }
 
-  relay(topic: string): Promise<void> {
-    const relay = this.#relays.get(topic) ?? this.#start(topic)
-    this.#relays.set(topic, relay)
-    return relay
+  /** After the call before it, which may have looked before the topic was there. */
+  async relay(topic: string): Promise<void> {
+    const before = this.#relays.get(topic)?.catch(() => false) ?? Promise.resolve(false)
+    const runs = before.then(async (isRunning) => isRunning || this.#start(topic))
+    this.#relays.set(topic, runs)
+    await runs
   }
 
-  /** A start that fails, or finds no topic, is forgotten: the next call tries again. */
-  async #start(topic: string): Promise<void> {
+  /** False when the companion has no such topic. */
+  async #start(topic: string): Promise<boolean> {
+    if (!(await this.#companion.topics()).includes(topic)) return false
     const forward = ({ value, key, id, headers }: Delivery): unknown => this.#queue.producer.publish(topic, value, { key, id, headers })
-    let runs = false
-    try {
-      if (!(await this.#companion.topics()).includes(topic)) return
-      await this.#companion.consumer.run(topic, forward, { group: 'relay', retries: consumerLimitTable.retries.max })
-      runs = true
-    } finally {
-      if (!runs) this.#relays.delete(topic)
-    }
+    await this.#companion.consumer.run(topic, forward, { group: 'relay', retries: consumerLimitTable.retries.max })
+    return true
   }
 
   close(): Promise<void> {

@@ -1,4 +1,5 @@
 /** The statements that the engine sends; the functions that they call are in `sql.ts`. */
+import { trackHeader } from '../partition.ts'
 import { isRedrivable } from '../repeated-id.ts'
 import { promotedMax, queueChannel, quoted } from './sql.ts'
 import { outside } from './tables.ts'
@@ -87,10 +88,13 @@ export function queueCalls(schema: string) {
       where topic = $1 and name = $2 and n > $3 order by n limit $4`,
     // Locked first: what somebody else redrives or drops at this moment is not chosen, and not counted.
     redrive: `with chosen as materialized (
-      select n from ${s}.headrace_queue_dead d where topic = $1 and name = $2 and ($3::bigint[] is null or n = any ($3))
+      select n, id, published_at, redriven, strpos(headers, '"${trackHeader}":') > 0 as tracked
+      from ${s}.headrace_queue_dead d where topic = $1 and name = $2 and ($3::bigint[] is null or n = any ($3))
       and ${isRedrivable(`${s}.headrace_queue_`)}
       order by partition, origin limit $4::integer for update)
-      select ${s}.headrace_queue_redrive($1, $2, (select coalesce(array_agg(n), '{}') from chosen), $4) as moved`,
+      select ${s}.headrace_queue_redrive($1, $2, (select coalesce(array_agg(n), '{}') from chosen), $4) as moved,
+      (select coalesce(json_agg(json_build_object('id', id, 'publishedAt', published_at, 'redriven', redriven)), '[]')::text
+        from chosen where tracked) as tracked`,
     drop: `delete from ${s}.headrace_queue_dead where topic = $1 and name = $2 and n = any ($3)`,
     purge: `select ${s}.headrace_queue_purge($1, $2) as purged`,
     paused: `select paused from ${s}.headrace_queue_group where topic = $1 and name = $2`,

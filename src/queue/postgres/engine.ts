@@ -10,6 +10,7 @@ import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import {
   type Appended,
+  type Death,
   checkQueueName,
   checkTopic,
   groupUnknown,
@@ -248,7 +249,7 @@ class PostgresTopic implements QueueTopic {
     }))
   }
 
-  async redrive({ group, letters, limit }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
+  async redrive({ group, letters, limit, onTracked }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
     await this.isPaused(group)
     const { rows } = await this.#client.query(this.#client.calls.redrive, [
       this.#n,
@@ -256,6 +257,7 @@ class PostgresTopic implements QueueTopic {
       letters === undefined ? null : letterNumbers(letters),
       limit,
     ])
+    onTracked?.(JSON.parse(String(rows[0]?.['tracked'])) as Death[])
     return Number(rows[0]?.['moved'])
   }
 

@@ -7,9 +7,9 @@
  */
 import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
-import { type DeadMessage, type DeathReason, type QueueMessage, reasonCharactersMax } from '../contract.ts'
+import { type DeadMessage, type DeathReason, type QueueMessage, type RedriveOptions, reasonCharactersMax } from '../contract.ts'
 import { Mutex } from '../../std/mutex.ts'
-import type { Partitioning } from '../partition.ts'
+import { type Partitioning, trackHeader } from '../partition.ts'
 import { browse, browseMax, type Forget, heldMax, inTurn, stateOf } from './browse.ts'
 import { withChannel } from './calls.ts'
 import type { Outgoing } from './publisher.ts'
@@ -116,7 +116,7 @@ export class DeadLetters {
     return counts
   }
 
-  redrive(names: readonly string[] | undefined, limit: number): Promise<number> {
+  redrive({ letters: names, limit, onTracked }: RedriveOptions): Promise<number> {
     return this.#look(names === undefined ? limit : browseMax, async (letters, forget) => {
       const chosen = letters
         .filter(({ letter }) => names === undefined || names.includes(letter))
@@ -133,6 +133,7 @@ export class DeadLetters {
       )
       // Only now that they are in their queue: a crash in between gives them twice, under their ids.
       await forget(chosen.map(({ raw }) => raw))
+      onTracked?.(chosen.filter(({ raw }) => headerText(raw, trackHeader) !== undefined).map((letter) => this.#read(letter).message))
       return chosen.length
     })
   }

@@ -240,8 +240,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return this.#deadLetters(group).list(after, limit)
   }
 
-  redrive({ group, letters, limit }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
-    return this.#deadLetters(group).redrive(letters, limit)
+  redrive(options: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
+    return this.#deadLetters(options.group).redrive(options)
   }
 
   drop({ group, letters }: Parameters<QueueTopic['drop']>[0]): Promise<number> {

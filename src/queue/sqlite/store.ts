@@ -295,7 +295,7 @@ export class QueueStore {
     }))
   }
 
-  redrive(topic: TopicRow, group: string, letters: readonly string[] | undefined, limit: number): number {
+  redrive(topic: TopicRow, group: string, letters: readonly string[] | undefined, limit: number): QueueMessage[] {
     this.isPaused(topic, group)
     const rows =
       letters === undefined
@@ -309,7 +309,7 @@ export class QueueStore {
       this.#count(end)
       this.#sql.dropDead.run(topic.n, group, row.n)
     }
-    return first.length
+    return first.map(messageOf)
   }
 
   drop(topic: TopicRow, group: string, letters: readonly string[]): number {

@@ -12,6 +12,7 @@ import {
   sharedPartition,
   topicUnknown,
 } from '../contract.ts'
+import { isTracked } from '../partition.ts'
 import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
 import type { TopicRow } from './rows.ts'
 
@@ -80,8 +81,10 @@ export class SqliteTopic implements QueueTopic {
     return this.#engine.read(() => this.#engine.store.deadLetters(this.#row, query))
   }
 
-  redrive({ group, letters, limit }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
-    return this.#engine.step(true, () => this.#engine.store.redrive(this.#row, group, letters, limit))
+  async redrive({ group, letters, limit, onTracked }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
+    const moved = await this.#engine.step(true, () => this.#engine.store.redrive(this.#row, group, letters, limit))
+    onTracked?.(moved.filter(isTracked))
+    return moved.length
   }
 
   drop({ group, letters }: Parameters<QueueTopic['drop']>[0]): Promise<number> {
