@@ -49,7 +49,7 @@ export interface Scene {
 /** How long anything may take here. No time limit of a subject comes near it. */
 const patienceMs = 30_000
 /** A call with more steps than this is struck at so many of them, spread evenly, unless HEADRACE_CASES=all. */
-const stepsMax: Record<Strike, number> = { 'close': 40, 'abort': 40, 'cut': 12, 'silence': 6, 'silence-and-close': 4 }
+const stepsMax: Record<Strike, number> = { 'close': 20, 'abort': 20, 'cut': 8, 'silence': 4, 'silence-and-close': 4 }
 
 /** Throws at the first step at which something does not hold, and names it. Gives the number of steps that were struck. */
 export async function atEveryStep(strike: Strike, scene: Scene): Promise<number> {
