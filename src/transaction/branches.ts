@@ -14,6 +14,7 @@
  */
 import type { Database } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { shown } from '../std/shown.ts'
 import type { Branch, BranchStart } from '../databases/participant-contract.ts'
 import type { Deployment } from './deployment.ts'
 
@@ -203,8 +204,6 @@ export class Branches {
 
 /** No vote to abort: a callback of the savepoint that has lost its async context looks the same as other code. */
 function warnOfStray(database: string): void {
-  process.emitWarning(
-    `A savepoint has undone a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements; bind callbacks of its own with AsyncResource.bind().`,
-    { code: 'transaction-nested' },
-  )
+  const message = `A savepoint has undone a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements; bind callbacks of its own with AsyncResource.bind().`
+  process.emitWarning(shown(message), { code: 'transaction-nested' })
 }
