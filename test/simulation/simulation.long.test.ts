@@ -50,7 +50,7 @@ test.each(sampled(beyondOneDatabase, 1, 'test/simulation/simulation.long'))("a f
 })
 
 test('a violation is shrunk to the few faults and requests that it needs', async () => {
-  const { output } = await findPlanted(root, 'one-owner', ['--seeds', '20', '--seconds', '20', '--tries', '25'])
+  const { output } = await findPlanted(root, 'one-owner', ['--seeds', '20', '--seconds', '20', '--tries', '60'])
   const [, all, enough] = /Of (\d+) faults and requests, (\d+) are enough/.exec(output) ?? []
   expect(Number(enough), output).toBeLessThan(Number(all) / 3)
   const [, short] = output.split('are enough:')

@@ -26,10 +26,10 @@ function clientOf(caller: Caller): Client {
 /** The header field by which a call that leaves its id to the client says its name. */
 const callField = 'x-call'
 
-/** The client makes ids by a chance that no seed repeats: on their way they become the names of their calls. */
+/** The client makes ids by a chance that no seed repeats: on their way they become the names of their calls, and back again. */
 function named(caller: Caller, fetch: Fetch): Fetch {
   const ids = new Map<string, string>()
-  return (url, init) => {
+  return async (url, init) => {
     const { [callField]: name, ...headers } = init.headers
     const id = headers['idempotency-key']
     if (name === undefined) return fetch(url, init)
@@ -39,7 +39,9 @@ function named(caller: Caller, fetch: Fetch): Fetch {
       if (id !== before) caller.world.violate('once', `${caller.name} sends ${name} under another id than before`)
       headers['idempotency-key'] = name
     }
-    return fetch(url.replace(ids.get(name) ?? name, name), { ...init, headers })
+    const own = ids.get(name) ?? name
+    const reply = await fetch(url.replace(own, name), { ...init, headers })
+    return { ...reply, text: async () => (await reply.text()).replace(`{"id":"${name}"`, `{"id":"${own}"`) }
   }
 }
 
@@ -76,7 +78,7 @@ export const call: Act = async (caller, id, random) => {
     try {
       const outcome = await client.counter[name](input, options)
       rules.accepted(command)
-      caller.learn(command, JSON.stringify(outcome))
+      caller.learn(command, JSON.stringify({ ...outcome, id }))
       rules.waited(`${name} ${id} of the client of ${caller.name}`, world.now - Math.max(since, world.calmSince))
       if (random.chance(0.3)) await everywhere(caller, command.key)
       return
