@@ -60,7 +60,7 @@ const faults: readonly Fault[] = [
     replacements: [
       {
         file: 'transaction/recovery.js',
-        from: 'return log.decideAbort(gid, names);',
+        from: 'return this.#asked(log.name, pass, () => log.decideAbort(gid, names));',
         to: "return { gid, verdict: 'commit', participants: names, decidedAt: 0 };",
       },
     ],
@@ -72,8 +72,8 @@ const faults: readonly Fault[] = [
     replacements: [
       {
         file: 'transaction/forgetter.js',
-        from: 'participants.filter((name) => name !== home).map(',
-        to: 'participants.filter(() => false).map(',
+        from: 'this.#dropAt(undecided, othersOf, away)',
+        to: 'this.#dropAt(undecided, () => [], away)',
       },
     ],
     crashAt: { name: 'transaction.before-decision', visit: 2 },
