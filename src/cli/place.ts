@@ -64,9 +64,9 @@ export async function requireTables(file: string, names: readonly string[], what
   )
   requireReadable(file)
   if (!existsSync(file)) throw missing
-  const { DatabaseSync } = await import('@photostructure/sqlite')
+  const { openToRead } = await import('../connections/sqlite.ts')
   try {
-    const database = new DatabaseSync(file, { readOnly: true })
+    const database = openToRead(file)
     try {
       const found = database.prepare('select name from sqlite_master').all() as { readonly name: string }[]
       if (!names.every((name) => found.some((each) => each.name === name))) throw missing

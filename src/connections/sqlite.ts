@@ -5,6 +5,7 @@
  * of the app commit with NORMAL: the redo in home makes good what a power cut
  * takes from them. A file that a coordinator uses commits with FULL.
  */
+import { existsSync } from 'node:fs'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { warnOfOpenFiles } from '../std/open-files.ts'
 import { makeDatabaseFile } from '../std/private-files.ts'
@@ -22,6 +23,8 @@ export interface OpenOptions {
 }
 
 const schemaBusyMs = 5_000
+/** SQLITE_READONLY_ROLLBACK. */
+const readOnlyRollback = 776
 
 /** A connection without settings. A file that is missing is made private. */
 export function openToWrite(path: string): DatabaseSyncInstance {
@@ -29,11 +32,38 @@ export function openToWrite(path: string): DatabaseSyncInstance {
   return new DatabaseSync(path)
 }
 
+/** A connection without settings that only reads. Closing it changes nothing. */
+export function openToRead(path: string): DatabaseSyncInstance {
+  rollBackJournal(path)
+  return new DatabaseSync(path, { readOnly: true })
+}
+
+/**
+ * Undoes the transaction that a killed program has left in a file without a log, as every file is
+ * when it is made. SQLite does that at the first read, but not for a connection that only reads.
+ */
+export function rollBackJournal(path: string): void {
+  if (existsSync(`${path}-journal`) && failureOfRead(path, true) === readOnlyRollback) failureOfRead(path, false)
+}
+
+function failureOfRead(path: string, readOnly: boolean): unknown {
+  let database: DatabaseSyncInstance | null = null
+  try {
+    database = new DatabaseSync(path, { readOnly })
+    database.exec('pragma schema_version')
+    return null
+  } catch (error) {
+    return sqliteError(path, error).details?.['sqliteCode']
+  } finally {
+    database?.close()
+  }
+}
+
 export function openDatabase(name: string, path: string, options: OpenOptions): DatabaseSyncInstance {
   const { busyTimeoutMs = 250, cacheKiB = 2_000, schema } = options
   let database: DatabaseSyncInstance | null = null
   try {
-    database = options.readOnly === true ? new DatabaseSync(path, { readOnly: true }) : openToWrite(path)
+    database = options.readOnly === true ? openToRead(path) : openToWrite(path)
     database.exec(`pragma busy_timeout = ${schema === undefined ? busyTimeoutMs : schemaBusyMs}`)
     if (options.readOnly !== true) {
       warnOfOpenFiles([path])

@@ -64,8 +64,8 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
     const home = homesIn(dataDir).includes(path) ? lookAtHome(path) : null
     const text = home === null ? '' : `; home of the app: ${contentsText(home.records.counts())}`
     home?.close()
-    const { DatabaseSync } = await import('@photostructure/sqlite')
-    const database = new DatabaseSync(path, { readOnly: true })
+    const { openToRead } = await import('../../connections/sqlite.ts')
+    const database = openToRead(path)
     try {
       const [first] = database.prepare('pragma integrity_check(1)').all() as { integrity_check: string }[]
       if (first?.integrity_check !== 'ok') return finding(name, 'error', `damaged: ${first?.integrity_check.split('\n')[0]}`, repair)

@@ -14,7 +14,8 @@ import { createHash } from 'node:crypto'
 import { createReadStream, renameSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { backup, DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { backup, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToRead } from '../../connections/sqlite.ts'
 import { openToWrite } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { pause } from '../../std/backoff.ts'
@@ -56,7 +57,7 @@ interface Seen extends FileOptions {
 
 /** The databases of the app whose home this file is. */
 export function placesOf(home: string): Place[] {
-  const reader = new DatabaseSync(home, { readOnly: true })
+  const reader = openToRead(home)
   try {
     return readPlaces(reader)
   } finally {
@@ -196,7 +197,7 @@ function see(file: FileOptions): Seen {
   const { name, path } = file
   let reader: DatabaseSyncInstance | null = null
   try {
-    reader = new DatabaseSync(path, { readOnly: true })
+    reader = openToRead(path)
     reader.exec(`pragma busy_timeout = ${busyMs}; begin`)
     // What it sees from now on is settled by the first read.
     return { ...file, reader, mark: readMark(reader, path) }

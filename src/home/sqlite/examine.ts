@@ -4,7 +4,8 @@
  * old copy of a file beside a newer log.
  */
 import { existsSync, statSync } from 'node:fs'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToRead, rollBackJournal } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { refuseCoordinators } from '../../databases/sqlite/own-tables.ts'
 import { checkSteps, type Schema } from '../../databases/sqlite/schema.ts'
@@ -36,6 +37,8 @@ export function examine({ name, path, schema }: FileOptions, isHome: boolean): E
   const refuse = (code: 'data-corrupt' | 'data-diverged', why: string): never => {
     throw new HeadraceError(code, `SQLite '${name}' (${path}) ${why} Nothing was changed.`, { details: { database: name, path } })
   }
+  // It may leave the file empty.
+  rollBackJournal(path)
   const log = examineWal(`${path}-wal`, markSign)
   if (!existsSync(path) || statSync(path).size === 0) {
     if (log !== null) refuse('data-diverged', `is gone, but its log ${path}-wal is there. Restore the two from one backup.`)
@@ -49,7 +52,7 @@ export function examine({ name, path, schema }: FileOptions, isHome: boolean): E
     )
   let reader: DatabaseSyncInstance | null = null
   try {
-    reader = new DatabaseSync(path, { readOnly: true })
+    reader = openToRead(path)
     refuseCoordinators(name, path, reader)
     const mark = readMark(reader, path)
     // Asked after the mark, since a node may be writing: the file only gets more.

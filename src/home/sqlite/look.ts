@@ -1,7 +1,8 @@
 /** Home as it is on disk, for the command line and the choice of home: only read, beside a node or without one. */
 import { readdirSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToRead } from '../../connections/sqlite.ts'
 import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
 import { claimPrefix, claimsMax, outcomesMaxNote } from '../take-over.ts'
 import { examine } from './examine.ts'
@@ -81,7 +82,7 @@ function briefly<T>(path: string, read: (database: DatabaseSyncInstance) => T): 
   try {
     // SQLite would delete the log beside an empty file.
     if (statSync(path).size === 0) return null
-    database = new DatabaseSync(path, { readOnly: true })
+    database = openToRead(path)
     database.exec(`pragma busy_timeout = ${busyMs}`)
     return read(database)
   } catch {

@@ -50,6 +50,22 @@ describe('a start after a kill', () => {
     expect((await openOn(copy, names)).interrupted).toBe(false)
   })
 
+  test.for([
+    ['home', 'left', ''],
+    ['a file beside it', 'right', ''],
+    ["the user's own file", 'right', 'create table own (id primary key); insert into own values (1)'],
+  ] as const)('undoes a half-written transaction in %s, from before it had a log', async ([, name, before]) => {
+    const dataDir = newFolder()
+    const database = new DatabaseSync(join(dataDir, `${name}.sqlite`))
+    // More than the cache holds, so that pages reach the file before the commit.
+    database.exec(`${before}; pragma cache_size = 1; begin; create table half (text); insert into half values (zeroblob(500000))`)
+    const copy = killed(dataDir)
+    database.close()
+    await put(await openOn(copy, two), two, 1)
+    expect(rowsIn(copy, name)).toEqual(['id-1'])
+    expect(() => tamper(copy, name, 'select * from half')).toThrow('no such table')
+  })
+
   /** The other file has lost the end of its log, or all of it, as in a power cut: it commits without fsync. */
   async function behind(lacks: 2 | 3): Promise<string> {
     const dataDir = newFolder()

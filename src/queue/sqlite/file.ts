@@ -1,6 +1,6 @@
 /** Opens a queue file, and makes or upgrades its tables in one transaction. */
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
-import { openToWrite } from '../../connections/sqlite.ts'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToRead, openToWrite } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { warnOfOpenFiles } from '../../std/open-files.ts'
@@ -89,7 +89,7 @@ export function openQueueFile(file: string, cacheKiB: number, busyMs: number, ti
 
 /** Whether opening the file would upgrade it. */
 export function isOfFirstFormat(file: string): boolean {
-  const database = new DatabaseSync(file, { readOnly: true })
+  const database = openToRead(file)
   try {
     database.exec('pragma busy_timeout = 5000')
     return formatOf(database) === firstQueueFormat
