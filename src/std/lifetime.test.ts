@@ -24,6 +24,15 @@ describe('close', () => {
     expect(ending).toHaveBeenCalledTimes(1)
   })
 
+  test('has aborted its signal before anybody else hears of it', () => {
+    const life = open()
+    const seen: boolean[] = []
+    life.atClose(() => void seen.push(signal.aborted))
+    const { signal } = life
+    life.end()
+    expect(seen).toEqual([true])
+  })
+
   test('rejects with what its ending throws', async () => {
     const ending = () => {
       throw new Error('no')

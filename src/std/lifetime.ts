@@ -41,10 +41,9 @@ export class Lifetime {
   /** Aborts at `close()`, with the refusal as its reason. Any number may listen. */
   get signal(): AbortSignal {
     if (this.#stop === null) {
-      const stop = new AbortController()
-      setMaxListeners(0, stop.signal)
-      this.#stop = stop
-      this.atClose(() => stop.abort(this.#refusal()))
+      this.#stop = new AbortController()
+      setMaxListeners(0, this.#stop.signal)
+      if (this.#closed !== null) this.#stop.abort(this.#refusal())
     }
     return this.#stop.signal
   }
@@ -127,6 +126,7 @@ export class Lifetime {
     if (this.#closed !== null) return this.#closed
     const closed = deferred<void>()
     this.#closed = closed.promise
+    this.#stop?.abort(this.#refusal())
     for (const end of this.#atClose) {
       try {
         end()
