@@ -26,6 +26,8 @@ const extendShare = 1 / 3
 const driftShare = 0.01
 /** What a timer may be late, in milliseconds. */
 const marginMs = 4
+/** After these the call may still be on its way. */
+const withoutAnswer: ReadonlySet<unknown> = new Set(['engine-timeout', 'engine-unavailable'])
 
 /** The time that a lease is sure to have. */
 interface Term {
@@ -119,7 +121,7 @@ export class Hold {
     try {
       end = await engine.extend(this.key, this.id, this.token, ttlMs)
     } catch (error) {
-      if (shortens && fieldOf(error, 'code') === 'engine-timeout') this.#unansweredMs = Math.min(this.#unansweredMs, ttlMs)
+      if (shortens && withoutAnswer.has(fieldOf(error, 'code'))) this.#unansweredMs = Math.min(this.#unansweredMs, ttlMs)
       throw error
     } finally {
       this.#underWay.splice(this.#underWay.indexOf(call), 1)

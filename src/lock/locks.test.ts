@@ -341,6 +341,29 @@ describe('holding a lock', () => {
     expect([lease.held, lease.signal.aborted]).toEqual([false, true])
   })
 
+  it.each(['engine-timeout', 'engine-unavailable'] as const)(
+    'reckons that one which ended in %s comes after a longer one',
+    async (code) => {
+      const { clock, open } = world()
+      const late: (() => Promise<unknown>)[] = []
+      const locks = open({}, (engine) => ({
+        ...engine,
+        extend: (...given) => {
+          if (given[3] !== 1_000) return engine.extend(...given)
+          late.push(() => engine.extend(...given))
+          return Promise.reject(new HeadraceError(code))
+        },
+      }))
+      const lease = await locks.acquire('k', { ttlMs: 60_000, extend: false })
+      expect(await codeOf(lease.extend(1_000))).toBe(code)
+      await lease.extend(60_000)
+      await late[0]?.()
+      await clock.advance(1_000)
+      expect(await open().tryAcquire('k')).not.toBeNull()
+      expect(lease.held).toBe(false)
+    },
+  )
+
   it.each([
     [60_000, 1_000],
     [1_000, 60_000],
