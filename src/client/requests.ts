@@ -72,7 +72,7 @@ const strangeRepliesMax = 3
 
 /** After these the same request may be answered otherwise. */
 const passing: ReadonlySet<number> = new Set([408, 425, 429, 502, 503, 504])
-export const isPassing = (status: number): boolean => passing.has(status)
+export const isPassingStatus = (status: number): boolean => passing.has(status)
 /** Codes of a node that works. */
 const ofLimits: ReadonlySet<unknown> = new Set([
   'overloaded',
@@ -127,7 +127,7 @@ export class Requests {
       else this.#nodes.failed(node, reply)
       if (reply.lingering !== undefined) return this.#beside(reply.lingering, request, effort, endAt, reply)
 
-      if (status !== 0 && !isPassing(status)) strange += 1
+      if (status !== 0 && !isPassingStatus(status)) strange += 1
       const pauseMs = (refused ? retryAfterMs : 0) + (tries === 0 && !refused ? 0 : this.#backoffMs(tries))
       const goesOn = strange < strangeRepliesMax && now() + pauseMs < endAt && signal?.aborted !== true
       // While it is not known whether the command was applied, giving up helps nobody.
@@ -177,7 +177,7 @@ export class Requests {
 }
 
 function answerTo<Answer>(request: Request<Answer>, reply: Reply): Answer | undefined {
-  return reply.status === 0 || isPassing(reply.status) ? undefined : request.read(reply)
+  return reply.status === 0 || isPassingStatus(reply.status) ? undefined : request.read(reply)
 }
 
 /** Half of the time for the outcome; the rest is for the node to keep the command, and to say so. */

@@ -22,7 +22,7 @@ import { isInstance } from '../std/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from './command.ts'
 import { Culprits, type Failure, HandlerFailed } from './handlers.ts'
-import { hopelessSuspect, isFatal, isForOthers, isPassing, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
+import { hopelessSuspect, isFatal, isForOthers, isOutage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
 import { Outage, type OutageContext } from './outage.ts'
 import { InDoubt } from './strays.ts'
 
@@ -76,7 +76,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
         failed = [...failed, ...verdicts]
       } else if (isInstance(error, InDoubt)) {
         context.retried(ready.length, 'whole', error.error)
-      } else if (isPassing(error)) {
+      } else if (isOutage(error)) {
         const next = await outage.after(error, { ready, all: [...rest, ...failed.map(({ command }) => command)], wasCalled })
         isAmongThem = next.isAmongThem
         rest = rest.filter((command) => !next.refused.has(command))

@@ -51,7 +51,7 @@ const passing: readonly ErrorCode[] = [
 const fatal: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated', 'data-corrupt']
 
 /** These ask only about errors of home and of the databases, never about what a handler threw: that may be any error. */
-export function isPassing(error: unknown): error is HeadraceError {
+export function isOutage(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && (passing.includes(error.code) || isShutOut(error))
 }
 
@@ -92,7 +92,7 @@ export function awayDatabase(error: HeadraceError, home: Pick<Home, 'shared'>): 
 }
 
 export function isOfStorage(error: unknown): boolean {
-  return isPassing(error) || isFatal(error)
+  return isOutage(error) || isFatal(error)
 }
 
 export interface Judged {

@@ -25,7 +25,7 @@ import { type BatchResult, decidedIn } from './batch.ts'
 import type { Answer } from './callers.ts'
 import { type Command, usesDatabase } from './command.ts'
 import { crowded } from './crowd.ts'
-import { isFatal, isOfTemporaryFile, isPassing } from './judgement.ts'
+import { isFatal, isOfTemporaryFile, isOutage } from './judgement.ts'
 import { Outage, type OutageContext } from './outage.ts'
 import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
@@ -99,7 +99,7 @@ export class Loop {
       for (let rest = waiting.takeBatch(); rest.length > 0; rest = waiting.takeBatch()) await this.#apply(rest, false)
     } catch (error) {
       // What was not applied is left in its order, to the next owner and to those who send it again.
-      if (this.#life.isOver && (isPassing(error) || isClosed(error))) return
+      if (this.#life.isOver && (isOutage(error) || isClosed(error))) return
       fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner ended: ${errorMessage(error)}`, { cause: error }))
     } finally {
       living.end()
@@ -119,7 +119,7 @@ export class Loop {
         tell('headrace:append', () => ({ app: definition.name, commands: commands.length, ms: performance.now() - startedAt }))
         return
       } catch (error) {
-        if (!isPassing(error)) throw error
+        if (!isOutage(error)) throw error
         const { refused } = await outage.after(error, { ready: [], all: commands, wasCalled: false })
         commands = commands.filter((command) => !refused.has(command))
       }
@@ -147,7 +147,7 @@ export class Loop {
   /** Nothing can go on without what is asked here: a home on a server that is away is waited for. */
   #patient<T>(ask: () => Promise<T>): Promise<T> {
     const { retryBaseMs, retryMaxMs } = this.#parts.definition.options
-    return insist(ask, { passes: isPassing, signal: this.#life.signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
+    return insist(ask, { passes: isOutage, signal: this.#life.signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
   }
 
   async #apply(commands: readonly Command[], due: boolean): Promise<void> {
@@ -196,7 +196,7 @@ export class Loop {
       refuse: (commands, error) => waiting.refuse(commands, error),
       retried: (commands, way, error) => {
         waiting.callers.committing = []
-        if (way === 'whole' && isPassing(error)) this.impair(error)
+        if (way === 'whole' && isOutage(error)) this.impair(error)
         tell('headrace:retry', () => ({ app, commands, way, error }))
       },
       othersWait: (database) => this.#othersWait(database),

@@ -35,7 +35,7 @@ import { errorMessage } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { check, type Checked } from './accept.ts'
 import { Arrivals } from './arrivals.ts'
-import { isFatal, isPassing } from './judgement.ts'
+import { isFatal, isOutage } from './judgement.ts'
 import type { Identifier } from './identifier.ts'
 import { KnownIds } from './known-ids.ts'
 import { Loop } from './loop.ts'
@@ -271,7 +271,7 @@ export class Owner implements Link {
       }
     } catch (error) {
       // A stop may have closed home under it: that is no failure of the app.
-      if (!isPassing(error) && (isFatal(error) || !this.#life.isOver)) this.#fail(headraceErrorOf(error, 'internal'))
+      if (!isOutage(error) && (isFatal(error) || !this.#life.isOver)) this.#fail(headraceErrorOf(error, 'internal'))
     }
   }
 

@@ -9,13 +9,15 @@ export interface TransactionClock {
   now(): number
   /** Resolves after `ms`, or at once when the signal aborts; never rejects. */
   pause(ms: number, signal?: AbortSignal): Promise<void>
+  /** What `limitOn` does, where the clock has a better way than `pause`. */
+  limit?(ms: number, late: () => void): () => void
 }
 
-export const processClock: TransactionClock = { now: () => performance.now(), pause }
+export const processClock: TransactionClock = { now: () => performance.now(), pause, limit: answerLimit }
 
 /** `answerLimit` on any clock: calls `late` after `ms`. Returns what ends the limit. */
 export function limitOn(clock: TransactionClock, ms: number, late: () => void): () => void {
-  if (clock === processClock) return answerLimit(ms, late)
+  if (clock.limit !== undefined) return clock.limit(ms, late)
   const stop = new AbortController()
   detach(clock.pause(ms, stop.signal).then(() => (stop.signal.aborted ? undefined : late())))
   // With a reason: without one, an error with its stack is made.

@@ -1,6 +1,6 @@
 /** Sends commands and queries by the client: one in a request, or many commands as the lines of one request. */
 import { documentOf } from '../../client/problem.ts'
-import { isPassing, type Request } from '../../client/requests.ts'
+import { isPassingStatus, type Request } from '../../client/requests.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { answerIn, answerOf, transportAnswer, type Answer, type Job } from './answer.ts'
 import type { Transport } from './transport.ts'
@@ -108,7 +108,7 @@ export function bulkSender(transport: Transport, { command }: SenderOptions, com
         let waitMs = 0
         for (const [index, job] of sent.entries()) {
           const answer = reply.status === 200 ? lineAnswer(lines?.[index] ?? '') : answerIn(reply)
-          if (mayComeAgain && (answer.kind === 'transport' || isPassing(answer.status))) {
+          if (mayComeAgain && (answer.kind === 'transport' || isPassingStatus(answer.status))) {
             again.push(job)
             waitMs = Math.max(waitMs, Number(documentOf(answer.body)?.['retryAfter'] ?? 0) * 1_000)
             onRetry(answer, job)
