@@ -5,6 +5,7 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, expect, test } from 'vitest'
 import { get, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
+import { installingEnvironment } from '../support/authorities.ts'
 import { root } from '../structure/tree.ts'
 
 const dockerfile = readFileSync(path.join(root, 'examples/deploy/Dockerfile'), 'utf8')
@@ -27,7 +28,7 @@ test(
     const [author, image] = [path.join(folder.path, 'author'), path.join(folder.path, 'image')]
     for (const made of [author, image]) mkdirSync(made)
     const run = (command: string, cwd: string): Promise<unknown> =>
-      promisify(execFile)('sh', ['-ec', command], { cwd, env: { ...process.env, ...environment } })
+      promisify(execFile)('sh', ['-ec', command], { cwd, env: { ...installingEnvironment(), ...environment } })
     // What the author of the app has beside the Dockerfile.
     await run(`npm pack --ignore-scripts --pack-destination ${author}`, root)
     writeFileSync(path.join(author, 'package.json'), '{ "type": "module" }')

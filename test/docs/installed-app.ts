@@ -5,6 +5,7 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import { expect } from 'vitest'
 import { spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
+import { installingEnvironment } from '../support/authorities.ts'
 import { root } from '../structure/tree.ts'
 import { programsOf } from './page.ts'
 
@@ -56,7 +57,7 @@ export class InstalledApp {
   async shell(commands: string, cwd = this.folder): Promise<string> {
     // Without what `npm test` tells its scripts of this repository.
     const own = Object.keys(process.env).filter((name) => /^npm_(?:package|lifecycle|command|config_local_prefix)/.test(name))
-    const env = { ...process.env, ...Object.fromEntries(own.map((name) => [name, undefined])), PWD: cwd }
+    const env = { ...installingEnvironment(), ...Object.fromEntries(own.map((name) => [name, undefined])), PWD: cwd }
     const { stdout } = await promisify(execFile)('sh', ['-ec', `exec 2>&1\n${commands}`], { cwd, env }).catch(
       (error: { stdout: string }) => {
         throw new Error(`${commands} has failed:\n${error.stdout}`)

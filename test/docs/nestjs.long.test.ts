@@ -6,6 +6,7 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { freePort } from '../../src/testing/servers/index.ts'
 import { post, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
+import { installingEnvironment } from '../support/authorities.ts'
 import { root } from '../structure/tree.ts'
 
 const cliVersion = '11.0.24'
@@ -25,7 +26,7 @@ const project = path.join(temporary.path, 'polls')
 /** What a command of the shell has said. Throws when it fails. */
 async function sh(command: string, cwd = project): Promise<string> {
   // Jest's cache goes with the folder.
-  const env = { ...process.env, TMPDIR: temporary.path, npm_config_audit: 'false', npm_config_fund: 'false' }
+  const env = { ...installingEnvironment(), TMPDIR: temporary.path, npm_config_audit: 'false', npm_config_fund: 'false' }
   const { stdout, stderr } = await promisify(execFile)('sh', ['-ec', command], { cwd, env, timeout: stepMsMax }).catch(
     (error: Error & { stdout: string }) => Promise.reject(new Error(error.message + error.stdout)),
   )
