@@ -3,6 +3,7 @@ import type { Outcome } from '../app/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { ClientError, type ClientErrorOptions } from './error.ts'
 import type { Reply } from './exchange.ts'
+import { without } from './fields.ts'
 import { reasonOf } from './network-error.ts'
 import { documentOf, type Problem, problemOf } from './problem.ts'
 import type { Effort, Ended, Requests } from './requests.ts'
@@ -15,6 +16,7 @@ export interface Call extends Effort {
 }
 
 const pollMs = 1_000
+const bodyFields = ['content-type']
 
 /** `body` is the input as JSON. Throws ClientError. */
 export async function sendCommand(requests: Requests, call: Call, id: string, body: string | null): Promise<Outcome> {
@@ -26,7 +28,7 @@ export async function sendCommand(requests: Requests, call: Call, id: string, bo
     {
       method: 'POST',
       path: `/commands/${name}`,
-      headers: { ...headers, 'content-type': 'application/json', 'idempotency-key': id },
+      headers: { ...without(headers, bodyFields), 'content-type': 'application/json', 'idempotency-key': id },
       body,
       read,
       prefersWait: true,

@@ -117,6 +117,18 @@ describe('header fields', () => {
     await client.query.stock.left({ sku: 'a' }, { headers: { 'x-page': 'b' } })
     expect(sent).toEqual(['Bearer 1 a', 'Bearer 2 b'])
   })
+
+  test('take the place of those of the client, however they are spelt', async () => {
+    let sent = new Headers()
+    const seen: Fetch = async (_url, { headers }) => {
+      sent = new Headers(headers)
+      return new Response('{"id":"a","status":"committed"}')
+    }
+    const headers = { 'Authorization': 'service', 'x-page': 'a', 'Content-Type': 'application/json' }
+    const client = createClient({ urls: `http://${nowhere}`, fetch: seen, headers })
+    await client.do.it({}, { id: 'a', headers: { 'authorization': 'ann', 'X-Page': 'b' } })
+    expect(Object.fromEntries(sent)).toMatchObject({ 'authorization': 'ann', 'x-page': 'b', 'content-type': 'application/json' })
+  })
 })
 
 describe('wrong options', () => {

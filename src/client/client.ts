@@ -4,6 +4,7 @@ import { errorMessage, fieldOf } from '../std/thrown.ts'
 import { type Call, sendCommand, sendQuery, waitAborted } from './call.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './exchange.ts'
+import { overridden } from './fields.ts'
 import { Limit } from './limit.ts'
 import { parametersOf } from './parameters.ts'
 import { platformFetch } from './platform-fetch.ts'
@@ -51,7 +52,7 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
     const limitMs = timeoutMs === undefined ? timeoutMsDefault : checked('timeoutMs', timeoutMs, 1, timeoutMsMax)
     const bounds = { name, timeoutMs: limitMs, signal }
     const call = typeof headers === 'function' ? await withAskedHeaders(headers, bounds, id) : { ...bounds, headers }
-    const fields = own === undefined ? call.headers : { ...call.headers, ...own }
+    const fields = own === undefined ? call.headers : overridden(call.headers, own)
     if (fields !== headers) checkHeaders(fields)
     return own === undefined ? call : { ...call, headers: fields }
   }

@@ -16,7 +16,7 @@ import { afterTest } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
 import { deferred } from '../std/deferred.ts'
 import { standStill } from '../testing/stand-still.ts'
-import { sendQuery } from './call.ts'
+import { sendCommand, sendQuery } from './call.ts'
 import { ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
 import { Requests } from './requests.ts'
 
@@ -225,6 +225,16 @@ describe('a query that takes more than half of its time', () => {
     expect(await requests.send(request, { timeoutMs: 60_000 })).toMatchObject({ answer: 42 })
     expect(signals[0]?.aborted).toBe(true)
   })
+})
+
+test('a call that was never sent does not take over the doubt of another one', async () => {
+  const fetch: Fetch = async () => new Response('{"code":"outcome-unknown"}', { status: 503 })
+  // The clock stands still, so the node rests for both calls.
+  const requests = new Requests({ urls: [unused], fetch, retryShare: 1, clock: { now: () => 0, random: () => 0 } })
+  const call = { name: 'do.it', headers: {}, timeoutMs: 0 }
+  const request = { method: 'POST', path: '/', headers: {}, body: null, read: () => undefined, replyMsMax: 60_000 } as const
+  expect(await requests.send(request, call)).toMatchObject({ inDoubt: true, reply: { status: 503 } })
+  expect(await errorOf(sendCommand(requests, call, 'b', '1'))).toMatchObject({ code: 'node-unreachable', problem: undefined })
 })
 
 describe('code of the user that never answers', () => {

@@ -109,7 +109,7 @@ export class Requests {
     let strange = 0
     for (let tries = 0; ; tries++) {
       const node = await this.#nodes.take(endAt, signal)
-      if (node === null) return { answer: undefined, reply: last ?? this.#nodes.lastFailure ?? unsent, inDoubt }
+      if (node === null) return { answer: undefined, reply: last ?? unsentAfter(this.#nodes.lastFailure), inDoubt }
       const sentAt = now()
       const reply = await this.#exchange(node, request, endAt - sentAt, effort)
       const { status } = reply
@@ -187,3 +187,10 @@ function preferOf(limitMs: number): string {
 
 /** The time was over before there was a node to ask. */
 const unsent: Reply = { url: '', status: 0, text: '', retryAfterMs: null, error: new Error('there was no time to send it') }
+
+/** The failure of another request tells why there was no node. A doubt about its command is not one about this request. */
+function unsentAfter(failure: Reply | null): Reply {
+  if (failure === null) return unsent
+  if (problemOf(failure)?.code !== 'outcome-unknown') return failure
+  return { ...unsent, url: failure.url, error: new Error('it failed an earlier request, and this one was not sent') }
+}
