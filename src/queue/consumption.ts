@@ -12,6 +12,7 @@ import { detach } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { late, within } from '../std/within.ts'
 import { Dispatcher } from './dispatch.ts'
+import { enginePauses } from './lease-calls.ts'
 import { type ConsumerLimits, consumerLimitTable } from './options.ts'
 import { PartitionRun } from './partition-run.ts'
 import type { BatchHandler, ConsumerCounts } from './run-options.ts'
@@ -99,7 +100,7 @@ export class Consumption implements AsyncDisposable {
     await this.#repeat(async () => {
       // One that is lost has handlers to wait for. Nothing there has an order that two could break.
       const hasShared = [...this.#runs].some(({ partition, isLost }) => partition === sharedPartition && !isLost)
-      if (!hasShared) this.#begin(await this.#lease(sharedPartition))
+      if (!hasShared) this.#begin(await this.#lease(sharedPartition).catch((error: unknown) => this.#keepAll(error)))
       if (!this.#life.isOver) await this.#share()
     })
     await this.#life.settled()
@@ -108,6 +109,7 @@ export class Consumption implements AsyncDisposable {
   /** Again and again until the consumer is closed. */
   async #repeat(look: () => Promise<void>): Promise<void> {
     const { limits, random, onError } = this.#options
+    const { baseMs, maxMs } = enginePauses(limits)
     for (let failures = 0; !this.#life.isOver; ) {
       let pauseMs = limits.shareEveryMs * (0.5 + random() / 2)
       try {
@@ -117,7 +119,7 @@ export class Consumption implements AsyncDisposable {
         const why = headraceErrorOf(error, 'internal')
         if (why.code === 'queue-closed') return
         onError(why)
-        pauseMs = backoffMs(failures++, limits.retryBaseMs, limits.retryMaxMs, random)
+        pauseMs = backoffMs(failures++, baseMs, maxMs, random)
       }
       await pause(pauseMs, this.#life.signal)
     }
@@ -126,18 +128,14 @@ export class Consumption implements AsyncDisposable {
   /** Gives back the partitions that belong to others by now, those with the least to finish first, and takes what is free. */
   async #share(): Promise<void> {
     const { topic, group, random } = this.#options
-    const counted = await topic.consumers(group).catch((error: unknown) => {
-      // Nobody is known who would take anything over: a partition that was to go goes on.
-      for (const run of this.#runs) run.review(1, false, performance.now())
-      throw error
-    })
+    const counted = await topic.consumers(group).catch((error: unknown) => this.#keepAll(error))
     const consumers = Math.max(1, counted)
     this.#limitRate(consumers)
     const share = new Share(topic.partitions, consumers)
     const inOrder = [...this.#runs].sort((a, b) => a.readinessToGo - b.readinessToGo || b.state.held - a.state.held)
     const excess = share.excess(inOrder.map(({ partition }) => partition))
     const now = performance.now()
-    for (const run of inOrder) run.review(consumers, excess.includes(run.partition), now)
+    for (const run of inOrder) run.review(consumers, excess, now)
     // As many at once as it may have; then others in the place of those that are taken.
     const first = Math.floor(random() * topic.partitions)
     const untried = new Set(Array.from({ length: topic.partitions }, (_, index) => (first + index) % topic.partitions))
@@ -154,6 +152,12 @@ export class Consumption implements AsyncDisposable {
       const answers = await Promise.allSettled(asked.map(async (partition) => this.#begin(await this.#lease(partition))))
       for (const answer of answers) if (answer.status === 'rejected') throw answer.reason
     }
+  }
+
+  /** The look has failed, so nobody is known who would take anything over: a partition that was to go goes on. */
+  #keepAll(error: unknown): never {
+    for (const run of this.#runs) run.review(1, [], performance.now())
+    throw error
   }
 
   #limitRate(consumers: number): void {

@@ -277,6 +277,8 @@ export interface QueueTopic {
   keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void>
   /** What is kept of a message; null for nothing. */
   status(group: string, id: string): Promise<string | null>
+  /** Where `status` answers from a copy: resolves when the copy has all that was kept before, or time is up. */
+  catchUpStatuses?(): Promise<void>
   /** Calls back whenever `status` may answer something else; returns the way to stop. */
   watchStatus(group: string, id: string, wake: () => void): Promise<() => void>
   /** While it is paused, `take` of the group gives nothing. It outlives restarts. */

@@ -60,6 +60,11 @@ export class Handover {
     this.#keep()
   }
 
+  /** Its consumer has no more than its share: the next handover begins with the shortest wait. */
+  forgetStays(): void {
+    this.#stays = 0
+  }
+
   #keep(): void {
     if (!this.isLeaving) return
     this.#leavingSince = null

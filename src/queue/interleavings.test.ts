@@ -297,6 +297,20 @@ describe('a consumer', () => {
     expect(told).toEqual(['engine-refused'])
   })
 
+  it.for(['lease', 'take'])('does not pause as after a failed message when a %s fails', async (call) => {
+    let calls = 0
+    const failOnce = (owner: object): void => {
+      const real = (Reflect.get(owner, call) as (asked: unknown) => unknown).bind(owner)
+      const away = new HeadraceError('engine-unavailable', 'Away.')
+      Reflect.set(owner, call, (asked: unknown) => (++calls === 1 ? Promise.reject(away) : real(asked)))
+    }
+    const change = call === 'lease' ? failOnce : eachLease((lease) => lease.partition === 0 && failOnce(lease))
+    const { queue, name } = await staged(change, { onError: () => {} })
+    const slow = { retryBaseMs: 3_600_000, retryMaxMs: 3_600_000, leaseTtlMs: 3_600_000 }
+    await queue.consumer.run(name, () => {}, { ...fast, ...slow })
+    await expect.poll(() => calls, soon).toBeGreaterThan(1)
+  })
+
   it('keeps to its rate before the engine has said how many consumers there are', async () => {
     const gate = deferred<number>()
     const { queue, name } = await staged((topic) => {
@@ -361,6 +375,61 @@ describe('handlers that take long', () => {
       handover.review(true, now)
     }
     expect(isGone).toBe(true)
+  })
+
+  it('stop the other keys no longer at a later handover than at the first', async () => {
+    let [consumers, looks, skippedMs] = [1, 0, 0]
+    const start = performance.now()
+    vi.spyOn(performance, 'now').mockImplementation(() => start + skippedMs)
+    const counting = (topic: QueueTopic): void => {
+      topic.consumers = async () => ++looks && consumers
+    }
+    const { queue, name } = await staged(counting, { partitions: 2 })
+    const looked = async (count: number): Promise<void> => {
+      ;[consumers, looks] = [count, 0]
+      await expect.poll(() => looks, soon).toBeGreaterThan(1)
+    }
+    const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
+    const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
+    let [gate, begun] = [deferred<void>(), 0]
+    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, patient)
+    // By the third, one of the two partitions has stayed before.
+    for (const visit of [1, 2, 3]) {
+      await publish(0)
+      await expect.poll(() => begun, soon).toBe(2 * visit)
+      await looked(2)
+      await publish(1)
+      skippedMs += 1_500
+      await expect.poll(() => consumption.stats().handled, soon).toBe(4 * visit - 2)
+      await looked(1)
+      gate.resolve()
+      gate = deferred<void>()
+      await expect.poll(() => consumption.stats().handled, soon).toBe(4 * visit)
+    }
+  })
+
+  it('do not stop the other keys of a partition that is to go, while the shared one cannot be leased', async () => {
+    let [consumers, looks, isRefused] = [1, 0, false]
+    const shared = new AbortController()
+    const change = (topic: QueueTopic): void => {
+      topic.consumers = async () => ++looks && consumers
+      eachLease((lease) => lease.partition === sharedPartition && Object.defineProperty(lease, 'lost', { value: shared.signal }))(topic)
+      const lease = topic.lease.bind(topic)
+      topic.lease = (asked) => (isRefused ? Promise.reject(new HeadraceError('engine-unavailable', 'An alarm.')) : lease(asked))
+    }
+    const { queue, name } = await staged(change, { partitions: 2, onError: () => {} })
+    const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
+    const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
+    let begun = 0
+    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && never, patient)
+    await publish(0)
+    await expect.poll(() => begun, soon).toBe(2)
+    ;[consumers, looks] = [2, 0]
+    await expect.poll(() => looks, soon).toBeGreaterThan(1)
+    isRefused = true
+    shared.abort()
+    await publish(1)
+    await expect.poll(() => consumption.stats().handled, soon).toBe(2)
   })
 
   it.for(['answers', 'fails'])('do not stop the other keys of a partition that is to go, while the count of consumers %s', async (how) => {
@@ -491,6 +560,22 @@ describe('a status', () => {
     expect(await states(20_000)).toEqual(['dead', 'dead'])
   })
 
+  it('is open after a redrive of two letters of its id, whichever note would be kept last', async () => {
+    const { queue, name, admin } = await staged((topic) => {
+      const redrive = topic.redrive.bind(topic)
+      topic.redrive = (asked) => redrive({ ...asked, onTracked: (deaths) => asked.onTracked?.(deaths.toReversed()) })
+    })
+    const consumption = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), fast)
+    for (const letters of [1, 2]) {
+      await pause(2)
+      await queue.producer.publish(name, letters, { id: 'a', track: true })
+      await expect.poll(() => admin.deadLetters(), soon).toHaveLength(letters)
+    }
+    await consumption.close()
+    await admin.redrive()
+    expect(await admin.status('a')).toMatchObject({ state: 'open' })
+  })
+
   it.for([{}, { key: 'a' }])('is not written by a consumer that stood still for longer than its lease: %o', async (options) => {
     let isGone = false
     const { queue, name, admin } = await staged(
@@ -520,6 +605,16 @@ describe('a status', () => {
     await queue.consumer.run(name, ({ progress }) => Promise.resolve(progress(1)).then(() => never), { ...fast, drainTimeoutMs: 0 })
     const { id } = await queue.producer.publish(name, 1, { track: true })
     await expect(admin.status(id, { waitMs: 20_000, onProgress: () => Promise.reject(new Error('mine')) })).rejects.toThrow('mine')
+  })
+})
+
+describe('a redrive', () => {
+  it('takes all letters that are named, also more than it takes without names', async () => {
+    const { admin } = await staged((topic) => {
+      topic.redrive = async ({ limit }) => limit
+    })
+    expect(await admin.redrive()).toBe(1_000)
+    expect(await admin.redrive({ letters: Array.from({ length: 1_200 }, (_, n) => String(n)) })).toBe(1_200)
   })
 })
 

@@ -27,6 +27,14 @@ export interface LeaseCallsOptions {
 const gatherMs = 50
 /** Tries of an acknowledgement while the consumer drains. */
 const lastTriesMax = 3
+/** Longest first pause, and longest pause, after a call to the engine that failed, in milliseconds. */
+const firstPauseMsMax = 100
+const pauseMsMax = 10_000
+
+/** The pauses between calls to an engine that fails. Those between the tries of a message may be hours, so they only shorten these. */
+export function enginePauses({ retryBaseMs, retryMaxMs, leaseTtlMs }: ConsumerLimits): { readonly baseMs: number; readonly maxMs: number } {
+  return { baseMs: Math.min(retryBaseMs, firstPauseMsMax), maxMs: Math.min(retryMaxMs, leaseTtlMs, pauseMsMax) }
+}
 
 export class LeaseCalls {
   readonly #options: LeaseCallsOptions
@@ -66,8 +74,7 @@ export class LeaseCalls {
       const answer = await insist(call, {
         passes: (error) => this.goesOn(error) && !stop.aborted,
         signal: lost,
-        baseMs: limits.retryBaseMs,
-        maxMs: this.#pauseMsMax,
+        ...enginePauses(limits),
         random,
         // A drain ends the pause, and leaves one more try.
         pause: (ms) => pause(ms, stop),
@@ -82,7 +89,8 @@ export class LeaseCalls {
   /** The pause after so many failures in a row. It ends when a drain begins, or else when the lease is lost. */
   rest(failures: number): Promise<void> {
     const { limits, random, stop, lost } = this.#options
-    return pause(backoffMs(failures, limits.retryBaseMs, this.#pauseMsMax, random), stop.aborted ? lost : stop)
+    const { baseMs, maxMs } = enginePauses(limits)
+    return pause(backoffMs(failures, baseMs, maxMs, random), stop.aborted ? lost : stop)
   }
 
   /** Writes down the tries of a message, with those of others that fail at about that time. False as `insist`. */
@@ -134,10 +142,5 @@ export class LeaseCalls {
       }
     }
     this.#acknowledging = null
-  }
-
-  get #pauseMsMax(): number {
-    const { retryMaxMs, leaseTtlMs } = this.#options.limits
-    return Math.min(retryMaxMs, leaseTtlMs)
   }
 }

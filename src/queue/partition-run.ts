@@ -132,10 +132,11 @@ export class PartitionRun implements Startable {
     this.#lose()
   }
 
-  /** Called now and then: how many consumers the group has, and whether this partition belongs to another one. */
-  review(consumers: number, isExcess: boolean, now: number): void {
+  /** Called now and then: how many consumers the group has, and which partitions of this consumer belong to others. */
+  review(consumers: number, excess: readonly number[], now: number): void {
     this.#intake.review(consumers, now)
-    this.#handover.review(isExcess, now)
+    this.#handover.review(excess.includes(this.partition), now)
+    if (excess.length === 0) this.#handover.forgetStays()
   }
 
   /** The consumer is paused. */

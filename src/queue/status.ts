@@ -70,13 +70,17 @@ async function read(topic: QueueTopic, group: string, id: string): Promise<Messa
 export async function redrive(topic: QueueTopic, options: Omit<RedriveOptions, 'onTracked'>): Promise<number> {
   let deaths: Death[] = []
   const onTracked = (tracked: readonly Death[]): void => {
-    deaths = [...tracked]
+    // An id has one note and one status: those of the message that was published last.
+    const inOrder = tracked.toSorted((a, b) => a.publishedAt - b.publishedAt)
+    deaths = [...new Map(inOrder.map((death) => [death.id, death])).values()]
   }
   const count = await topic.redrive({ ...options, onTracked })
   const note = (death: Death): Promise<void> =>
     topic.keepStatus(options.group, undoneName(death.id), deathOf(death), consumerLimitTable.statusRetentionMs.max)
+  if (deaths.length === 0) return count
   try {
     while (deaths.length > 0) await Promise.all(deaths.splice(0, notesMax).map(note))
+    await topic.catchUpStatuses?.()
   } catch {
     // The messages are back, whatever becomes of the notes.
   }

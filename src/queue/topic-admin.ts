@@ -19,7 +19,7 @@ export interface TopicAdmin {
   /** How a message stands that was published with `track`: at its end, or when `waitMs` are over. In any process. */
   status(id: string, options?: StatusOptions): Promise<MessageStatus>
   deadLetters(options?: { readonly group?: string; readonly after?: string; readonly limit?: number }): Promise<DeadMessage[]>
-  /** Puts dead letters back in the queue of their group, in the order of their first append; the named ones, or the first `limit`. */
+  /** Puts dead letters back in the queue of their group, in the order of their first append; the named ones, or the first `limit` (1,000). Returns how many. */
   redrive(options?: { readonly group?: string; readonly letters?: readonly string[]; readonly limit?: number }): Promise<number>
   drop(options: { readonly group?: string; readonly letters: readonly string[] }): Promise<number>
   purge(group?: string): Promise<number>
@@ -42,7 +42,7 @@ export function admin(topic: QueueTopic): TopicAdmin {
     status: (id, options = {}) => statusOf(topic, options.group ?? standardGroup, id, options),
     deadLetters: ({ group = standardGroup, limit = 100, after } = {}) =>
       topic.deadLetters({ group, limit, ...(after === undefined ? {} : { after }) }),
-    redrive: ({ group = standardGroup, letters, limit = pageMax } = {}) =>
+    redrive: ({ group = standardGroup, letters, limit = Math.max(pageMax, letters?.length ?? 0) } = {}) =>
       redrive(topic, { group, limit, ...(letters === undefined ? {} : { letters }) }),
     drop: ({ group = standardGroup, letters }) => topic.drop({ group, letters }),
     purge: (group = standardGroup) => topic.purge(group),

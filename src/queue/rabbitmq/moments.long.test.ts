@@ -13,6 +13,7 @@ import { type NewMessage, type QueueLease, type QueueMessage, sharedPartition } 
 import { type Meddle, meddled } from '../processes/meddler.ts'
 import { stateOf } from './browse.ts'
 import { withChannel } from './calls.ts'
+import { redrive, statusOf } from '../status.ts'
 import { rabbitmqQueue } from './engine.ts'
 import { RabbitLease } from './lease.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
@@ -320,6 +321,24 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     declared = 0
     await Promise.all(['a', 'b', 'c'].map((id) => topic.keepStatus('g', id, 'done')))
     expect(declared).toBe(1)
+  })
+
+  it('has read the note of a redrive when the redrive ends, though the stream comes late', async () => {
+    let isSlow = false
+    const meddle: Meddle = async (piece, way) => {
+      if (isSlow && way === 'down' && piece.includes('a undone')) await pause(300)
+      return piece
+    }
+    const { topic } = await opened({ meddle })
+    await patiently(() => topic.keepStatus('g', 'a', '{"state":"dead","death":"1 0"}'))
+    expect(await statusOf(topic, 'g', 'a', {})).toMatchObject({ state: 'dead' })
+    topic.redrive = async ({ onTracked }) => {
+      onTracked?.([{ id: 'a', publishedAt: 1, redriven: 0 }])
+      return 1
+    }
+    isSlow = true
+    await redrive(topic, { group: 'g', limit: 1 })
+    expect(await statusOf(topic, 'g', 'a', {})).toMatchObject({ state: 'open' })
   })
 
   it('reads statuses for longer than timeoutMs, as long as they come', async () => {

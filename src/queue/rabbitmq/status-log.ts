@@ -61,6 +61,20 @@ export class StatusLog {
     return (await this.#newest).get(keyOf(group, id))
   }
 
+  /** Waits until the reader has read what is there now, or has ended, for `timeoutMs` at most. A new reader reads all by itself. */
+  async catchUp(): Promise<void> {
+    if (this.#newest === null) return
+    const mark = randomUUID()
+    const isRead = deferred<void>()
+    const stop = this.watch('', mark, isRead.resolve)
+    try {
+      await this.keep('', mark, '')
+      await within(isRead.promise, this.#host.options.timeoutMs)
+    } finally {
+      stop()
+    }
+  }
+
   watch(group: string, id: string, wake: () => void): () => void {
     const key = keyOf(group, id)
     const watching = this.#watching.get(key) ?? new Set()

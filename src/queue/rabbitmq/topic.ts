@@ -270,6 +270,10 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return this.#statuses.status(group, id)
   }
 
+  catchUpStatuses(): Promise<void> {
+    return this.#statuses.catchUp()
+  }
+
   async watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {
     return this.#statuses.watch(group, id, wake)
   }
