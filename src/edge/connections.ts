@@ -1,6 +1,7 @@
-/** The connections of a server of our own, and how they end when it closes: none before its answer has left, unless time is up. */
+/** The connections of a server, and how they end when it closes: none before its answer has left, unless the time of a server of our own is up. */
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
+import { Server as TlsServer } from 'node:tls'
 import { Lifetime } from '../std/lifetime.ts'
 
 /** How often connections that came to rest are closed while the server closes, in milliseconds. */
@@ -64,5 +65,26 @@ export class Connections {
       isSending ||= now - since < unreadMsMax
     }
     return isSending
+  }
+}
+
+/**
+ * For the server of a user: returns what to call before it closes. Node closes idle
+ * connections once, and waits the keep-alive time for those that come to rest later.
+ */
+export function sweeperOf(server: Server, life: Lifetime): () => void {
+  // A server of HTTP/2 has sessions, which Fastify closes.
+  if (typeof server.closeIdleConnections !== 'function') return () => {}
+  const sockets = new Set<Socket>()
+  server.on(server instanceof TlsServer ? 'secureConnection' : 'connection', (socket: Socket) => {
+    sockets.add(socket)
+    socket.on('close', () => sockets.delete(socket))
+  })
+  const sweep = (): void => {
+    // Node takes a connection for idle whose answer is written and has not left yet.
+    if (!server.listening && [...sockets].every(({ writableLength }) => writableLength === 0)) server.closeIdleConnections()
+  }
+  return () => {
+    if (server.listening) life.every(sweepMs, 'idle', sweep)
   }
 }

@@ -1,6 +1,7 @@
 /** What a server serves, whoever applies the commands. */
 import type { Limits } from '../app/options.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
+import type { HeadraceError } from '../std/errors.ts'
 
 export interface Served {
   readonly link: Link
@@ -8,6 +9,8 @@ export interface Served {
   readonly apart: boolean
   /** Limits of the app that its edges need, too; their defaults until the app is read. */
   readonly limits: Pick<Limits, 'jsonDepthMax' | 'stopTimeoutMs'>
+  /** Resolves when processes of its own cannot be kept running, with the reason. */
+  readonly failure?: Promise<HeadraceError>
   /** Resolves when the app is read: whoever listens then has an app to serve. */
   load(): Promise<void>
   /** Resolves when commands are taken. */

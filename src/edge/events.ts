@@ -9,7 +9,7 @@
  * `outcome` it has what it came for, and is told to stop by 204; any other
  * Last-Event-ID changes nothing.
  */
-import { Readable } from 'node:stream'
+import { finished, Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
 import { detach } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
@@ -33,6 +33,8 @@ export function lastEventWasOutcome(header: string | readonly string[] | undefin
 export function outcomeEvents(edge: Edge, reply: FastifyReply, which: CommandAddress, known: OutcomeState): Readable {
   edge.refuseWhenDraining()
   const events = edge.eventStreams.take(which.tenant, () => new OutcomeEvents(edge, which, known))
+  // The server may have answered in our place, as when its time is up: Fastify then drops the stream unread.
+  finished(reply.raw, () => events.destroy())
   reply
     .header('content-type', 'text/event-stream; charset=utf-8')
     .header('cache-control', 'no-cache, no-transform')

@@ -6,10 +6,13 @@ import { jsonMediaType } from './answers.ts'
 import type { Edge } from './edge.ts'
 import { asHeadraceError, problemOf, sendProblem } from './problem.ts'
 
-/** Alive as long as the event loop turns: nothing else is asked, so that a slow disk never restarts the process. */
-export function getLivez() {
+/** Alive as long as the event loop turns, unless only a restart can bring the app back. Nothing is asked, so that a slow disk never restarts the process. */
+export function getLivez(edge: Edge) {
   return (_request: FastifyRequest, reply: FastifyReply): void => {
-    reply.header('content-type', jsonMediaType).header('cache-control', 'no-store').send('{"status":"alive"}')
+    reply.header('cache-control', 'no-store')
+    if (edge.hasFailed)
+      sendProblem(reply, { ...problemOf(new HeadraceError('not-ready')), detail: 'The app has failed. Restart the server.' })
+    else reply.header('content-type', jsonMediaType).send('{"status":"alive"}')
   }
 }
 

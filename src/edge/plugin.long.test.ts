@@ -6,6 +6,8 @@ import { beforeEach, expect, test, vi } from 'vitest'
 import { partsOf } from '../../test/node/processes.ts'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { Node } from '../node/node.ts'
+import { deferred } from '../std/deferred.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { headrace } from './plugin.ts'
 import { serve } from './serve.ts'
 
@@ -22,6 +24,30 @@ test('a plugin that is refused ends the processes of its app', async () => {
   server.register(headrace, { app, operations: { port: 0, token: 'short' } })
   await expect(server.ready()).rejects.toMatchObject({ code: 'option-invalid' })
   expect(partsOf(process.pid, 'owner')).toEqual([])
+})
+
+test.for(['at its start', 'later'])('a plugin whose app fails %s warns, and is not alive', { timeout: 120_000 }, async (when) => {
+  const folder = temporaryFolder()
+  const file = `${folder}/app.mjs`
+  const end = `if (process.argv[1].includes('reader-main')) process.exit(7)`
+  writeFileSync(file, `export { default } from '${app}'\n${when === 'later' ? '' : end}`)
+  const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  afterTest(() => warned.mockRestore())
+  const server = createFastify({ pluginTimeout: 0 })
+  afterTest(() => server.close())
+  const node = new Node({ file, log: server.log })
+  const failure = deferred<HeadraceError>()
+  if (when === 'later') Object.assign(node, { failure: failure.promise })
+  await server.register(headrace, { app: node as never })
+  const status = async (path: string): Promise<number> => (await server.inject(path)).statusCode
+  if (when === 'later') {
+    await node.start()
+    expect(await status('/livez')).toBe(200)
+    failure.resolve(new HeadraceError('fenced'))
+  }
+  const { code, message } = await node.failure
+  await expect.poll(() => status('/livez')).toBe(503)
+  expect(warned).toHaveBeenCalledExactlyOnceWith(expect.stringContaining(message.slice(0, 20)), { code })
 })
 
 test('serve ends them when `register` throws', async () => {

@@ -9,13 +9,13 @@
  * it, a handler that hangs holds the whole server, and with SQLite every commit
  * holds the event loop for one fsync. The file of an app gets processes of its
  * own, which start with the plugin and end with the server; /readyz tells when
- * they take commands.
+ * they take commands, and /livez when they have failed for good.
  *
  * The plugin keeps to itself: body parsers, error answers and limits are those
  * of its own routes, and hooks of the server around it (authentication, CORS)
- * run before them. When the server closes, it takes no new commands and brings
- * streams to their end. The timeouts of connections are the server's own: its
- * requestTimeout bounds bulk requests too.
+ * run before them. When the server closes, it takes no new commands, brings
+ * streams to their end, and closes connections that come to rest. The timeouts of
+ * connections are the server's own: its requestTimeout bounds bulk requests too.
  *
  * Probes, `headrace dlq` and `headrace balance` are not to pass the authentication
  * of callers: with `operations` they have a port of their own.
@@ -23,13 +23,16 @@
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import fastifyPlugin from 'fastify-plugin'
 import type { App } from '../app/contract.ts'
+import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { logThrown } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { shown } from '../std/shown.ts'
 import { onListening } from './address.ts'
+import { sweeperOf } from './connections.ts'
 import type { Served } from './contract.ts'
+import type { Edge } from './edge.ts'
 import { checkOperations, openOperations, type OperationsOptions } from './operations.ts'
 import { type EdgeLimits, type EdgeOptions, resolveEdgeOptions } from './options.ts'
 import { registerRoutes } from './routes.ts'
@@ -71,22 +74,40 @@ interface Mounted {
 async function mount(fastify: FastifyInstance, { served, life, limits, prefix, operations }: Mounted): Promise<void> {
   const callersOnly = operations?.exclusive === true
   const ours = prefix !== undefined && prefix !== '' && prefix !== '/'
-  if (served.apart) await loadedInTime(served, fastify)
+  if (served.apart) await loadedInTime(served, fastify, life)
   const edge = registerRoutes(fastify, { served, limits, bulkSockets: new WeakSet(), index: ours, callersOnly, notFound: ours })
-  if (served.apart) {
-    // Recovery may take longer than Fastify gives a plugin: until then the routes answer 503, and /readyz says why.
-    served.start().then(
-      () => {
-        edge.started = true
-      },
-      (error: unknown) => {
-        if (!life.isOver) logThrown(error, (err) => fastify.log.error({ err }, 'the app cannot start'))
-      },
-    )
-  }
+  // Recovery may take longer than Fastify gives a plugin: until then the routes answer 503, and /readyz says why.
+  if (served.apart) detach(follow(served, edge, life))
+  const sweep = sweeperOf(fastify.server, life)
+  fastify.addHook('preClose', async () => sweep())
   const port = operations === undefined ? null : await openOperations(edge, operations, { pluginPrefix: edge.prefix })
   if (port !== null) fastify.addHook('onClose', () => port.close())
   onListening(fastify.server, (url) => served.listens(url + edge.prefix, port?.url ?? null))
+}
+
+/** Tells the edge of the start of the app, and of its failure. The server has routes of its own, so it goes on. */
+async function follow(served: Served, edge: Edge, life: Lifetime): Promise<void> {
+  let isLoaded = false
+  let failure: unknown
+  try {
+    await served.load()
+    isLoaded = true
+    await served.start()
+    edge.started = true
+    if (served.failure === undefined) return
+    failure = await served.failure
+  } catch (error) {
+    failure = error
+    if (!life.isOver) logThrown(error, (err) => edge.log.error({ err }, 'the app cannot start'))
+  }
+  if (life.isOver) return
+  edge.hasFailed = true
+  if (isLoaded) warn('The app has failed, and the server must be restarted', failure)
+}
+
+/** The server may have no logger. */
+function warn(what: string, error: unknown): void {
+  if (HeadraceError.is(error)) process.emitWarning(`${what}: ${shown(error.message)}`, { code: error.code })
 }
 
 /**
@@ -95,7 +116,7 @@ async function mount(fastify: FastifyInstance, { served, life, limits, prefix, o
  * When such a file cannot be loaded in the end, the server closes, so that whoever runs
  * it can start it anew.
  */
-async function loadedInTime(served: Served, fastify: FastifyInstance): Promise<void> {
+async function loadedInTime(served: Served, fastify: FastifyInstance, life: Lifetime): Promise<void> {
   const { pluginTimeout = 0 } = fastify.initialConfig
   const loaded = served.load()
   if (pluginTimeout === 0) return loaded
@@ -104,10 +125,10 @@ async function loadedInTime(served: Served, fastify: FastifyInstance): Promise<v
   fastify.addHook('onReady', async () => {
     await within(loaded, 0)
   })
-  const close = (error: unknown): Promise<void> => {
-    // The server may have no logger, and its process would end without a word.
-    if (HeadraceError.is(error)) process.emitWarning(`The server closes: ${shown(error.message)}`, { code: error.code })
-    return fastify.close()
+  const close = async (error: unknown): Promise<void> => {
+    if (life.isOver) return
+    warn('The server closes', error)
+    await fastify.close()
   }
   fastify.addHook('onListen', async () => {
     loaded.catch(close).catch(() => {})

@@ -54,7 +54,7 @@ export function registerRoutes(fastify: FastifyInstance, { served, limits, bulkS
 
 /** Probes, metrics and the description. `apart` says that callers have none of these beside their routes. */
 export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, apart: boolean): void {
-  get(fastify, '/livez', getLivez())
+  get(fastify, '/livez', getLivez(edge))
   get(fastify, '/readyz', getReadyz(edge))
   get(fastify, '/metrics', getMetrics(edge))
   get(fastify, '/openapi.json', getDescription(edge, apart))

@@ -5,9 +5,13 @@ import { describe, expect, test } from 'vitest'
 import { askAdmin } from '../../src/admin/ask.ts'
 import type { AnyCommand, App } from '../../src/index.ts'
 import { headrace, type HeadraceOptions } from '../../src/edge/index.ts'
+import { pause } from '../../src/std/backoff.ts'
+import { deferred } from '../../src/std/deferred.ts'
+import { late, within } from '../../src/std/within.ts'
 import { freePort } from '../../src/testing/servers/index.ts'
 import { call, post, shop } from './fixture.ts'
-import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { postHead, rawClient } from './raw.ts'
+import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 
 const key = { 'idempotency-key': 'k1' }
 
@@ -183,6 +187,59 @@ test('when the server closes, streams end, and the app goes on', async () => {
   await server.close()
   expect((await app.status()).state).toBe('ready')
   expect((await app.link.outcome({ command: 'echo.any', tenant: 'default', id: 'k1' })).state).toBe('done')
+})
+
+test('the server closes though a client keeps the connection of a command that was in flight', async () => {
+  const gates = new Gates()
+  const app = shop({ dataDir: temporaryFolder(), gates })
+  await app.start()
+  afterTest(() => app.stop())
+  const { url, server } = await userServer({ app, prefix: '/hr' })
+  const client = await rawClient(url)
+  const body = '{"gate":"g"}'
+  client.send(postHead('/hr/commands/gate.pass', { ...key, 'content-type': 'application/json', 'content-length': `${body.length}` }) + body)
+  await gates.reached('g')
+  const closing = server.close()
+  await expect.poll(() => server.server.listening, { interval: 5 }).toBe(false)
+  gates.open('g')
+  await client.until(/"status":"committed"/)
+  expect(await within(closing, 10_000)).not.toBe(late)
+})
+
+test('an answer of the server that is read late is not cut when the server closes', async () => {
+  const server = createFastify()
+  const [asked, mayAnswer] = [deferred<void>(), deferred<void>()]
+  const body = Buffer.alloc(16 * 1024 ** 2)
+  server.get('/large', () => {
+    asked.resolve()
+    return mayAnswer.promise.then(() => body)
+  })
+  await server.register(headrace, { app: await startedShop() })
+  const answer = fetch(`${await server.listen({ host: '127.0.0.1', port: 0 })}/large`)
+  await asked.promise
+  const closing = server.close()
+  await expect.poll(() => server.server.listening, { interval: 5 }).toBe(false)
+  mayAnswer.resolve()
+  await answer
+  await pause(80)
+  expect((await (await answer).arrayBuffer()).byteLength).toBe(body.length)
+  await closing
+})
+
+test('an event stream keeps no place when a hook of the server has answered first', async () => {
+  const server = createFastify()
+  afterTest(() => server.close())
+  server.addHook('preHandler', (request, reply, done) => {
+    done()
+    if (request.headers['x-late'] !== undefined) reply.code(504).send()
+  })
+  await server.register(headrace, { app: await startedShop(), eventStreamsMax: 1 })
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  await post(`${url}/commands/echo.any`, 1, key)
+  const events = async (headers = {}): Promise<number> =>
+    (await call(`${url}/outcomes/echo.any/k1`, { headers: { ...headers, accept: 'text/event-stream' } })).status
+  expect(await events({ 'x-late': 'yes' })).toBe(504)
+  await expect.poll(events).toBe(200)
 })
 
 test('the lines of a bulk request are read from the stream that a hook has put in its place', async () => {

@@ -134,10 +134,13 @@ test('a server closes at once while the file still loads', async () => {
   await server.register(headrace, { app: file })
   await server.listen({ host: '127.0.0.1', port: 0 })
   await expect.poll(() => existsSync(loads)).toBe(true)
+  const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  onTestFinished(() => warned.mockRestore())
   const began = performance.now()
   await server.close()
   // An app that runs may take stopTimeoutMs, ten seconds.
   expect(performance.now() - began).toBeLessThan(8_000)
+  expect(warned).not.toHaveBeenCalledWith(expect.anything(), { code: 'stopping' })
   folder.drop()
 })
 
