@@ -8,17 +8,20 @@
  * run at different rates, so it comes before the engine can give the lock to
  * somebody else. (Gray and Cheriton, "Leases", 1989, section 3.)
  *
+ * The engine may come to extensions in any order, and the last one counts. So every
+ * extension that may still arrive bounds the later ones: one that is on its way, and for
+ * the rest of the lease one that had no answer. Only one that the engine has refused does not.
+ *
  * A process that was stopped for longer than that cannot know it until it runs
  * again: only the fence in the database stops its writes.
  */
 import { checkWhole } from '../std/bounds.ts'
 import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { fieldOf } from '../std/thrown.ts'
 import { type LockEnd, type LockEngine, type LockRequest, ttlMsMax, ttlMsMin } from './contract.ts'
 import type { LockClock } from './clock.ts'
 import type { Releases } from './give-back.ts'
-import type { Grant } from './waiting.ts'
+import { wasRefused } from './refusals.ts'
 
 /** An extension is sent when this part of the lease is over. */
 const extendShare = 1 / 3
@@ -26,8 +29,16 @@ const extendShare = 1 / 3
 const driftShare = 0.01
 /** What a timer may be late, in milliseconds. */
 const marginMs = 4
-/** After these the call may still be on its way. */
-const withoutAnswer: ReadonlySet<unknown> = new Set(['engine-timeout', 'engine-unavailable'])
+
+export interface Grant {
+  readonly token: number
+  /** When the engine may end the lease, on our clock. */
+  readonly endsAt: number
+  /** Whether a request may still be on its way. */
+  readonly maybeAsked: () => boolean
+  /** Whether an extension by the `ttlMs` of the request may still arrive. */
+  readonly maybeExtended: boolean
+}
 
 /** The time that a lease is sure to have. */
 interface Term {
@@ -64,8 +75,10 @@ export class Hold {
   #term: Term
   /** Extensions that wait for their answers, each with what its answer will prove. */
   readonly #underWay: { readonly ttlMs: number; sure: Term }[] = []
-  /** The shortest extension that was to shorten it, and had no answer: the engine may still come to it, after any other. */
-  #unansweredMs = Number.POSITIVE_INFINITY
+  /** The shortest extension that had no answer: the engine may still come to it, after any other. */
+  #unansweredMs: number
+  /** The latest end that was asked for: until then a release is worth another try. */
+  #keptUntil: number
   #extendAt: number
   #extending = false
   #timer: unknown = null
@@ -80,6 +93,8 @@ export class Hold {
     this.#owner = owner
     this.#term = { endsAt: grant.endsAt, ms: ttlMs }
     this.#maybeAsked = grant.maybeAsked
+    this.#unansweredMs = grant.maybeExtended ? ttlMs : Number.POSITIVE_INFINITY
+    this.#keptUntil = grant.endsAt
     this.#extends = extend
     this.#extendAt = extend ? grant.endsAt - ttlMs * (1 - extendShare) : Number.POSITIVE_INFINITY
     this.heldSince = owner.clock.now()
@@ -108,20 +123,19 @@ export class Hold {
     const sentAt = clock.now()
     const asked = termOf(sentAt, ttlMs)
     const call = { ttlMs, sure: termOf(sentAt, Math.min(ttlMs, this.#unansweredMs)) }
-    // The engine may come to calls that overlap in either order, and the last one counts.
     for (const other of this.#underWay) {
       other.sure = earlier(other.sure, asked)
       call.sure = earlier(call.sure, termOf(sentAt, other.ttlMs))
     }
     this.#underWay.push(call)
     // An extension can make the lease shorter, and the engine may carry it out without an answer.
-    const shortens = asked.endsAt < this.#term.endsAt
-    if (shortens) this.#countWith(asked)
+    if (asked.endsAt < this.#term.endsAt) this.#countWith(asked)
+    this.#keptUntil = Math.max(this.#keptUntil, asked.endsAt)
     let end: LockEnd
     try {
       end = await engine.extend(this.key, this.id, this.token, ttlMs)
     } catch (error) {
-      if (shortens && withoutAnswer.has(fieldOf(error, 'code'))) this.#unansweredMs = Math.min(this.#unansweredMs, ttlMs)
+      if (!wasRefused(error)) this.#unansweredMs = Math.min(this.#unansweredMs, ttlMs)
       throw error
     } finally {
       this.#underWay.splice(this.#underWay.indexOf(call), 1)
@@ -148,8 +162,8 @@ export class Hold {
     this.#disarm()
     this.#owner.released(this)
     const sentAt = clock.now()
-    const end = await releases.giveBack(this.key, this.id, this.#term.endsAt)
-    if (this.#maybeAsked()) detach(releases.giveBackUnanswered(this.key, this.id, this.#term.endsAt))
+    const end = await releases.giveBack(this.key, this.id, this.#keptUntil)
+    if (this.#maybeAsked()) detach(releases.giveBackUnanswered(this.key, this.id, this.#keptUntil))
     if (end === null) return inTime
     this.#owner.seen(this.key, end.tokenBefore, sentAt)
     return end.held && inTime
@@ -186,7 +200,7 @@ export class Hold {
     this.#owner.lost(this)
     this.onLost?.(reason)
     // Whatever the engine still has of it, or is yet to carry out, would only keep others waiting.
-    detach(this.#owner.releases[this.#maybeAsked() ? 'giveBackUnanswered' : 'giveBack'](this.key, this.id, this.#term.endsAt))
+    detach(this.#owner.releases[this.#maybeAsked() ? 'giveBackUnanswered' : 'giveBack'](this.key, this.id, this.#keptUntil))
     return reason
   }
 

@@ -341,28 +341,84 @@ describe('holding a lock', () => {
     expect([lease.held, lease.signal.aborted]).toEqual([false, true])
   })
 
-  it.each(['engine-timeout', 'engine-unavailable'] as const)(
-    'reckons that one which ended in %s comes after a longer one',
-    async (code) => {
-      const { clock, open } = world()
-      const late: (() => Promise<unknown>)[] = []
-      const locks = open({}, (engine) => ({
-        ...engine,
-        extend: (...given) => {
-          if (given[3] !== 1_000) return engine.extend(...given)
-          late.push(() => engine.extend(...given))
-          return Promise.reject(new HeadraceError(code))
-        },
-      }))
-      const lease = await locks.acquire('k', { ttlMs: 60_000, extend: false })
-      expect(await codeOf(lease.extend(1_000))).toBe(code)
-      await lease.extend(60_000)
-      await late[0]?.()
-      await clock.advance(1_000)
-      expect(await open().tryAcquire('k')).not.toBeNull()
-      expect(lease.held).toBe(false)
-    },
-  )
+  it.each([
+    [60_000, 'engine-timeout'],
+    [60_000, 'engine-unavailable'],
+    [1_000, 'engine-timeout'],
+    [1_000, 'engine-unavailable'],
+    [1_000, 'internal'],
+  ] as const)('reckons that an extension without an answer comes after a longer one: lease of %i ms, %s', async (ttlMs, code) => {
+    const { clock, open } = world()
+    const late: (() => Promise<unknown>)[] = []
+    const locks = open({}, (engine) => ({
+      ...engine,
+      extend: (...given) => {
+        if (given[3] !== 1_000) return engine.extend(...given)
+        late.push(() => engine.extend(...given))
+        return Promise.reject(new HeadraceError(code))
+      },
+    }))
+    const lease = await locks.acquire('k', { ttlMs, extend: false })
+    expect(await codeOf(lease.extend(1_000))).toBe(code)
+    await lease.extend(60_000)
+    await late[0]?.()
+    await clock.advance(1_000)
+    expect(await open().tryAcquire('k')).not.toBeNull()
+    expect(lease.held).toBe(false)
+  })
+
+  it.each(['has failed', 'is on its way'])('reckons so with the extension before a lease is handed out, which %s', async (fate) => {
+    const { clock, open } = world()
+    const late: (() => Promise<unknown>)[] = []
+    let events!: LockEvents
+    const mine = open({ ttlMs: 1_000 }, (engine) => ({
+      ...engine,
+      listen(given) {
+        events = given
+        engine.listen(given)
+      },
+      extend: (...given) => {
+        if (given[3] !== 1_000) return engine.extend(...given)
+        late.push(() => engine.extend(...given))
+        return fate === 'has failed' ? Promise.reject(new HeadraceError('engine-timeout')) : new Promise(() => {})
+      },
+    }))
+    const first = await open().acquire('k')
+    const next = mine.acquire('k', { extend: false })
+    await clock.advance(500)
+    await first.release()
+    await settled()
+    events.gap()
+    const lease = await next
+    await lease.extend(60_000)
+    await late[0]?.()
+    await clock.advance(1_000)
+    expect(await open().tryAcquire('k')).not.toBeNull()
+    expect(lease.held).toBe(false)
+  })
+
+  it('gives back, after an outage longer than ttlMs, a long extension without an answer and the place of a waiter', async () => {
+    const { clock, open, store } = world()
+    let away = false
+    const lost = (): Promise<never> => Promise.reject(new HeadraceError('engine-unavailable'))
+    const mine = open({ ttlMs: 1_000 }, (engine) => ({
+      ...engine,
+      extend: (...given) => engine.extend(...given).then(lost),
+      release: (...given) => (away ? lost() : engine.release(...given)),
+    }))
+    await open().acquire('theirs')
+    const lease = await mine.acquire('mine', { extend: false })
+    const stop = new AbortController()
+    const waiting = codeOf(mine.acquire('theirs', { waitMs: 60_000, signal: stop.signal }))
+    away = true
+    await codeOf(lease.extend(60_000))
+    stop.abort()
+    await waiting
+    await clock.advance(5_000)
+    away = false
+    await clock.advance(2_000)
+    expect(store.list(9)).toMatchObject([{ key: 'theirs', waiting: 0 }])
+  })
 
   it.each([
     [60_000, 1_000],
@@ -387,7 +443,7 @@ describe('holding a lock', () => {
     expect([lease.held, lease.signal.aborted]).toEqual([false, true])
   })
 
-  it('counts with a long extension after one that has failed', async () => {
+  it('counts with a long extension after one that the engine has refused', async () => {
     const { clock, open } = world()
     const locks = open({}, (engine) => ({
       ...engine,
@@ -982,6 +1038,20 @@ describe('taking a key that is held already', () => {
       setImmediate(() => {})
     })
     expect(await later()).toBe('it succeeded')
+  })
+
+  it('forgets the leases of earlier turns, when each turn of a job plans the next one', async () => {
+    const locks = createLocks(memoryLocks())
+    const turn = (left: number, first?: Lease): Promise<number> =>
+      new Promise((resolve) => {
+        void locks.using('k', async (lease) => {
+          if (left > 0) return void setImmediate(() => resolve(turn(left - 1, first ?? lease)))
+          const looks = vi.spyOn(first as Lease, 'held', 'get')
+          await locks.using('other', () => {})
+          resolve(looks.mock.calls.length)
+        })
+      })
+    expect(await turn(3)).toBe(0)
   })
 })
 

@@ -15,12 +15,12 @@ import { checkWhole } from '../std/bounds.ts'
 import { type LockEngine, type LockRequest, semaphoreLimitMax, wholeLimit } from './contract.ts'
 import { type LockClock, monotonicClock } from './clock.ts'
 import { Releases } from './give-back.ts'
-import { Hold, type HoldOwner } from './hold.ts'
+import { type Grant, Hold, type HoldOwner } from './hold.ts'
 import { breakLock, listLocks, type LockListing } from './inspect.ts'
 import { KeysLease, type Lease, NestedLease } from './lease.ts'
 import { type Acquisition, type AcquireOptions, checkAcquire, checkKeys, checkLocks, type LocksOptions } from './options.ts'
 import { heldHere, runHolding } from './reentry.ts'
-import { type Grant, Waiters } from './waiting.ts'
+import { Waiters } from './waiting.ts'
 
 export interface SemaphoreOptions extends Omit<AcquireOptions, 'mode'> {
   /** How many to take at once. Default: 1. */

@@ -11,19 +11,19 @@ interface Held {
   readonly owner: object
   readonly lease: KeysLease
   readonly shared: boolean
-  readonly outer: Held | undefined
 }
 
-const storage = new AsyncLocalStorage<Held>()
+/** The innermost first. */
+const storage = new AsyncLocalStorage<readonly Held[]>()
 
 /** The lease of `owner` under which the running code holds the key; work that outlived its lease holds nothing. */
 export function heldHere(owner: object, key: string): Held | undefined {
-  for (let held = storage.getStore(); held !== undefined; held = held.outer) {
-    if (held.owner === owner && held.lease.held && held.lease.tokens.has(key)) return held
-  }
-  return undefined
+  return storage.getStore()?.find((held) => held.owner === owner && held.lease.held && held.lease.tokens.has(key))
 }
 
 export function runHolding<T>(owner: object, lease: KeysLease, shared: boolean, run: () => Promise<T>): Promise<T> {
-  return storage.run({ owner, lease, shared, outer: storage.getStore() }, run)
+  // A job that plans its next turn under a lease would keep the leases of all its turns.
+  const outer = storage.getStore()?.filter((held) => held.lease.held)
+  const own = { owner, lease, shared }
+  return storage.run(outer === undefined ? [own] : [own, ...outer], run)
 }

@@ -1,5 +1,6 @@
 /** The errors of a caller who does not get a lock. */
 import { HeadraceError } from '../std/errors.ts'
+import { fieldOf } from '../std/thrown.ts'
 import type { LockAnswer, LockRequest } from './contract.ts'
 
 export function refusal(request: LockRequest, answer: Exclude<LockAnswer, { state: 'granted' | 'queued' }>): HeadraceError {
@@ -23,3 +24,8 @@ export function limitDiffers(request: LockRequest, limit: number): HeadraceError
     },
   )
 }
+
+const refusedCodes: ReadonlySet<unknown> = new Set(['engine-refused', 'engine-failed', 'sql-busy'])
+
+/** Whether the engine has answered a call with an error. After any other failure it may still carry the call out. */
+export const wasRefused = (error: unknown): boolean => refusedCodes.has(fieldOf(error, 'code'))

@@ -30,7 +30,8 @@ import { isPassing } from '../std/insist.ts'
 import type { Lifetime } from '../std/lifetime.ts'
 import type { LockClock } from './clock.ts'
 import type { Releases } from './give-back.ts'
-import { limitDiffers, refusal, timedOut } from './refusals.ts'
+import type { Grant } from './hold.ts'
+import { limitDiffers, refusal, timedOut, wasRefused } from './refusals.ts'
 
 /** A lease of which more than this part may be over is extended before it is handed out. */
 const confirmShare = 1 / 3
@@ -48,14 +49,6 @@ const retryMaxMs = 500
 /** Calls at once after a gap. */
 const askAtOnceMax = 64
 
-export interface Grant {
-  readonly token: number
-  /** When the engine may end the lease, on our clock. */
-  readonly endsAt: number
-  /** Whether a request may still be on its way. */
-  readonly maybeAsked: () => boolean
-}
-
 interface Waiter {
   readonly request: LockRequest
   readonly done: Deferred<Grant>
@@ -65,6 +58,8 @@ interface Waiter {
   /** There was a gap while it asked: the answer may be from before. */
   askAgain: boolean
   confirming: boolean
+  /** The extension that was to confirm had no answer. */
+  unconfirmed: boolean
   /** Not granted yet at this moment, for sure. */
   askedAt: number
   /** A push with a token up to this one is an old one. */
@@ -142,7 +137,8 @@ export class Waiters {
       detach(this.#releases.giveBackUnanswered(request.key, request.id, sentAt + request.ttlMs))
       throw error
     }
-    if (answer.state === 'granted') return { token: answer.token, endsAt: sentAt + answer.remainingMs, maybeAsked: () => false }
+    if (answer.state === 'granted')
+      return { token: answer.token, endsAt: sentAt + answer.remainingMs, maybeAsked: () => false, maybeExtended: false }
     if (answer.state === 'limit-differs') throw limitDiffers(request, answer.limit)
     return null
   }
@@ -164,6 +160,7 @@ export class Waiters {
       asking: false,
       askAgain: false,
       confirming: false,
+      unconfirmed: false,
       askedAt: now,
       tokenBefore: -1,
       queued: false,
@@ -326,7 +323,10 @@ export class Waiters {
     const sentAt = this.#clock.now()
     const held = await this.#engine.extend(key, id, token, ttlMs).then(
       (end) => end.held,
-      () => false,
+      (error: unknown) => {
+        waiter.unconfirmed ||= !wasRefused(error)
+        return false
+      },
     )
     waiter.confirming = false
     if (waiter.settled) return
@@ -346,7 +346,8 @@ export class Waiters {
   #settle(waiter: Waiter, token: number, endsAt: number): void {
     this.#forget(waiter)
     waiter.token = token
-    waiter.done.resolve({ token, endsAt, maybeAsked: () => waiter.asking || waiter.unanswered })
+    const maybeExtended = waiter.confirming || waiter.unconfirmed
+    waiter.done.resolve({ token, endsAt, maybeAsked: () => waiter.asking || waiter.unanswered, maybeExtended })
   }
 
   #reject(waiter: Waiter, reason: unknown): void {
@@ -366,7 +367,8 @@ export class Waiters {
 
   #leave(waiter: Waiter): void {
     const { key, id, ttlMs } = waiter.request
-    detach(this.#releases[waiter.unanswered ? 'giveBackUnanswered' : 'giveBack'](key, id, this.#clock.now() + ttlMs))
+    const until = Math.max(this.#clock.now(), waiter.deadline) + ttlMs
+    detach(this.#releases[waiter.unanswered ? 'giveBackUnanswered' : 'giveBack'](key, id, until))
   }
 
   #forget(waiter: Waiter): void {

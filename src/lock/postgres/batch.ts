@@ -9,6 +9,11 @@ import { detach } from '../../std/detach.ts'
 /** Calls in one statement: they hold the rows of their keys until all are done. */
 const batchCallsMax = 100
 
+interface Named {
+  readonly key: string
+  readonly id: string
+}
+
 interface Waiting<Call, Answer> {
   readonly call: Call
   readonly answer: Deferred<Answer>
@@ -16,13 +21,23 @@ interface Waiting<Call, Answer> {
 
 const compare = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0)
 
-export class Batch<Call extends { readonly key: string }, Answer> {
-  /** Sends some calls, in the order of their keys; their answers are in the same order. */
+type Order = (a: Named, b: Named) => number
+
+/** For calls that take the row of their key first. Those of one key keep the order in which they came. */
+export const byKey: Order = (a, b) => compare(a.key, b.key)
+/** For calls that change the rows of holders: an extension takes no row of a key. */
+export const byHolder: Order = (a, b) => byKey(a, b) || compare(a.id, b.id)
+
+export class Batch<Call extends Named, Answer> {
+  /** Everybody takes rows in one order, so that two batches cannot wait for each other. */
+  readonly #order: Order
+  /** Sends some calls; their answers are in the same order. */
   readonly #send: (calls: readonly Call[]) => Promise<readonly Answer[]>
   #waiting: Waiting<Call, Answer>[] = []
   #sending = false
 
-  constructor(send: (calls: readonly Call[]) => Promise<readonly Answer[]>) {
+  constructor(order: Order, send: (calls: readonly Call[]) => Promise<readonly Answer[]>) {
+    this.#order = order
     this.#send = send
   }
 
@@ -36,8 +51,7 @@ export class Batch<Call extends { readonly key: string }, Answer> {
   async #sendAll(): Promise<void> {
     this.#sending = true
     while (this.#waiting.length > 0) {
-      // Everybody takes the rows of keys in one order, so that two batches cannot wait for each other. Calls of one key keep theirs.
-      const batch = this.#waiting.splice(0, batchCallsMax).sort((a, b) => compare(a.call.key, b.call.key))
+      const batch = this.#waiting.splice(0, batchCallsMax).sort((a, b) => this.#order(a.call, b.call))
       try {
         const answers = await this.#send(batch.map(({ call }) => call))
         for (const [place, { answer }] of batch.entries()) answer.resolve(answers[place] as Answer)

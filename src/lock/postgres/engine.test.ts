@@ -42,6 +42,28 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await locks.close()
   })
 
+  it('extends and releases the holders of one key at once without a deadlock', async () => {
+    const engine = postgresLocks({ url, timeoutMs: 20_000 })
+    const tokens = new Map<string, number>()
+    for (const id of ['a', 'b', 'c']) {
+      const answer = await engine.acquire({ key: 'three', id, permits: 1, limit: 3, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
+      if (answer.state === 'granted') tokens.set(id, answer.token)
+    }
+    // Both batches stop halfway. The first call of each kind goes alone.
+    const gate = await admin.connect()
+    await gate.query("begin; select from headrace_lock_holder where key = 'three' and id = 'b' for update")
+    const calls = Promise.allSettled([
+      ...['alone', 'a', 'b', 'c'].map((id) => engine.extend('three', id, tokens.get(id) ?? 0, 60_000)),
+      ...['alone', 'c', 'b', 'a'].map((id) => engine.release('three', id)),
+    ])
+    const blocked = "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
+    await expect.poll(async () => (await admin.query(blocked)).rowCount, { interval: 5 }).toBe(2)
+    await gate.query('commit')
+    gate.release()
+    expect((await calls).filter(({ status }) => status === 'rejected')).toEqual([])
+    await engine.close()
+  })
+
   it('drops what dead clients have left of a key that nobody asks for', async () => {
     const locks = createLocks(postgresLocks({ url, timeoutMs: 20_000 }))
     await locks.acquire('left:held', { ttlMs: 60_000 })

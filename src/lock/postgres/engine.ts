@@ -21,7 +21,7 @@ import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage, textFieldOf } from '../../std/thrown.ts'
 import { type GiveBack, within } from '../../std/within.ts'
-import { Batch } from './batch.ts'
+import { Batch, byHolder, byKey } from './batch.ts'
 import { type OpenSession, type PostgresClient, PostgresLockSession } from './session.ts'
 import { lockCalls, postgresLocksSql } from './sql.ts'
 
@@ -85,9 +85,9 @@ class PostgresLockEngine implements LockEngine {
   readonly #ownPool: Pool | null
   readonly #session: PostgresLockSession
   readonly #calls: ReturnType<typeof lockCalls>
-  readonly #takings = new Batch<Taking, LockAnswer>((calls) => this.#take(calls))
-  readonly #extensions = new Batch<Extension, LockEnd>((calls) => this.#extend(calls))
-  readonly #releases = new Batch<Release, LockEnd>((calls) => this.#release(calls))
+  readonly #takings = new Batch<Taking, LockAnswer>(byKey, (calls) => this.#take(calls))
+  readonly #extensions = new Batch<Extension, LockEnd>(byHolder, (calls) => this.#extend(calls))
+  readonly #releases = new Batch<Release, LockEnd>(byHolder, (calls) => this.#release(calls))
   readonly #schema: string
   /** In the names of prepared statements, which have room for 63 characters. */
   readonly #schemaDigest: string
