@@ -574,6 +574,15 @@ describe('a get that waits for two other loads', () => {
   })
 })
 
+it('keeps a fresh value that was loaded when one with a lower version is set', async () => {
+  const cache = cacheOf()
+  await cache.get('a', () => cached('seven', { version: 7 }))
+  await cache.set('a', 'five', { version: 5 })
+  expect(cache.getSync('a')).toBe('seven')
+  await cache.set('a', 'any')
+  expect(cache.getSync('a')).toBe('any')
+})
+
 describe('timeouts', () => {
   it('let no caller wait longer than the hard timeout; the load goes on and fills', async () => {
     const cache = cacheOf({ hardTimeoutMs: 20 })

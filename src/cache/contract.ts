@@ -45,6 +45,8 @@ export interface LeaseRequest {
   readonly refresh: boolean
   /** How long a floor outlives its last raise, in milliseconds. Default: `floorKeepMsDefault`. */
   readonly floorKeepMs?: number
+  /** How long the stored value may be served after its time, in milliseconds: for a store that must name a time whenever it writes. */
+  readonly staleKeepMs?: number
 }
 
 export type LeaseAnswer =
@@ -63,6 +65,8 @@ export interface FillRequest {
   readonly version: number | null
   /** Raises the floor to the version as well: what is set is the newest there is. */
   readonly raise: boolean
+  /** The value that the lease found has fallen with a tag or its namespace: its version refuses no lower one. */
+  readonly replaces?: boolean
   readonly body: Uint8Array
   readonly freshMs: number
   /** How long to keep the value; at least freshMs. */

@@ -144,7 +144,7 @@ export class Filler {
     for (;;) {
       this.#core.life.check()
       flight.answering = this.#untold
-      const lease = await shared.lease(key, this.#local.floors.get(key), flight.minVersion, refresh)
+      const lease = await shared.lease(key, this.#local.floors.get(key), flight.minVersion, refresh, settings)
       if (lease === null || lease.state === 'leased') {
         flight.answering = false
         return lease === null ? this.#alone(flight, loader, settings) : this.#leased(shared, flight, loader, settings, lease)
@@ -219,18 +219,20 @@ export class Filler {
   async #leased(shared: Shared, flight: Flight, loader: Loader, settings: Settings, lease: LoadLease): Promise<Found> {
     const stopExtending = shared.extendWhileLoading(flight.key, lease.token)
     try {
-      await this.#adopt(shared, flight, lease.read, settings)
+      const seals = lease.read.tags.length === 0 ? noSeals : await shared.sealsOf(lease.read)
+      this.#take(shared, flight, lease.read, seals, settings)
+      const replaces = lease.read.content === null || seals === null
       let loaded = await this.#load(flight, loader, settings, lease.read.floor)
       if (this.#core.busInTouch()) {
         // The callers of this flight asked before any invalidation that the store knows and the bus has not brought.
-        const fill = shared.fill(flight.key, lease, loaded, settings)
+        const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         this.#keep(flight, loaded, settings)
         detach(this.#core.life.keep(fill.answer))
         return { value: loaded.value, again: false }
       }
       for (let last = false; ; last = true) {
-        const fill = shared.fill(flight.key, lease, loaded, settings)
+        const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         flight.answering = this.#untold
         const answer = await fill.answer

@@ -73,7 +73,7 @@ export class Local {
     )
   }
 
-  /** Puts a value in L1, unless a newer one is there and fresh: a row that is gone has no version. `force` is for a value that the caller sets. */
+  /** Puts a value in L1, unless a newer one is there and fresh: a row that is gone has no version. `force` is for a value that the caller sets without a version, or that the store has taken. */
   put(key: string, content: Content, earlyRefresh: number, force = false): void {
     if (!this.#core.l1) return
     const { pool, stats } = this.#core

@@ -151,7 +151,7 @@ export class Namespace {
     const freshMs = ttlOf(value, { ttlMs, negativeTtlMs: this.#settings.negativeTtlMs })
     if (this.#shared === null) {
       const seals = this.#local.seal(tags)
-      this.#keep(key, { value, version: version ?? this.#local.floorOf(key, seals), loadMs: 0, seals }, freshMs)
+      this.#keep(key, { value, version: version ?? this.#local.floorOf(key, seals), loadMs: 0, seals }, freshMs, version === undefined)
       return this.#tiers.deliver(this.#local, [change])
     }
     // Stands in for a load, so that an invalidation on the way keeps the value out of L1.
@@ -165,7 +165,7 @@ export class Namespace {
       for (const each of changes) if (each.version === null) this.#local.apply(each)
       this.#local.flights.ended(flight)
     }
-    if (current !== null) this.#keep(key, current, freshMs)
+    if (current !== null) this.#keep(key, current, freshMs, true)
   }
 
   /**
@@ -224,10 +224,10 @@ export class Namespace {
     return warm((key, signal) => this.get(key, load, { signal }), keys, options, this.#core)
   }
 
-  #keep(key: string, content: Omit<Content, 'freshUntil'>, freshMs: number): void {
+  #keep(key: string, content: Omit<Content, 'freshUntil'>, freshMs: number, force: boolean): void {
     if (freshMs === 0) return
     const timed = { ...content, freshUntil: this.#core.now() + freshMs }
-    this.#local.put(key, this.#shared === null ? timed : this.#shared.forL1(timed), this.#settings.earlyRefresh, true)
+    this.#local.put(key, this.#shared === null ? timed : this.#shared.forL1(timed), this.#settings.earlyRefresh, force)
   }
 
   /** Whether L1 may answer with this entry. */

@@ -6,6 +6,7 @@
  * stamps it was loaded under and a reference to the marks, so that a fallen tag
  * costs nothing but the change of one mark, however many entries carry it.
  */
+import { hash32 } from '../std/hash.ts'
 import type { TagMark } from './contract.ts'
 import type { Floors } from './floors.ts'
 
@@ -14,6 +15,9 @@ export const everyTag = ''
 
 /** Longer than a load may take: a change that is older concerns none that is under way. */
 const changesKeptMs = 600_000
+
+/** Tags share so many counts of their changes, by their hashes. */
+const changeCounts = 1_024
 
 /** Of a seal that never holds. */
 export const changedStamp = 'changed'
@@ -44,13 +48,20 @@ export class Tags {
   readonly #changedAt = new Map<string, number>()
   /** Changes up to here may be forgotten. */
   #forgottenAt = Number.NEGATIVE_INFINITY
-  /** Grows with every change of a tag that is made here or told by the bus. */
-  changes = 0
+  readonly #changes = new Uint32Array(changeCounts)
+  #clears = 0
 
   constructor(max: number, floors: Floors, now: () => number) {
     this.#floors = floors
     this.#max = max
     this.#now = now
+  }
+
+  /** Differs after every change of one of these tags that is made here or told by the bus, and seldom after one of another tag. */
+  changesOf(tags: readonly string[]): number {
+    let changes = this.#clears
+    for (const tag of tags) changes += this.#changes[placeOf(tag)] ?? 0
+    return changes
   }
 
   /** The marks of these tags as the shared store has them, or null when one is not known. */
@@ -104,7 +115,7 @@ export class Tags {
   }
 
   raise(tag: string, version: number): void {
-    this.changes++
+    this.#count(tag)
     this.#floors.raise(tag, version)
     this.#changed(tag, this.#now())
     const mark = this.#marks.get(tag)
@@ -113,7 +124,7 @@ export class Tags {
 
   /** Lets everything that carries the tag fall. `forget` when the shared store has the next stamp. */
   cut(tag: string, forget: boolean): void {
-    this.changes++
+    this.#count(tag)
     this.#changed(tag, this.#now())
     const mark = this.#marks.get(tag)
     if (mark === undefined) return
@@ -127,9 +138,14 @@ export class Tags {
 
   /** Forgets all marks, but not the floors; what was sealed under them falls. */
   clear(): void {
-    this.changes++
+    this.#clears++
     for (const mark of this.#marks.values()) mark.stamp = this.#newStamp()
     this.#marks.clear()
+  }
+
+  #count(tag: string): void {
+    const place = placeOf(tag)
+    this.#changes[place] = (this.#changes[place] ?? 0) + 1
   }
 
   #changed(tag: string, at: number): void {
@@ -148,6 +164,8 @@ export class Tags {
     return `local-${++this.#stamps}`
   }
 }
+
+const placeOf = (tag: string): number => (hash32(tag) >>> 0) % changeCounts
 
 function seal(tag: string, mark: Mark): Seal {
   return { tag, mark, stamp: mark.stamp, floor: mark.floor }

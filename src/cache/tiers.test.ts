@@ -603,6 +603,63 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await cache.get('k2', () => 'new')).toBe('new')
     })
 
+    it('of a tag hold here after a retry, though a get was reading the mark when they came', async () => {
+      let [row, refuses] = ['old', false]
+      let onMark: (() => void) | null = null
+      const real = watched('change', () => (refuses ? Promise.reject(new Error('lost')) : null))
+      const mark: CacheStore['mark'] = (tag, stamp) => {
+        if (tag.endsWith('ann')) onMark?.()
+        return real.mark(tag, stamp)
+      }
+      const one = await node({ store: new Proxy(real, { get: (_, name: keyof CacheStore) => (name === 'mark' ? mark : real[name]) }) })
+      const other = await node()
+      const get = (cache: Cache): Promise<string> => cache.get('a', () => row, { tags: ['ann'] })
+      await get(other)
+      onMark = () => {
+        ;[onMark, row, refuses] = [null, 'new', true]
+        one.invalidateTag('ann').catch(() => {})
+      }
+      await get(one)
+      refuses = false
+      await expect.poll(() => get(other), { interval: 5 }).toBe('new')
+      expect(await get(one)).toBe('new')
+    })
+
+    it('of other tags, while a mark is read, cost no load', async () => {
+      let busy: Cache | undefined
+      const meddling = watched('mark', (tag: string) => tag.endsWith('ann') && busy?.invalidateTag('bob'))
+      const cache = await node({ store: meddling, bus: undefined, l1: false })
+      await cache.get('a', () => 'first', { tags: ['ann'] })
+      busy = cache
+      expect(await cache.get('a', () => 'second', { tags: ['ann'] })).toBe('first')
+    })
+
+    it.each([undefined, 5])('reach a get without L1 that joins a load whose result is not kept: version %s', async (version) => {
+      const options = { bus: undefined, l1: false, negativeTtlMs: 0 }
+      const [reader, writer] = [await node(options), await node(options)]
+      const [began, read] = [deferred<void>(), deferred<null>()]
+      let load = (): Promise<string | null> => {
+        began.resolve()
+        return read.promise
+      }
+      const first = reader.get('a', () => load())
+      await began.promise
+      load = async () => 'ann'
+      await writer.invalidate('a', version)
+      const second = reader.get('a', load)
+      read.resolve(null)
+      expect(await second).toBe('ann')
+      await first
+    })
+
+    it.each(['invalidateTag', 'clear'] as const)('by %s let a value with a lower version take the place of the old one', async (how) => {
+      const cache = await node({ bus: undefined, l1: false })
+      const get = (version: number): Promise<number> => cache.get('a', () => cached(version, { version }), { tags: ['ann'] })
+      await get(41)
+      await cache[how]('ann')
+      expect([await get(30), await get(31)]).toEqual([30, 30])
+    })
+
     it('by set bring the value to all', async () => {
       const [one, other] = [await node(), await node()]
       await other.get('a', () => cached('old', { version: 1 }))

@@ -88,14 +88,14 @@ export class Shared {
     return Promise.resolve(usable).then((is) => (is ? store.call(read) : null))
   }
 
-  async lease(key: string, floor: number, minVersion: number, refresh: boolean): Promise<SharedLease | null> {
+  async lease(key: string, floor: number, minVersion: number, refresh: boolean, settings: Settings): Promise<SharedLease | null> {
     const name = this.#name(key)
     const store = this.#ring.of(name)
     if (!(await this.#usable('key', key, store))) return null
     const { leaseMs, floorKeepMs } = this.#core.limits
     const format = this.standings.formatOf(store)
     const answer: LeaseAnswer | null = await store.call(
-      (driver) => driver.lease({ key: name, floor, minVersion, leaseMs, refresh, floorKeepMs }),
+      (driver) => driver.lease({ key: name, floor, minVersion, leaseMs, refresh, floorKeepMs, staleKeepMs: keepMsOf(0, settings) }),
       (late) => {
         if (late.state === 'wait') return late.filled(0)
         return late.state === 'leased' ? this.release(key, late.token) : undefined
@@ -118,13 +118,14 @@ export class Shared {
 
   /**
    * Stores what was loaded. `loaded` is the value as other processes will read
-   * it, so that all see the same. Throws 'cache-value-invalid'.
+   * it, so that all see the same. `replaces` as in `FillRequest`. Throws 'cache-value-invalid'.
    */
   fill(
     key: string,
     { token, format }: LoadLease,
     loaded: Loaded,
     settings: Settings,
+    replaces: boolean,
   ): { readonly loaded: Loaded; readonly answer: Promise<FillAnswer | null> } {
     const name = this.#name(key)
     const store = this.#ring.of(name)
@@ -133,7 +134,7 @@ export class Shared {
     const same = this.#readBack(body, format, loaded)
     if (freshMs === 0 || body.length > store.driver.bodyBytesMax) {
       if (freshMs > 0) this.#core.stats.tooLarge++
-      return { loaded: same, answer: this.release(key, token).then(() => 'too-large') }
+      return { loaded: same, answer: this.#leaveUnfilled(key, token, version) }
     }
     const { floorKeepMs } = this.#core.limits
     const request: FillRequest = {
@@ -141,12 +142,25 @@ export class Shared {
       token,
       version,
       raise: false,
+      replaces,
       body,
       freshMs,
       keepMs: keepMsOf(freshMs, settings),
       floorKeepMs,
     }
     return { loaded: same, answer: store.call((driver) => driver.fill(request)) }
+  }
+
+  /** Ends a lease without a value. Where no bus tells of invalidations, the answer does, as that of a fill would. */
+  #leaveUnfilled(key: string, token: string, version: number): Promise<FillAnswer | null> {
+    if (this.#core.busInTouch()) return this.release(key, token).then(() => 'too-large')
+    const name = this.#name(key)
+    return this.#ring.of(name).call(async (driver) => {
+      const asked = Promise.all([driver.extend(name, token, this.#core.limits.leaseMs), driver.read(name)])
+      const [held, { floor }] = await asked.finally(() => driver.release(name, token))
+      if (!held) return 'superseded'
+      return version < floor ? 'below-floor' : 'too-large'
+    })
   }
 
   async release(key: string, token: string): Promise<void> {
@@ -267,12 +281,13 @@ export class Shared {
   }
 
   async #learn(tags: readonly string[]): Promise<readonly Seal[] | null> {
-    for (const tag of tags) {
-      if (!(await this.#usable('tag', tag, this.#ring.of(this.#name(tag))))) return null
-    }
     const { tags: local } = this.#local
     for (let read = 0; read < markReadsMax; read++) {
-      const before = local.changes
+      // In this order: a cut either waits for the store already, or is counted after this.
+      const before = local.changesOf(tags)
+      for (const tag of tags) {
+        if (!(await this.#usable('tag', tag, this.#ring.of(this.#name(tag))))) return null
+      }
       const marks = await Promise.all(
         tags.map((tag) => {
           const name = this.#name(tag)
@@ -281,7 +296,7 @@ export class Shared {
       )
       if (marks.includes(null)) return null
       // A tag that fell while its mark was read: the mark may be the old one.
-      if (local.changes !== before) continue
+      if (local.changesOf(tags) !== before) continue
       for (const [place, tag] of tags.entries()) {
         const mark = marks[place]
         if (mark === null || mark === undefined) continue

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { createCache } from '../index.ts'
+import { cached, createCache } from '../index.ts'
 import { nothingStored } from '../contract.ts'
 import { floorKeepMs } from '../conformance-client.ts'
 import { cacheConformance } from '../conformance.ts'
@@ -33,6 +33,25 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     port: () => server.port,
     keptMs,
     evict: async (key) => void (await say(`delete headrace:k:${key}`)),
+  })
+
+  it('keeps a stale value for staleIfErrorMs, also after a load has failed', async () => {
+    const open = () => createCache({ store: store(), storeTimeoutMs: 20_000, ttlMs: 1, staleIfErrorMs: 3_600_000, l1: false })
+    const [one, other] = [open(), open()]
+    await one.get('stale', () => 'value')
+    const fails = vi.fn(() => Promise.reject(new Error('away')))
+    await expect.poll(() => other.get('stale', fails).then(() => fails.mock.calls.length), { interval: 2 }).toBeGreaterThan(0)
+    for (const cache of [one, other]) await cache.close()
+    expect(await keptMs('main:stale')).toBeGreaterThan(3_000_000)
+  })
+
+  it('lets a value with a lower version take the place of one that was cleared', async () => {
+    const cache = createCache({ store: store({ prefix: 'lower:' }), storeTimeoutMs: 20_000, l1: false })
+    const get = (version: number): Promise<number> => cache.get('a', () => cached(version, { version }))
+    await get(41)
+    await cache.clear()
+    expect([await get(30), await get(31)]).toEqual([30, 30])
+    await cache.close()
   })
 
   it('loads once for several caches that ask at the same time', async () => {

@@ -70,6 +70,8 @@ class MemcachedCacheStore implements CacheStore {
   readonly #connection: MemcachedConnection
   /** The longest that a cache on this store has asked for: what is written sets the time of its key anew. */
   #floorKeepMs = 0
+  /** The same for a value that is over its time. */
+  #staleKeepMs = emptyKeepMs
 
   constructor(options: MemcachedOptions) {
     this.#connection = new MemcachedConnection(options)
@@ -81,7 +83,9 @@ class MemcachedCacheStore implements CacheStore {
     return viewRecord(await this.#connection.get(`k:${key}`), Date.now())
   }
 
-  async lease({ key, floor, minVersion, leaseMs, refresh, floorKeepMs = floorKeepMsDefault }: LeaseRequest): Promise<LeaseAnswer> {
+  async lease(request: LeaseRequest): Promise<LeaseAnswer> {
+    const { key, floor, minVersion, leaseMs, refresh, floorKeepMs = floorKeepMsDefault, staleKeepMs = 0 } = request
+    this.#staleKeepMs = Math.max(this.#staleKeepMs, staleKeepMs)
     this.#floorKeepMs = Math.max(this.#floorKeepMs, floorKeepMs)
     const token = newToken()
     const { record, state, leftMs, holder } = await this.#update<LeaseStep>(key, (record) => {
@@ -120,6 +124,7 @@ class MemcachedCacheStore implements CacheStore {
     token,
     version,
     raise: raises,
+    replaces = false,
     body,
     freshMs,
     keepMs,
@@ -137,7 +142,7 @@ class MemcachedCacheStore implements CacheStore {
         const own = version ?? record.floor
         if (raises && own > record.floor) raise(record, own, now)
         const ended = { ...record, leaseUntil: 0, token: noToken }
-        if (own < record.floor || (version !== null && own < record.version && record.freshUntil > now))
+        if (own < record.floor || (version !== null && !replaces && own < record.version && record.freshUntil > now))
           return { record: ended, keepMs: this.#keepOf(record, now), answer: 'below-floor' }
         const filled = { ...ended, version: own, freshUntil: now + freshMs, belowSince: 0, body }
         return { record: filled, keepMs: record.floor > 0 ? Math.max(keepMs, this.#floorKeepMs) : keepMs, answer: 'stored' }
@@ -225,7 +230,7 @@ class MemcachedCacheStore implements CacheStore {
 
   /** How long a record that is written again is kept: Memcached does not tell what was left of its time. */
   #keepOf({ freshUntil, floor }: CacheRecord, now: number): number {
-    return Math.max(freshUntil - now + emptyKeepMs, emptyKeepMs, floor > 0 ? this.#floorKeepMs : 0)
+    return Math.max(freshUntil - now + this.#staleKeepMs, emptyKeepMs, floor > 0 ? this.#floorKeepMs : 0)
   }
 
   /** The mark of a tag is "stamp floor changed-at". */

@@ -87,7 +87,7 @@ write(math.max(keep, 2 * leaseMs))
 return { 1, now, leaseMs, head() .. string.sub(record, 67) }
 `
 
-/** The floor stays for as long as it would have without the value. ARGV: token or '', version or '', raise, freshMs, keepMs, body, least time for a floor, until when or ''. Answers 1 stored, 2 below the floor, 3 superseded; and now. */
+/** The floor stays for as long as it would have without the value. ARGV: token or '', version or '', raise, freshMs, keepMs, body, least time for a floor, until when or '', replaces. Answers 1 stored, 2 below the floor, 3 superseded; and now. */
 const fill = `
 read(false)
 if ARGV[1] ~= '' and ARGV[1] ~= token then return { 3, now } end
@@ -95,7 +95,7 @@ if ARGV[8] ~= '' and now > tonumber(ARGV[8]) then return { 3, now } end
 local v = ARGV[2] == '' and floor or tonumber(ARGV[2])
 if ARGV[3] == '1' and v > floor then raise(v) end
 endLease()
-if v < floor or (ARGV[2] ~= '' and v < version and fresh > now) then
+if v < floor or (ARGV[2] ~= '' and ARGV[9] ~= '1' and v < version and fresh > now) then
   write(tonumber(ARGV[7]))
   wake()
   return { 2, now }

@@ -137,6 +137,7 @@ class RedisCacheStore implements CacheStore {
     token,
     version,
     raise,
+    replaces = false,
     body,
     freshMs,
     keepMs,
@@ -154,6 +155,7 @@ class RedisCacheStore implements CacheStore {
       Buffer.from(body.buffer, body.byteOffset, body.byteLength),
       raise ? floorKeepMs : emptyKeepMs,
       until,
+      replaces ? 1 : 0,
     ]
     const [answer, now] = numbersOf(await this.#run('filling the cache', this.#scripts.fill, this.#key(key), args), 2) as [number, number]
     this.#clock.sample(now, sentAt, performance.now())
