@@ -13,17 +13,28 @@ interface Held {
   readonly shared: boolean
 }
 
+/** Emptied when its work has ended: promises keep their context, so each turn of a job that plans the next one would keep all earlier leases. */
+interface Scope {
+  held: Held | null
+}
+
 /** The innermost first. */
-const storage = new AsyncLocalStorage<readonly Held[]>()
+const storage = new AsyncLocalStorage<readonly Scope[]>()
 
 /** The lease of `owner` under which the running code holds the key; work that outlived its lease holds nothing. */
 export function heldHere(owner: object, key: string): Held | undefined {
-  return storage.getStore()?.find((held) => held.owner === owner && held.lease.held && held.lease.tokens.has(key))
+  for (const { held } of storage.getStore() ?? []) {
+    if (held?.owner === owner && held.lease.held && held.lease.tokens.has(key)) return held
+  }
+  return undefined
 }
 
-export function runHolding<T>(owner: object, lease: KeysLease, shared: boolean, run: () => Promise<T>): Promise<T> {
-  // A job that plans its next turn under a lease would keep the leases of all its turns.
-  const outer = storage.getStore()?.filter((held) => held.lease.held)
-  const own = { owner, lease, shared }
-  return storage.run(outer === undefined ? [own] : [own, ...outer], run)
+export async function runHolding<T>(owner: object, lease: KeysLease, shared: boolean, run: () => Promise<T>): Promise<T> {
+  const scope: Scope = { held: { owner, lease, shared } }
+  const outer = storage.getStore()?.filter(({ held }) => held !== null) ?? []
+  try {
+    return await storage.run([scope, ...outer], run)
+  } finally {
+    scope.held = null
+  }
 }
