@@ -44,6 +44,13 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     return cache
   }
 
+  /** A node without L1 and without a bus. */
+  function storeOnly(options: CacheOptions = {}): Cache {
+    const cache = createCache({ store: store(), l1: false, storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, ...options })
+    open.push(cache)
+    return cache
+  }
+
   /** A store that tells of one kind of call before it makes it. */
   function watched(name: 'change' | 'fill' | 'mark', tell: (first: never) => unknown): CacheStore {
     return new Proxy(store(), {
@@ -628,15 +635,14 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     it('of other tags, while a mark is read, cost no load', async () => {
       let busy: Cache | undefined
       const meddling = watched('mark', (tag: string) => tag.endsWith('ann') && busy?.invalidateTag('bob'))
-      const cache = await node({ store: meddling, bus: undefined, l1: false })
+      const cache = storeOnly({ store: meddling })
       await cache.get('a', () => 'first', { tags: ['ann'] })
       busy = cache
       expect(await cache.get('a', () => 'second', { tags: ['ann'] })).toBe('first')
     })
 
     it.each([undefined, 5])('reach a get without L1 that joins a load whose result is not kept: version %s', async (version) => {
-      const options = { bus: undefined, l1: false, negativeTtlMs: 0 }
-      const [reader, writer] = [await node(options), await node(options)]
+      const [reader, writer] = [storeOnly({ negativeTtlMs: 0 }), storeOnly()]
       const [began, read] = [deferred<void>(), deferred<null>()]
       let load = (): Promise<string | null> => {
         began.resolve()
@@ -653,7 +659,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
 
     it.each(['invalidateTag', 'clear'] as const)('by %s let a value with a lower version take the place of the old one', async (how) => {
-      const cache = await node({ bus: undefined, l1: false })
+      const cache = storeOnly()
       const get = (version: number): Promise<number> => cache.get('a', () => cached(version, { version }), { tags: ['ann'] })
       await get(41)
       await cache[how]('ann')

@@ -156,10 +156,13 @@ export class Shared {
     if (this.#core.busInTouch()) return this.release(key, token).then(() => 'too-large')
     const name = this.#name(key)
     return this.#ring.of(name).call(async (driver) => {
-      const asked = Promise.all([driver.extend(name, token, this.#core.limits.leaseMs), driver.read(name)])
-      const [held, { floor }] = await asked.finally(() => driver.release(name, token))
-      if (!held) return 'superseded'
-      return version < floor ? 'below-floor' : 'too-large'
+      try {
+        const [held, { floor }] = await Promise.all([driver.extend(name, token, this.#core.limits.leaseMs), driver.read(name)])
+        if (!held) return 'superseded'
+        return version < floor ? 'below-floor' : 'too-large'
+      } finally {
+        await driver.release(name, token)
+      }
     })
   }
 
