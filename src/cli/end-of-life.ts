@@ -6,6 +6,7 @@
  */
 import { Socket } from 'node:net'
 import { Lifetime } from '../std/lifetime.ts'
+import { CliError, exitCodes } from './exit.ts'
 import { watched, watcherFd } from './watch/watched.ts'
 
 /** How often the process is looked for that started this one. */
@@ -37,6 +38,15 @@ export function endOfLife(): EndOfLife {
   if (process.connected) process.once('disconnect', () => first.abort('parent gone'))
   whenOrphaned(() => first.abort('parent gone'))
   return { first: first.signal, second: second.signal }
+}
+
+/** For a command with nothing to do at the second signal, which ends the process. The reason of the first is 'interrupted'. */
+export function interruption(): AbortSignal {
+  const { first, second } = endOfLife()
+  const stop = new AbortController()
+  first.addEventListener('abort', () => stop.abort(new CliError(exitCodes.interrupted, 'interrupted', 'Interrupted.')))
+  second.addEventListener('abort', () => process.exit(exitCodes.interrupted))
+  return stop.signal
 }
 
 /** For a program of the user: it gets SIGTERM when its parent has gone, unless it has just had a signal. */

@@ -23,7 +23,7 @@ import { addTx } from './commands/tx.ts'
 import { addVersion } from './commands/version.ts'
 import { CliError, exitCodes, exitCodesHelp } from './exit.ts'
 import { version } from '../node/package.ts'
-import { createTerminal } from './terminal.ts'
+import { createTerminal, outliveReaders } from './terminal.ts'
 
 const help = `
 Examples:
@@ -46,8 +46,7 @@ Examples:
 headrace <command> --help tells more about one of them.
 ${exitCodesHelp}`
 
-// A reader that goes away early (| head) is no error.
-process.stdout.on('error', (error: NodeJS.ErrnoException) => process.exit(error.code === 'EPIPE' ? exitCodes.ok : exitCodes.failed))
+outliveReaders()
 
 const asJson = process.argv.includes('--json')
 const program = new Command()

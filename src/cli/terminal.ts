@@ -11,6 +11,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { shown, shownLines } from '../std/shown.ts'
+import { exitCodes } from './exit.ts'
 
 export type Style = 'bold' | 'dim' | 'red' | 'green' | 'yellow' | 'cyan'
 
@@ -74,6 +75,15 @@ export function createTerminal(
     },
     style: (style, text) => (coloured ? codes[style].map((code) => `<${markName}:${code}>`).join(text) : text),
   }
+}
+
+/**
+ * A reader that goes away early is no error, and ends no command: `| head` must leave no
+ * work half done, and Ctrl-C ends `| tee` while a node still finishes what is in flight.
+ */
+export function outliveReaders(): void {
+  for (const stream of [process.stdout, process.stderr])
+    stream.on('error', (error: NodeJS.ErrnoException) => error.code === 'EPIPE' || process.exit(exitCodes.failed))
 }
 
 /** Notes an error or a warning, whose message may have lines: a stack, or what another program said. */

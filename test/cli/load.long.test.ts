@@ -1,9 +1,11 @@
 /** `headrace load`: where inputs come from, queries beside the commands, and its figures beside those of the node and of the model. */
+import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Readable } from 'node:stream'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { nowhere } from '../support/nowhere.ts'
-import { get, headrace, onlyDocument } from './headrace.ts'
+import { get, headrace, onlyDocument, spawnHeadrace } from './headrace.ts'
 import { openSale, type Sale, type Summary } from './loaded-sale.ts'
 
 interface NodeSummary extends Summary {
@@ -28,6 +30,16 @@ beforeAll(async () => {
 afterAll(() => sale.close())
 
 describe('headrace load', () => {
+  it('ends with its report when the process that started it is gone', async () => {
+    const args = ['stock.put', '--url', sale.url, '--input', '{ sku: "gone", price: 1, remaining: 1 }', '--rate', '10']
+    const running = spawnHeadrace(['load', ...args, '--duration', '20s', '--json'], {}, true)
+    await once(running.child.stderr as Readable, 'data')
+    running.child.disconnect()
+    const ended = await running.ended
+    expect(ended.code).toBe(130)
+    expect(onlyDocument(ended)).toHaveProperty('answers')
+  })
+
   it('asks queries beside the commands, of keys drawn alike, and puts the model beside what the node measured', async () => {
     expect((await sale.load('stock.put', '-n', '20', '--bulk', '--input', '{ sku: "hot-" + i, price: 1, remaining: 1000000 }')).code).toBe(
       0,

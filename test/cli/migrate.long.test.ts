@@ -191,6 +191,8 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     [['--url', `a=mysql://${nowhere}`], 'names no database'],
     [['nowhere.ts'], 'no file'],
     [['--url', `a=postgres://${nowhere}/x`, '--release'], 'file of the app'],
+    [['--release', '--check', '--yes'], 'cannot be used with'],
+    [['--release', '--print', '--yes'], 'cannot be used with'],
   ])('ends with 2 for %j', async (args, words) => {
     const ended = await headrace(['migrate', ...args])
     expect(ended.code, ended.stderr).toBe(2)

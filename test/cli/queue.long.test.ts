@@ -72,6 +72,22 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     await consumption.close()
   }
 
+  it('finds the dead letters of a partition behind those of others', () => {
+    const own = join(folder.path, 'dead.sqlite')
+    return withQueue(
+      () => sqliteQueue({ file: own }),
+      async (queue) => {
+        await queue.declare('orders', { partitions: 1, groups: ['mail'] })
+        for (const id of ['a', 'b', 'c']) await queue.producer.publish('orders', 0, { id })
+        await consume(queue, 'mail', 3, () => true)
+        for (const id of ['d', 'e']) await queue.producer.publish('orders', 0, { id, key: 'k' })
+        await consume(queue, 'mail', 2, () => true)
+        const { stdout } = await run(['peek', 'orders', '--group', 'mail', '--dead', '--partition', '0', '--limit', '1'], own)
+        expect(stdout).toMatch(/ k +d .*The first 1; go on/s)
+      },
+    )
+  })
+
   for (const [name, { url, open }] of Object.entries(engines)) {
     it.concurrent(`lists, peeks, redrives in order and purges on ${name}`, () =>
       withQueue(open, async (queue) => {

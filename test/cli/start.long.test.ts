@@ -5,7 +5,7 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { afterAll, describe, expect, it } from 'vitest'
-import { flashSale, get, headrace, main, post, startNode, temporaryFolder } from './headrace.ts'
+import { flashSale, get, headrace, main, post, spawnHeadrace, startNode, temporaryFolder } from './headrace.ts'
 
 const folder = temporaryFolder()
 afterAll(() => folder.drop())
@@ -39,6 +39,21 @@ describe('headrace start', () => {
     })
     await once(lines, 'close')
     expect(events).toEqual(['ready', 'stopping', 'stopped'])
+  })
+
+  it('stops gracefully when the same Ctrl-C has ended the reader of its output', async () => {
+    const dataDir = join(folder.path, 'piped')
+    const running = spawnHeadrace(['start', flashSale, '--port', '0', '--data', dataDir])
+    await running.line(/Ctrl-C/)
+    for (const stream of [running.child.stdout, running.child.stderr]) stream?.destroy()
+    running.child.kill('SIGINT')
+    expect(await running.ended).toMatchObject({ code: 0 })
+  })
+
+  it('keeps its exit code when nobody reads its JSON', async () => {
+    const running = spawnHeadrace(['start', 'nowhere.ts', '--json'])
+    running.child.stdout?.destroy()
+    expect(await running.ended).toMatchObject({ code: 2 })
   })
 
   it('goes on after SIGKILL where it was', async () => {

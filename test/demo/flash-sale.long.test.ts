@@ -82,6 +82,14 @@ describe('headrace demo flash-sale', () => {
     expect(sale[figure]).toBeGreaterThan(0)
   })
 
+  it('ends when the process that started it is gone', async () => {
+    const args = ['demo', 'flash-sale', '--orders', '5', '--buyers', '2', '--kill', '0', '--connections', '1']
+    const running = spawnHeadrace(args, { timeoutMs: 40_000 }, true)
+    await running.line(/Ctrl-C stops the server/)
+    running.child.disconnect()
+    expect(await running.ended).toMatchObject({ code: 0 })
+  })
+
   it('leaves the server up without --once, with lines that can be copied, and stops it on Ctrl-C', async () => {
     const running = spawnHeadrace(['demo', 'flash-sale', '--orders', '200', '--kill', '1', '--seed', '5'])
     await running.line(/Verdict: it all adds up/)

@@ -1,5 +1,5 @@
 /** `headrace migrate`: makes the tables that transactions over several databases need. */
-import type { Command } from 'commander'
+import { type Command, Option } from 'commander'
 import { act } from '../action.ts'
 import { exitCodesHelp } from '../exit.ts'
 import type { MigrateFlags } from '../migration.ts'
@@ -45,7 +45,9 @@ export function addMigrate(program: Command): void {
     .option('--only <name>', 'only this database; may be given several times', gathered)
     .option('--print', 'show the SQL and change nothing; connects to nothing')
     .option('--check', 'only check; changes nothing')
-    .option('--release', 'let another home take the databases; only when theirs is gone for good')
+    .addOption(
+      new Option('--release', 'let another home take the databases; only when theirs is gone for good').conflicts(['check', 'print']),
+    )
     .option('--yes', 'with --release: do it without being asked')
     .option('--json', 'what was done and found, as one JSON object')
     .addHelpText('after', help)

@@ -46,8 +46,8 @@ export function addRun(program: Command): void {
       } catch (error) {
         await leave(report(createTerminal(json === true), error))
       }
-      // To a program, a reader that goes away is an error: ours would end it with 0.
-      process.stdout.removeAllListeners('error')
+      // To a program, a reader that goes away is an error.
+      for (const stream of [process.stdout, process.stderr]) stream.removeAllListeners('error')
       signalWhenOrphaned()
       // What it throws is left to Node, which shows it with its stack.
       await runProgram(process.argv[1] as string)

@@ -3,6 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { interruption } from '../end-of-life.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { type Progress, showProgress } from '../progress.ts'
 import { count, counted, duration, type Terminal } from '../terminal.ts'
@@ -53,7 +54,7 @@ export async function flashSale(terminal: Terminal, options: FlashSaleFlags): Pr
     databaseKills: options.killDatabases,
     ...(options.queue === undefined ? {} : { queue: options.queue }),
     queueKills: options.killQueue,
-    signal: interrupt.signal,
+    signal: interrupt,
   }
   let keep = !temporary
   try {
@@ -61,14 +62,14 @@ export async function flashSale(terminal: Terminal, options: FlashSaleFlags): Pr
     keep ||= !result.verdict.ok
     terminal.document(summaryOf(result))
     printVerdict(terminal, result, sale)
-    if (options.once !== true && !interrupt.signal.aborted) await stayUp(terminal, result, interrupt.signal)
+    if (options.once !== true && !interrupt.aborted) await stayUp(terminal, result, interrupt)
     await result.balancer?.close()
     await result.nodes.close()
     await result.places.close()
     await result.queue.close()
     return result.verdict.ok ? exitCodes.ok : exitCodes.failed
   } catch (error) {
-    if (interrupt.signal.aborted) return exitCodes.interrupted
+    if (interrupt.aborted) return exitCodes.interrupted
     keep = true
     throw error
   } finally {
@@ -92,17 +93,6 @@ function dataFolder(given: string | undefined): { readonly path: string; readonl
       'Name a new folder, or remove this one.',
     )
   return { path, temporary: false }
-}
-
-/** The first signal ends the run, or the wait after it; a second one ends the process at once. */
-function interruption(): { readonly signal: AbortSignal } {
-  const controller = new AbortController()
-  const heard = (): void =>
-    controller.signal.aborted
-      ? process.exit(exitCodes.interrupted)
-      : controller.abort(new CliError(exitCodes.interrupted, 'interrupted', 'Interrupted.'))
-  process.on('SIGINT', heard).on('SIGTERM', heard)
-  return { signal: controller.signal }
 }
 
 /** What a person sees while the sale runs. */

@@ -2,6 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import { type OldLoadFlags, withoutOldLoadFlags } from '../../deprecated/cli/load.ts'
 import { createRandom, type Random } from '../../std/random.ts'
+import { interruption } from '../end-of-life.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { HeaderFields } from '../flags.ts'
 import { showProgress } from '../progress.ts'
@@ -77,9 +78,7 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
   // Looks at the node do not wait behind its load.
   const [transport, ...sides] = [connect(options.url, options.connections), ...options.url.map((url) => connect([url], 1))]
   let watch: NodeWatch | null = null
-  const stop = new AbortController()
-  const onSignal = (): void => (stop.signal.aborted ? process.exit(exitCodes.interrupted) : stop.abort())
-  process.on('SIGINT', onSignal).on('SIGTERM', onSignal)
+  const interrupt = interruption()
   try {
     const [described = null] = await Promise.all(
       sides.map((side, index) => probe(side, options.url[index] as string, { command, query: mix.query })),
@@ -115,7 +114,7 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
       repeat: options.repeat,
       random,
       retryForMs: options.retryFor,
-      signal: stop.signal,
+      signal: interrupt,
       onAnswer: (answered) => (answered.job.kind === 'query' ? readTally : tally).add(answered),
       onRetry: (answer, { kind }) => (kind === 'query' ? readTally : tally).retry(answer),
     }).finally(() => progress.stop())
@@ -123,10 +122,9 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
     const keys = reads?.drawn?.map((key) => key.reads + key.writes) ?? null
     const nodes = await nodesWatch.end({ connections: options.connections, keys })
     const ok = conclude(terminal, options, { mix, seed, bulk, end, tally, readTally, reads, described, observation, nodes })
-    if (stop.signal.aborted) return exitCodes.interrupted
+    if (interrupt.aborted) return exitCodes.interrupted
     return ok ? exitCodes.ok : exitCodes.failed
   } finally {
-    process.off('SIGINT', onSignal).off('SIGTERM', onSignal)
     watch?.stop()
     await Promise.all([transport, ...sides].map((each) => each.close()))
   }

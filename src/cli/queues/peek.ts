@@ -22,6 +22,8 @@ const keyCharacters = 24
 const idCharacters = 36
 /** Narrowest column for bodies and reasons. */
 const bodyCharactersMin = 24
+/** Dead letters that are read at once while those of one partition are looked for. */
+const pageLetters = 500
 
 /** Resolves with the exit code. */
 export function peek(terminal: Terminal, flags: PeekFlags, name: string): Promise<number> {
@@ -123,8 +125,16 @@ async function deadLetters(
 ): Promise<number> {
   const { limit, after } = flags
   // One more than is shown tells whether there are more.
-  const found = await topic.deadLetters({ group, limit: limit + 1, ...(after === undefined ? {} : { after }) })
-  const letters = found.slice(0, limit).filter(({ message }) => partition === undefined || message.partition === partition)
+  const found: DeadMessage[] = []
+  const page = partition === undefined ? limit + 1 : pageLetters
+  for (let last = after; found.length <= limit; ) {
+    const some = await topic.deadLetters({ group, limit: page, ...(last === undefined ? {} : { after: last }) })
+    found.push(...some.filter(({ message }) => partition === undefined || message.partition === partition))
+    // Letters that another program has put there may share a name.
+    if (some.length < page || some.at(-1)?.letter === last) break
+    last = some.at(-1)?.letter
+  }
+  const letters = found.slice(0, limit)
   for (const letter of letters) terminal.document({ topic: topic.name, group, ...letter })
   if (letters.length === 0) {
     terminal.print(after === undefined ? 'No dead letters.' : 'No dead letters after that one.')
