@@ -7,7 +7,7 @@ import { HeadraceError } from '../std/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, Participant } from '../databases/participant-contract.ts'
 import { parseGid } from './gid.ts'
 import { provenBy } from './markers.ts'
-import { Permits } from './permits.ts'
+import { Permits } from '../std/permits.ts'
 import type { Deployment } from './deployment.ts'
 
 /**

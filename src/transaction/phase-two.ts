@@ -10,7 +10,7 @@ import { Lifetime } from '../std/lifetime.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Forgetter } from './forgetter.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { PermitsByName } from './permits.ts'
+import { PermitsByName } from '../std/permits.ts'
 import type { Deployment } from './deployment.ts'
 
 export interface Ending {

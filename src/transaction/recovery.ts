@@ -37,7 +37,7 @@ import type { Forgetter } from './forgetter.ts'
 import { type GidParts, type GidSource, parseGid, retirementGid } from './gid.ts'
 import { askMarkers } from './markers.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { Permits } from './permits.ts'
+import { Permits } from '../std/permits.ts'
 import type { Deployment } from './deployment.ts'
 
 export interface RecoveredBranch {

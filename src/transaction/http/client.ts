@@ -25,7 +25,7 @@ import { checkNames } from '../../std/bounds.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { unless } from '../../std/within.ts'
 import { processClock } from '../clock.ts'
-import { type Permits, PermitsByName } from '../permits.ts'
+import { type Permits, PermitsByName } from '../../std/permits.ts'
 import { linked, pauseUnless } from '../signals.ts'
 
 export interface HttpClientOptions {
