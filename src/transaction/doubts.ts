@@ -78,7 +78,8 @@ export async function showDoubt(deployment: Deployment, gid: string): Promise<Do
 /**
  * Ends a doubt by the will of a person. Throws 'option-invalid' where home or the
  * markers say otherwise, and while a database that may know does not answer;
- * 'transaction-heuristic' where a branch had ended the other way.
+ * 'transaction-heuristic' where a branch had ended the other way; and the error of
+ * a home that answers but cannot decide now, such as 'sql-busy'.
  */
 export async function resolveDoubt(deployment: Deployment, gid: string, verdict: DoubtVerdict): Promise<void> {
   const doubt = await showDoubt(deployment, gid)
@@ -135,12 +136,14 @@ function mustFollowMarkers({ gid, home, decision, verdict, branches }: Doubt, wa
 }
 
 /** A person may not overrule a home that answers. */
-async function mustAgree(log: DecisionLog, { gid, branches, decision: seen }: Doubt, verdict: 'commit' | 'abort'): Promise<void> {
+async function mustAgree(log: DecisionLog, { gid, state, branches, decision: seen }: Doubt, verdict: 'commit' | 'abort'): Promise<void> {
   let decision: Decision | null
   try {
     const names = branches.map(({ participant }) => participant)
     decision = seen ?? (await (verdict === 'abort' ? log.decideAbort(gid, names) : log.decision(gid)))
-  } catch {
+  } catch (error) {
+    // Its commit may be under way: it has listed its decisions a moment ago, or says that the key of this one is held.
+    if (state !== 'away' || (HeadraceError.is(error) && error.code === 'sql-busy')) throw error
     // Home cannot be asked: that is what a person is for.
     return
   }

@@ -346,6 +346,15 @@ describe('a branch that a person ended', () => {
     expect(await coordinator.doubts()).toEqual([expect.objectContaining({ gid, state: 'heuristic' })])
   })
 
+  it('is not one that home may still commit: a home that answers is not overruled', async () => {
+    const deployment = new Deployment()
+    await deployment.die('commit', 1)
+    const { coordinator } = await deployment.node({}, (_, call) => (call === 'decideAbort' ? 'refused' : null))
+    const [gid = ''] = (deployment.stores[1] as MemoryStore).prepared.keys()
+    await expect(coordinator.resolveDoubt(gid, 'abort')).rejects.toMatchObject({ code: 'sql-busy' })
+    expect(deployment.prepared).toEqual(['b', 'c'])
+  })
+
   it('is what it takes when home is lost for good: then a person decides, and nobody else', async () => {
     const deployment = new Deployment()
     await deployment.die('commitPrepared', 1)
