@@ -35,3 +35,10 @@ it('looks again at a row that it has waited for', async () => {
   await holder.commit()
   expect(await waiting).toEqual([[], 0])
 })
+
+it('takes dates of one second for different keys', async () => {
+  const { database } = await begin(open(), 'dates')
+  const ids = [new Date(100), new Date(200)]
+  for (const id of ids) await database.insertMany('item', [{ id }])
+  expect(await database.selectIn('item', 'id', ids.slice(1))).toHaveLength(1)
+})

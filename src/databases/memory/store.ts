@@ -9,6 +9,7 @@
 import type { Row, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
+import { keyText } from '../sql/key-text.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 
 export interface MemoryTable {
@@ -268,7 +269,7 @@ export function keyOf(columns: readonly string[], row: Row): string {
 }
 
 export function keyPart(value: SqlValue | undefined): string {
-  return `${typeof value === 'bigint' ? 'number' : typeof value}:${String(value)}`
+  return `${typeof value === 'bigint' ? 'number' : typeof value}:${keyText(value)}`
 }
 
 function busy(store: string, gid: string): HeadraceError {

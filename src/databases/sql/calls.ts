@@ -3,6 +3,7 @@
  * become a `Verb` here, and `<engine>/verbs.ts` turns each verb into SQL.
  */
 import { partsOf } from './compiled.ts'
+import { keyText } from './key-text.ts'
 import type { Database, InsertOptions, ReadDatabase, Row, SelectOptions, SqlValue } from '../contract.ts'
 
 /** `Rows`: how the engine carries rows; SQLite packs them, since they cross threads. */
@@ -52,7 +53,7 @@ function readsOf(run: Run, lock: boolean): ReadDatabase {
     run: (query) => mayBeLeft((async () => run({ verb: 'sql', ...partsOf(query) }))()) as Promise<never>,
     selectIn: (table, column, values, given = {}) => {
       if (values.length === 0) return Promise.resolve([])
-      const options = { lock, ...given }
+      const options = { ...given, lock: given.lock ?? lock }
       const verb: Verb =
         typeof column === 'string'
           ? { verb: 'selectIn', table, column, values: values as readonly SqlValue[], options }
@@ -72,6 +73,6 @@ function mayBeLeft<T>(call: Promise<T>): Promise<T> {
 
 /** Keys of several columns as rows that have no other columns, each once. */
 function keysOf(columns: readonly string[], keys: readonly (readonly SqlValue[])[]): readonly Row[] {
-  const distinct = new Map(keys.map((key) => [key.map((value) => `${typeof value} ${String(value)}`).join('\0'), key]))
+  const distinct = new Map(keys.map((key) => [key.map((value) => `${typeof value} ${keyText(value)}`).join('\0'), key]))
   return [...distinct.values()].map((key) => Object.fromEntries(columns.map((column, place) => [column, key[place] as SqlValue])))
 }

@@ -466,3 +466,13 @@ describe('a statement', () => {
     expect(await db.selectIn('item', 'sku', ['a'], { columns: ['remaining'] })).toEqual([{ remaining: 1 }])
   })
 })
+
+it.each([
+  ['dates of one second', [100, 200].map((ms) => new Date(ms)), 'at'],
+  ['bytes that are no text', [Buffer.of(0xfe), Buffer.of(0xff)], 'picture'],
+])('tells keys of several columns apart by %s', async (_, values: SqlValue[], column) => {
+  const rows = values.map((value, place) => ({ sku: `s${place}`, remaining: 1, [column]: value }))
+  await db.insertMany('item', rows)
+  const keys = values.map((value) => [1, value])
+  expect(await db.selectIn('item', ['remaining', column], keys)).toHaveLength(2)
+})
