@@ -242,6 +242,21 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [1, null, 1])
     })
 
+    promise('goes back to its savepoint more than once', [], async (open) => {
+      const one = await open()
+      const [a, b, c] = [newId(), newId(), newId()]
+      const branch = await begin(one, newGid())
+      await branch.savepoint()
+      for (const id of [a, b]) {
+        await branch.database.insertMany('item', [item(id, 1)])
+        await branch.rollbackToSavepoint()
+      }
+      await branch.database.insertMany('item', [item(c, 1)])
+      await branch.releaseSavepoint()
+      await branch.commit()
+      assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [null, null, 1])
+    })
+
     promise('takes the error of a statement as a vote to abort', [], async (open) => {
       for (const end of ['commit', 'prepare'] as const) {
         const one = await open()

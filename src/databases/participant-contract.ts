@@ -67,6 +67,7 @@ export interface Branch {
   readonly wrote: boolean
   /** One level: everything after it can be undone alone. */
   savepoint(): Promise<void>
+  /** The savepoint stays, and can be rolled back again. */
   rollbackToSavepoint(): Promise<void>
   releaseSavepoint(): Promise<void>
   /** Writes the marker and votes yes, for good. Any error is a vote to abort; the branch is then rolled back by `abort`. */

@@ -65,7 +65,8 @@ export class PostgresBranch implements Branch {
   #wrote = false
   #failed: HeadraceError | null = null
   #stopped: HeadraceError | null = null
-  #savepoint = false
+  /** One that was rolled back is released with the next one, which saves a round trip. */
+  #savepoint: 'none' | 'set' | 'rolled-back' = 'none'
   /** Resolves when the next call may be sent. */
   #gate: Promise<unknown> = Promise.resolve()
   #undone: Promise<boolean> | null = null
@@ -151,14 +152,14 @@ export class PostgresBranch implements Branch {
 
   async savepoint(): Promise<void> {
     // One level: the older one goes when a newer one is set.
-    await this.#control(...(this.#savepoint ? ['release savepoint headrace'] : []), 'savepoint headrace')
-    this.#savepoint = true
+    await this.#control(...(this.#savepoint === 'none' ? [] : ['release savepoint headrace']), 'savepoint headrace')
+    this.#savepoint = 'set'
   }
 
   async releaseSavepoint(): Promise<void> {
     this.#mustBeOpen()
-    if (!this.#savepoint) return
-    this.#savepoint = false
+    if (this.#savepoint !== 'set') return
+    this.#savepoint = 'none'
     await this.#control('release savepoint headrace')
   }
 
@@ -166,12 +167,12 @@ export class PostgresBranch implements Branch {
     this.#mustBeOpen()
     // What was not awaited ends first: its failure is undone with the rest.
     await this.#settled()
-    if (!this.#savepoint) throw new HeadraceError('internal', 'There is no savepoint to go back to.')
-    this.#savepoint = false
+    if (this.#savepoint === 'none') throw new HeadraceError('internal', 'There is no savepoint to go back to.')
+    this.#savepoint = 'rolled-back'
     // Who has waited once for a row that others hold has waited for all: a batch is delayed once, however many need such a row.
     const impatient = this.#failed?.code === 'row-locked' ? ['set local lock_timeout = 1'] : []
     this.#failed = this.#stopped
-    await this.#control('rollback to savepoint headrace', 'release savepoint headrace', ...impatient)
+    await this.#control('rollback to savepoint headrace', ...impatient)
   }
 
   async prepare(): Promise<void> {

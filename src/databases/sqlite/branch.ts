@@ -116,8 +116,6 @@ export class SqliteBranch implements Branch {
     if (this.#undone !== null) throw this.#votedToAbort('a savepoint', this.#undone)
     if (!this.#savepoint) throw new HeadraceError('internal', 'There is no savepoint to go back to.')
     this.#control(`rollback to ${savepointName}`)
-    this.#control(`release ${savepointName}`)
-    this.#savepoint = false
     this.#failed = null
   }
 
