@@ -1,5 +1,6 @@
 /** What the callback of a transaction sees: the databases it named, and savepoints over all of them. */
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { type Deferred, deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Transaction } from './coordinator-contract.ts'
 import type { OpenTransaction } from './global-transaction.ts'
@@ -9,10 +10,17 @@ const around = new AsyncLocalStorage<readonly symbol[]>()
 /** Following code makes every promise of the process slower, so it ends with the last savepoint. */
 let openCount = 0
 
-export function callbackView(tx: OpenTransaction, keys: ReadonlyMap<string, string>, attempt: number): Transaction {
-  let saving = false
+/** Calls the callback, and waits for a savepoint that it has left open: a commit would keep a part of it. */
+export async function runCallback<T>(
+  tx: OpenTransaction,
+  keys: ReadonlyMap<string, string>,
+  attempt: number,
+  callback: (view: Transaction) => Promise<T>,
+): Promise<T> {
+  let saving = null as Deferred<void> | null
+  let hasReturned = false
   const nameOf = (key: string): string => keys.get(key) ?? key
-  return {
+  const view: Transaction = {
     gid: tx.gid,
     databases: Object.fromEntries([...keys].map(([key, name]) => [key, tx.database(name)])) as Transaction['databases'],
     get signal() {
@@ -23,13 +31,14 @@ export function callbackView(tx: OpenTransaction, keys: ReadonlyMap<string, stri
     client: (key) => tx.client(nameOf(key)),
     explain: () => tx.explain(),
     async savepoint(run) {
-      if (saving) {
+      if (hasReturned) throw new HeadraceError('transaction-closed', 'savepoint() was called after the callback had returned. Await it.')
+      if (saving !== null) {
         throw new HeadraceError(
           'transaction-nested',
           'savepoint() was called while another is open. There is one level: await the other first.',
         )
       }
-      saving = true
+      saving = deferred()
       openCount += 1
       const own = Symbol('savepoint')
       try {
@@ -48,10 +57,15 @@ export function callbackView(tx: OpenTransaction, keys: ReadonlyMap<string, stri
           throw error
         }
       } finally {
-        saving = false
+        saving.resolve()
+        saving = null
         openCount -= 1
         if (openCount === 0) around.disable()
       }
     },
   }
+  const value = await callback(view)
+  hasReturned = true
+  if (saving !== null) await saving.promise
+  return value
 }

@@ -212,6 +212,33 @@ describe('a transaction', () => {
     expect(values(here)).toEqual([9, 10, 8])
   })
 
+  it('waits for a savepoint that its callback has left open, and begins no other', async () => {
+    const here = await world()
+    let later: Promise<unknown> | undefined
+    await here.coordinator.transaction({}, async (tx) => {
+      const inside = deferred<void>()
+      const first = tx.savepoint(async () => {
+        await take(tx.database('stock'))
+        inside.resolve()
+        await new Promise(setImmediate)
+        await take(tx.database('wallet'))
+      })
+      later = first.then(() => tx.savepoint(() => all(tx))).catch((error: unknown) => error)
+      await inside.promise
+    })
+    expect(values(here)).toEqual([9, 10, 9])
+    expect(await later).toEqual(code('transaction-closed'))
+  })
+
+  it('is tried again with another home when a database turns out unable to prepare', async () => {
+    const here = await world({ retriesMax: 1 })
+    await here.coordinator.transaction({}, async (tx) => {
+      await all(tx)
+      Object.defineProperty(here.participants[2], 'canPrepare', { value: false })
+    })
+    expect(values(here)).toEqual([9, 9, 9])
+  })
+
   it('refuses options and databases that it does not know, before it begins', async () => {
     const here = await world()
     await expect(here.coordinator.transaction({ retrysMax: 1 } as never, all)).rejects.toThrow("did you mean 'retriesMax'")

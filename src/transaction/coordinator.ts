@@ -42,7 +42,7 @@ import { LostCommits } from './lost-commits.ts'
 import { openDeployment, type Deployment } from './deployment.ts'
 import { pauseUnless } from './signals.ts'
 import { StatsBook, type TransactionStats } from './stats.ts'
-import { callbackView } from './callback-view.ts'
+import { runCallback } from './callback-view.ts'
 import { oldBeginOptions, type Site, siteOf } from '../deprecated/transaction/site.ts'
 import { renamedWithWarning } from '../std/deprecation.ts'
 
@@ -173,8 +173,11 @@ class OpenCoordinator implements Coordinator {
         stats.transaction(tx.used, true, attempt, retriesMax)
         return end.value
       }
+      // A server tells only with its first connection that it cannot prepare, and so must be home.
+      const hadWrongHome =
+        HeadraceError.is(end.error) && end.error.code === 'protocol-unavailable' && this.#homeFor(databases, rest.home) !== tx.home
       // What the caller's own code threw says nothing about the databases.
-      if (!end.transient) throw end.error
+      if (!end.transient && !hadWrongHome) throw end.error
       const pauseMs = backoffMs(attempt, this.#limits.retryBaseMs, this.#limits.retryMaxMs, this.#random)
       const again = attempt < retriesMax && clock.now() + pauseMs + 1 < deadline
       if (again) await pauseUnless(clock, pauseMs, [rest.signal, this.#life.signal])
@@ -234,11 +237,7 @@ class OpenCoordinator implements Coordinator {
     checkWhole('timeoutMs', timeoutMs, 1, coordinatorLimitTable.timeoutMs.max)
     checkWhole('statementTimeoutMs', statementTimeoutMs, 1, coordinatorLimitTable.statementTimeoutMs.max)
     if (lockTimeoutMs !== undefined) checkWhole('lockTimeoutMs', lockTimeoutMs, 1, coordinatorLimitTable.statementTimeoutMs.max)
-    const participants = names.map((name) => deployment.participant(name))
-    const wanted = options.home ?? this.#home
-    if (wanted !== null && !deployment.logs.has(wanted)) throw new HeadraceError('option-invalid', `home '${wanted}' keeps no decisions.`)
-    const others = [...deployment.participants.values()].filter((each) => !names.includes(each.name))
-    const home = chooseHome(participants, others, wanted)
+    const home = this.#homeFor(names, options.home)
     this.#life.check()
     if (phaseTwo.unfinished >= limits.unfinishedMax) {
       throw new HeadraceError(
@@ -281,6 +280,15 @@ class OpenCoordinator implements Coordinator {
     })
   }
 
+  #homeFor(names: readonly string[], asked: string | undefined): string | null {
+    const { deployment } = this
+    const participants = names.map((name) => deployment.participant(name))
+    const wanted = asked ?? this.#home
+    if (wanted !== null && !deployment.logs.has(wanted)) throw new HeadraceError('option-invalid', `home '${wanted}' keeps no decisions.`)
+    const others = [...deployment.participants.values()].filter((each) => !names.includes(each.name))
+    return chooseHome(participants, others, wanted)
+  }
+
   async #try<T>(
     tx: OpenTransaction,
     keys: ReadonlyMap<string, string>,
@@ -289,7 +297,7 @@ class OpenCoordinator implements Coordinator {
   ): Promise<{ readonly value: T } | { readonly error: unknown; readonly transient: boolean }> {
     const scope: Scope = { coordinator: this, open: true, outer: scopes.getStore() }
     const { cutoff } = tx
-    const call = async (): Promise<T> => run(callbackView(tx, keys, attempt))
+    const call = (): Promise<T> => runCallback(tx, keys, attempt, run)
     try {
       const value = await new Promise<T>((resolve, reject) => {
         if (cutoff.cut) reject(cutoff.reason)
