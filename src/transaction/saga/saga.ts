@@ -24,6 +24,7 @@
  *
  * After H. Garcia-Molina and K. Salem, "Sagas" (1987).
  */
+import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../../std/errors.ts'
 import { type CallLimits, callLimitNames, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
@@ -209,6 +210,7 @@ async function forward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean
     if (stage.every(({ name }) => state.call(name, 'do').done)) continue
     const results = resultsOf(state, stages.slice(0, index))
     const stop = new AbortController()
+    setMaxListeners(0, stop.signal)
     const failures: (CallEnd & { readonly kind: 'failed' })[] = []
     await allSettled(
       stage.map(async (step) => {

@@ -186,3 +186,15 @@ describe('a TCC', () => {
     expect(() => defineTcc('bad', { input, participants: (tcc) => tcc.participant('a', one), deadlineMs: 0 })).toThrow('deadlineMs')
   })
 })
+
+it('a TCC of many participants warns of no leak', async () => {
+  const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+  onTestFinished(() => warn.mockRestore())
+  const slow = { ...participant('slow', []), try: () => new Promise<string>((resolve) => setTimeout(resolve, 5, 'done')) }
+  const wide = defineTcc('wide', {
+    input,
+    participants: (tcc) => [...'abcdefghijkl'].reduce((all, name) => all.participant(name, slow) as never, tcc),
+  })
+  await (await open({ runs: [wide] }).start(wide, 'one', { sku: 'a' })).wait()
+  expect(warn).not.toHaveBeenCalled()
+})

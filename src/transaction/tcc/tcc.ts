@@ -19,6 +19,7 @@
  * After P. Helland, "Life beyond Distributed Transactions" (2007), and G. Pardon,
  * "Try-Cancel/Confirm".
  */
+import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -142,6 +143,7 @@ async function drive(run: OwnedRun, participants: readonly KnownParticipant[], d
 /** Ends with a decision in line; it is durable before the calls that follow from it, since those are written behind it. */
 async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], deadlineMs: number): Promise<void> {
   const stop = new AbortController()
+  setMaxListeners(0, stop.signal)
   const leftMs = Math.min(deadlineMs, Math.max(0, run.startedAt + deadlineMs - Date.now()))
   const late = new HeadraceError('transaction-timeout', `It was not decided within ${deadlineMs} ms (deadlineMs).`)
   const deadline = run.after(leftMs, () => stop.abort(late))

@@ -19,6 +19,7 @@
  * - nobody is told to commit before everyone who can be reached is pre-committed;
  * - whoever may have voted yes is told the end.
  */
+import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -128,6 +129,7 @@ async function drive(run: OwnedRun, participants: readonly KnownParticipant[], d
 
 async function vote(run: OwnedRun, participants: readonly KnownParticipant[], deadlineMs: number): Promise<void> {
   const stop = new AbortController()
+  setMaxListeners(0, stop.signal)
   const late = new HeadraceError('transaction-timeout', `The vote did not end within ${deadlineMs} ms (deadlineMs).`)
   const leftMs = Math.min(deadlineMs, Math.max(0, run.startedAt + deadlineMs - Date.now()))
   const deadline = run.after(leftMs, () => stop.abort(late))
