@@ -42,6 +42,11 @@ export interface BranchStart {
    * counts in seconds, rounded down. Default: as long as the statement may take.
    */
   readonly lockTimeoutMs?: number | undefined
+  /**
+   * The longest pause between two statements, in milliseconds; then the server ends the session, and frees its rows.
+   * MySQL has no such limit; MariaDB counts in seconds, rounded up. Default: the limit of the participant.
+   */
+  readonly idleMsMax?: number | undefined
   /** Ends the wait for a connection, and the statement under way where the engine can; a vote to abort. */
   readonly signal?: AbortSignal
 }

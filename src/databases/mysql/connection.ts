@@ -37,6 +37,8 @@ export interface RunOptions {
 export interface ConnectionState {
   /** How long the server lets the session idle, in seconds; null until its settings are pinned. */
   idleS: number | null
+  /** Its idle limit inside a transaction, in seconds; null: that of the server. */
+  branchIdleS: number | null
   readOnly: boolean
   lockWaitS: number | null
   /** The deployment whose session it is, as others can find out. */

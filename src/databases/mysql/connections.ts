@@ -65,7 +65,11 @@ export interface Use {
   readonly timeoutMs: number
   /** How long its statements wait for a row lock. */
   readonly lockWaitS: number
+  /** How long it may be left without a statement inside a transaction, where the server has such a limit. Default: as long as outside. */
+  readonly branchIdleS?: number | null
   readonly readOnly?: boolean
+  /** It must read the last writes, which a server that has turned read-only may lack. */
+  readonly readsLast?: boolean
   /** Ends the wait. */
   readonly signal?: AbortSignal | undefined
 }
@@ -114,7 +118,8 @@ export class Connections implements ConnectionHost {
     this.#free()
   }
 
-  async #acquire({ timeoutMs, lockWaitS, readOnly = false, signal }: Use): Promise<Connection> {
+  async #acquire(use: Use): Promise<Connection> {
+    const { timeoutMs, readsLast = false, signal } = use
     const { life, max } = this.#options
     const deadline = performance.now() + timeoutMs
     life.check()
@@ -129,13 +134,13 @@ export class Connections implements ConnectionHost {
         connection = new Connection(client, this.#stateOf(client), this)
         life.check()
         this.#taken.add(connection)
-        if (!readOnly || (await isTrusted(connection, leftMs()))) break
+        if (!readsLast || (await isTrusted(connection, leftMs()))) break
         // Its place is kept for the next one.
         this.#taken.delete(connection)
         cutOff(coreOf(client))
         connection = null
       }
-      await this.#ready(connection, leftMs(), lockWaitS, readOnly)
+      await this.#ready(connection, leftMs(), use)
       return connection
     } catch (error) {
       if (connection === null) this.#free()
@@ -201,12 +206,20 @@ export class Connections implements ConnectionHost {
     // The two settings that the client takes per connection alone: values arrive the same whatever the pool says.
     connection.config.jsonStrings = true
     connection.config.decimalNumbers = false
-    const state: ConnectionState = { idleS: null, readOnly: false, lockWaitS: null, owner: null, mark: null, trustedUntil: 0 }
+    const state: ConnectionState = {
+      idleS: null,
+      branchIdleS: null,
+      readOnly: false,
+      lockWaitS: null,
+      owner: null,
+      mark: null,
+      trustedUntil: 0,
+    }
     states.set(connection, state)
     return state
   }
 
-  async #ready(connection: Connection, timeoutMs: number, lockWaitS: number, readOnly: boolean): Promise<void> {
+  async #ready(connection: Connection, timeoutMs: number, { lockWaitS, branchIdleS = null, readOnly = false }: Use): Promise<void> {
     const { state } = connection
     const run = (text: string) => connection.run(text, { timeoutMs, shape: text, interruptible: false })
     if (state.idleS === null) {
@@ -232,6 +245,10 @@ export class Connections implements ConnectionHost {
       // MySQL waits a second at least; MariaDB takes 0 as not at all.
       await run(`set session innodb_lock_wait_timeout = ${Math.max(lockWaitS, this.#server?.mariadb === true ? 0 : 1)}`)
       state.lockWaitS = lockWaitS
+    }
+    if (state.branchIdleS !== branchIdleS && this.#server.mariadb) {
+      await run(`set session idle_transaction_timeout = ${branchIdleS ?? 'default'}`)
+      state.branchIdleS = branchIdleS
     }
     if (state.readOnly !== readOnly) {
       await run(`set session transaction ${readOnly ? 'read only' : 'read write'}`)

@@ -131,7 +131,7 @@ export class MysqlParticipant implements Participant {
   async begin(start: BranchStart): Promise<Branch> {
     checkGid(start.gid)
     this.#life.check()
-    const { gid, epochs = [], statementTimeoutMs, lockTimeoutMs, signal } = start
+    const { gid, epochs = [], statementTimeoutMs, lockTimeoutMs, idleMsMax, signal } = start
     if (!Number.isSafeInteger(statementTimeoutMs) || statementTimeoutMs < 1)
       throw new HeadraceError('option-invalid', `statementTimeoutMs must be a whole number from 1, not ${String(statementTimeoutMs)}.`)
     if (signal?.aborted === true) throw new HeadraceError('wait-aborted', `The caller ended the transaction ${gid} before it began.`)
@@ -139,7 +139,8 @@ export class MysqlParticipant implements Participant {
     const lockWaitS =
       lockTimeoutMs === undefined ? Math.max(1, Math.ceil(statementTimeoutMs / 1_000) - 1) : Math.floor(lockTimeoutMs / 1_000)
     const timeoutMs = Math.max(statementTimeoutMs, this.#options.connectTimeoutMs)
-    const connection = await this.#branches.acquire({ timeoutMs, lockWaitS, signal })
+    const branchIdleS = idleMsMax === undefined ? null : Math.ceil(idleMsMax / 1_000)
+    const connection = await this.#branches.acquire({ timeoutMs, lockWaitS, branchIdleS, signal })
     this.#life.check()
     const branch = new MysqlBranch(this.#host(), connection, start)
     // From now on close() ends it, too.
@@ -342,7 +343,7 @@ export class MysqlParticipant implements Participant {
   async #asideOf<T>(run: (connection: Connection) => Promise<T>, readOnly = false): Promise<T> {
     const { statementTimeoutMs, connectTimeoutMs } = this.#options
     const timeoutMs = Math.max(statementTimeoutMs, connectTimeoutMs)
-    const connection = await this.#aside.acquire({ timeoutMs, lockWaitS: asideLockWaitS, readOnly })
+    const connection = await this.#aside.acquire({ timeoutMs, lockWaitS: asideLockWaitS, readOnly, readsLast: true })
     try {
       return await run(connection)
     } finally {

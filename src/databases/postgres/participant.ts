@@ -86,6 +86,7 @@ export class PostgresParticipant implements Participant {
   async begin(start: BranchStart): Promise<PostgresBranch> {
     checkGid(start.gid)
     checkWhole('statementTimeoutMs', start.statementTimeoutMs, 1, timeoutMsMax)
+    if (start.idleMsMax !== undefined) checkWhole('idleMsMax', start.idleMsMax, 1, timeoutMsMax)
     refuseAborted(this.name, start.signal)
     for (const { partition, epoch } of start.epochs ?? []) {
       checkWhole('partition', partition, 0, 2_147_483_647)
@@ -113,7 +114,7 @@ export class PostgresParticipant implements Participant {
       verbs: this.#verbs,
       start,
       isolation,
-      idleTimeoutMs,
+      idleTimeoutMs: Math.min(idleTimeoutMs, start.idleMsMax ?? idleTimeoutMs),
       settle,
     })
   }

@@ -11,6 +11,8 @@ const forgetBatch = 50
 const markersMax = 1_000
 /** How often a transaction that was undone is repeated. */
 const conflictsMax = 5
+/** The least time that the server lets a transaction idle, in milliseconds. */
+const idleMsMin = 1_000
 const pauses = { baseMs: 10, maxMs: 500, signal: undefined }
 
 export class Commits {
@@ -35,7 +37,9 @@ export class Commits {
       isUndone = false
       this.#number += 1
       const gid = `${this.#prefix}_${this.#number.toString(36)}`
-      const branch = await this.#participant.begin({ gid, statementTimeoutMs: this.#statementTimeoutMs })
+      const statementTimeoutMs = this.#statementTimeoutMs
+      // No code of the user runs in it. The session of a machine that is lost would keep its runs from being taken over.
+      const branch = await this.#participant.begin({ gid, statementTimeoutMs, idleMsMax: Math.max(statementTimeoutMs, idleMsMin) })
       let value: { readonly is: T } | null = null
       try {
         value = { is: await work(branch.database) }

@@ -63,6 +63,21 @@ describe('a process that lives', () => {
     expect(nodes.calls).toBe(4)
   })
 
+  it('keeps its runs while the log takes long to free those of a dead one', async () => {
+    const nodes = new Nodes()
+    const { clock, saga } = nodes
+    const busy = nodes.open({ travel: async (call) => (call === 'leave' ? clock.pause(2 * leaseMs) : undefined) }, { node: 'one' })
+    const other = nodes.open()
+    await clock.run(
+      (async () => {
+        await memorySagaLog({ store: nodes.store }).beat('one:earlier')
+        expect(await (await busy.start(saga, 'run', {})).wait()).toMatchObject({ status: 'completed' })
+        await Promise.all([busy.close(), other.close()])
+      })(),
+    )
+    expect(nodes.calls).toBe(1)
+  })
+
   it('keeps its runs while it drops old ones, and while it closes', async () => {
     const nodes = new Nodes()
     const { clock, saga } = nodes

@@ -39,6 +39,7 @@ export class Ownership {
   readonly #its: OwnershipOptions
   readonly #life = new Lifetime()
   #hasStarted = false
+  #frees = false
   #seen = new Map<string, Seen>()
   #lookedAt = 0
 
@@ -62,13 +63,12 @@ export class Ownership {
   }
 
   async #beat(): Promise<void> {
-    const { log, limits, clock, random, onFree } = this.#its
+    const { log, limits, clock, random } = this.#its
     let failures = 0
     while (!this.#life.isOver) {
       try {
         const dead = this.#dead(await log.beat(this.owner))
-        for (const each of dead) await log.leave(each)
-        if (dead.length > 0) onFree()
+        if (dead.length > 0 && !this.#frees) detach(this.#life.keep(this.#free(dead)))
         failures = 0
       } catch {
         failures += 1
@@ -77,6 +77,22 @@ export class Ownership {
       // Never later than usual: whoever comes back first looks for the others.
       await clock.pause(failures === 0 ? limits.beatMs : Math.min(limits.beatMs, retryMs), this.#life.signal)
     }
+  }
+
+  /** Beside the beats: the session of a dead process may hold its rows for a while. */
+  async #free(dead: readonly string[]): Promise<void> {
+    const { log, onFree } = this.#its
+    this.#frees = true
+    for (const owner of dead) {
+      if (this.#life.isOver) break
+      try {
+        await log.leave(owner)
+        onFree()
+      } catch {
+        // The next beat finds it dead again.
+      }
+    }
+    this.#frees = false
   }
 
   /** Owners whose runs may be taken over. */

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import type { Participant } from '../../databases/participant-contract.ts'
 import type { SagaLog } from './log-contract.ts'
@@ -6,6 +6,7 @@ import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sagaLogConformance } from './log-conformance.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { deferred } from '../../std/deferred.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { enqueueSaga } from './new-run.ts'
@@ -69,6 +70,52 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       } finally {
         await proxy.close()
       }
+    })
+
+    it('answers a start of a known run while another session holds its row', async () => {
+      const [participant] = participants as [Participant]
+      const log = participantSagaLog(participant)
+      const run = { id: 'held', name: 'saga/held', gid: 'test_1', input: '{}', owner: 'me' }
+      await log.start(run)
+      const holder = await participant.begin({ gid: 'holder', statementTimeoutMs: 20_000 })
+      await holder.database.selectIn('saga_run', 'id', ['held'], { lock: true })
+      expect(await log.start(run).finally(() => holder.abort())).toMatchObject({ created: false, run: { owner: 'me' } })
+      await log.close()
+    })
+
+    it('frees the runs of a machine that was lost in the middle of a write', async () => {
+      const proxy = await TcpProxy.to(Number(new URL(url).port))
+      onTestFinished(() => proxy.close())
+      const through = await connect(url.replace(/:\d+\//, `:${proxy.port}/`))
+      const log = participantSagaLog(participants[0] as Participant, { statementTimeoutMs: 20_000 })
+      await log.start({ id: 'cut', name: 'saga/cut', gid: 'test_1', input: '{}', owner: 'lost' })
+      const cut = deferred<void>()
+      const begin = through.begin.bind(through)
+      through.begin = async (start) => {
+        const branch = await begin({ ...start, statementTimeoutMs: 20_000 })
+        branch.commit = () => {
+          proxy.hold()
+          cut.resolve()
+          return new Promise(() => {})
+        }
+        return branch
+      }
+      const write = participantSagaLog(through, { statementTimeoutMs: 1_000 }).append({ id: 'cut', epoch: 1, after: 0, records: ['1'] })
+      // On a machine that stands still, the server may end the session earlier.
+      write.catch(() => cut.resolve())
+      await cut.promise
+      await log.leave('lost')
+      expect(await log.read(['cut'])).toMatchObject([{ owner: '', records: 0 }])
+      await log.close()
+    })
+
+    it('finds no run under an id that none can have, and fails nobody else for it', async () => {
+      const log = participantSagaLog(participants[0] as Participant)
+      const odd = 'trip–1\0'
+      const start = log.start({ id: 'beside', name: 'saga/beside', gid: 'test_1', input: '{}', owner: 'me' })
+      const answers = await Promise.all([start, log.redrive(odd, '{}'), log.read([odd]), log.records(odd)])
+      expect(answers).toMatchObject([{ created: true }, false, [], []])
+      await log.close()
     })
 
     it('lets no name keep the runs of another waiting', async () => {

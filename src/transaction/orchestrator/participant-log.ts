@@ -20,6 +20,7 @@ import {
   recordTable,
   type RunCensus,
   runCensus,
+  runIdPattern,
   type RunStatus,
   runTable,
   type RunWrite,
@@ -33,7 +34,7 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { Commits } from './commits.ts'
 
 export interface ParticipantSagaLogOptions {
-  /** Longest time of one statement, in milliseconds. Default: 5000. */
+  /** Longest time of one statement, and between two of a transaction (a second at least), in milliseconds. Default: 5000. */
   readonly statementTimeoutMs?: number
   /** Longest wait to find out how a commit ended whose answer was lost, in milliseconds. Default: 5000. */
   readonly settleWaitMs?: number
@@ -48,7 +49,9 @@ type Answer = () => void
 
 interface Write {
   readonly id: string
-  /** Sees the run as it is, locked; null when there is none. Returns what to change, or throws to refuse. */
+  /** False when it changes no run that is there: then it waits for no session that holds the row. */
+  readonly locks: boolean
+  /** Sees the run as it is; null when there is none. Returns what to change, or throws to refuse. */
   apply(run: StoredRun | null): Change
   resolve(value: unknown): void
   reject(error: unknown): void
@@ -89,14 +92,14 @@ class ParticipantLog implements SagaLog {
   }
 
   start(run: NewRun): Promise<{ readonly created: boolean; readonly run: StoredRun }> {
-    return this.#write(run.id, (known) => {
+    return this.#write(run.id, { locks: false }, (known) => {
       if (known !== null) return { value: { created: false, run: known } }
       return { insert: run, value: { created: true, run: storedRun(newRunRow(run, Date.now())) } }
     })
   }
 
   append({ id, epoch, after, records, end }: RunWrite): Promise<void> {
-    return this.#write(id, (run) => {
+    return this.#write(id, { locks: true }, (run) => {
       if (run === null || run.epoch !== epoch || run.records !== after || run.status !== 'running')
         throw new HeadraceError('saga-taken', `The run '${id}' has another owner than the one of epoch ${epoch}.`)
       return { run: { ...run, records: after + records.length, ...(end === undefined ? {} : { ...end, owner: '' }) }, records }
@@ -104,7 +107,8 @@ class ParticipantLog implements SagaLog {
   }
 
   redrive(id: string, record: string): Promise<boolean> {
-    return this.#write(id, (run) => {
+    if (!canBeRun(id)) return Promise.resolve(false)
+    return this.#write(id, { locks: true }, (run) => {
       if (run?.status !== 'parked') return { value: false }
       const next = { ...run, status: 'running' as const, owner: '', epoch: run.epoch + 1, records: run.records + 1, error: null }
       return { run: next, records: [record], value: true }
@@ -149,10 +153,11 @@ class ParticipantLog implements SagaLog {
   }
 
   async read(ids: readonly string[]): Promise<StoredRun[]> {
-    return (await this.#participant.reader.selectIn(runTable, 'id', ids)).map(storedRun)
+    return (await this.#participant.reader.selectIn(runTable, 'id', ids.filter(canBeRun))).map(storedRun)
   }
 
   async records(id: string): Promise<string[]> {
+    if (!canBeRun(id)) return []
     const rows = await this.#participant.reader.sql<{ body: string }>`select body from saga_record where id = ${id} order by seq`
     return rows.map(({ body }) => body)
   }
@@ -234,12 +239,12 @@ class ParticipantLog implements SagaLog {
     return this.#life.call(() => this.#commits.run(run))
   }
 
-  #write<T>(id: string, apply: (run: StoredRun | null) => Change): Promise<T> {
+  #write<T>(id: string, { locks }: Pick<Write, 'locks'>, apply: (run: StoredRun | null) => Change): Promise<T> {
     return new Promise((resolve, reject) => {
       this.#life.check()
       if (this.#writes.length >= this.#writesMax)
         throw new HeadraceError('overloaded', `${this.#writes.length} writes wait for the saga log; writesMax is ${this.#writesMax}.`)
-      this.#writes.push({ id, apply, resolve: resolve as (value: unknown) => void, reject })
+      this.#writes.push({ id, locks, apply, resolve: resolve as (value: unknown) => void, reject })
       if (this.#drains) return
       this.#drains = true
       detach(this.#life.keep(this.#drain()))
@@ -280,21 +285,7 @@ class ParticipantLog implements SagaLog {
 
   async #applyAll(database: Database, batch: readonly Write[]): Promise<Answer[]> {
     const now = Date.now()
-    // Rows that are missing are not locked: their insert is what collides.
-    const present = await database.selectIn<{ id: string }>(
-      runTable,
-      'id',
-      batch.map(({ id }) => id),
-      { columns: ['id'], lock: false },
-    )
-    const runs = new Map(
-      (
-        await lockedRuns(
-          database,
-          present.map(({ id }) => id),
-        )
-      ).map((run) => [run.id, run]),
-    )
+    const runs = await runsOf(database, batch)
     const inserts: NewRun[] = []
     const updates: StoredRun[] = []
     const records: { id: string; seq: number; body: string }[] = []
@@ -338,6 +329,19 @@ class ParticipantLog implements SagaLog {
     if (records.length > 0) await database.insertMany(recordTable, records)
     return answers
   }
+}
+
+/** A server may refuse to compare any other text with the ids, and so fail a statement that others share. */
+const canBeRun = (id: string): boolean => runIdPattern.test(id)
+
+/** The runs of these writes that are there, by id. Rows that are missing are not locked: their insert is what collides. */
+async function runsOf(database: Database, writes: readonly Write[]): Promise<Map<string, StoredRun>> {
+  const ids = writes.map(({ id }) => id)
+  const rows = await database.selectIn<{ id: string }>(runTable, 'id', ids, { columns: ['id'], lock: false })
+  const present = new Set(rows.map(({ id }) => id))
+  const idsOf = (locks: boolean): string[] => writes.filter((each) => each.locks === locks && present.has(each.id)).map(({ id }) => id)
+  const read = (await database.selectIn(runTable, 'id', idsOf(false), { lock: false })).map(storedRun)
+  return new Map([...read, ...(await lockedRuns(database, idsOf(true)))].map((run) => [run.id, run]))
 }
 
 /** In the order of their ids, so that two who take the same rows do not wait for each other in a circle. */
