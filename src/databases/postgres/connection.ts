@@ -53,7 +53,7 @@ export interface Greeting {
 export interface Memory {
   readonly greeting: Greeting
   readonly prepared: PreparedStatements
-  /** The statement that set its session as it is; null: as the server starts it. */
+  /** The statement that set its session as it is; null: as the server starts it; empty: not known. */
   settings: string | null
   /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
   trustedUntil: number
@@ -163,7 +163,8 @@ export class Connection {
 
   /** Whoever gets the client may set the session otherwise. */
   unsettle(): void {
-    this.#memory.settings = null
+    // Not null: what a branch has set is there still.
+    this.#memory.settings &&= ''
   }
 
   /** For clients that take one statement at a time. What is cancelled ends there, as it would in one message. */

@@ -10,6 +10,7 @@
 import type { Client, ClientConfig, Pool, PoolClient, PoolConfig } from 'pg'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { Permits } from '../../std/permits.ts'
 import { unless, within } from '../../std/within.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { readOnlyNow, trustedMs } from '../sql/read-only.ts'
@@ -18,6 +19,9 @@ import { postgresError } from '../../connections/postgres-errors.ts'
 import { hearClients } from '../../connections/postgres-pool.ts'
 import { Plans, PreparedStatements } from './prepared-statements.ts'
 import { columnTypes } from './values.ts'
+
+/** Connections of a pool that no branch gets: all branches may wait for a row of a prepared one, whose end needs a connection. */
+const reservedForCalls = 1
 
 const memories = new WeakMap<object, Memory>()
 const unkept = new Plans(0)
@@ -51,6 +55,9 @@ export class Connections {
   readonly #pool: Pool
   readonly #options: ConnectionsOptions
   readonly #taken = new Set<Connection>()
+  readonly #places: Permits
+  /** Those of `#taken` that have one of the places. */
+  readonly #ofBranches = new Set<Connection>()
   /** Every client of a pool of our own, from before it connects until its socket is closed. */
   readonly #clients: ReadonlySet<Client> | null
 
@@ -62,6 +69,8 @@ export class Connections {
     this.life = new Lifetime(() => new HeadraceError('engine-unavailable', `PostgreSQL '${name}' is closed: do not use it after close().`))
     this.#options = options
     this.#clients = clients
+    const { options: { max = Number.POSITIVE_INFINITY } = {} } = pool as { readonly options?: PoolConfig }
+    this.#places = new Permits(Math.max(1, max - reservedForCalls))
     // A connection that breaks while it idles is gone from the pool; the next call opens another.
     if (this.own) pool.on('error', () => {})
     hearClients(pool)
@@ -102,6 +111,19 @@ export class Connections {
     return unless(this.#take(), signal, refuse, (unwanted) => unwanted.release())
   }
 
+  /** As `take`, but never the last connection of a pool that has several. */
+  async takeForBranch(signal?: AbortSignal): Promise<Connection> {
+    if (!this.#places.takeNow()) await this.#waitForPlace(signal)
+    try {
+      const connection = await this.take(signal)
+      this.#ofBranches.add(connection)
+      return connection
+    } catch (error) {
+      this.#places.give()
+      throw error
+    }
+  }
+
   /** Also to a standby, for whoever only wants to know what server it is. */
   async takeAny(): Promise<Connection> {
     for (;;) {
@@ -111,7 +133,7 @@ export class Connections {
       const memory = known ?? (await this.#greet(client))
       if (this.life.isOver) client.release()
       this.life.check()
-      const connection = new Connection(this.#name, client, memory, (over) => this.#taken.delete(over))
+      const connection = new Connection(this.#name, client, memory, this.#over)
       this.#taken.add(connection)
       if (known?.greeting.readOnly !== true || performance.now() < known.trustedUntil) return connection
       // Its address may lead to a new primary by now.
@@ -131,6 +153,27 @@ export class Connections {
       for (const client of this.#clients) cutOff(client)
       await within(ended, this.#options.connectTimeoutMs)
     })
+  }
+
+  readonly #over = (connection: Connection): void => {
+    this.#taken.delete(connection)
+    if (this.#ofBranches.delete(connection)) this.#places.give()
+  }
+
+  async #waitForPlace(signal: AbortSignal | undefined): Promise<void> {
+    const left = new AbortController()
+    const place = this.#places.take(left.signal)
+    const refuse = (): never => {
+      throw givenUp(`PostgreSQL '${this.#name}'`, signal)
+    }
+    try {
+      await within(unless(this.life.during(place), signal, refuse), this.#options.connectTimeoutMs, noneFree)
+    } catch (error) {
+      left.abort(null)
+      // It may have got the place in this very turn.
+      if (await place) this.#places.give()
+      throw postgresError(this.#name, error, 'connect')
+    }
   }
 
   async #take(): Promise<Connection> {
@@ -176,14 +219,16 @@ export class Connections {
   /** A pool of the user's own may wait for ever; here nobody does. */
   async #checkOut(): Promise<PoolClient> {
     const giveBack = (unwanted: PoolClient): void => unwanted.release()
-    const refuse = (): never => {
-      throw new Error('timeout exceeded when trying to connect')
-    }
     try {
       // The pool's own words come first when it is bounded alike.
-      return await within(this.life.during(this.#pool.connect(), giveBack), this.#options.connectTimeoutMs + 50, refuse, giveBack)
+      return await within(this.life.during(this.#pool.connect(), giveBack), this.#options.connectTimeoutMs + 50, noneFree, giveBack)
     } catch (error) {
       throw postgresError(this.#name, error, 'connect')
     }
   }
+}
+
+/** In the words of the pool. */
+function noneFree(): never {
+  throw new Error('timeout exceeded when trying to connect')
 }

@@ -64,6 +64,7 @@ export class PostgresParticipant implements Participant {
       name,
       deadlineMs: this.#callDeadlineMs,
       aside: (run) => this.#with(run),
+      rows: (text, values) => this.#rows(text, values),
       locking: (connection, text) => this.#locking(connection, text),
     })
     this.reader = readerOf(async (verb) => {
@@ -92,7 +93,7 @@ export class PostgresParticipant implements Participant {
       checkWhole('partition', partition, 0, 2_147_483_647)
       checkWhole('epoch', epoch, 0, Number.MAX_SAFE_INTEGER)
     }
-    const connection = await this.#branches.take(start.signal)
+    const connection = await this.#branches.takeForBranch(start.signal)
     this.#preparedMax = connection.greeting.preparedMax
     try {
       if (!this.#isVerified) await this.#verify(connection)
@@ -149,11 +150,9 @@ export class PostgresParticipant implements Participant {
     return this.#prepared.settle(gid)
   }
 
-  decision(gid: string): Promise<Decision | null> {
-    return this.#with(async (connection) => {
-      const { rows } = await connection.query(`${selectDecision} where gid = $1`, [gid], 'call', this.#callDeadlineMs)
-      return rows[0] === undefined ? null : decisionOf(rows[0])
-    })
+  async decision(gid: string): Promise<Decision | null> {
+    const [row] = await this.#rows(`${selectDecision} where gid = $1`, [gid])
+    return row === undefined ? null : decisionOf(row)
   }
 
   async decideAbort(gid: string, participants: readonly string[]): Promise<Decision> {
@@ -167,17 +166,10 @@ export class PostgresParticipant implements Participant {
     })
   }
 
-  decisions(prefix: string, limit: number): Promise<Decision[]> {
-    return this.#with(async (connection) => {
-      // The range is read from the primary key; '~' comes after all that a gid is made of.
-      const { rows } = await connection.query(
-        `${selectDecision} where gid >= $1 and gid < $1 || '~' order by decided_at, gid limit $2`,
-        [prefix, limit],
-        'call',
-        this.#callDeadlineMs,
-      )
-      return rows.map(decisionOf)
-    })
+  async decisions(prefix: string, limit: number): Promise<Decision[]> {
+    // The range is read from the primary key; '~' comes after all that a gid is made of.
+    const text = `${selectDecision} where gid >= $1 and gid < $1 || '~' order by decided_at, gid limit $2`
+    return (await this.#rows(text, [prefix, String(limit)])).map(decisionOf)
   }
 
   async forget(gids: readonly string[]): Promise<void> {
@@ -271,6 +263,11 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
 
   async close(): Promise<void> {
     await Promise.all([this.#branches.close(), this.#readers?.close()])
+  }
+
+  async #rows(text: string, values: Part['values']): Promise<readonly Row[]> {
+    const [result = noResult] = await this.ask([{ text, values, keep: false, rows: true }])
+    return result.rows
   }
 
   /** Statements as one transaction, on disk when it resolves; a lock that others hold is waited for only for a moment. */

@@ -12,11 +12,12 @@
  * key: either it is first, or it waits, or it finds the branch committed.
  */
 import { HeadraceError } from '../../std/errors.ts'
+import type { Row } from '../contract.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
 import { sqlState } from '../../connections/postgres-errors.ts'
 import { checkGid, endOf } from '../sql/own-tables.ts'
 import type { Connection } from './connection.ts'
-import type { Result } from './flight.ts'
+import type { Part, Result } from './flight.ts'
 import { preparedName, refuseBranch, selectMarker } from './own-tables.ts'
 
 export interface PreparedHost {
@@ -24,6 +25,8 @@ export interface PreparedHost {
   readonly deadlineMs: number
   /** On a connection outside of any branch. */
   aside<T>(run: (connection: Connection) => Promise<T>): Promise<T>
+  /** A read outside of any branch, and not over a connection whose server has turned read-only. */
+  rows(text: string, values: Part['values']): Promise<readonly Row[]>
   /** Statements as one transaction, on disk when it resolves; a lock that others hold is waited for only for a moment. */
   locking(connection: Connection, text: string): Promise<Result[]>
 }
@@ -69,27 +72,23 @@ export class PreparedBranches {
 
   async marker(gid: string): Promise<BranchEnd | null> {
     checkGid(gid)
-    return this.#host.aside((connection) => this.#markerOf(connection, gid))
+    const [row] = await this.#host.rows(selectMarker(gid, this.#host.name), [])
+    return endOf(row)
   }
 
-  list(prefix: string): Promise<PreparedBranch[]> {
-    const { name, deadlineMs } = this.#host
-    return this.#host.aside(async (connection) => {
-      const suffix = preparedName('', name)
-      const { rows } = await connection.query(
-        `select gid, prepared from pg_prepared_xacts
+  async list(prefix: string): Promise<PreparedBranch[]> {
+    const suffix = preparedName('', this.#host.name)
+    const rows = await this.#host.rows(
+      `select gid, prepared from pg_prepared_xacts
 where database = current_database() and left(gid, length($1)) = $1 and right(gid, length($2)) = $2 order by prepared, gid`,
-        [prefix, suffix],
-        'call',
-        deadlineMs,
-      )
-      return rows
-        .map(({ gid, prepared }) => ({
-          gid: String(gid).slice(0, -suffix.length),
-          preparedAt: prepared instanceof Date ? prepared.getTime() : null,
-        }))
-        .filter(({ gid }) => gidPattern.test(gid))
-    })
+      [prefix, suffix],
+    )
+    return rows
+      .map(({ gid, prepared }) => ({
+        gid: String(gid).slice(0, -suffix.length),
+        preparedAt: prepared instanceof Date ? prepared.getTime() : null,
+      }))
+      .filter(({ gid }) => gidPattern.test(gid))
   }
 
   /** COMMIT PREPARED or ROLLBACK PREPARED; false when there is no such branch. */
