@@ -146,6 +146,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
         ? make('prepare-full', 'holds as many prepared transactions as it may. Wait, or raise max_prepared_transactions and restart it.')
         : make('engine-unavailable', `is out of memory: ${said}.`)
     case '55000':
+      if (doing === 'connect') return make('engine-refused', `refuses the connection: ${said}. Set ALLOW_CONNECTIONS of the database.`)
       if (doing === 'prepare') return make('prepare-unavailable', 'has max_prepared_transactions = 0. Set it to 64, and restart it.')
       break
     case '42710':

@@ -4,12 +4,9 @@ import { HeadraceError } from '../std/errors.ts'
 /** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */
 const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
 
-/** How they refuse an account or its password, which may be about to be changed. */
-const shutOut: readonly unknown[] = ['28000', '28P01', 1045, 1862]
-
-/** Whether the server has refused a connection for its account. A statement can end with the same codes, and then they are its own. */
+/** Whether the server has refused a connection, for its account or its database. A statement can end with the same codes, and then they are its own. */
 export function isShutOut({ code, details }: HeadraceError): boolean {
-  return code === 'engine-refused' && details?.['connecting'] === true && shutOut.includes(details['errno'] ?? details['sqlState'])
+  return details?.['connecting'] === true && (code === 'engine-refused' || code === 'sql-failed')
 }
 
 /** Whether the server has answered that it has no room for one more. */

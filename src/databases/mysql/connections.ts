@@ -15,7 +15,7 @@ import type { Lifetime } from '../../std/lifetime.ts'
 import { unless, within } from '../../std/within.ts'
 import { trustedMs } from '../sql/read-only.ts'
 import { coreOf, cutOff } from './driver.ts'
-import { type ErrorContext, mysqlError } from './errors.ts'
+import { errno, type ErrorContext, mysqlError } from './errors.ts'
 import { type Layout, layoutColumn, layoutOf } from './layout.ts'
 import { rowsOf } from './values.ts'
 import { type ConnectionState, Connection, type ConnectionHost } from './connection.ts'
@@ -230,6 +230,9 @@ export class Connections implements ConnectionHost {
         () => mark,
         (error: unknown) => {
           if (connection.lost) throw error
+          // The server has let the session in only to change the password, and refuses its statements for good.
+          if (HeadraceError.is(error) && error.details?.['errno'] === errno.passwordExpired)
+            throw new HeadraceError(error.code, error.message, { details: { ...error.details, connecting: true } })
           return null
         },
       )

@@ -34,6 +34,7 @@ export const errno = Object.freeze({
   xaTimedOut: 1613,
   xaDeadlock: 1614,
   readOnlyTransaction: 1792,
+  passwordExpired: 1820,
 })
 
 /** The server is up, and will take calls later: connections are used up, or it is starting or stopping. */
@@ -54,7 +55,7 @@ const codes: ReadonlyMap<number, ErrorCode> = new Map([
   [errno.readOnlyTransaction, 'statement-refused'],
   [1021, 'disk-full'],
   [1114, 'disk-full'],
-  ...[1044, 1045, 1049, 1129, 1130, 1142, 1143, 1227, 1251, 1290, 1370, 1698, 1820, 1836, 1837, 1862, 3159].map(
+  ...[1044, 1045, 1049, 1129, 1130, 1142, 1143, 1227, 1251, 1290, 1370, 1698, 1820, 1836, 1837, 1862, 3118, 3159, 4151].map(
     (number) => [number, 'engine-refused'] as const,
   ),
 ])

@@ -121,7 +121,7 @@ const pureCalls = new Set(
 function isPlainRead(words: string): boolean {
   if (!/^[\s(]*(select|show|explain|describe|desc|values|table)\b/i.test(words)) return false
   if (/\b(into|for\s+update|lock\s+in|for\s+share|next\s+value|nextval|setval)\b|:=/i.test(words)) return false
-  for (const [, call = ''] of words.matchAll(/([A-Za-z_$`][\w$`.]*)\s*\(/g)) {
+  for (const [, call = ''] of words.matchAll(/((?:\.\s*)?[A-Za-z_$`\u0080-\uffff][\w$`.\u0080-\uffff]*)\s*\(/g)) {
     if (!pureCalls.has(call.toLowerCase())) return false
   }
   return true

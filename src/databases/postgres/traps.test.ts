@@ -7,6 +7,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { Branch, Participant } from '../participant-contract.ts'
 import { type Server, serverMissing, startPostgres } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { isShutOut } from '../failure-contract.ts'
 import { trustedMs } from '../sql/read-only.ts'
 import { postgres } from './database.ts'
 import type { PostgresOptions } from './options.ts'
@@ -515,10 +516,57 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect((await refusal(one.reader.sql`select * from item for update`)).code).toBe('statement-refused')
   })
 
+  it('recovery leaves a server that has turned read-only, or it would look at the old primary for ever', async () => {
+    const calls = [
+      (one: Participant) => one.prepared('none'),
+      (one: Participant) => one.marker('none'),
+      (one: Participant) => one.decision('none'),
+      (one: Participant) => one.decisions('none', 1),
+    ]
+    await ready()
+    const all = await Promise.all(calls.map(() => open('watcher', { url: urlOf(server, 'shop') })))
+    const ask = () => Promise.all(calls.map((call, place) => call(all[place] as Participant)))
+    const sessions = async () => (await admin.query(`select pid from pg_stat_activity where application_name ~ ':watcher:'`)).rows
+    await ask()
+    const before = await sessions()
+    await reload('default_transaction_read_only', 'on')
+    await pause(trustedMs + 5)
+    await ask()
+    await expect.poll(async () => (await sessions()).filter(({ pid }) => before.some((old) => old.pid === pid))).toEqual([])
+  })
+
+  it('a function may write, whatever its name', async () => {
+    const one = await ready()
+    const names = ['списать', 'public.round', 'éround']
+    for (const name of names) {
+      await admin.query(`create function ${name}(boolean) returns int language sql as 'select 1'`)
+      const branch = await one.begin({ gid: newGid(), ...start })
+      await branch.database.sql`select count(*), round(1.5) from item where n in (${1})`
+      expect(branch.wrote).toBe(false)
+      await branch.database.run({ sql: `select ${name}(true)`, parameters: [] })
+      expect([name, branch.wrote]).toEqual([name, true])
+      await branch.abort()
+    }
+  })
+
+  it('branches leave a connection to the end of a prepared one, whose rows they may all wait for', async () => {
+    const one = await ready({ poolMax: 2 })
+    const begin = () => one.begin({ gid: newGid(), ...start })
+    const first = await begin()
+    const waiting = [begin(), begin()]
+    await first.prepare()
+    await one.commitPrepared(first.gid)
+    for (const next of waiting) await (await next).abort()
+  })
+
   it('the short wait of a branch for locks does not hold for what is asked in its session afterwards', async () => {
     const one = await ready({ poolMax: 1 })
-    await (await one.begin({ gid: newGid(), ...start, lockTimeoutMs: 50 })).commit()
-    expect(await asked(one, "current_setting('lock_timeout')")).toBe('0')
+    for (const usesClient of [false, true]) {
+      const branch = await one.begin({ gid: newGid(), ...start, lockTimeoutMs: 50 })
+      if (usesClient) await (branch.client as pg.PoolClient).query('select 1')
+      await branch.commit()
+      expect(await asked(one, "current_setting('lock_timeout')")).toBe('0')
+    }
   })
 
   it('a migration locks no table of home that is as it should be', async () => {
@@ -667,6 +715,17 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
         'wrong-secret',
       )
       await one.close()
+    })
+
+    it.each([
+      ['alter database other allow_connections false', 'alter database other allow_connections true'],
+      ['revoke connect on database other from public', 'grant connect on database other to public'],
+    ])('no command is to blame after %s', async (shut, undo) => {
+      await admin.query(`drop role if exists visitor; create role visitor login; ${shut}`)
+      onTestFinished(async () => void (await admin.query(undo)))
+      const one = await open('left', { url: urlOf(server, 'other', 'visitor') })
+      const error = await refusal(one.begin({ gid: newGid(), ...start }))
+      expect([error.code, isShutOut(error)]).toEqual(['engine-refused', true])
     })
 
     it('a wrong database and a server that is away are named', async () => {
