@@ -75,7 +75,10 @@ export interface Branch {
   /** The savepoint stays, and can be rolled back again. */
   rollbackToSavepoint(): Promise<void>
   releaseSavepoint(): Promise<void>
-  /** Writes the marker and votes yes, for good. Any error is a vote to abort; the branch is then rolled back by `abort`. */
+  /**
+   * Writes the marker and votes yes, for good. Any error is a vote to abort; the branch is then rolled back by `abort`.
+   * When the answer was lost it may be prepared all the same, until `Participant.rollbackPrepared` ends it.
+   */
   prepare(): Promise<void>
   /**
    * Writes the marker, and the decision when this is home, and commits at once.

@@ -22,6 +22,7 @@
  *   waits for those that nobody awaited, and is held to their failures.
  */
 import type { Database } from '../contract.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
@@ -181,7 +182,8 @@ export class MysqlBranch implements Branch {
       const { lost } = this.#connection
       // At once: the failed insert keeps a lock on the marker of whoever has it.
       await this.abort()
-      if (lost) await this.#host.undo(this.gid)
+      // Not waited for: the server may be silent, and the other branches hold their rows until this one has voted.
+      if (lost) detach(this.#host.undo(this.gid))
       throw this.#taken(error)
     }
     this.#state = 'prepared'

@@ -8,6 +8,7 @@ import { codeOf } from '../../home/harness.ts'
 import { type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { endByHand } from '../../testing/mysql-by-hand.ts'
+import { isShutOut } from '../failure-contract.ts'
 import { trustedMs } from '../sql/read-only.ts'
 import { type MysqlOptions, mysql } from './database.ts'
 
@@ -276,6 +277,39 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await session()).not.toBe(before)
   })
 
+  it('recovery leaves a server that has turned read-only', async () => {
+    const one = await open()
+    const connections = async (): Promise<unknown> => {
+      await one.prepared('none')
+      return (await rows("show global status like 'Connections'"))[0]?.['Value']
+    }
+    const before = await connections()
+    await pause(trustedMs + 5)
+    onTestFinished(async () => void (await admin.query('set global read_only = off')))
+    await admin.query('set global read_only = on')
+    expect(await connections()).not.toBe(before)
+  })
+
+  it.each([
+    ['account lock', 'account unlock'],
+    ['password expire', "identified by ''"],
+  ])('no command is to blame after %s, and the account works again afterwards', async (shut, undo) => {
+    const alter = (how: string) => admin.query(`alter user guest@'127.0.0.1' ${how}`)
+    await admin.query(`create or replace user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'`)
+    await alter(shut)
+    const one = await open({ url: `mysql://guest@127.0.0.1:${server.port}/test` })
+    await expect(add(one, newId())).rejects.toSatisfy((error) => HeadraceError.is(error) && isShutOut(error))
+    await alter(undo)
+    await add(one, newId())
+  })
+
+  it('a function may write, whatever its name', async () => {
+    await admin.query('create function списать() returns int return 1')
+    const branch = await begin(await open())
+    await branch.database.sql`select списать()`
+    expect(branch.wrote).toBe(true)
+  })
+
   it('a statement is ended on the server while slow reads have all their connections', async () => {
     const one = await open({ statementTimeoutMs: 600_000 })
     const reads = Array.from({ length: 8 }, () => codeOf(one.reader.sql`select sleep(60) as slow_read`))
@@ -334,7 +368,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await numberOf(id)).toBe(undefined)
   })
 
-  it('a prepare whose answer is lost is undone by abort, and nothing stays prepared', async () => {
+  it('a prepare whose answer is lost fails without waiting for its server, and nothing stays prepared', async () => {
     const [one, other] = [await open({ proxied: true }), await open()]
     const [gid, id] = [newGid(), newId()]
     const branch = await begin(one, gid)
@@ -343,11 +377,11 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const preparing = codeOf(branch.prepare())
     while ((await other.prepared(gid)).length === 0) await new Promise((resolve) => setImmediate(resolve))
     proxy.drop()
-    proxy.heal()
     expect(await preparing).toBe('engine-unavailable')
+    proxy.heal()
     await branch.abort()
+    await expect.poll(() => other.marker(gid)).toBe('aborted')
     expect(await other.prepared(gid)).toEqual([])
-    expect(await other.marker(gid)).toBe('aborted')
     expect(await numberOf(id)).toBe(undefined)
   })
 
@@ -465,7 +499,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     proxy.heal()
     await aborting
     expect(await preparing).not.toBe('nothing')
-    expect(await other.prepared(gid)).toEqual([])
+    await expect.poll(() => other.prepared(gid)).toEqual([])
     await add(other, id)
   })
 
