@@ -347,7 +347,7 @@ export class RedisConnection {
     this.#endLimit = null
     for (const pending of this.#pending) {
       if (pending.deadline > readUntil) {
-        this.#endLimit = answerLimit(Math.ceil(pending.deadline - performance.now()), this.#expire)
+        this.#endLimit = answerLimit(Math.max(0, Math.ceil(pending.deadline - performance.now())), this.#expire)
         return
       }
       this.#pending.delete(pending)
