@@ -46,6 +46,7 @@ export interface BranchContext {
   readonly idleTimeoutMs: number
   /** The times are set for the session, once, and not for each transaction. */
   readonly settle: boolean
+  readonly beforePrepare: () => void
 }
 
 const noop = (): void => {}
@@ -59,6 +60,7 @@ export class PostgresBranch implements Branch {
   readonly #verbs: Verbs
   readonly #deadlineMs: number
   readonly #signal: AbortSignal | undefined
+  readonly #beforePrepare: () => void
   #state: State = 'open'
   /** What goes out ahead of the first statement. */
   #ahead: readonly Part[]
@@ -73,7 +75,7 @@ export class PostgresBranch implements Branch {
   #client: object | null = null
   readonly #running = new Set<Promise<unknown>>()
 
-  private constructor({ name, connection, catalog, verbs, start, isolation, idleTimeoutMs, settle }: BranchContext) {
+  private constructor({ name, connection, catalog, verbs, start, isolation, idleTimeoutMs, settle, beforePrepare }: BranchContext) {
     this.participant = name
     this.gid = start.gid
     this.#connection = connection
@@ -81,6 +83,7 @@ export class PostgresBranch implements Branch {
     this.#verbs = verbs
     this.#deadlineMs = start.statementTimeoutMs + deadlineGraceMs
     this.#signal = start.signal
+    this.#beforePrepare = beforePrepare
     const times = settle ? [] : timesOf(start, idleTimeoutMs)
     this.#ahead = [
       // Never by a name that the server may have forgotten: what is sent behind it would run without it.
@@ -176,6 +179,7 @@ export class PostgresBranch implements Branch {
   }
 
   async prepare(): Promise<void> {
+    this.#beforePrepare()
     await this.#end('prepare', 'prepared', [
       markerPart(this.gid, this.participant),
       once(`prepare transaction '${preparedName(this.gid, this.participant)}'`),

@@ -20,9 +20,6 @@ import { hearClients } from '../../connections/postgres-pool.ts'
 import { Plans, PreparedStatements } from './prepared-statements.ts'
 import { columnTypes } from './values.ts'
 
-/** Connections of a pool that no branch gets: all branches may wait for a row of a prepared one, whose end needs a connection. */
-const reservedForCalls = 1
-
 const memories = new WeakMap<object, Memory>()
 const unkept = new Plans(0)
 
@@ -55,7 +52,9 @@ export class Connections {
   readonly #pool: Pool
   readonly #options: ConnectionsOptions
   readonly #taken = new Set<Connection>()
+  /** Branches wait here and not in the pool, where calls about transactions would stand behind them. */
   readonly #places: Permits
+  #mayReserve: boolean
   /** Those of `#taken` that have one of the places. */
   readonly #ofBranches = new Set<Connection>()
   /** Every client of a pool of our own, from before it connects until its socket is closed. */
@@ -70,7 +69,8 @@ export class Connections {
     this.#options = options
     this.#clients = clients
     const { options: { max = Number.POSITIVE_INFINITY } = {} } = pool as { readonly options?: PoolConfig }
-    this.#places = new Permits(Math.max(1, max - reservedForCalls))
+    this.#places = new Permits(max)
+    this.#mayReserve = max > 1
     // A connection that breaks while it idles is gone from the pool; the next call opens another.
     if (this.own) pool.on('error', () => {})
     hearClients(pool)
@@ -111,7 +111,7 @@ export class Connections {
     return unless(this.#take(), signal, refuse, (unwanted) => unwanted.release())
   }
 
-  /** As `take`, but never the last connection of a pool that has several. */
+  /** As `take`, but not the connection that `reserve` keeps free. */
   async takeForBranch(signal?: AbortSignal): Promise<Connection> {
     if (!this.#places.takeNow()) await this.#waitForPlace(signal)
     try {
@@ -122,6 +122,14 @@ export class Connections {
       this.#places.give()
       throw error
     }
+  }
+
+  /**
+   * The first branch that prepares never gives its place back: from then on all branches
+   * may wait for a row of a prepared one, whose end needs a connection.
+   */
+  reserve(ofBranch: Connection): void {
+    if (this.#mayReserve && this.#ofBranches.delete(ofBranch)) this.#mayReserve = false
   }
 
   /** Also to a standby, for whoever only wants to know what server it is. */

@@ -117,6 +117,7 @@ export class PostgresParticipant implements Participant {
       isolation,
       idleTimeoutMs: Math.min(idleTimeoutMs, start.idleMsMax ?? idleTimeoutMs),
       settle,
+      beforePrepare: () => this.#branches.reserve(connection),
     })
   }
 
