@@ -79,7 +79,8 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       await log.start(run)
       const holder = await participant.begin({ gid: 'holder', statementTimeoutMs: 20_000 })
       await holder.database.selectIn('saga_run', 'id', ['held'], { lock: true })
-      expect(await log.start(run).finally(() => holder.abort())).toMatchObject({ created: false, run: { owner: 'me' } })
+      onTestFinished(() => holder.abort())
+      expect(await log.start(run)).toMatchObject({ created: false, run: { owner: 'me' } })
       await log.close()
     })
 
