@@ -198,7 +198,7 @@ const plainRoutes = {
       operationId: 'livez',
       summary: 'Whether the process is alive.',
       tags: ['health'],
-      responses: { 200: { description: 'It is.' } },
+      responses: { 200: { description: 'It is.' }, ...problems('not-ready') },
     },
   },
   '/readyz': {

@@ -77,11 +77,19 @@ export function createTerminal(
   }
 }
 
+let hasLostReader = false
+
+/** For a command that only prints, and has no end of its own. */
+export const isUnread = (): boolean => hasLostReader
+
 /**
  * A reader that goes away early is no error, and ends no command: `| head` must leave no
  * work half done, and Ctrl-C ends `| tee` while a node still finishes what is in flight.
  */
 export function outliveReaders(): void {
+  process.stdout.on('error', () => {
+    hasLostReader = true
+  })
   for (const stream of [process.stdout, process.stderr])
     stream.on('error', (error: NodeJS.ErrnoException) => error.code === 'EPIPE' || process.exit(exitCodes.failed))
 }

@@ -11,7 +11,7 @@ import { serverMissing } from '../../src/testing/servers/index.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { newDatabase, newVirtualHost, roleWithPassword } from '../support/shared-servers.ts'
 import { as, onPostgres, whereNothingAnswers } from './databases.ts'
-import { type Ended, headrace, onlyDocument, temporaryFolder } from './headrace.ts'
+import { type Ended, headrace, onlyDocument, spawnHeadrace, temporaryFolder } from './headrace.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('rabbitmq')
 
@@ -71,6 +71,18 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     await ended
     await consumption.close()
   }
+
+  it('watches no longer than somebody reads', async () => {
+    const watched = join(folder.path, 'watched.sqlite')
+    await withQueue(
+      () => sqliteQueue({ file: watched }),
+      async (queue) => void (await queue.declare('orders', { groups: ['billing'] })),
+    )
+    const running = spawnHeadrace(['queue', 'ls', '--watch', '--interval', '100ms', '--url', `sqlite:${watched}`])
+    await running.line(/billing/)
+    running.child.stdout?.destroy()
+    expect(await running.ended).toMatchObject({ code: 0 })
+  })
 
   it('finds the dead letters of a partition behind those of others', () => {
     const own = join(folder.path, 'dead.sqlite')

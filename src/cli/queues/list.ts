@@ -2,7 +2,7 @@
 import { partitionName, type QueueTopic } from '../../queue/contract.ts'
 import { pause } from '../../std/backoff.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { type Align, count, counted, duration, table, type Terminal } from '../terminal.ts'
+import { type Align, count, counted, duration, isUnread, table, type Terminal } from '../terminal.ts'
 import { openTopics, type QueueFlags, withQueues } from './engine.ts'
 import { type GroupRow, groupRows, type Look, look, type PartitionRow, partitionRows, type Rates, withAges } from './look.ts'
 
@@ -40,7 +40,7 @@ export function list(terminal: Terminal, flags: ListFlags, name: string | undefi
       // In a pipe, one table comes after the other.
       if (watch && !terminal.json && process.stdout.isTTY) process.stdout.write(clearScreen)
       show(terminal, rows, flags.partitions === true)
-      if (!watch || rows.length === 0) return exitCodes.ok
+      if (!watch || rows.length === 0 || isUnread()) return exitCodes.ok
       terminal.print()
     }
   })
