@@ -51,6 +51,7 @@ export default defineConfig({
     reporters: ['default', './scripts/summary-reporter.mjs'],
     // Modules are loaded once for all files of a worker: half of the time of short tests is loading.
     isolate: false,
+    // More than a small machine has cores: many tests wait for a server or a time limit.
     maxWorkers: 4,
     sequence: { sequencer: InstallFirst },
     // The first test that needs RabbitMQ waits for its start.

@@ -1,3 +1,4 @@
+/** `headrace dlq` and `headrace outcomes` beside a node that runs. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fastify } from 'fastify'

@@ -1,3 +1,4 @@
+/** `headrace start` of app files: what it says, what it refuses, and how it stops. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
