@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { codeOf, errorOf, started, temporaryFolder } from '../../test/support/apps.ts'
 import { accept, command, defineApp, type Rates } from '../index.ts'
@@ -112,4 +112,15 @@ describe('an app with rates', () => {
   ])('refuses %j', (rates, message) => {
     expect(() => sendSms(rates as never)).toThrow(message)
   })
+})
+
+it('does not walk through its names for each command, and still forgets those that are made up for', () => {
+  let now = 0
+  const rates = new RateCounts({ key: { commands: 1, seconds: 1 } }, new Map([['c', { options: {} }]]), () => now)
+  const walks = vi.spyOn(Map.prototype, Symbol.iterator as never)
+  for (; now < 5_000; now++) rates.count('c', { tenant: 't', key: `k${now}` })
+  const walked = [...walks.mock.contexts] as Map<string, number>[]
+  walks.mockRestore()
+  expect(walked.length).toBeLessThan(50)
+  expect(walked[0]?.size).toBeLessThan(2_500)
 })

@@ -12,6 +12,8 @@ import { HeadraceError } from '../std/errors.ts'
 
 /** Names that one rate remembers. Past it the one that came first is forgotten, and begins anew. */
 const namesMax = 1_000_000
+/** Commands between two looks for names to forget. Each look walks over all that was deleted from the front of the Map. */
+const sweepEveryCommands = 1_024
 
 /** The sender and the key of a command. */
 type Names = { readonly [K in keyof Rates]-?: string }
@@ -58,6 +60,7 @@ class Count {
   readonly #now: () => number
   /** When everything that came is made up for, by name; the one that came last is the last. */
   readonly #evenAt = new Map<string, number>()
+  #sinceSweep = 0
 
   constructor(of: keyof Rates, policy: string, { commands, seconds }: Rate, now: () => number) {
     this.#of = of
@@ -87,10 +90,15 @@ class Count {
     const evenAt = Math.max(now, this.#evenAt.get(name) ?? now) + (seconds * 1_000) / commands
     this.#evenAt.delete(name)
     this.#evenAt.set(name, evenAt)
-    // Two of the oldest go for each that comes, as far as nothing is held against them.
+    this.#sinceSweep = (this.#sinceSweep + 1) % sweepEveryCommands
+    if (this.#sinceSweep === 0) this.#sweep(now)
+  }
+
+  /** Two of the oldest go for each that came, as far as nothing is held against them. */
+  #sweep(now: number): void {
     let looked = 0
     for (const [oldest, theirs] of this.#evenAt) {
-      if (this.#evenAt.size <= namesMax && (theirs > now || looked === 2)) return
+      if (this.#evenAt.size <= namesMax && (theirs > now || looked >= 2 * sweepEveryCommands)) return
       this.#evenAt.delete(oldest)
       looked += 1
     }
