@@ -34,3 +34,19 @@ it('answers at once for a schema without such checks, also one that contains its
   expect(await codeOf(check(tree, { name: '{', children: [] }))).toBe('handler-failed')
   expect(validated('the test', tree, { name: '1', children: [] }, 10_000)).toEqual({ name: '1', children: [] })
 })
+
+it('answers for a schema that makes new ones without end', () => {
+  let made = 0
+  const filter = (): z.ZodType => {
+    if (++made > 5_000) throw new Error('too many schemas')
+    return z.object({
+      get and() {
+        return z.array(filter()).optional()
+      },
+      get not() {
+        return filter().optional()
+      },
+    })
+  }
+  expect(validated('the test', filter(), { not: {} }, 10_000)).toEqual({ not: {} })
+})

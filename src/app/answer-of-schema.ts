@@ -15,8 +15,14 @@ interface Zod<Output> {
   ): Promise<{ success: true; data: Output } | { success: false; error: { issues: readonly StandardSchemaV1.Issue[] } }>
 }
 
-/** How deep a schema is looked into: a lazy one can make new schemas without end. */
+/** How deep a schema is looked into, and into how many shapes of objects: the getters of a shape can make new schemas without end. */
 const depthMax = 64
+const shapesMax = 256
+
+interface Search {
+  readonly seen: Set<unknown>
+  shapes: number
+}
 
 const takesTime = new WeakMap<object, boolean>()
 
@@ -26,7 +32,7 @@ export function answerOf<Output>(schema: StandardSchemaV1<unknown, Output>, valu
   if (standard.vendor !== 'zod' || !('safeParseAsync' in schema)) return standard.validate(value)
   let isSlow = takesTime.get(schema)
   if (isSlow === undefined) {
-    isSlow = hasAsyncFunction(schema, new Set(), 0)
+    isSlow = hasAsyncFunction(schema, { seen: new Set(), shapes: 0 }, 0)
     takesTime.set(schema, isSlow)
   }
   if (isSlow)
@@ -41,12 +47,13 @@ export function answerOf<Output>(schema: StandardSchemaV1<unknown, Output>, valu
 }
 
 /** Looks through the definitions that zod 4 shows to libraries, and those of zod 3. */
-function hasAsyncFunction(part: unknown, seen: Set<unknown>, depth: number): boolean {
+function hasAsyncFunction(part: unknown, search: Search, depth: number): boolean {
   if (typeof part === 'function') return Object.prototype.toString.call(part) === '[object AsyncFunction]'
-  if (typeof part !== 'object' || part === null || seen.has(part) || depth > depthMax) return false
-  seen.add(part)
+  if (typeof part !== 'object' || part === null || search.seen.has(part) || depth > depthMax) return false
+  search.seen.add(part)
   const { _zod, _def } = part as { readonly _zod?: { readonly def?: object }; readonly _def?: object }
   // The getter of a default calls code of the app.
   const definition = (_zod?.def ?? _def ?? part) as Record<string, unknown>
-  return Object.keys(definition).some((name) => name !== 'defaultValue' && hasAsyncFunction(definition[name], seen, depth + 1))
+  if ('shape' in definition && ++search.shapes > shapesMax) return false
+  return Object.keys(definition).some((name) => name !== 'defaultValue' && hasAsyncFunction(definition[name], search, depth + 1))
 }
