@@ -55,8 +55,11 @@ export interface LinkClientOptions {
 
 /** What was sent may not have been read when a sign of life takes longer, in milliseconds. */
 const unreadMsMax = 200
-/** An owner checks the input of a query itself. Who is calling, it asks the reader: that cannot end it. */
-const requestTriesDefault: Readonly<Record<string, number>> = { ask: 3 }
+/**
+ * An owner checks the input of a query itself. Who is calling, it asks the reader: that cannot end it.
+ * A query has to outlast a command that ends its owners: five of them, with the default of `retries`.
+ */
+const requestTriesDefault: Readonly<Record<string, number>> = { ask: 8 }
 
 type LinkState = 'starting' | 'owned' | 'away' | 'lost' | 'closed'
 

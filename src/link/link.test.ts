@@ -616,7 +616,7 @@ test('who is calling is asked again when other things end the owner twice', asyn
   expect(await link.identify({})).toMatchObject({ tenant: 't' })
 })
 
-test('a query that ends each owner is sent to three of them, and no more', async () => {
+test('a query that ends each owner is sent to eight of them, more than one command ends', async () => {
   const path = temporaryPath()
   const ask = vi.fn(() => {
     server.drop()
@@ -626,7 +626,7 @@ test('a query that ends each owner is sent to three of them, and no more', async
   const link = client(path)
   await link.describe()
   await expect(link.ask({} as never)).rejects.toMatchObject({ code: 'query-failed' })
-  expect(ask).toHaveBeenCalledTimes(3)
+  expect(ask).toHaveBeenCalledTimes(8)
 })
 
 test('what an operator asks is not held to the time of a schema', async () => {
@@ -637,4 +637,12 @@ test('what an operator asks is not held to the time of a schema', async () => {
   await link.describe()
   await link.operations.deadLetters({ after: 0, limit: 1_000 })
   expect(checks).not.toHaveBeenCalled()
+})
+
+test('an error whose details are no JSON is told without them', async () => {
+  const path = temporaryPath()
+  await serve(testOwner({ ask: () => Promise.reject(new HeadraceError('input-invalid', 'no', { details: { n: 1n } })) }).link, path)
+  const link = client(path)
+  await link.describe()
+  await expect(link.ask({} as never)).rejects.toMatchObject({ code: 'input-invalid', message: 'no' })
 })

@@ -55,7 +55,12 @@ export const statuses = ['committed', 'rejected', 'failed'] as const
 export function errorText(error: unknown): string {
   if (!HeadraceError.is(error)) return JSON.stringify({ code: 'internal', message: errorMessage(error) })
   const { code, message, details, retryAfterMs } = error
-  return JSON.stringify({ code, message, details, retryAfterMs })
+  try {
+    return JSON.stringify({ code, message, details, retryAfterMs })
+  } catch {
+    // The app may have put anything into the details, and its caller waits for an answer.
+    return JSON.stringify({ code, message, retryAfterMs })
+  }
 }
 
 export function errorOf(text: string): HeadraceError {
