@@ -1,5 +1,5 @@
-import { expect, it } from 'vitest'
-import type { CommandMessage, Link } from '../link/contract.ts'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { awayMsMax, type CommandMessage, type Link } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Held, HeldCommands, waitingUnitsMax } from './held.ts'
 
@@ -46,4 +46,19 @@ it('a node without an owner keeps no more text than its bound, however few the c
   while (!held.isFull) held.add(new Held(holder, held.size, large, caller))
   expect(held.take()).toHaveLength(1024)
   expect(held.isFull).toBe(false)
+})
+
+it('a command under which owner after owner fails is given back to its caller, once that one has waited long enough', () => {
+  const refused = vi.fn()
+  const command = (): Held =>
+    new Held({ hold: () => true, answered: () => {}, keyOf: () => null }, 1, message, { settled: () => {}, kept: () => {}, refused })
+  const [often, once] = [command(), command()]
+  const failure = new HeadraceError('storage-failed')
+  for (let owners = 0; owners < 10; owners++) often.refused(failure)
+  const later = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + awayMsMax + 1)
+  onTestFinished(() => later.mockRestore())
+  once.refused(failure)
+  expect(refused).not.toHaveBeenCalled()
+  often.refused(failure)
+  expect(refused.mock.calls).toEqual([[failure]])
 })

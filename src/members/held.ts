@@ -7,6 +7,9 @@ export const waitingMax = 1_000_000
 /** UTF-16 units of the inputs of those commands. */
 export const waitingUnitsMax = 1024 ** 3
 
+/** Owners that may fail with a command, before its caller waits no longer than for an owner: home may refuse each of them alike. */
+const failedOwnersMax = 3
+
 /** Refusals of who has not looked whether the command was applied before. */
 const notTaken: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
 
@@ -30,6 +33,7 @@ export class Held implements Caller, Taken {
   #keep = false
   /** An owner had it before the one that has it now, or had it last. */
   #wasSent = false
+  #failedOwners = 0
   #line: string | null = null
 
   constructor(holder: Holder, order: number, message: CommandMessage, caller: Caller) {
@@ -100,7 +104,8 @@ export class Held implements Caller, Taken {
 
   refused(error: HeadraceError): void {
     this.#taken = null
-    if (this.#holder.hold(this, error)) return
+    const isInVain = error.code === 'storage-failed' && ++this.#failedOwners >= failedOwnersMax && this.isLate
+    if (!isInVain && this.#holder.hold(this, error)) return
     this.#holder.answered()
     this.#caller.refused(this.#wasSent && notTaken.has(error.code) ? new HeadraceError('outcome-unknown') : error)
   }
