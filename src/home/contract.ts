@@ -265,7 +265,7 @@ export interface Home {
    * returns how many. Called now and then, and again until it returns 0. The
    * outcome of a dead letter stays as long as the letter: its command may still
    * be applied. Also notices when what home is on was deleted or replaced
-   * ('storage-failed').
+   * ('storage-failed'), and throws what home has failed with before.
    */
   prune(): Promise<number>
   /**

@@ -52,8 +52,7 @@ export class Failures {
     try {
       await this.note(
         rollback.catch((error: unknown) => {
-          // A branch that has ended for the first failure tells of that again, and that is judged already.
-          throw error === this.first ? error : orAway(error)
+          throw this.orAway(error)
         }),
       )
       this.first = null
@@ -61,6 +60,11 @@ export class Failures {
       if (isPassing(error)) this.first = error
       throw error
     }
+  }
+
+  /** For the end of a branch or savepoint. It may tell of the first failure again, and that is judged already. */
+  orAway(error: unknown): unknown {
+    return error === this.first ? error : orAway(error)
   }
 
   note<T>(call: Promise<T>): Promise<T> {

@@ -44,7 +44,7 @@ export class Presence {
     this.#doubts.set(name, doubt)
     const passes = (error: unknown): boolean => {
       // A refusal is an answer, too: the next batch meets it.
-      if (!isPassing(error)) return false
+      if (!isPassing(error) || error.code === 'epoch-outdated') return false
       doubt.reason = error
       first.resolve()
       return true

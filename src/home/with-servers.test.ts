@@ -241,6 +241,36 @@ test('a database that is lost while a command is undone is the failure of the ba
   await batch.abort()
 })
 
+test('no batch begins while the servers are being closed: it would bury a command for what the stop has done to it', async () => {
+  const remotes = [new Remote('a')]
+  const home = await opened({ dataDir: newFolder(), remotes })
+  await commit(home, remotes, 1)
+  const closing = home.close()
+  expect(await codeOf(home.begin([], []))).toBe('stopping')
+  await closing
+})
+
+test('a database that has a newer owner has answered, and is not away', async () => {
+  let refusal: HeadraceError | null = null
+  const remote = new Remote('a', (participant) => {
+    const begin = participant.begin.bind(participant)
+    return Object.assign(participant, {
+      begin: (start: Parameters<Participant['begin']>[0]) => (refusal === null ? begin(start) : Promise.reject(refusal)),
+    })
+  })
+  const home = await opened({ dataDir: newFolder(), remotes: [remote] })
+  const write = async (): Promise<string> => {
+    const batch = await home.begin(['a'], [])
+    const code = await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))
+    await batch.abort()
+    return code
+  }
+  refusal = new HeadraceError('engine-unavailable')
+  expect(await write()).toBe('engine-unavailable')
+  refusal = new HeadraceError('epoch-outdated')
+  await expect.poll(write).toBe('epoch-outdated')
+})
+
 describe.concurrent('a slow statement', () => {
   test('is its own fault when the database answers others, and nobody’s when it does not', async () => {
     const remote = new Remote('a', (participant) => slowIn('database', participant))
@@ -255,6 +285,13 @@ describe.concurrent('a slow statement', () => {
       expect(batch.failure).toMatchObject({ code })
       await batch.abort()
     }
+  })
+
+  test('stays its own fault when its error was caught', async () => {
+    const remote = new Remote('a', (participant) => slowIn('database', participant))
+    const batch = await (await opened({ dataDir: newFolder(), remotes: [remote] })).begin(['a'], [])
+    await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))
+    expect(await codeOf(batch.commit(recordFor(1)))).toBe('engine-timeout')
   })
 
   test('is nobody’s fault when it is one of a savepoint, or of the commit', async () => {

@@ -27,7 +27,7 @@ import { Lifetime } from '../std/lifetime.ts'
 import { within } from '../std/within.ts'
 import { type CommitReceipt, type Coordinator, createCoordinator, type GlobalTransaction } from '../transaction/index.ts'
 import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from './contract.ts'
-import { awayRetryMs, Failures, markedAway, orAway, rowWaitMs } from './failures.ts'
+import { awayRetryMs, Failures, homeClosed, markedAway, orAway, rowWaitMs } from './failures.ts'
 import { Presence } from './presence.ts'
 import { deploymentOf, takeOver } from './take-over.ts'
 
@@ -120,6 +120,8 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
   }
   return Object.assign(home, {
     async begin(databases: readonly string[], ids: readonly string[]): Promise<Batch> {
+      // Home is closed last, and would take a verdict on a command that has failed for the stop.
+      if (life.isOver) throw homeClosed()
       const remote = databases.filter((name) => participants.has(name))
       for (const name of remote) await mustShow(name)
       const inner = await begin(
@@ -249,7 +251,7 @@ class WideBatch implements Batch {
     } catch (error) {
       await this.#inner.abort()
       if (refused === null) this.#ends.troubled()
-      throw refused ?? orAway(error)
+      throw refused ?? this.#failures.orAway(error)
     }
   }
 

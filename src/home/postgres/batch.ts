@@ -4,7 +4,7 @@ import type { Participant } from '../../databases/participant-contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Batch, BatchRecord, Committed, KnownId, StoredOutcome } from '../contract.ts'
-import { Failures, orAway } from '../failures.ts'
+import { Failures } from '../failures.ts'
 
 export interface BatchParts {
   readonly participant: Participant
@@ -67,7 +67,7 @@ export class PostgresBatch implements Batch {
       return await this.#parts.commit(record)
     } catch (error) {
       await this.#parts.branch.abort()
-      throw orAway(error)
+      throw this.#failures.orAway(error)
     } finally {
       this.#parts.ended()
     }

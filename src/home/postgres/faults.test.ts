@@ -60,6 +60,8 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${becau
     })
     for (const write of [() => first.append([entryOf(3)]), () => first.trying(1), () => first.probe(), () => put(first, 4)])
       expect(await codeOf(write())).toBe('fenced')
+    // By this an owner without commands hears of it.
+    expect(await codeOf(first.prune())).toBe('fenced')
     expect(await at.sql('select note from item')).toEqual([{ note: 'new' }])
   })
 
@@ -293,6 +295,14 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const committing = codeOf(batch.commit(recordOf({ position: 1, outcomes: [outcomeOf(entryOf(1))] })))
     await home.close()
     expect(await committing).toBe('storage-failed')
+  })
+
+  it('that answers others is not away for a slow statement whose error was caught', async () => {
+    const home = await opened((await store()).openWith({ statementTimeoutMs: 20_000 }, {}))
+    const batch = await home.begin(['left'], [])
+    await batch.database('left').sql`select set_config('statement_timeout', '20', true)`
+    expect(await codeOf(batch.database('left').sql`select pg_sleep(10)::text`)).toBe('engine-timeout')
+    expect(await codeOf(batch.commit(recordOf({})))).toBe('engine-timeout')
   })
 
   it('that is lost while a command is undone says so as the failure of the batch', async () => {

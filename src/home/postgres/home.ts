@@ -271,6 +271,7 @@ export class PostgresHome implements Home {
   }
 
   async #prune(): Promise<number> {
+    this.#hold.mustWork()
     // Asked again in the turn to write: the batch that is waited for writes outcomes too.
     const next = (): Turns | null => turned(this.#hold.now.turns, this.#hold.openMs, this.#retentionMs)
     const old = (): number | null => expired(this.#hold.now.turns, this.#hold.openMs, this.#retentionMs)
