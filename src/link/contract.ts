@@ -222,7 +222,7 @@ export interface BatchWatch {
   begins(callers: readonly Caller[], positions: readonly number[], ms: number): void
   /** A long batch is alive; the next sign is due within `ms`. */
   alive(ms: number): void
-  /** The commit is under way, and takes as long as the disk needs. */
+  /** The commit is under way, or the begin on files: that takes as long as the disk needs. */
   commits(): void
   /** The batch has ended, well or not. */
   ended(): void

@@ -21,8 +21,8 @@
 import { isInstance } from '../std/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from './command.ts'
-import { Culprits, type Failure, HandlerFailed } from './handlers.ts'
-import { hopelessSuspect, isFatal, isForOthers, isOutage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
+import { Culprits, type Failure, HandlerFailed, type Inputs } from './handlers.ts'
+import { hopelessSuspect, isClosed, isFatal, isForOthers, isOutage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
 import { Outage, type OutageContext } from './outage.ts'
 import { InDoubt } from './strays.ts'
 
@@ -40,6 +40,7 @@ interface Whole {
   readonly blocked: Set<string>
   /** Commands that wait for something that is not their fault: they are parked, and lose no try. */
   readonly aside: Set<Command>
+  readonly copies: Inputs['copies']
 }
 
 /** `due` says that the commands were parked, and that their keys are blocked by nothing but them. */
@@ -50,7 +51,8 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
     const error = hopelessSuspect(command)
     return error === null ? [] : [judge(command, error, context.limits)]
   })
-  await applyPart({ context, mustWait, blocked, aside: new Set() }, without(commands, hopeless), hopeless, new Outage(context))
+  const whole: Whole = { context, mustWait, blocked, aside: new Set(), copies: new Map() }
+  await applyPart(whole, without(commands, hopeless), hopeless, new Outage(context))
 }
 
 async function applyPart(whole: Whole, commands: readonly Command[], failures: readonly Judged[], outage: Outage): Promise<void> {
@@ -64,7 +66,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     let result: BatchResult
     let wasCalled = false
     try {
-      result = await applyBatch(context, { ready, held, aside, failed, calling: () => (wasCalled = true) })
+      result = await applyBatch(context, { ready, held, aside, failed, copies: whole.copies, calling: () => (wasCalled = true) })
     } catch (error) {
       let isAmongThem = false
       if (isInstance(error, Culprits)) {
@@ -82,7 +84,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
         rest = rest.filter((command) => !next.refused.has(command))
         failed = failed.filter(({ command }) => !next.refused.has(command))
         for (const command of next.aside) whole.aside.add(command)
-      } else if (isFatal(error) || ready.length === 0) {
+      } else if (isFatal(error) || isClosed(error) || ready.length === 0) {
         throw error
       } else if (isRowLocked(error) && ready.every(({ entry }) => entry.key === ready[0]?.entry.key)) {
         for (const command of ready) whole.aside.add(command)

@@ -10,13 +10,14 @@
  * When it throws, nothing of the batch is true (but see `Batch.commit`), and
  * apply.ts knows by the error what to do.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type { Limits } from '../app/options.ts'
 import type { Batch, BatchRecord, Committed, Entry, Home, KnownId, StoredOutcome } from '../home/contract.ts'
 import { crashPoint } from '../std/crash-point.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { type Given, givenOf } from './accept.ts'
 import type { Command } from './command.ts'
-import { callHandlers, Culprits, type Failure, type HandlerContext, type Work } from './handlers.ts'
+import { callHandlers, Culprits, type Failure, type HandlerContext, type Inputs, type Work } from './handlers.ts'
 import { isOfStorage, isRowLocked, type Judged, postponed } from './judgement.ts'
 import { segmentsOf } from './segments.ts'
 import { whole } from './strays.ts'
@@ -27,10 +28,11 @@ export interface BatchPlan {
   readonly ready: readonly Command[]
   /** To be parked, since their keys are blocked, unless they are decided already. */
   readonly held: readonly Command[]
-  /** Failed before: they are not applied again. */
+  /** Failed before: they are not applied again. A verdict is void when home knows the id: the command may have failed before it was looked up. */
   readonly failed: readonly Judged[]
   /** The same as `held`, but it is for them that their keys are blocked, for a while. */
   readonly aside: readonly Command[]
+  readonly copies: Inputs['copies']
   /** Called when some of `ready` have no outcome yet, before their handlers. */
   readonly calling: () => void
 }
@@ -64,21 +66,24 @@ export interface BatchContext extends HandlerContext {
   readonly limits: Limits
   /** The highest position given out so far. */
   readonly position: () => number
+  /** Called before each try. */
+  readonly beginning: () => void
   /** Called when nothing but the commit is left, with the commands that had no outcome before. */
   readonly applied: (commands: readonly Command[]) => void
 }
 
 export async function applyBatch(context: BatchContext, plan: BatchPlan): Promise<BatchResult> {
-  const { ready, held, aside, failed } = plan
+  const { ready, held, aside } = plan
   crashPoint('apply.before-load')
+  context.beginning()
   const batch = await context.home.begin(
     databasesOf(ready),
-    [...ready, ...held, ...aside].map(({ entry }) => entry.id),
+    [...ready, ...held, ...aside, ...plan.failed].map(({ entry }) => entry.id),
   )
   try {
-    const { fresh, outcomes, repeated, elsewhere, waiting, delayed } = lookUp(batch, plan)
+    const { fresh, failed, outcomes, repeated, elsewhere, waiting, delayed } = lookUp(batch, plan)
     if (fresh.length > 0) plan.calling()
-    const inputs = await inputsOf(context, fresh)
+    const inputs = await inputsOf(context, fresh, plan.copies)
     const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs))
     context.applied(fresh)
 
@@ -137,6 +142,8 @@ function databasesOf(commands: readonly Command[]): string[] {
 interface Found {
   /** To be applied. */
   readonly fresh: Command[]
+  /** Verdicts that count. */
+  readonly failed: Judged[]
   /** To be parked. */
   readonly waiting: Command[]
   /** To be parked, and to block their keys. */
@@ -149,8 +156,8 @@ interface Found {
 
 /** Commands that have an outcome or wait in home, and second copies of an id within the batch, are not applied. */
 function lookUp(batch: Batch, { ready, held, aside, failed }: BatchPlan): Found {
-  const found: Found = { fresh: [], waiting: [], delayed: [], outcomes: new Map(), repeated: [], elsewhere: new Map() }
-  const ids = new Set(failed.map(({ command }) => command.entry.id))
+  const found: Found = { fresh: [], failed: [], waiting: [], delayed: [], outcomes: new Map(), repeated: [], elsewhere: new Map() }
+  const ids = new Set<string>()
   const look = (command: Command, otherwise: Command[]): void => {
     const { id } = command.entry
     const outcome = batch.outcomes.get(id)
@@ -163,9 +170,17 @@ function lookUp(batch: Batch, { ready, held, aside, failed }: BatchPlan): Found 
       otherwise.push(command)
     }
   }
+  const judged: Command[] = []
+  // Keys that a void verdict would have blocked: commands that are held behind it have to block them.
+  const unblocked = new Set<string>()
+  for (const verdict of failed) {
+    look(verdict.command, judged)
+    if (judged.at(-1) === verdict.command) found.failed.push(verdict)
+    else if (verdict.blocks) unblocked.add(verdict.entry.key)
+  }
   for (const command of ready) look(command, found.fresh)
   for (const command of aside) look(command, found.delayed)
-  for (const command of held) look(command, found.waiting)
+  for (const command of held) look(command, unblocked.has(command.entry.key) ? found.delayed : found.waiting)
   return found
 }
 
@@ -173,7 +188,8 @@ function lookUp(batch: Batch, { ready, held, aside, failed }: BatchPlan): Found 
 async function inputsOf(
   { limits: { handlerTimeoutMs }, alive }: BatchContext,
   commands: readonly Command[],
-): Promise<ReadonlyMap<Command, Given>> {
+  copies: Inputs['copies'],
+): Promise<Inputs> {
   const inputs = new Map<Command, Given>()
   const failures: Failure[] = []
   // Side by side, as when they came: all of them may wait for one database that is away.
@@ -188,9 +204,15 @@ async function inputsOf(
       failures.push({ command, error })
     }
   }
-  await Promise.all(commands.flatMap((command) => (command.checked === null ? checkAgain(command) : [])))
+  await Promise.all(commands.flatMap((command) => (isAsChecked(command, copies.get(command)) ? [] : checkAgain(command))))
   if (failures.length > 0) throw new Culprits(failures)
-  return inputs
+  return { checkedAgain: inputs, copies }
+}
+
+/** Whether the input is at hand, and no earlier try has changed it. */
+function isAsChecked({ checked }: Command, copy: Given | undefined): boolean {
+  if (checked === null) return false
+  return copy === undefined || (isDeepStrictEqual(checked.value, copy.value) && isDeepStrictEqual(checked.caller, copy.caller))
 }
 
 /** Of the commands of one key that failed, the first whose key must wait counts; the others stand behind it, and have their turn later. */

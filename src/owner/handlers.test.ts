@@ -173,6 +173,35 @@ describe('a handler that uses its handle after its end', () => {
     expect(stored(app)).toEqual([])
   })
 
+  it.each(['failed', 'rejected'])('since one of two functions side by side has %s it leaves nothing of the other', async (status) => {
+    const both = command('handle.both', {
+      input,
+      key,
+      databases: { store: store() },
+      retries: 0,
+      run: async ({ input, databases: { store } }) => {
+        const check = async (): Promise<void> => {
+          if (input.n === 2) throw new Error('no')
+        }
+        const write = async (): Promise<void> => {
+          for (let reads = 0; reads < 10; reads++) await store.sql`select 1`
+          await store.insertMany('t', [input])
+        }
+        try {
+          await Promise.all([check(), write()])
+        } catch (error) {
+          if (status === 'rejected') return reject('no')
+          throw error
+        }
+        return accept()
+      },
+    })
+    const app = await appOf([both])
+    const outcomes = await Promise.all([1, 2, 3].map((n) => app.submit(both, { n })))
+    expect(outcomes).toMatchObject([{ status: 'committed' }, { status }, { status: 'committed' }])
+    expect(stored(app)).toEqual([1, 3])
+  })
+
   it('or does not await a statement that fails, cannot commit the rest of its work', async () => {
     const databases = { store: store() }
     const careless = command('handle.careless', {

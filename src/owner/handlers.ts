@@ -20,6 +20,8 @@ import type { Given } from './accept.ts'
 import type { Command } from './command.ts'
 import { checkedDecision } from './decision.ts'
 import { storedEvents } from './events.ts'
+import { type ClosableHandles, closable } from './handles.ts'
+import { copyOf } from './inputs.ts'
 import { isOfStorage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
 import { callerId, outcomeOf } from './outcome.ts'
 import { impureRejections, snapshot } from './purity.ts'
@@ -73,9 +75,17 @@ export interface Work {
   readonly times: { loadMs: number; decideMs: number; saveMs: number }
 }
 
+export interface Inputs {
+  /** Of commands that were read from home, and of those whose input an earlier try has changed. */
+  readonly checkedAgain: ReadonlyMap<Command, Given>
+  /** As they were before handlers got them. The tries of a batch share it. */
+  readonly copies: Map<Command, Given>
+}
+
 interface Calls extends HandlerContext {
   readonly batch: Batch
   readonly work: Work
+  readonly inputs: Inputs
   /** Keys of failed commands that are tried again. */
   readonly waitingKeys: Set<string>
 }
@@ -87,12 +97,11 @@ interface Segment {
   readonly timeoutMs: number
 }
 
-/** `inputs` has what the commands were sent with that were read from home. */
 export async function callHandlers(
   context: HandlerContext,
   batch: Batch,
   segments: readonly (readonly Command[])[],
-  inputs: ReadonlyMap<Command, Given>,
+  inputs: Inputs,
 ): Promise<Work> {
   const work: Work = {
     outcomes: new Map(),
@@ -102,9 +111,9 @@ export async function callHandlers(
     invalidated: new Set(),
     times: { loadMs: 0, decideMs: 0, saveMs: 0 },
   }
-  const calls: Calls = { ...context, batch, work, waitingKeys: new Set() }
+  const calls: Calls = { ...context, batch, work, inputs, waitingKeys: new Set() }
   for (const commands of segments) {
-    const segment = segmentOf(calls, commands, inputs)
+    const segment = segmentOf(calls, commands)
     const handlers = segment.commands[0]?.definition?.handlers
     if (handlers === undefined) continue
     if ('run' in handlers) await runSegment(calls, segment, handlers)
@@ -113,14 +122,14 @@ export async function callHandlers(
   return work
 }
 
-function segmentOf(calls: Calls, given: readonly Command[], inputs: ReadonlyMap<Command, Given>): Segment {
+function segmentOf(calls: Calls, given: readonly Command[]): Segment {
   const commands = calls.waitingKeys.size === 0 ? given : given.filter((command) => !standsBehind(calls, command))
   const options = commands[0]?.definition?.options
   const databases: Record<string, Database> = {}
   for (const [name, handle] of Object.entries(options?.databases ?? {})) databases[name] = calls.batch.database(handle.name)
   return {
     commands,
-    submitted: commands.map((command) => submittedOf(command, command.checked ?? (inputs.get(command) as Given))),
+    submitted: commands.map((command) => submittedOf(command, handOut(calls.inputs, command))),
     databases,
     timeoutMs: options?.timeoutMs ?? calls.limits.handlerTimeoutMs,
   }
@@ -131,6 +140,12 @@ function standsBehind({ waitingKeys, work }: Calls, command: Command): boolean {
   if (!waitingKeys.has(command.entry.key)) return false
   work.behind.push(command)
   return true
+}
+
+function handOut({ checkedAgain, copies }: Inputs, command: Command): Given {
+  const given = checkedAgain.get(command) ?? (command.checked as Given)
+  copies.set(command, copyOf(given, command.entry))
+  return given
 }
 
 function submittedOf({ entry }: Command, { value, caller }: Given): Submitted<unknown> {
@@ -191,7 +206,9 @@ function decideAll(
   })
   if (before === null) return accepted
   const impure = impureRejections(before, state, verdicts, (copy, index) => {
-    const given = submitted[index] as Submitted<unknown>
+    // The real state may hold parts of the real input.
+    const command = commands[index] as Command
+    const given = submittedOf(command, copyOf(calls.inputs.copies.get(command) as Given, command.entry))
     return handlers.decide(copy, given.input, given).accepted
   })
   if (impure.length === 0) return accepted
@@ -206,13 +223,20 @@ function impurity({ entry }: Command): HeadraceError {
 }
 
 async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<unknown, Handles, Decision>): Promise<void> {
-  const { commands, submitted, databases, timeoutMs } = segment
+  const { commands, submitted, timeoutMs } = segment
   const { batch, work, limits, waitingKeys } = calls
   const start = performance.now()
+  let handles: ClosableHandles | null = null
+  const closeHandles = (): void => {
+    handles?.close()
+    handles = null
+  }
   for (const [index, command] of commands.entries()) {
     if (standsBehind(calls, command)) continue
     calls.alive(timeoutMs)
     await batch.savepoint()
+    handles ??= closable(segment.databases)
+    const { databases } = handles
     try {
       const given = submitted[index] as Submitted<unknown>
       const answer = await withinTime(`run of command '${command.entry.command}'`, timeoutMs, (signal) =>
@@ -220,8 +244,10 @@ async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<un
       )
       const decision = checkedDecision(command.entry.command, answer)
       note(calls, command, given, decision)
+      if (!decision.accepted) closeHandles()
       await (decision.accepted ? batch.releaseSavepoint() : batch.rollbackToSavepoint())
     } catch (error) {
+      closeHandles()
       // The storage itself failed, or the handler may still use the batch: it cannot go on.
       if (isOfStorage(batch.failure)) throw error
       if (HeadraceError.is(error) && error.code === 'handler-timeout')

@@ -1,5 +1,10 @@
-import { describe, expect, it } from 'vitest'
+import { join } from 'node:path'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { z } from 'zod'
 import { awaited, codeOf, heard, notes, started, stateOf, take, temporaryFolder } from '../../test/support/apps.ts'
+import { openDatabase } from '../connections/sqlite.ts'
+import { sqlite } from '../entries/sqlite.ts'
+import { accept, command, defineApp } from '../index.ts'
 
 const fast = { retryBaseMs: 1, retryMaxMs: 1 }
 
@@ -181,3 +186,20 @@ describe('an id with another input', () => {
     expect((await n.app.status()).state).toBe('stopped')
   })
 })
+
+it.each(['skip', 'block'] as const)(
+  'a repeated id keeps its outcome while no batch can begin on its database (%s)',
+  async (onDeadLetter) => {
+    const common = { input: z.object({}), key: () => 'ann', run: () => accept() }
+    const pay = command('pay', { ...common, databases: { bank: sqlite('bank'), audit: sqlite('audit') }, onDeadLetter })
+    const greet = command('greet', common)
+    const dataDir = temporaryFolder()
+    const app = await started(defineApp({ name: 'bank', commands: [pay, greet], dataDir, ...fast }))
+    const first = await app.submit(pay, {}, { id: 'same' })
+    const other = openDatabase('bank', join(dataDir, 'bank.sqlite'), { synchronous: 'normal', busyTimeoutMs: 0 })
+    onTestFinished(() => other.close())
+    other.exec('create table report (cents integer)')
+    expect(await Promise.all([app.submit(pay, {}, { id: 'same' }), app.submit(greet, {})])).toMatchObject([first, { status: 'committed' }])
+    expect(await app.deadLetters.list()).toEqual([])
+  },
+)

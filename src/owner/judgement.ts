@@ -59,6 +59,11 @@ export function isFatal(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && fatal.includes(error.code)
 }
 
+/** Home was closed under a batch that did not end in time. */
+export function isClosed(error: unknown): boolean {
+  return HeadraceError.is(error) && error.code === 'stopping'
+}
+
 /** Another program holds a row. It is asked about errors of home and of the databases alone, like those above. */
 export function isRowLocked(error: unknown): boolean {
   return HeadraceError.is(error) && error.code === 'row-locked'

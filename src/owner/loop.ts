@@ -25,7 +25,7 @@ import { type BatchResult, decidedIn } from './batch.ts'
 import type { Answer } from './callers.ts'
 import { type Command, usesDatabase } from './command.ts'
 import { crowded } from './crowd.ts'
-import { isFatal, isOfTemporaryFile, isOutage } from './judgement.ts'
+import { isClosed, isFatal, isOfTemporaryFile, isOutage } from './judgement.ts'
 import { Outage, type OutageContext } from './outage.ts'
 import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
@@ -186,6 +186,12 @@ export class Loop {
         this.#givenMs = ms
         watch.alive(ms)
       },
+      beginning: () => {
+        // A home in files may move its log first, which holds the event loop for as long as the disk needs.
+        if (home.shared) return
+        this.#givenMs = null
+        watch?.commits()
+      },
       applied: (commands) => {
         waiting.callers.committing = commands
         this.#givenMs = null
@@ -267,9 +273,4 @@ export class Loop {
       this.impair(error)
     }
   }
-}
-
-/** Home was closed under a batch that did not end in time. */
-function isClosed(error: unknown): boolean {
-  return HeadraceError.is(error) && error.code === 'stopping'
 }

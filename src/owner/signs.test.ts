@@ -1,6 +1,6 @@
 /** What the owner tells the process that watches it, and ends it when the next sign is late. */
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { afterTest, next, take, temporaryFolder } from '../../test/support/apps.ts'
 import { openDatabase } from '../connections/sqlite.ts'
@@ -58,7 +58,18 @@ it('names the time of each handler before it is called, also after a part of the
   expect(signs.filter((sign) => sign === 'commits').length).toBeGreaterThan(1)
 })
 
-it('goes on while a database is waited for, for as long as that takes', async () => {
+it('goes on while a handler waits, for as long as that takes', async () => {
+  const signs: string[] = []
+  const run = async () => {
+    const seen = signs.length
+    await vi.waitUntil(() => signs.length - seen > 1, { timeout: 20_000 })
+    return accept([...new Set(signs.slice(seen))])
+  }
+  const app = await watched(temporaryFolder(), signs, [command('add', { ...common, key: () => 'k', timeoutMs: 30_000, run })])
+  expect(JSON.parse((await take(app, 'add', {}).outcome).body)).toMatchObject({ result: ['busy 30000'] })
+})
+
+it('owes no sign while a batch begins on a file, which takes as long as the disk needs', async () => {
   const signs: string[] = []
   const dataDir = temporaryFolder()
   const app = await watched(dataDir, signs, [command('add', { ...common, key: () => 'k', run: () => accept() })])
@@ -66,9 +77,7 @@ it('goes on while a database is waited for, for as long as that takes', async ()
   other.exec('begin immediate')
   const { outcome } = take(app, 'add', {})
   await next('headrace:retry')
-  const seen = signs.length
-  await expect.poll(() => signs.length - seen).toBeGreaterThan(1)
-  expect(new Set(signs.slice(seen))).toEqual(new Set(['busy 400']))
+  expect(signs.at(-1)).toBe('commits')
   other.exec('rollback')
   other.close()
   expect(await outcome).toMatchObject({ status: 'committed' })

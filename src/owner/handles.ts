@@ -1,0 +1,45 @@
+/**
+ * The databases of a batch as `run` gets them. When one of two functions under
+ * Promise.all throws, the other goes on. Its statements would come after the savepoint
+ * was rolled back, and be committed with the batch. So the handles of a command that is
+ * undone are closed first, and the next command gets new ones.
+ */
+import type { Database } from '../databases/contract.ts'
+import { HeadraceError } from '../std/errors.ts'
+
+export interface ClosableHandles {
+  readonly databases: Readonly<Record<string, Database>>
+  /** From now on each call is refused with 'transaction-closed'. That is no failure of the batch. */
+  close(): void
+}
+
+export function closable(databases: Readonly<Record<string, Database>>): ClosableHandles {
+  let isOpen = true
+  const handleOf = (database: Database): Database => ({
+    sql: (text, ...values) => (isOpen ? database.sql(text, ...values) : refusal()),
+    run: (query) => (isOpen ? database.run(query) : refusal()),
+    selectIn: (...given) => (isOpen ? database.selectIn(...given) : refusal()),
+    insertMany: (...given) => (isOpen ? database.insertMany(...given) : refusal()),
+    updateMany: (...given) => (isOpen ? database.updateMany(...given) : refusal()),
+    addMany: (...given) => (isOpen ? database.addMany(...given) : refusal()),
+    upsertMany: (...given) => (isOpen ? database.upsertMany(...given) : refusal()),
+    deleteIn: (...given) => (isOpen ? database.deleteIn(...given) : refusal()),
+  })
+  const handles: Record<string, Database> = {}
+  for (const [name, database] of Object.entries(databases)) handles[name] = handleOf(database)
+  return {
+    databases: handles,
+    close() {
+      isOpen = false
+    },
+  }
+}
+
+function refusal(): Promise<never> {
+  const refused = Promise.reject(
+    new HeadraceError('transaction-closed', 'A command with this handle was undone. Await every database call before the handler returns.'),
+  )
+  // A handler may leave a call unawaited: its failure must not end the process.
+  refused.catch(() => undefined)
+  return refused
+}
