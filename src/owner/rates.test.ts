@@ -117,7 +117,7 @@ describe('an app with rates', () => {
 it('does not walk through its names for each command, and still forgets those that are made up for', () => {
   let now = 0
   const rates = new RateCounts({ key: { commands: 1, seconds: 1 } }, new Map([['c', { options: {} }]]), () => now)
-  const walks = vi.spyOn(Map.prototype, Symbol.iterator as never)
+  const walks = vi.spyOn(Map.prototype as unknown as { walk(): unknown }, Symbol.iterator as unknown as 'walk')
   for (; now < 5_000; now++) rates.count('c', { tenant: 't', key: `k${now}` })
   const walked = [...walks.mock.contexts] as Map<string, number>[]
   walks.mockRestore()
