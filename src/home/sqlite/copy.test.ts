@@ -72,6 +72,18 @@ describe('a backup', () => {
     expect(rowsIn(again, 'right')).toEqual(['id-1', 'id-2'])
   })
 
+  test('is not undone by the journal of a file that it replaces', async () => {
+    const [dataDir, half] = [newFolder(), newFolder()]
+    await put(await openOn(dataDir, three), three, 1)
+    const database = new DatabaseSync(join(half, 'left.sqlite'))
+    database.exec('pragma cache_size = 1; begin; create table half (text); insert into half values (zeroblob(500000))')
+    const place = killed(half)
+    database.close()
+    await restoreApp(filesOfCopy(await backUp(dataDir), place))
+    await openOn(place, three)
+    expect(rowsIn(place, 'left')).toEqual(['id-1'])
+  })
+
   test('that comes during a start waits until every file belongs to it', async () => {
     const dataDir = newFolder()
     const databases = (...steps: string[]) => ['left', 'right'].map((name) => sqlite(name, { schema: steps }))

@@ -58,7 +58,7 @@ export function finishReplacement(home: string): void {
     )
   for (const { fresh, path } of replacements) {
     // Also where the new file is in its place already: a power cut may have brought the old log back.
-    for (const end of ['-wal', '-shm']) rmSync(path + end, { force: true })
+    for (const end of ['-wal', '-shm', '-journal']) rmSync(path + end, { force: true })
     crashPoint('restore.between-files')
     if (existsSync(fresh)) renameSync(fresh, path)
   }

@@ -51,7 +51,7 @@ export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCo
   const release = await lockHomeSoon(home.path)
   const fresh = files.map(({ name, path }) => ({ name, path: `${path}.restored`, schema: null }))
   const clear = (): void => {
-    for (const { path } of fresh) for (const end of ['', '-wal', '-shm']) rmSync(path + end, { force: true })
+    for (const { path } of fresh) for (const end of ['', '-wal', '-shm', '-journal']) rmSync(path + end, { force: true })
   }
   const copied = async (): Promise<HomeCounts> => {
     try {
