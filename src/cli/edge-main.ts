@@ -4,7 +4,6 @@ import { linkTo } from '../node/node.ts'
 import { obey } from '../node/obey.ts'
 import type { Places } from '../node/places.ts'
 import { logOf, serveEdge, type ServerFlags } from './edge-server.ts'
-import { outliveReaders } from './terminal.ts'
 
 export interface EdgeOrder {
   readonly places: Places
@@ -19,8 +18,6 @@ const shared = {
   eventStreamsMax: edgeTable.eventStreamsMax,
   connectionsMax: serverTable.connectionsMax,
 }
-
-outliveReaders()
 
 obey<EdgeOrder>(async ({ places, flags, edges }) => {
   const shares = Object.entries(shared).map(([name, { default: value }]) => [name, Math.ceil(Number(flags[name] ?? value) / edges)])

@@ -38,6 +38,8 @@ export function obey<Order extends { readonly places: Places }>(start: (order: O
   const { ppid } = process
   // Signals are meant for the node, and Ctrl-C reaches all of its processes: the parent says when to stop.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})
+  // The same Ctrl-C ends `| tee`, and a handler that prints is not to blame for that.
+  for (const stream of [process.stdout, process.stderr]) stream.on('error', () => {})
   const tell = (message: ToParent, then?: () => void): void => void process.send?.(message, undefined, undefined, then)
   const leave = (): void => process.exit(1)
   const failed = (error: unknown): void => tell({ kind: 'failed', error: errorText(error) }, leave)

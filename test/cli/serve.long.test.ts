@@ -135,6 +135,13 @@ describe('headrace start', () => {
     expect((await ended).stdout).toContain('"graceful":true')
   })
 
+  it('applies commands whose handlers print when nobody reads any more', async () => {
+    const node = await startNode(app(slowApp(1)), data())
+    for (const stream of [node.child.stdout, node.child.stderr]) stream?.destroy()
+    for (const id of ['a', 'b', 'c']) expect((await post(node.url, 'note.add', id, {})).status).toBe(200)
+    await node.stop()
+  })
+
   it('ends at once on a second signal', async () => {
     const node = await startNode(app(slowApp(60_000, 'handlerTimeoutMs: 90_000, stopTimeoutMs: 90_000')), data(), [], outsideNpm)
     const handling = stderrLine(node.child, 'handling a')
