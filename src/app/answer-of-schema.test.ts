@@ -35,6 +35,14 @@ it('answers at once for a schema without such checks, also one that contains its
   expect(validated('the test', tree, { name: '1', children: [] }, 10_000)).toEqual({ name: '1', children: [] })
 })
 
+it('finds a check that takes time behind hundreds of objects', async () => {
+  let checks = 0
+  const events = Array.from({ length: 200 }, (_, n) => z.object({ n: z.literal(n), about: z.object({}) }))
+  const schema = z.object({ event: z.union(events), user: z.object({ name: z.string().refine(async () => ++checks > 0) }) })
+  await validated('the test', schema, { event: { n: 0, about: {} }, user: { name: 'ann' } }, 10_000)
+  expect(checks).toBe(1)
+})
+
 it('answers for a schema that makes new ones without end', () => {
   let made = 0
   const filter = (): z.ZodType => {

@@ -15,8 +15,9 @@ interface Zod<Output> {
   ): Promise<{ success: true; data: Output } | { success: false; error: { issues: readonly StandardSchemaV1.Issue[] } }>
 }
 
-/** How deep a schema is looked into, and into how many shapes of objects: the getters of a shape can make new schemas without end. */
+/** How deep a schema is looked into, and into how many shapes of objects below its first levels: the getters of a shape can make new schemas without end. */
 const depthMax = 64
+const depthFree = 8
 const shapesMax = 256
 
 interface Search {
@@ -54,6 +55,6 @@ function hasAsyncFunction(part: unknown, search: Search, depth: number): boolean
   const { _zod, _def } = part as { readonly _zod?: { readonly def?: object }; readonly _def?: object }
   // The getter of a default calls code of the app.
   const definition = (_zod?.def ?? _def ?? part) as Record<string, unknown>
-  if ('shape' in definition && ++search.shapes > shapesMax) return false
+  if (depth > depthFree && 'shape' in definition && ++search.shapes > shapesMax) return false
   return Object.keys(definition).some((name) => name !== 'defaultValue' && hasAsyncFunction(definition[name], search, depth + 1))
 }
