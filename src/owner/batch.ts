@@ -10,7 +10,6 @@
  * When it throws, nothing of the batch is true (but see `Batch.commit`), and
  * apply.ts knows by the error what to do.
  */
-import { isDeepStrictEqual } from 'node:util'
 import type { Limits } from '../app/options.ts'
 import type { Batch, BatchRecord, Committed, Entry, Home, KnownId, StoredOutcome } from '../home/contract.ts'
 import { crashPoint } from '../std/crash-point.ts'
@@ -204,15 +203,9 @@ async function inputsOf(
       failures.push({ command, error })
     }
   }
-  await Promise.all(commands.flatMap((command) => (isAsChecked(command, copies.get(command)) ? [] : checkAgain(command))))
+  await Promise.all(commands.flatMap((command) => (command.checked === null ? checkAgain(command) : [])))
   if (failures.length > 0) throw new Culprits(failures)
   return { checkedAgain: inputs, copies }
-}
-
-/** Whether the input is at hand, and no earlier try has changed it. */
-function isAsChecked({ checked }: Command, copy: Given | undefined): boolean {
-  if (checked === null) return false
-  return copy === undefined || (isDeepStrictEqual(checked.value, copy.value) && isDeepStrictEqual(checked.caller, copy.caller))
 }
 
 /** Of the commands of one key that failed, the first whose key must wait counts; the others stand behind it, and have their turn later. */

@@ -202,6 +202,27 @@ describe('a handler that uses its handle after its end', () => {
     expect(stored(app)).toEqual([1, 3])
   })
 
+  it('to read, since it has rejected early, gets no error for that', async () => {
+    let reading: Promise<string> | undefined
+    const early = command('handle.early', {
+      input,
+      key,
+      databases: { store: store() },
+      run: async ({ databases: { store } }) => {
+        const read = async (): Promise<string> => {
+          await store.selectIn('t', 'n', [1])
+          for (let reads = 0; reads < 2; reads++) await store.sql` SELECT 1`
+          return 'read'
+        }
+        reading = read().catch(() => 'refused')
+        return reject('no')
+      },
+    })
+    const app = await appOf([early])
+    expect(await app.submit(early, { n: 1 })).toMatchObject({ status: 'rejected' })
+    expect(await reading).toBe('read')
+  })
+
   it('or does not await a statement that fails, cannot commit the rest of its work', async () => {
     const databases = { store: store() }
     const careless = command('handle.careless', {

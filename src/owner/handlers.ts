@@ -21,7 +21,7 @@ import type { Command } from './command.ts'
 import { checkedDecision } from './decision.ts'
 import { storedEvents } from './events.ts'
 import { type ClosableHandles, closable } from './handles.ts'
-import { copyOf } from './inputs.ts'
+import { asBefore, copyOf } from './inputs.ts'
 import { isOfStorage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
 import { callerId, outcomeOf } from './outcome.ts'
 import { impureRejections, snapshot } from './purity.ts'
@@ -76,7 +76,7 @@ export interface Work {
 }
 
 export interface Inputs {
-  /** Of commands that were read from home, and of those whose input an earlier try has changed. */
+  /** Of commands that were read from home. */
   readonly checkedAgain: ReadonlyMap<Command, Given>
   /** As they were before handlers got them. The tries of a batch share it. */
   readonly copies: Map<Command, Given>
@@ -143,7 +143,9 @@ function standsBehind({ waitingKeys, work }: Calls, command: Command): boolean {
 }
 
 function handOut({ checkedAgain, copies }: Inputs, command: Command): Given {
-  const given = checkedAgain.get(command) ?? (command.checked as Given)
+  const copy = copies.get(command)
+  if (command.checked !== null && copy !== undefined) return asBefore(command.checked, copy, command.entry)
+  const given = command.checked ?? (checkedAgain.get(command) as Given)
   copies.set(command, copyOf(given, command.entry))
   return given
 }
@@ -208,7 +210,8 @@ function decideAll(
   const impure = impureRejections(before, state, verdicts, (copy, index) => {
     // The real state may hold parts of the real input.
     const command = commands[index] as Command
-    const given = submittedOf(command, copyOf(calls.inputs.copies.get(command) as Given, command.entry))
+    const { input, caller } = submitted[index] as Submitted<unknown>
+    const given = submittedOf(command, asBefore({ value: input, caller }, calls.inputs.copies.get(command) as Given, command.entry))
     return handlers.decide(copy, given.input, given).accepted
   })
   if (impure.length === 0) return accepted

@@ -2,23 +2,26 @@
  * The databases of a batch as `run` gets them. When one of two functions under
  * Promise.all throws, the other goes on. Its statements would come after the savepoint
  * was rolled back, and be committed with the batch. So the handles of a command that is
- * undone are closed first, and the next command gets new ones.
+ * undone are closed first, and the next command gets new ones. What plainly reads
+ * still passes: nobody may await it any more, and its refusal would end the process.
  */
 import type { Database } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 
 export interface ClosableHandles {
   readonly databases: Readonly<Record<string, Database>>
-  /** From now on each call is refused with 'transaction-closed'. That is no failure of the batch. */
+  /** From now on a call that may write is refused with 'transaction-closed'. That is no failure of the batch. */
   close(): void
 }
+
+const selects = /^\s*select\b/i
 
 export function closable(databases: Readonly<Record<string, Database>>): ClosableHandles {
   let isOpen = true
   const handleOf = (database: Database): Database => ({
-    sql: (text, ...values) => (isOpen ? database.sql(text, ...values) : refusal()),
+    sql: (text, ...values) => (isOpen || selects.test(text[0] ?? '') ? database.sql(text, ...values) : refusal()),
     run: (query) => (isOpen ? database.run(query) : refusal()),
-    selectIn: (...given) => (isOpen ? database.selectIn(...given) : refusal()),
+    selectIn: (...given) => database.selectIn(...given),
     insertMany: (...given) => (isOpen ? database.insertMany(...given) : refusal()),
     updateMany: (...given) => (isOpen ? database.updateMany(...given) : refusal()),
     addMany: (...given) => (isOpen ? database.addMany(...given) : refusal()),

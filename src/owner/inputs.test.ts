@@ -31,8 +31,34 @@ it.each(['rejected', 'failed'])('an input that decide() puts into its state coun
   ]
   expect((await Promise.all(inputs.map((input) => app.submit(add, input)))).at(-1)).toMatchObject({ status })
   expect(saved).toEqual(['a', 'b'])
-  // Only an input that was changed is made anew.
-  expect(checks.filter((item) => item === 'b')).toHaveLength(1)
+  expect(checks).toEqual(['a', 'b'])
+})
+
+it('a rejection that changes the state is found beside a constant that decide() knows by its identity', async () => {
+  const gold = { name: 'gold' }
+  const prices = new Map([[gold, { cents: 60 }]])
+  const buy = command('plan.buy', {
+    input: z.object({ plan: z.literal('gold').transform(() => gold) }),
+    key: () => 'ann',
+    retries: 0,
+    onDeadLetter: 'skip',
+    load: () => ({ balance: 100 }),
+    decide(account, { plan }) {
+      account.balance -= (prices.get(plan) as { cents: number }).cents
+      return account.balance < 0 ? reject('poor') : accept()
+    },
+    save() {},
+  })
+  const app = await started(defineApp({ name: 'shop', commands: [buy], dataDir: temporaryFolder() }))
+  const outcomes = await Promise.all([1, 2].map(() => app.submit(buy, { plan: 'gold' })))
+  expect(outcomes).toMatchObject([{ status: 'committed' }, { status: 'failed' }])
+})
+
+it('a copy shares what is too wide to be a part of the request', () => {
+  const pairs = Array.from({ length: 2_000 }, (_, n) => [`p${n}`, n] as const)
+  const value = { map: new Map(pairs), object: Object.fromEntries(pairs), pairs, own: [1] }
+  const copy = copyOf({ value, caller: null }, { input: '{"own":[1]}', caller: '' }).value as typeof value
+  expect(Object.values(copy).map((part) => Object.values(value).includes(part))).toEqual([true, true, true, false])
 })
 
 it('a copy shares no plain object, array, map, set or date, and ends for what contains itself', () => {
