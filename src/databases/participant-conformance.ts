@@ -257,6 +257,16 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [null, null, 1])
     })
 
+    promise('does not go back to a savepoint that was rolled back and released', [], async (open) => {
+      const branch = await begin(await open(), newGid())
+      await branch.savepoint()
+      await branch.rollbackToSavepoint()
+      await branch.releaseSavepoint()
+      const code = await codeOf(branch.rollbackToSavepoint())
+      await branch.abort()
+      assert.notEqual(code, 'nothing')
+    })
+
     promise('takes the error of a statement as a vote to abort', [], async (open) => {
       for (const end of ['commit', 'prepare'] as const) {
         const one = await open()

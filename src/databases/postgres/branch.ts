@@ -67,8 +67,7 @@ export class PostgresBranch implements Branch {
   #wrote = false
   #failed: HeadraceError | null = null
   #stopped: HeadraceError | null = null
-  /** One that was rolled back is released with the next one, which saves a round trip. */
-  #savepoint: 'none' | 'set' | 'rolled-back' = 'none'
+  #savepoint = false
   /** Resolves when the next call may be sent. */
   #gate: Promise<unknown> = Promise.resolve()
   #undone: Promise<boolean> | null = null
@@ -155,14 +154,14 @@ export class PostgresBranch implements Branch {
 
   async savepoint(): Promise<void> {
     // One level: the older one goes when a newer one is set.
-    await this.#control(...(this.#savepoint === 'none' ? [] : ['release savepoint headrace']), 'savepoint headrace')
-    this.#savepoint = 'set'
+    await this.#control(...(this.#savepoint ? ['release savepoint headrace'] : []), 'savepoint headrace')
+    this.#savepoint = true
   }
 
   async releaseSavepoint(): Promise<void> {
     this.#mustBeOpen()
-    if (this.#savepoint !== 'set') return
-    this.#savepoint = 'none'
+    if (!this.#savepoint) return
+    this.#savepoint = false
     await this.#control('release savepoint headrace')
   }
 
@@ -170,8 +169,7 @@ export class PostgresBranch implements Branch {
     this.#mustBeOpen()
     // What was not awaited ends first: its failure is undone with the rest.
     await this.#settled()
-    if (this.#savepoint === 'none') throw new HeadraceError('internal', 'There is no savepoint to go back to.')
-    this.#savepoint = 'rolled-back'
+    if (!this.#savepoint) throw new HeadraceError('internal', 'There is no savepoint to go back to.')
     // Who has waited once for a row that others hold has waited for all: a batch is delayed once, however many need such a row.
     const impatient = this.#failed?.code === 'row-locked' ? ['set local lock_timeout = 1'] : []
     this.#failed = this.#stopped
