@@ -40,6 +40,8 @@ export interface ConnectionsOptions {
   /** Settings of each session, sent once when it is new; not behind a pooler. */
   readonly sessionSettings?: string
   readonly plans: Plans
+  /** Transactions at the same time, at most, where the caller bounds them. */
+  readonly branchesMax?: number | undefined
 }
 
 /** A pool, and who has taken its connections. */
@@ -54,7 +56,8 @@ export class Connections {
   readonly #taken = new Set<Connection>()
   /** Branches wait here and not in the pool, where calls about transactions would stand behind them. */
   readonly #places: Permits
-  #mayReserve: boolean
+  /** 'owed': the next place that is given back becomes the reserve. */
+  #reserve: 'needless' | 'possible' | 'owed' | 'kept'
   /** Those of `#taken` that have one of the places. */
   readonly #ofBranches = new Set<Connection>()
   /** Every client of a pool of our own, from before it connects until its socket is closed. */
@@ -70,7 +73,8 @@ export class Connections {
     this.#clients = clients
     const { options: { max = Number.POSITIVE_INFINITY } = {} } = pool as { readonly options?: PoolConfig }
     this.#places = new Permits(max)
-    this.#mayReserve = max > 1
+    // With a connection for each transaction, the end of a prepared branch finds the one that the branch gave back.
+    this.#reserve = max > 1 && max < (options.branchesMax ?? Number.POSITIVE_INFINITY) ? 'possible' : 'needless'
     // A connection that breaks while it idles is gone from the pool; the next call opens another.
     if (this.own) pool.on('error', () => {})
     hearClients(pool)
@@ -119,17 +123,14 @@ export class Connections {
       this.#ofBranches.add(connection)
       return connection
     } catch (error) {
-      this.#places.give()
+      this.#givePlace()
       throw error
     }
   }
 
-  /**
-   * The first branch that prepares never gives its place back: from then on all branches
-   * may wait for a row of a prepared one, whose end needs a connection.
-   */
-  reserve(ofBranch: Connection): void {
-    if (this.#mayReserve && this.#ofBranches.delete(ofBranch)) this.#mayReserve = false
+  /** Takes one place for good: all branches may wait for a row of a prepared one, whose end needs a connection. */
+  reserve(): void {
+    if (this.#reserve === 'possible') this.#reserve = this.#places.takeNow() ? 'kept' : 'owed'
   }
 
   /** Also to a standby, for whoever only wants to know what server it is. */
@@ -165,7 +166,12 @@ export class Connections {
 
   readonly #over = (connection: Connection): void => {
     this.#taken.delete(connection)
-    if (this.#ofBranches.delete(connection)) this.#places.give()
+    if (this.#ofBranches.delete(connection)) this.#givePlace()
+  }
+
+  #givePlace(): void {
+    if (this.#reserve === 'owed') this.#reserve = 'kept'
+    else this.#places.give()
   }
 
   async #waitForPlace(signal: AbortSignal | undefined): Promise<void> {
@@ -179,7 +185,7 @@ export class Connections {
     } catch (error) {
       left.abort(null)
       // It may have got the place in this very turn.
-      if (await place) this.#places.give()
+      if (await place) this.#givePlace()
       throw postgresError(this.#name, error, 'connect')
     }
   }

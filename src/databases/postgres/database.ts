@@ -26,7 +26,7 @@ async function connect(name: string, known: KnownOptions, { branchesMax, idleMsM
   const options = { ...known, idleTimeoutMs: Math.max(known.idleTimeoutMs, idleMsMin) }
   const { settings, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
   const bounds = { connectTimeoutMs, plans: new Plans(options.preparedStatementsMax) }
-  if (pool !== undefined) return new PostgresParticipant(name, options, new Connections(name, pool, bounds), null)
+  if (pool !== undefined) return new PostgresParticipant(name, options, new Connections(name, pool, { ...bounds, branchesMax }), null)
   const pg = await driver()
   const config = (what: string): PoolConfig => ({
     ...settings?.(),

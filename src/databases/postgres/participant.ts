@@ -117,7 +117,7 @@ export class PostgresParticipant implements Participant {
       isolation,
       idleTimeoutMs: Math.min(idleTimeoutMs, start.idleMsMax ?? idleTimeoutMs),
       settle,
-      beforePrepare: () => this.#branches.reserve(connection),
+      beforePrepare: () => this.#branches.reserve(),
     })
   }
 
@@ -139,8 +139,11 @@ export class PostgresParticipant implements Participant {
     return this.#prepared.rollback(gid)
   }
 
-  prepared(prefix: string): Promise<PreparedBranch[]> {
-    return this.#prepared.list(prefix)
+  async prepared(prefix: string): Promise<PreparedBranch[]> {
+    const found = await this.#prepared.list(prefix)
+    // After a crash all new branches may wait for a row in doubt, so that none of them prepares.
+    if (found.length > 0) this.#branches.reserve()
+    return found
   }
 
   marker(gid: string): Promise<BranchEnd | null> {

@@ -559,6 +559,30 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     for (const next of waiting) await (await next).abort()
   })
 
+  it('branches leave a connection to recovery once it has found a prepared one', async () => {
+    const crashed = await begun(await ready())
+    await crashed.prepare()
+    const one = await ready({ poolMax: 2 })
+    await one.prepared(crashed.gid)
+    const waiting = [one.begin({ gid: newGid(), ...start }), one.begin({ gid: newGid(), ...start })]
+    await one.commitPrepared(crashed.gid)
+    for (const next of waiting) await (await next).abort()
+  })
+
+  it('branches get all of a pool that has a connection for each of them', async () => {
+    const theirs = new pg.Pool({ connectionString: urlOf(server, 'shop'), max: 2 })
+    const one = await postgres('left', { pool: theirs }).connect({ branchesMax: 2 })
+    try {
+      const first = await begun(one)
+      await first.prepare()
+      await one.commitPrepared(first.gid)
+      for (const branch of [await begun(one), await begun(one)]) await branch.abort()
+    } finally {
+      await one.close()
+      await theirs.end()
+    }
+  })
+
   it('the short wait of a branch for locks does not hold for what is asked in its session afterwards', async () => {
     const one = await ready({ poolMax: 1 })
     for (const usesClient of [false, true]) {
