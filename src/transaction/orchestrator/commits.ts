@@ -30,9 +30,10 @@ export class Commits {
     this.#settleWaitMs = settleWaitMs
   }
 
-  /** One transaction, repeated when it is known to be undone by a conflict or in its commit. */
+  /** One transaction, repeated when it is known to be undone by a conflict or in its commit, and once when its session ended before. */
   run<T>(work: (database: Database) => Promise<T>): Promise<T> {
     let isUndone = false
+    let sessionsLost = 0
     const once = async (): Promise<T> => {
       isUndone = false
       this.#number += 1
@@ -48,8 +49,10 @@ export class Commits {
         await branch.abort()
         const code = HeadraceError.is(error) ? error.code : null
         const end = code === 'transaction-unknown' ? await this.#settle(gid) : null
+        // A commit that was sent is 'transaction-unknown'. The server also ends the session of a process that was busy for too long.
+        const isFirstLoss = code === 'engine-unavailable' && ++sessionsLost === 1
         // The marker of one that was undone stays: its commit may still arrive, and must find the marker taken.
-        isUndone = code === 'sql-conflict' || end === 'aborted'
+        isUndone = code === 'sql-conflict' || end === 'aborted' || isFirstLoss
         if (end !== 'committed' || value === null) throw error
       }
       this.#over.push(gid)

@@ -72,6 +72,23 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       }
     })
 
+    it('repeats a write whose session ended before its commit was sent', async () => {
+      const proxy = await TcpProxy.to(Number(new URL(url).port))
+      onTestFinished(() => proxy.close())
+      const through = await connect(url.replace(/:\d+\//, `:${proxy.port}/`))
+      const begin = through.begin.bind(through)
+      through.begin = async (start) => {
+        through.begin = begin
+        const branch = await begin(start)
+        await branch.database.sql`select 1`
+        proxy.drop()
+        return branch
+      }
+      const log = participantSagaLog(through)
+      expect(await log.start({ id: 'ended', name: 'saga/ended', gid: 'test_1', input: '{}', owner: 'me' })).toMatchObject({ created: true })
+      await log.close()
+    })
+
     it('answers a start of a known run while another session holds its row', async () => {
       const [participant] = participants as [Participant]
       const log = participantSagaLog(participant)
