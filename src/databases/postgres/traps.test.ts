@@ -570,6 +570,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
   })
 
   it('branches get all of a pool that has a connection for each of them', async () => {
+    await ready()
     const theirs = new pg.Pool({ connectionString: urlOf(server, 'shop'), max: 2 })
     const one = await postgres('left', { pool: theirs }).connect({ branchesMax: 2 })
     try {
