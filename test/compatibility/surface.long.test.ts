@@ -1,23 +1,22 @@
-/** The tables that each release had on servers are still made, with all their columns. `surface.test.ts` checks the rest. */
-import { beforeAll, describe, expect, test } from 'vitest'
-import { serverMissing } from '../../src/testing/servers/index.ts'
+/**
+ * The build offers all that each release offered. When this fails, bring back what it names. Only what was closed for
+ * safety, or a wrong result that was corrected, goes into `<release>/surface/exceptions.txt`, with its reason.
+ */
+import { beforeAll, expect, test } from 'vitest'
 import { root } from '../structure/tree.ts'
-import { newDatabase } from '../support/shared-servers.ts'
 import { releases } from './releases.ts'
 import { complaints } from './surface/exceptions.ts'
 import { factBreaks, type Facts, factsOf } from './surface/facts.ts'
 import { recorded } from './surface/recorded.ts'
+import { typeBreaks } from './surface/types.ts'
 
-const missing = [serverMissing('postgres') ?? [], serverMissing('mariadb') ?? []].flat()
+let today: Facts
+beforeAll(async () => {
+  today = await factsOf(root)
+})
 
-describe.skipIf(missing.length > 0)(['tables in PostgreSQL and MySQL', ...missing].join('; '), () => {
-  let today: Facts
-  beforeAll(async () => {
-    today = await factsOf(root, await newDatabase('postgres'), await newDatabase('mariadb'))
-  })
-
-  test.each(releases)('those of %s are still there', (release) => {
-    const { facts, exceptions } = recorded(release).servers
-    expect(complaints(release, factBreaks(facts, today), exceptions).join('\n')).toBe('')
-  })
+test.each(releases)('all that %s offered is still there', (release) => {
+  const { types, facts, exceptions } = recorded(release)
+  const breaks = [...typeBreaks(types, root, exceptions), ...factBreaks(facts, today)]
+  expect(complaints(release, breaks, exceptions).join('\n')).toBe('')
 })

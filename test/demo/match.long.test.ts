@@ -1,4 +1,4 @@
 import { playOn } from './matches.ts'
 import { places } from './nodes.ts'
 
-playOn(...places.filter(({ nodes }) => nodes > 1))
+playOn(...places)

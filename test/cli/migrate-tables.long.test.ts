@@ -1,3 +1,4 @@
+/** `headrace migrate`: prints, checks and makes the tables. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { nowhere } from '../support/nowhere.ts'
 import { onMysql, onPostgres } from './databases.ts'

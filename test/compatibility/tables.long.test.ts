@@ -1,0 +1,23 @@
+/** The tables that each release had on servers are still made, with all their columns. `surface.long.test.ts` checks the rest. */
+import { beforeAll, describe, expect, test } from 'vitest'
+import { serverMissing } from '../../src/testing/servers/index.ts'
+import { root } from '../structure/tree.ts'
+import { newDatabase } from '../support/shared-servers.ts'
+import { releases } from './releases.ts'
+import { complaints } from './surface/exceptions.ts'
+import { factBreaks, type Facts, factsOf } from './surface/facts.ts'
+import { recorded } from './surface/recorded.ts'
+
+const missing = [serverMissing('postgres') ?? [], serverMissing('mariadb') ?? []].flat()
+
+describe.skipIf(missing.length > 0)(['tables in PostgreSQL and MySQL', ...missing].join('; '), () => {
+  let today: Facts
+  beforeAll(async () => {
+    today = await factsOf(root, await newDatabase('postgres'), await newDatabase('mariadb'))
+  })
+
+  test.each(releases)('those of %s are still there', (release) => {
+    const { facts, exceptions } = recorded(release).servers
+    expect(complaints(release, factBreaks(facts, today), exceptions).join('\n')).toBe('')
+  })
+})
