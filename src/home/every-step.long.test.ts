@@ -8,8 +8,7 @@ import { sqlite } from '../databases/sqlite/database.ts'
 import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import { within } from '../std/within.ts'
-import { atEveryStep, type Scene, type Strike, type Subject } from '../testing/every-step.ts'
+import { atEveryStep, impatient, type Scene, type Strike, type Subject } from '../testing/every-step.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 import type { Home, HomeOptions } from './contract.ts'
 import { homeClosed } from './failures.ts'
@@ -196,11 +195,6 @@ const file = 'src/home/every-step.long.test.ts'
 const long = { timeout: 1_800_000 }
 
 function sceneOf({ port }: Place, strike: Strike, open: (port: number) => Promise<Subject>): Scene {
-  // Home waits long for the answer to a commit, and for a count. The server speaks again when the call has ended.
-  const impatient = (subject: Subject): Subject => ({
-    ...subject,
-    call: (signal) => within(subject.call(signal), 10_000, () => Promise.reject(new HeadraceError('engine-unavailable'))),
-  })
   return { ...(port === undefined ? {} : { port }), open: strike === 'silence' ? (port) => open(port).then(impatient) : open }
 }
 

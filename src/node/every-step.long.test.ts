@@ -8,7 +8,7 @@ import type { DatabaseHandle } from '../databases/contract.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite, sqliteQueue } from '../entries/sqlite.ts'
 import { accept, command, defineApp, query } from '../index.ts'
-import { atEveryStep, type Ending, type Scene, type Strike } from '../testing/every-step.ts'
+import { atEveryStep, type Ending, impatient, type Scene, type Strike } from '../testing/every-step.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 
 const file = 'src/node/every-step.long.test.ts'
@@ -116,7 +116,8 @@ for (const [where, cases, count] of [
   describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout: 1_800_000 }, () => {
     test.each(sampled(cases, count, file))('bears at every step of %s: %s', async (name, strike) => {
       const place = await (places[where] as () => Promise<Place>)()
-      await atEveryStep(strike, sceneOf(place, name))
+      const scene = sceneOf(place, name)
+      await atEveryStep(strike, strike === 'silence' ? { ...scene, open: async (port) => impatient(await scene.open(port)) } : scene)
     })
   })
 }

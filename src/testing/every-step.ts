@@ -61,6 +61,12 @@ export async function atEveryStep(strike: Strike, scene: Scene): Promise<number>
   return struck
 }
 
+/** For 'silence', where a call rightly waits longer than a test does, as one that asks whether its commit was made: its caller gives up. */
+export function impatient(subject: Subject): Subject {
+  const giveUp = (): Promise<never> => Promise.reject(new HeadraceError('engine-unavailable'))
+  return { ...subject, call: (signal) => within(subject.call(signal), patienceMs / 3, giveUp) }
+}
+
 async function run(strike: Strike, scene: Scene, at: number): Promise<{ steps: number }> {
   const proxy = scene.port === undefined ? null : await TcpProxy.to(scene.port)
   const traces = new Traces()

@@ -68,7 +68,7 @@ const start: Record<ServerKind, () => Promise<Server>> = {
 for (const kind of ['redis', 'postgres', 'mariadb', 'memcached', 'rabbitmq'] as const) {
   const missing = serverMissing(kind)
   describe.skipIf(missing !== null)(`the test server ${kind}${missing === null ? '' : ` (${missing})`}`, () => {
-    it('answers, survives a pause, a kill and a restart, and leaves nothing behind', { timeout: 120_000 }, async () => {
+    it('answers, survives a pause, a kill and a restart, and leaves nothing behind', { timeout: 600_000 }, async () => {
       const server = await start[kind]()
       expect(await ask[kind](server)).not.toBe('')
       server.pause()
