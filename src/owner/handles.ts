@@ -7,6 +7,7 @@
  */
 import type { Database } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isPlainRead } from '../std/sql-text.ts'
 
 export interface ClosableHandles {
   readonly databases: Readonly<Record<string, Database>>
@@ -14,12 +15,10 @@ export interface ClosableHandles {
   close(): void
 }
 
-const selects = /^\s*select\b/i
-
 export function closable(databases: Readonly<Record<string, Database>>): ClosableHandles {
   let isOpen = true
   const handleOf = (database: Database): Database => ({
-    sql: (text, ...values) => (isOpen || selects.test(text[0] ?? '') ? database.sql(text, ...values) : refusal()),
+    sql: (text, ...values) => (isOpen || isPlainRead(text) ? database.sql(text, ...values) : refusal()),
     run: (query) => (isOpen ? database.run(query) : refusal()),
     selectIn: (...given) => database.selectIn(...given),
     insertMany: (...given) => (isOpen ? database.insertMany(...given) : refusal()),

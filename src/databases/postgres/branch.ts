@@ -17,6 +17,7 @@
  */
 import type { Database, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { isPlainRead } from '../../std/sql-text.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { databaseOf, type Verb } from '../sql/calls.ts'
 import { lentClient, postgresMethods } from '../../connections/lend.ts'
@@ -27,7 +28,6 @@ import { type Catalog, mayBeOutdated } from './catalog.ts'
 import { type Connection, deadlineGraceMs } from './connection.ts'
 import { noResult, type Part, type Result } from './flight.ts'
 import { decisionPart, durably, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
-import { isPlainRead } from './statement.ts'
 import type { Statement, Verbs } from './verbs.ts'
 
 /** How long ROLLBACK may take, in milliseconds; then the connection is closed, which undoes as well. */

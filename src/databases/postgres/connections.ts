@@ -117,9 +117,9 @@ export class Connections {
 
   /** As `take`, but not the connection that `reserve` keeps free. */
   async takeForBranch(signal?: AbortSignal): Promise<Connection> {
-    if (!this.#places.takeNow()) await this.#waitForPlace(signal)
+    const leftMs = this.#places.takeNow() ? null : await this.#waitForPlace(signal)
     try {
-      const connection = await this.take(signal)
+      const connection = await (leftMs === null ? this.take(signal) : this.#takeWithin(leftMs, signal))
       this.#ofBranches.add(connection)
       return connection
     } catch (error) {
@@ -174,20 +174,31 @@ export class Connections {
     else this.#places.give()
   }
 
-  async #waitForPlace(signal: AbortSignal | undefined): Promise<void> {
+  /** Gives what is left of `connectTimeoutMs`. */
+  async #waitForPlace(signal: AbortSignal | undefined): Promise<number> {
+    const { connectTimeoutMs } = this.#options
+    const until = performance.now() + connectTimeoutMs
     const left = new AbortController()
     const place = this.#places.take(left.signal)
     const refuse = (): never => {
       throw givenUp(`PostgreSQL '${this.#name}'`, signal)
     }
     try {
-      await within(unless(this.life.during(place), signal, refuse), this.#options.connectTimeoutMs, noneFree)
+      await within(unless(this.life.during(place), signal, refuse), connectTimeoutMs, noneFree)
+      return Math.max(0, Math.ceil(until - performance.now()))
     } catch (error) {
       left.abort(null)
       // It may have got the place in this very turn.
       if (await place) this.#givePlace()
       throw postgresError(this.#name, error, 'connect')
     }
+  }
+
+  #takeWithin(ms: number, signal: AbortSignal | undefined): Promise<Connection> {
+    const refuse = (): never => {
+      throw postgresError(this.#name, new Error(noneFreeText), 'connect')
+    }
+    return within(this.take(signal), ms, refuse, (unwanted) => unwanted.release())
   }
 
   async #take(): Promise<Connection> {
@@ -243,6 +254,8 @@ export class Connections {
 }
 
 /** In the words of the pool. */
+const noneFreeText = 'timeout exceeded when trying to connect'
+
 function noneFree(): never {
-  throw new Error('timeout exceeded when trying to connect')
+  throw new Error(noneFreeText)
 }

@@ -1,12 +1,9 @@
-/** The `sql` templates of an app on PostgreSQL: which are allowed, and which only read. */
+/** The `sql` templates of an app on PostgreSQL: which are allowed. */
+import { leadingBlank } from '../../std/sql-text.ts'
 import { refuseOwnTables, statementRefused } from '../sql/rules.ts'
 
 const refusedWord =
   /^(begin|start|commit|end|rollback|abort|savepoint|release|prepare|deallocate|set|reset|discard|create|alter|drop|truncate|vacuum|analyze|reindex|cluster|refresh|listen|unlisten|notify|copy|grant|revoke|comment|reassign|security|declare|checkpoint|load|import)\b/i
-
-/** What a select may call and still be a plain read; anything else may write, also such a name in a schema, or at the end of a longer name. */
-const pureCalls =
-  /\b(?<![$\u0080-\uffff]|\.\s*)(count|sum|min|max|avg|coalesce|nullif|greatest|least|lower|upper|length|abs|round|floor|ceil|now|date_trunc|extract|in|any|all|exists|values|and|or|not|on|as|where|from|using|over|cast|by|when|then|else|having|filter|row_number|rank|array|row|substring|concat|string_agg|array_agg|distinct|union|select|to_char)\s*\(/gi
 
 /** The text with `$1`, `$2` … for the values. Throws 'statement-refused'. */
 export function statementText(parts: readonly string[], database: string): string {
@@ -15,32 +12,4 @@ export function statementText(parts: readonly string[], database: string): strin
   if (refused !== null) throw statementRefused(refused[0], database)
   refuseOwnTables(text, database)
   return text
-}
-
-/** Whether a statement reads and nothing else, as far as its text tells; a doubt counts as a write. */
-export function isPlainRead(parts: readonly string[]): boolean {
-  const text = parts.join('$')
-  const statement = text.slice(leadingBlank(text))
-  if (!/^(select|values|table)\b/i.test(statement)) return false
-  if (/\b(into|for)\b|\bwith\b[\s\S]*\b(insert|update|delete|merge)\b/i.test(statement)) return false
-  return !/([\w"\u0080-\uffff]\$*|\*\/)\s*\(/.test(statement.replace(pureCalls, ''))
-}
-
-/** Where the first word begins: after blanks, semicolons and comments, which PostgreSQL nests. */
-function leadingBlank(text: string): number {
-  let at = 0
-  for (;;) {
-    const blank = /^[\s;]+|^--[^\n]*/.exec(text.slice(at))
-    if (blank !== null) {
-      at += blank[0].length
-      continue
-    }
-    if (!text.startsWith('/*', at)) return at
-    let depth = 0
-    do {
-      if (text.startsWith('/*', at)) [depth, at] = [depth + 1, at + 2]
-      else if (text.startsWith('*/', at)) [depth, at] = [depth - 1, at + 2]
-      else at += 1
-    } while (depth > 0 && at < text.length)
-  }
 }

@@ -616,6 +616,23 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await theirs.end()
   })
 
+  it('who waits for other transactions and then for other users of the pool has one time limit for both', async () => {
+    await ready()
+    const theirs = new pg.Pool({ connectionString: urlOf(server, 'shop'), max: 1 })
+    const one = await open('left', { pool: theirs, connectTimeoutMs: 1_000 })
+    const branch = await begun(one)
+    const refused = refusal(one.begin({ gid: newGid(), ...start }))
+    const beforeTwoLimits = pause(1_700)
+    const foreign = theirs.connect()
+    await pause(800)
+    await branch.abort()
+    expect(await Promise.race([refused, beforeTwoLimits])).toMatchObject({ code: 'engine-timeout' })
+    ;(await foreign).release()
+    await (await begun(one)).abort()
+    await one.close()
+    await theirs.end()
+  })
+
   it('the server keeps the session of an owner that lost its power: the next owner ends it, and nobody else', async () => {
     const [dead, next] = [await ready(), await ready({ lockTimeoutMs: 100 })]
     const owned = (epoch: number, deployment = 'power') => [{ deployment, partition: 0, epoch }]
