@@ -11,6 +11,7 @@ import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { configDefaults, defineConfig } from 'vitest/config'
 import { BaseSequencer, parseCLI, type TestSpecification } from 'vitest/node'
+import { sampled } from './test/support/sample.ts'
 
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 
@@ -33,6 +34,11 @@ const alias = Object.entries(entries).flatMap(([subpath, target]) =>
 const { filter, options } = parseCLI(['vitest', ...process.argv.slice(2)], { allowUnknownOptions: true })
 const namesTests = filter.length > 0 || options.testNamePattern !== undefined
 
+/** Each installs a project for minutes. A run of all long tests takes a sample of them; one that is named always runs. */
+const projects = ['nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`)
+const taken = filter.includes('.long.test.ts') ? sampled(projects, 1, '.long.test.ts') : projects
+const leftOut = projects.filter((file) => !taken.includes(file))
+
 /** Without times of an earlier run, small files come last. This one is small and takes minutes, while the other workers would idle. */
 class InstallFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -45,7 +51,7 @@ export default defineConfig({
   resolve: { alias },
   test: {
     include: ['{src,examples,bench,scripts,test}/**/*.test.ts'],
-    exclude: [...configDefaults.exclude, ...(namesTests ? [] : ['**/*.long.test.ts'])],
+    exclude: [...configDefaults.exclude, ...leftOut, ...(namesTests ? [] : ['**/*.long.test.ts'])],
     globalSetup: ['./test/support/authorities.ts', './test/support/shared-servers-setup.ts', './test/support/state-folder-setup.ts'],
     setupFiles: ['./test/support/no-defects.ts'],
     reporters: ['default', './scripts/summary-reporter.mjs'],

@@ -9,12 +9,13 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { afterTest, awaited, rowsOf, take, temporaryFolder } from '../../test/support/apps.ts'
+import { rounds } from '../../test/support/sample.ts'
 import { listen } from '../std/diagnostics.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, type App, command, defineApp, HeadraceError, reject } from '../index.ts'
 import { createRandom, type Random } from '../std/random.ts'
 
-const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? 20_000)
+const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? rounds({ some: 8_000, all: 20_000 }))
 const inFlightAtMost = 800
 const retries = 2
 

@@ -2,14 +2,16 @@
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because } from '../crash/disk.ts'
-import { rounds } from '../support/sample.ts'
+import { rounds, sampled } from '../support/sample.ts'
 import { Fleet, Load, timeoutMs } from './fleet.ts'
 
-describe.each([
-  { program: 'haproxy', restarts: rounds({ some: 4, all: 20 }) },
+const balancers = [
+  { program: 'haproxy', restarts: rounds({ some: 2, all: 20 }) },
   // Each change takes it seconds.
   { program: 'nginx', restarts: rounds({ some: 2, all: 5 }) },
-] as const)('behind $program', ({ program, restarts }) => {
+] as const
+
+describe.each(sampled(balancers, 1, 'test/balance/faults.long'))('behind $program', ({ program, restarts }) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
   /** Every request had its outcome, and every command was applied once. */

@@ -11,6 +11,7 @@ import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
+import { sampled } from '../support/sample.ts'
 import { because, whyNoStrace } from './disk.ts'
 import { Load } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'
@@ -74,7 +75,7 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
     return copy
   }
 
-  test.for([1, 2, 3, 5, 9])(
+  test.for(sampled([1, 2, 3, 5, 9], 2, 'test/crash/fsync.long'))(
     'at work, the %i-th, stops the node at once; what was acknowledged is there afterwards, once',
     async (after) => {
       const folder = temporaryFolder(onTestFinished)
@@ -109,7 +110,7 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
     await goesOn(dataDir, load)
   })
 
-  test.for([1, 2, 8])('at a gentle stop, the %i-th, takes nothing either', async (after) => {
+  test.for(sampled([1, 2, 8], 1, 'test/crash/fsync.long'))('at a gentle stop, the %i-th, takes nothing either', async (after) => {
     const folder = temporaryFolder(onTestFinished)
     const [dataDir, record] = [copied(folder), join(folder, 'record')]
     const load = oneByOne()

@@ -118,7 +118,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       }
     }
 
-  for (const trouble of sampled(troubleNames, 2, 'test/crash/outages.long')) {
+  for (const trouble of sampled(troubleNames, 1, 'test/crash/outages.long')) {
     test(`${trouble}: nothing is lost, doubled or half written, and nothing stays in doubt`, async ({ onTestFinished }) => {
       const seed = troubleNames.indexOf(trouble) + 1
       const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
@@ -133,7 +133,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
   }
 
-  for (const trouble of sampled(troubleNames, 2, 'test/crash/outages.long')) {
+  for (const trouble of sampled(troubleNames, 1, 'test/crash/outages.long')) {
     test(`which is home, ${trouble}: nothing is lost, doubled or half written`, async ({ onTestFinished }) => {
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
       const blows: Blow[] = [20, 60].map((after) => ({ after, engine: 'postgres', trouble }))

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { because, Disk, whyNoPowerCut } from './disk.ts'
 import type { LoadShape } from './load.ts'
-import { planted, type Replacement } from './planted.ts'
+import { planted, type Replacement, sampledFaults } from './planted.ts'
 import { powerCuts } from './power-cuts.ts'
 import { AppProcess, type CrashPlace, type Submission } from './process.ts'
 import { tell } from './story.ts'
@@ -108,18 +108,21 @@ const faults: readonly Fault[] = [
 ]
 
 describe('the verdict names the fault when', () => {
-  test.for(faults)('$fault', async ({ replacements, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
-    const dist = planted(replacements, onTestFinished)
-    const { broken } = await tell({
-      dataDir: temporaryFolder(onTestFinished),
-      dist,
-      seed: 1,
-      shape,
-      limits,
-      lives: [{ crashAt }],
-    })
-    expect(broken).toContainEqual(expect.stringMatching(finding))
-  })
+  test.for(sampledFaults(faults, 3, 'test/crash/planted.long'))(
+    '$fault',
+    async ({ replacements, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
+      const dist = planted(replacements, onTestFinished)
+      const { broken } = await tell({
+        dataDir: temporaryFolder(onTestFinished),
+        dist,
+        seed: 1,
+        shape,
+        limits,
+        lives: [{ crashAt }],
+      })
+      expect(broken).toContainEqual(expect.stringMatching(finding))
+    },
+  )
 
   test('nothing is planted, of nothing', async ({ onTestFinished }) => {
     const dist = planted([], onTestFinished)

@@ -6,6 +6,7 @@
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { sampled } from '../support/sample.ts'
 import { builtDist, temporaryFolder } from './world.ts'
 
 export interface Replacement {
@@ -25,18 +26,26 @@ export function planted(replacements: readonly Replacement[], atEnd: (clean: () 
   cpSync(builtDist, dist, { recursive: true, filter: (path) => !path.endsWith('.map') && !path.endsWith('.d.ts') })
   cpSync(join(root, 'package.json'), join(folder, 'package.json'))
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
-  for (const { file, from, to } of replacements) {
-    const path = join(dist, file)
-    const text = readFileSync(path, 'utf8')
-    const times = text.split(from).length - 1
-    if (times !== 1)
-      throw new Error(
-        `The planted fault is out of date: dist/${file} has ${times} times ${JSON.stringify(from)}, where once is wanted. Write it anew.`,
-      )
-    writeFileSync(
-      path,
-      text.replace(from, () => to),
-    )
-  }
+  for (const replacement of replacements) writeFileSync(join(dist, replacement.file), replaced(dist, replacement))
   return dist
+}
+
+/** A sample of the faults. One that is out of date fails every run, whether it is drawn or not. */
+export function sampledFaults<Fault extends { readonly replacements: readonly Replacement[] }>(
+  faults: readonly Fault[],
+  count: number,
+  file: string,
+): readonly Fault[] {
+  for (const { replacements } of faults) for (const replacement of replacements) replaced(builtDist, replacement)
+  return sampled(faults, count, file)
+}
+
+function replaced(dist: string, { file, from, to }: Replacement): string {
+  const text = readFileSync(join(dist, file), 'utf8')
+  const times = text.split(from).length - 1
+  if (times !== 1)
+    throw new Error(
+      `The planted fault is out of date: dist/${file} has ${times} times ${JSON.stringify(from)}, where once is wanted. Write it anew.`,
+    )
+  return text.replace(from, () => to)
 }

@@ -68,7 +68,7 @@ test('every crash point has its place here', () => {
 const tried = crashPointNames.flatMap((point) =>
   sampled(
     cases.filter(({ name }) => name === point),
-    2,
+    1,
     'test/crash/points.long',
   ),
 )

@@ -7,6 +7,7 @@
  */
 import { describe, expect, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
+import { rounds } from '../support/sample.ts'
 import { because, Disk, whyNoPowerCut } from './disk.ts'
 import { powerCuts } from './power-cuts.ts'
 import { mustHold, tell } from './story.ts'
@@ -15,7 +16,7 @@ const cutsPerStory = 3
 /** The first cut may come while the node starts, in milliseconds; the others come at work. */
 const firstCutMsMax = 700
 const acknowledgedMax = 120
-const storiesByDefault = 2
+const storiesByDefault = rounds({ some: 1, all: 2 })
 const givenSeed = process.env['HEADRACE_CRASH_SEED']
 
 const why = whyNoPowerCut()

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { beforeAll, describe, expect, test } from 'vitest'
 import { type CrashPointName, type QueueCrashPointName, queueCrashPointNames } from '../../src/std/crash-point.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
+import { sampled } from '../support/sample.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import type { LoadShape } from './load.ts'
 import { planted, type Replacement } from './planted.ts'
@@ -50,7 +51,13 @@ const story = (mode: ModeName, deaths: readonly CrashPlace[]) => ({
 let stories = 0
 
 describe.concurrent('a process killed at a crash point loses, doubles and halves nothing of what came through a queue', () => {
-  test.for(points.flatMap((name, index) => modeNames.filter((_, at) => at !== index % modeNames.length).map((mode) => ({ name, mode }))))(
+  const modesAt = (index: number) =>
+    sampled(
+      modeNames.filter((_, at) => at !== index % modeNames.length),
+      1,
+      'test/crash/queue.long',
+    )
+  test.for(points.flatMap((name, index) => modesAt(index).map((mode) => ({ name, mode }))))(
     'in a file, killed at $name, $mode',
     async ({ name, mode }, { onTestFinished }) => {
       const dataDir = temporaryFolder(onTestFinished)
@@ -70,7 +77,7 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
         url = await newUrl()
       })
 
-      test.for(['queue.delivered', 'queue.before-acknowledge', 'commit.after-decision'] as const)(
+      test.for(sampled(['queue.delivered', 'queue.before-acknowledge', 'commit.after-decision'] as const, 1, 'test/crash/queue.long'))(
         '%s',
         async (name, { onTestFinished }) => {
           stories += 1

@@ -4,7 +4,7 @@
  * holds, are planted by name in src/home/with-servers.test.ts instead.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { planted, type Replacement } from './planted.ts'
+import { planted, type Replacement, sampledFaults } from './planted.ts'
 import type { CrashPlace } from './process.ts'
 import { newPlaces, type Servers, serversMissing, startServers, stopServers } from './servers.ts'
 import { tell } from './story.ts'
@@ -102,9 +102,12 @@ describe.skipIf(serversMissing !== null)(`the verdict names the fault when${serv
       .broken
   }
 
-  test.for(faults)('$fault', async ({ replacements, crashAt, finding }, { onTestFinished }) => {
-    expect(await told(planted(replacements, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
-  })
+  test.for(sampledFaults(faults, 2, 'test/crash/servers-planted.long'))(
+    '$fault',
+    async ({ replacements, crashAt, finding }, { onTestFinished }) => {
+      expect(await told(planted(replacements, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
+    },
+  )
 
   test('nothing is planted, of nothing', async ({ onTestFinished }) => {
     expect(await told(planted([], onTestFinished), { name: 'transaction.after-decision', visit: 1 }, onTestFinished)).toEqual([])

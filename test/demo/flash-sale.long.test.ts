@@ -5,6 +5,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
 import { flashSale, get, onlyDocument, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
+import { sampled } from '../support/sample.ts'
 import { type Sale, sell, sellWhileKilled } from './sale.ts'
 
 const folder = temporaryFolder()
@@ -54,27 +55,38 @@ describe('headrace demo flash-sale', () => {
     await expect(get(`${url}/livez`)).rejects.toThrow()
   })
 
-  it.each([
-    [
-      'forgets the wallets of some batches',
-      'databases.wallet.updateMany(',
-      'accepted.length % 2 === 0 && databases.wallet.updateMany(',
-      'halfWritten',
-    ],
-    [
-      'writes an order twice',
-      'accepted.map(({ id, input, result, position })',
-      'accepted.flatMap((order) => (order.position % 50 === 0 ? [order, order] : [order])).map(({ id, input, result, position })',
-      'duplicated',
-    ],
-    [
-      'forgets an order row',
-      'accepted.map(({ id, input, result, position })',
-      'accepted.filter(({ position }) => position % 50 !== 0).map(({ id, input, result, position })',
-      'lost',
-    ],
-    ['sells what it has not', 'if (item.remaining < order.quantity) return', 'if (item.remaining < order.quantity - 1) return', 'oversold'],
-  ])('says no, with exit code 1, of an app that %s', async (_name, from, to, figure) => {
+  it.each(
+    sampled(
+      [
+        [
+          'forgets the wallets of some batches',
+          'databases.wallet.updateMany(',
+          'accepted.length % 2 === 0 && databases.wallet.updateMany(',
+          'halfWritten',
+        ],
+        [
+          'writes an order twice',
+          'accepted.map(({ id, input, result, position })',
+          'accepted.flatMap((order) => (order.position % 50 === 0 ? [order, order] : [order])).map(({ id, input, result, position })',
+          'duplicated',
+        ],
+        [
+          'forgets an order row',
+          'accepted.map(({ id, input, result, position })',
+          'accepted.filter(({ position }) => position % 50 !== 0).map(({ id, input, result, position })',
+          'lost',
+        ],
+        [
+          'sells what it has not',
+          'if (item.remaining < order.quantity) return',
+          'if (item.remaining < order.quantity - 1) return',
+          'oversold',
+        ],
+      ],
+      1,
+      'test/demo/flash-sale.long',
+    ),
+  )('says no, with exit code 1, of an app that %s', async (_name, from, to, figure) => {
     const ended = await sell('--kill', '0', '--data', join(folder.path, figure), '--app', brokenApp(figure, from, to))
     expect(ended.code).toBe(1)
     const sale = onlyDocument<Sale & Record<string, number>>(ended)

@@ -11,6 +11,7 @@ import type { CrashPointName } from '../../src/std/crash-point.ts'
 import { createRandom } from '../../src/std/random.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because, Disk, whyNoPowerCut } from '../crash/disk.ts'
+import { rounds } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { builtDist, temporaryFolder } from '../crash/world.ts'
 
@@ -128,6 +129,8 @@ async function newPostgres(): Promise<string> {
 }
 
 const missing = serverMissing('postgres')
+const kills = rounds({ some: 4, all: 8 })
+const cuts = rounds({ some: 3, all: 6 })
 
 describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () => {
   const names = ['left']
@@ -149,7 +152,7 @@ describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () =>
     const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
     const said = nothingSaid()
-    for (let kill = 0; kill < 8; kill++) await run(url, names, said, { afterLines: random.between(1, 200) })
+    for (let kill = 0; kill < kills; kill++) await run(url, names, said, { afterLines: random.between(1, 200) })
     expect(await findings(url, names, said), `with HEADRACE_SEED=${seed}`).toEqual([])
   })
 })
@@ -181,7 +184,7 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
     const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
     const said = nothingSaid()
-    for (let kill = 0; kill < 8; kill++) await run(dataDir, names, said, { afterLines: random.between(1, 200) })
+    for (let kill = 0; kill < kills; kill++) await run(dataDir, names, said, { afterLines: random.between(1, 200) })
     expect(await findings(dataDir, names, said), `with HEADRACE_SEED=${seed}`).toEqual([])
   })
 })
@@ -206,7 +209,7 @@ describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
     const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
     const said = nothingSaid()
-    for (let cut = 0; cut < 6; cut++) {
+    for (let cut = 0; cut < cuts; cut++) {
       const powerOff = await disk.switch()
       await run(disk.folder, names, said, { afterLines: random.between(2, 150), powerOff })
       disk.powerOn()

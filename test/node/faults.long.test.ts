@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { get, outsideNpm, type Node, post, spawnHeadrace, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { sampled } from '../support/sample.ts'
 import { nextPart, partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -46,12 +47,18 @@ async function notesOf(node: Node): Promise<number> {
 }
 
 describe('a command that ends the process of the owner', () => {
-  test.each([
-    ['exits', 'exit', 'save'],
-    ['never gives the thread back', 'loop', 'load'],
-    ['exhausts the memory', 'memory', 'save'],
-    ['aborts', 'abort', 'load'],
-  ])('because it %s becomes a dead letter, and everybody else is answered', async (_what, fault, at) => {
+  test.each(
+    sampled(
+      [
+        ['exits', 'exit', 'save'],
+        ['never gives the thread back', 'loop', 'load'],
+        ['exhausts the memory', 'memory', 'save'],
+        ['aborts', 'abort', 'load'],
+      ],
+      2,
+      'test/node/faults.long',
+    ),
+  )('because it %s becomes a dead letter, and everybody else is answered', async (_what, fault, at) => {
     const node = await start()
     const stop = callers(node, 'good')
     const bad = await post(node.url, 'note.add', 'bad', { fault, at })

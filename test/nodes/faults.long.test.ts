@@ -80,7 +80,7 @@ describe.skipIf(missing !== null)(
   `three nodes lose and double nothing, and show nothing old, when${because(missing)}`,
   { timeout: 300_000 },
   () => {
-    for (const [what, wrong] of sampled(Object.entries(wrongs), 3, 'test/nodes/faults.long')) {
+    for (const [what, wrong] of sampled(Object.entries(wrongs), 1, 'test/nodes/faults.long')) {
       it(what, async () => {
         const nodes = await group()
         const written = await nodes.write(() => wrong(nodes))

@@ -27,9 +27,8 @@ test('a seed gives the same history in another process', async () => {
   expect(second).toBe(first)
 })
 
-const histories = rounds({ some: 60, all: 120 })
+const histories = rounds({ some: 25, all: 120 })
 
-// Under a minute where the machine has nothing else to do.
 test(`every promise holds in each of ${histories} histories`, { timeout: 600_000 }, async () => {
   const output = await simulate('--seeds', String(histories), '--seconds', '20')
   expect(output).toContain(`Histories: ${histories}, with a violation: 0.`)

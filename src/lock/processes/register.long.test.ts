@@ -5,6 +5,7 @@
  */
 import pg from 'pg'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
 import { postgresFenceSql } from '../postgres/fence.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
@@ -16,7 +17,7 @@ const ttlMs = 60
 const workers = 4
 /** How long a worker is stopped, or thinks: past its lease. */
 const pauseMs = 2 * ttlMs
-const roundsWanted = 2_500
+const roundsWanted = rounds({ some: 500, all: 2_500 })
 const longestMs = 240_000
 
 interface Verdict {

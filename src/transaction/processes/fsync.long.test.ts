@@ -15,6 +15,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { sampled } from '../../../test/support/sample.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
@@ -69,7 +70,7 @@ describe.skipIf(why !== null)(`an fsync that fails in the commit of home${becaus
   afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
   let from = 0
-  for (const names of [['s'], ['p', 's']]) {
+  for (const names of sampled([['s'], ['p', 's']], 1, 'src/transaction/processes/fsync.long')) {
     test(`tells nobody how it ended, retries nothing, and is found out by the next process: ${names.join(' and ')}`, async () => {
       const databases = names.map((name) => places()[name])
       const met = new Set<string>()

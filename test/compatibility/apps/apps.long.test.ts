@@ -70,7 +70,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     expect(signal, stderr).toBe('SIGKILL')
   }
 
-  test.for(sampled(cases, 6, 'test/compatibility/apps/apps.long'))(
+  test.for(sampled(cases, 3, 'test/compatibility/apps/apps.long'))(
     'of a journal, in the layout %s with %o, is there once after a kill at %s',
     async ([layout, more, point]) => {
       const data = await stored('81a1c7f', layout)
