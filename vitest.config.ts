@@ -36,7 +36,7 @@ const namesTests = filter.length > 0 || options.testNamePattern !== undefined
 
 /** Each installs a project for minutes. A run of all long tests takes a sample of them; one that is named always runs. */
 const projects = ['nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`)
-const taken = filter.includes('.long.test.ts') ? sampled(projects, 1, '.long.test.ts') : projects
+const taken = filter.join() === '.long.test.ts' ? sampled(projects, 1, '.long.test.ts') : projects
 const leftOut = projects.filter((file) => !taken.includes(file))
 
 /** Without times of an earlier run, small files come last. This one is small and takes minutes, while the other workers would idle. */

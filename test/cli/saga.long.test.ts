@@ -18,7 +18,6 @@ import {
 } from '../../src/transaction/index.ts'
 import type { RunListing, RunStory } from '../../src/transaction/orchestrator/inspect.ts'
 import { nowhere } from '../support/nowhere.ts'
-import { sampled } from '../support/sample.ts'
 import { newDatabase, roleWithPassword } from '../support/shared-servers.ts'
 import { as, onPostgres } from './databases.ts'
 import { type Ended, headrace, onlyDocument, temporaryFolder } from './headrace.ts'
@@ -93,7 +92,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     'MariaDB': { url: () => mariadbUrl, log: () => participantLog(mysql('sagas', { url: mariadbUrl, schema: mysqlSagaSql })) },
   }
 
-  for (const [name, { url, log: open }] of sampled(Object.entries(engines), 1, 'test/cli/saga.long')) {
+  for (const [name, { url, log: open }] of Object.entries(engines)) {
     it(`lists and shows what is parked on ${name}, and lets the process that works on it go on`, async () => {
       const { saga, calls, state } = world()
       const log = await open()

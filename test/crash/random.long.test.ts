@@ -14,7 +14,7 @@ import { rounds } from '../support/sample.ts'
 import { type Life, mustHold, type Story, tell } from './story.ts'
 import { temporaryFolder } from './world.ts'
 
-const storiesByDefault = rounds({ some: 1, all: 4 })
+const storiesByDefault = rounds({ some: 2, all: 4 })
 const livesPerStory = 7
 /** Past the start of the process, so that some die on the way up and most at work. */
 const killMsMax = 700
