@@ -40,7 +40,7 @@ interface Whole {
   readonly blocked: Set<string>
   /** Commands that wait for something that is not their fault: they are parked, and lose no try. */
   readonly aside: Set<Command>
-  readonly copies: Inputs['copies']
+  readonly kept: Inputs['kept']
 }
 
 /** `due` says that the commands were parked, and that their keys are blocked by nothing but them. */
@@ -51,7 +51,7 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
     const error = hopelessSuspect(command)
     return error === null ? [] : [judge(command, error, context.limits)]
   })
-  const whole: Whole = { context, mustWait, blocked, aside: new Set(), copies: new Map() }
+  const whole: Whole = { context, mustWait, blocked, aside: new Set(), kept: new Map() }
   await applyPart(whole, without(commands, hopeless), hopeless, new Outage(context))
 }
 
@@ -66,7 +66,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     let result: BatchResult
     let wasCalled = false
     try {
-      result = await applyBatch(context, { ready, held, aside, failed, copies: whole.copies, calling: () => (wasCalled = true) })
+      result = await applyBatch(context, { ready, held, aside, failed, kept: whole.kept, calling: () => (wasCalled = true) })
     } catch (error) {
       let isAmongThem = false
       if (isInstance(error, Culprits)) {

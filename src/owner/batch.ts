@@ -31,7 +31,7 @@ export interface BatchPlan {
   readonly failed: readonly Judged[]
   /** The same as `held`, but it is for them that their keys are blocked, for a while. */
   readonly aside: readonly Command[]
-  readonly copies: Inputs['copies']
+  readonly kept: Inputs['kept']
   /** Called when some of `ready` have no outcome yet, before their handlers. */
   readonly calling: () => void
 }
@@ -82,7 +82,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   try {
     const { fresh, failed, outcomes, repeated, elsewhere, waiting, delayed } = lookUp(batch, plan)
     if (fresh.length > 0) plan.calling()
-    const inputs = await inputsOf(context, fresh, plan.copies)
+    const inputs = await inputsOf(context, fresh, plan.kept)
     const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs))
     context.applied(fresh)
 
@@ -187,7 +187,7 @@ function lookUp(batch: Batch, { ready, held, aside, failed }: BatchPlan): Found 
 async function inputsOf(
   { limits: { handlerTimeoutMs }, alive }: BatchContext,
   commands: readonly Command[],
-  copies: Inputs['copies'],
+  kept: Inputs['kept'],
 ): Promise<Inputs> {
   const inputs = new Map<Command, Given>()
   const failures: Failure[] = []
@@ -205,7 +205,7 @@ async function inputsOf(
   }
   await Promise.all(commands.flatMap((command) => (command.checked === null ? checkAgain(command) : [])))
   if (failures.length > 0) throw new Culprits(failures)
-  return { checkedAgain: inputs, copies }
+  return { checkedAgain: inputs, kept }
 }
 
 /** Of the commands of one key that failed, the first whose key must wait counts; the others stand behind it, and have their turn later. */

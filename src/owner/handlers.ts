@@ -21,7 +21,7 @@ import type { Command } from './command.ts'
 import { checkedDecision } from './decision.ts'
 import { storedEvents } from './events.ts'
 import { type ClosableHandles, closable } from './handles.ts'
-import { asBefore, copyOf } from './inputs.ts'
+import { KeptInput, withLent } from './inputs.ts'
 import { isOfStorage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
 import { callerId, outcomeOf } from './outcome.ts'
 import { impureRejections, snapshot } from './purity.ts'
@@ -79,7 +79,7 @@ export interface Inputs {
   /** Of commands that were read from home. */
   readonly checkedAgain: ReadonlyMap<Command, Given>
   /** As they were before handlers got them. The tries of a batch share it. */
-  readonly copies: Map<Command, Given>
+  readonly kept: Map<Command, KeptInput>
 }
 
 interface Calls extends HandlerContext {
@@ -142,11 +142,11 @@ function standsBehind({ waitingKeys, work }: Calls, command: Command): boolean {
   return true
 }
 
-function handOut({ checkedAgain, copies }: Inputs, command: Command): Given {
-  const copy = copies.get(command)
-  if (command.checked !== null && copy !== undefined) return asBefore(command.checked, copy, command.entry)
+function handOut({ checkedAgain, kept }: Inputs, command: Command): Given {
+  const known = kept.get(command)
+  if (command.checked !== null && known !== undefined) return known.asBefore()
   const given = command.checked ?? (checkedAgain.get(command) as Given)
-  copies.set(command, copyOf(given, command.entry))
+  kept.set(command, new KeptInput(given, command.entry))
   return given
 }
 
@@ -207,13 +207,13 @@ function decideAll(
     }
   })
   if (before === null) return accepted
-  const impure = impureRejections(before, state, verdicts, (copy, index) => {
-    // The real state may hold parts of the real input.
-    const command = commands[index] as Command
-    const { input, caller } = submitted[index] as Submitted<unknown>
-    const given = submittedOf(command, asBefore({ value: input, caller }, calls.inputs.copies.get(command) as Given, command.entry))
-    return handlers.decide(copy, given.input, given).accepted
-  })
+  const impure = withLent((lend) =>
+    impureRejections(before, state, verdicts, (copy, index) => {
+      const command = commands[index] as Command
+      const given = submittedOf(command, lend(calls.inputs.kept.get(command) as KeptInput))
+      return handlers.decide(copy, given.input, given).accepted
+    }),
+  )
   if (impure.length === 0) return accepted
   throw new Culprits(impure.map((index) => ({ command: commands[index] as Command, error: impurity(commands[index] as Command) })))
 }

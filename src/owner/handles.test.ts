@@ -41,6 +41,15 @@ describe('the handle of a command that was undone', () => {
     expect(await app.query(gifts, {})).toEqual([])
   })
 
+  it('ends a loop of reads, for which the rollback would wait', async () => {
+    const handles = closable({ shop: { sql: async () => [] } as unknown as Database })
+    handles.close()
+    const poll = async (): Promise<void> => {
+      for (let reads = 0; reads < 1_000; reads++) await (handles.databases['shop'] as Database).sql`select 1`
+    }
+    expect(await codeOf(poll())).toBe('transaction-closed')
+  })
+
   it.each([
     'select `give`()',
     'select "give" ()',

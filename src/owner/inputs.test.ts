@@ -1,8 +1,10 @@
-import { expect, it } from 'vitest'
+import { inspect } from 'node:util'
+import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { started, temporaryFolder } from '../../test/support/apps.ts'
 import { accept, command, defineApp, reject } from '../index.ts'
-import { copyOf } from './inputs.ts'
+import { createRandom } from '../std/random.ts'
+import { KeptInput, withLent } from './inputs.ts'
 
 it.each(['rejected', 'failed'])('an input that decide() puts into its state counts once, beside a command that is %s', async (status) => {
   let saved: unknown
@@ -54,20 +56,125 @@ it('a rejection that changes the state is found beside a constant that decide() 
   expect(outcomes).toMatchObject([{ status: 'committed' }, { status: 'failed' }])
 })
 
-it('a copy shares what is too wide to be a part of the request', () => {
-  const pairs = Array.from({ length: 2_000 }, (_, n) => [`p${n}`, n] as const)
-  const value = { map: new Map(pairs), object: Object.fromEntries(pairs), pairs, own: [1] }
-  const copy = copyOf({ value, caller: null }, { input: '{"own":[1]}', caller: '' }).value as typeof value
-  expect(Object.values(copy).map((part) => Object.values(value).includes(part))).toEqual([true, true, true, false])
+/** Decides these steps in one batch, before a command that is rejected or fails, and gives the state that was saved. */
+async function savedAfter<Input, State>(
+  neighbour: string,
+  load: () => State,
+  steps: readonly [input: () => Input, change: (state: State, input: Input) => unknown][],
+): Promise<State | undefined> {
+  let saved: State | undefined
+  const step = command('step', {
+    input: z.int().transform((n) => ({ n, made: steps[n]?.[0]() })),
+    key: ({ n }) => (n < 0 ? 'neighbour' : 'one'),
+    retries: 0,
+    load,
+    decide(state, { n, made }) {
+      if (n < 0 && neighbour === 'rejected') return reject('no')
+      if (n < 0) throw new Error('no')
+      steps[n]?.[1](state, made as Input)
+      return accept()
+    },
+    save(state) {
+      saved = state
+    },
+  })
+  const app = await started(defineApp({ name: 'shop', commands: [step], dataDir: temporaryFolder() }))
+  const outcomes = await Promise.all([...steps.keys(), -1].map((n) => app.submit(step, n)))
+  expect(outcomes.map(({ status }) => status)).toEqual([...steps.map(() => 'committed'), neighbour])
+  return saved
+}
+
+describe.each(['rejected', 'failed'])('beside a command that is %s, a part of an input in the state', (neighbour) => {
+  /** The first step puts its input into the state; each of the others has an input of the same kind. */
+  async function changed<Input>(input: () => Input, ...changes: ((held: Input, next: Input) => unknown)[]): Promise<Input | undefined> {
+    class Rules {
+      check(): void {}
+    }
+    const saved = await savedAfter<Input, { held?: Input; rules: Rules }>(neighbour, () => ({ rules: new Rules() }), [
+      [input, (state, first) => Object.assign(state, { held: first })],
+      ...changes.map((change, index): [() => Input, (state: { held?: Input; rules: Rules }, next: Input) => unknown] => [
+        input,
+        // A copy of the state has no methods, so the check of purity stops before the second change.
+        (state, next) => [index > 0 && state.rules.check(), change(state.held as Input, next)],
+      ]),
+    ])
+    return saved?.held
+  }
+
+  it('is changed once, however wide its schema has made it', async () => {
+    const days = await changed(
+      () => Array.from({ length: 2_000 }, () => ({ booked: 0 })),
+      (held) => (held.at(-1) as { booked: number }).booked++,
+    )
+    expect(days?.at(-1)).toEqual({ booked: 1 })
+  })
+
+  it('is changed once when only its order changes', async () => {
+    const turn = (held: Set<string>, _: unknown, [first = ''] = held): unknown => held.delete(first) && held.add(first)
+    expect([...((await changed(() => new Set('abc'), turn)) ?? [])]).toEqual(['b', 'c', 'a'])
+  })
+
+  it('is not left half way between two changes that undo each other', async () => {
+    const add = (cents: number) => (held: { cents: number }) => (held.cents += cents)
+    expect(await changed(() => ({ cents: 0 }), add(5), add(-5))).toEqual({ cents: 0 })
+  })
+
+  it('is not taken for an equal part of another input', async () => {
+    const cart = await changed(
+      () => ({ items: [] as string[] }),
+      (held) => held.items.push('x'),
+      (held, next) => Object.assign(held, { items: next.items }),
+    )
+    expect(cart).toEqual({ items: [] })
+  })
+
+  it('keeps the constants of the app in it', async () => {
+    const [tin, gold] = [{ name: 'tin' }, { name: 'gold' }]
+    const left = await changed(
+      () => [tin, gold],
+      (held) => held.shift(),
+    )
+    expect(left?.[0]).toBe(gold)
+  })
 })
 
-it('a copy shares no plain object, array, map, set or date, and ends for what contains itself', () => {
-  const value = { list: [{ n: 1 }], map: new Map([['a', { n: 1 }]]), set: new Set([1]), at: new Date(0), url: new URL('a:b') }
-  const copy = copyOf({ value, caller: null }, { input: '', caller: '' }).value as typeof value
-  expect(copy).toStrictEqual(value)
-  const parts = ({ list, map, set, at }: typeof value): unknown[] => [list, list[0], map, map.get('a'), set, at]
-  expect(parts(copy).filter((part) => parts(value).includes(part))).toEqual([])
-  const ring: Record<string, unknown> = {}
-  Object.assign(ring, { left: ring, right: ring })
-  expect(copyOf({ value: ring, caller: null }, { input: '', caller: '' }).value).not.toBe(ring)
+const keptOf = (value: unknown): KeptInput => new KeptInput({ value, caller: null }, { input: '', caller: '' })
+
+it('a wide constant of the app is read for one command, not for each', () => {
+  let reads = 0
+  const prices = Object.fromEntries(Array.from({ length: 2_000 }, (_, n) => [`p${n}`, n]))
+  Object.defineProperty(prices, 'counted', { enumerable: true, get: () => reads++ })
+  for (let commands = 0; commands < 3; commands++) keptOf({ prices })
+  expect(reads).toBe(1)
+})
+
+it('whatever is done to objects that hold each other, they are given as before, and a trial leaves them as they were', () => {
+  const shown = (value: unknown): string => inspect(value, { depth: null })
+  for (let seed = 1; seed <= 200; seed++) {
+    const random = createRandom(seed)
+    const kinds = [() => ({}), () => Object.create(null), () => [], () => new Map(), () => new Set(), () => new Date(0)]
+    const objects: object[] = Array.from({ length: 6 }, () => random.pick(kinds)())
+    const change = (object: object): unknown => {
+      const [name, item] = [random.pick(['a', 'b', '__proto__']), random.pick([...objects, 1, Number.NaN, undefined])]
+      if (Array.isArray(object)) return random.pick([() => object.push(item), () => object.reverse(), () => object.shift()])()
+      if (object instanceof Map) return [object.delete(name), object.set(name, item)]
+      if (object instanceof Set) return [object.delete(item), object.add(item)]
+      if (object instanceof Date) return object.setTime(random.int(3))
+      Reflect.deleteProperty(object, name)
+      return Object.defineProperty(object, name, { value: item, enumerable: true, configurable: true, writable: true })
+    }
+    const changeSome = (among: readonly object[], times: number): void => {
+      for (let time = 0; time < times; time++) change(random.pick(among))
+    }
+    changeSome(objects, 10)
+    const [kept, before] = [keptOf(objects), shown(objects)]
+    changeSome(objects, random.int(3))
+    const after = shown(objects)
+    withLent((lend) => {
+      const given = lend(kept).value as object[]
+      expect(shown(given), `seed ${seed}`).toBe(before)
+      changeSome(given, 3)
+    })
+    expect(shown(objects), `seed ${seed}`).toBe(after)
+  }
 })

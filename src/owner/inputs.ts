@@ -1,84 +1,132 @@
 /**
  * Handlers may change an input: decide() puts a part of it into its state, and a later
  * command changes the state there. But an input may be used again, by the check of purity
- * and by the next try of its batch. So a copy is made before handlers get it. They get the
- * input itself, and later again all of it that is unchanged: its parts may be constants of
- * the app that they know by identity.
+ * and by the next try of its batch. So before handlers get it, the content of each of its
+ * objects is noted. Later they get the same objects where nothing in them has changed, for
+ * these may be constants of the app that they know by identity, and new ones for the others.
+ *
+ * That holds for plain objects, arrays, maps, sets and dates. Instances of other classes are
+ * always shared: no copy would have their private fields.
  */
-import { isDeepStrictEqual } from 'node:util'
 import type { Entry } from '../home/contract.ts'
 import type { Given } from './accept.ts'
 
-type Texts = Pick<Entry, 'input' | 'caller'>
-type Fields = Record<string, unknown>
+/** What one object holds, in order: its items, or names and values by turns. */
+type Content = readonly unknown[]
 
-/** Entries that are copied, beyond those that the JSON text can hold, and how deep: a schema may add anything, also a ring. */
-const addedEntriesMax = 256
+/** A schema may add anything to an input: so many items beyond what its JSON text can hold are usual, and so deep is it followed. */
+const addedItemsMax = 512
 const depthMax = 256
 
-/** Of the copy under way. */
-let entriesLeft = 0
-/** Plain objects that had too many fields: to count them for each command would take as long as a copy. */
+/** Objects that were met beyond the usual. One that is met again is a constant of the app, too wide to note for each command. */
 const wide = new WeakSet<object>()
 
-/** Copies plain objects, arrays, maps, sets and dates. Instances of other classes are shared: no copy would have their private fields. */
-export function copyOf({ value, caller }: Given, texts: Texts): Given {
-  allow(texts)
-  return { value: copied(value, 0), caller: copied(caller, 0) }
-}
+export class KeptInput {
+  readonly #given: Given
+  readonly #contents = new Map<object, Content>()
+  #itemsLeft: number
 
-/** What `given` was when `copy` was made. It shares nothing with the copy that handlers could change. */
-export function asBefore(given: Given, copy: Given, texts: Texts): Given {
-  allow(texts)
-  return { value: restored(given.value, copy.value), caller: restored(given.caller, copy.caller) }
-}
-
-function allow({ input, caller }: Texts): void {
-  entriesLeft = input.length + caller.length + addedEntriesMax
-}
-
-function fits(entries: number): boolean {
-  if (entries > entriesLeft) return false
-  entriesLeft -= entries
-  return true
-}
-
-function isPlain(value: unknown): value is Fields {
-  const kind: unknown = typeof value === 'object' && value !== null ? Object.getPrototypeOf(value) : undefined
-  return kind === Object.prototype || kind === null
-}
-
-const shallow = (fields: Fields): Fields =>
-  Object.getPrototypeOf(fields) === null ? Object.assign(Object.create(null), fields) : { ...fields }
-
-function copied(value: unknown, depth: number): unknown {
-  if (typeof value !== 'object' || value === null || depth > depthMax) return value
-  if (!isPlain(value)) return copiedInstance(value, depth + 1)
-  if (wide.has(value)) return value
-  const names = Object.keys(value)
-  if (!fits(names.length)) {
-    if (names.length > addedEntriesMax) wide.add(value)
-    return value
+  constructor(given: Given, { input, caller }: Pick<Entry, 'input' | 'caller'>) {
+    this.#given = given
+    this.#itemsLeft = input.length + caller.length + addedItemsMax
+    this.#note(given.value, 0)
+    this.#note(given.caller, 0)
   }
-  const copy = shallow(value)
-  for (const name of names) if (typeof copy[name] === 'object') copy[name] = copied(copy[name], depth + 1)
-  return copy
+
+  /** `lent` is told of the objects in it that are not new: see `withLent`. */
+  asBefore(lent?: Map<object, Content>): Given {
+    const anew = new Map<unknown, object>()
+    for (const [object, content] of this.#contents) if (!holds(object, content)) anew.set(object, emptyLike(object))
+    if (anew.size > 0) this.#addHolders(anew)
+    const now = (item: unknown): unknown => anew.get(item) ?? item
+    for (const [object, content] of this.#contents) {
+      const made = anew.get(object)
+      if (made === undefined) lent?.set(object, content)
+      else fill(made, content.map(now))
+    }
+    return anew.size === 0 ? this.#given : { value: now(this.#given.value), caller: now(this.#given.caller) }
+  }
+
+  #note(value: unknown, depth: number): void {
+    if (typeof value !== 'object' || value === null || depth > depthMax || this.#contents.has(value) || wide.has(value)) return
+    const content = contentOf(value)
+    if (content === null) return
+    this.#contents.set(value, content)
+    this.#itemsLeft -= content.length
+    if (this.#itemsLeft < 0) wide.add(value)
+    for (const item of content) this.#note(item, depth + 1)
+  }
+
+  /** Whatever holds a new object is new, too. Parts come after their holders, unless they are held twice. */
+  #addHolders(anew: Map<unknown, object>): void {
+    const partsFirst = [...this.#contents].reverse()
+    for (let known = 0; known < anew.size; ) {
+      known = anew.size
+      for (const [object, content] of partsFirst)
+        if (!anew.has(object) && content.some((item) => anew.has(item))) anew.set(object, emptyLike(object))
+    }
+  }
 }
 
-function copiedInstance(value: object, depth: number): unknown {
-  if (Array.isArray(value)) return fits(value.length) ? value.map((item) => copied(item, depth)) : value
-  const kind: unknown = Object.getPrototypeOf(value)
-  if (kind === Date.prototype) return new Date(value as Date)
-  if ((kind !== Map.prototype && kind !== Set.prototype) || !fits((value as Set<unknown>).size)) return value
-  if (kind === Set.prototype) return new Set([...(value as Set<unknown>)].map((item) => copied(item, depth)))
-  return new Map([...(value as Map<unknown, unknown>)].map(([key, item]) => [key, copied(item, depth)]))
+/** For decisions that are only a trial: the real state may hold what they are lent, so their changes to it are undone. `trial` must not wait. */
+export function withLent<T>(trial: (lend: (kept: KeptInput) => Given) => T): T {
+  const lent = new Map<object, Content>()
+  try {
+    return trial((kept) => kept.asBefore(lent))
+  } finally {
+    for (const [object, content] of lent) if (!holds(object, content)) fill(object, content)
+  }
 }
 
-function restored(value: unknown, copy: unknown): unknown {
-  if (isDeepStrictEqual(value, copy)) return value
-  if (Array.isArray(value) && Array.isArray(copy)) return copy.map((item, index) => restored(value[index], item))
-  if (!isPlain(value) || !isPlain(copy)) return copied(copy, 0)
-  const fields = shallow(copy)
-  for (const name of Object.keys(copy)) fields[name] = restored(value[name], copy[name])
-  return fields
+function contentOf(object: object): Content | null {
+  const kind: unknown = Object.getPrototypeOf(object)
+  if (kind === Object.prototype || kind === null) {
+    const content: unknown[] = []
+    for (const name of Object.keys(object)) content.push(name, (object as Record<string, unknown>)[name])
+    return content
+  }
+  if (Array.isArray(object) || kind === Set.prototype) return [...(object as Iterable<unknown>)]
+  if (kind === Map.prototype) return [...(object as Map<unknown, unknown>)].flat()
+  return kind === Date.prototype ? [(object as Date).getTime()] : null
+}
+
+function holds(object: object, content: Content): boolean {
+  const now = contentOf(object)
+  return now?.length === content.length && now.every((item, index) => Object.is(item, content[index]))
+}
+
+function emptyLike(object: object): object {
+  if (Array.isArray(object)) return []
+  const kind: object | null = Object.getPrototypeOf(object)
+  if (kind === Set.prototype) return new Set()
+  if (kind === Map.prototype) return new Map()
+  return kind === Date.prototype ? new Date(0) : Object.create(kind)
+}
+
+function fill(object: object, content: Content): void {
+  const kind: unknown = Object.getPrototypeOf(object)
+  if (Array.isArray(object)) {
+    object.length = 0
+    for (const item of content) object.push(item)
+  } else if (kind === Set.prototype) {
+    const set = object as Set<unknown>
+    set.clear()
+    for (const item of content) set.add(item)
+  } else if (kind === Map.prototype) {
+    const map = object as Map<unknown, unknown>
+    map.clear()
+    for (let at = 0; at < content.length; at += 2) map.set(content[at], content[at + 1])
+  } else if (kind === Date.prototype) {
+    ;(object as Date).setTime(content[0] as number)
+  } else {
+    for (const name of Object.keys(object)) Reflect.deleteProperty(object, name)
+    // Not by assignment: a field may be named __proto__.
+    for (let at = 0; at < content.length; at += 2)
+      Reflect.defineProperty(object, content[at] as string, {
+        value: content[at + 1],
+        writable: true,
+        enumerable: true,
+        configurable: true,
+      })
+  }
 }
