@@ -6,6 +6,7 @@ import { afterTest, codeOf, started, temporaryFolder } from '../../test/support/
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../entries/postgres.ts'
 import { accept, command, type Database, defineApp, query, reject } from '../index.ts'
+import { late, within } from '../std/within.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 import { closable } from './handles.ts'
 
@@ -41,13 +42,13 @@ describe('the handle of a command that was undone', () => {
     expect(await app.query(gifts, {})).toEqual([])
   })
 
-  it('ends a loop of reads, for which the rollback would wait', async () => {
+  it('stops a loop of reads, for which the rollback would wait, without an error that nobody may hear', async () => {
     const handles = closable({ shop: { sql: async () => [] } as unknown as Database })
     handles.close()
     const poll = async (): Promise<void> => {
       for (let reads = 0; reads < 1_000; reads++) await (handles.databases['shop'] as Database).sql`select 1`
     }
-    expect(await codeOf(poll())).toBe('transaction-closed')
+    expect(await within(poll(), 1)).toBe(late)
   })
 
   it.each([

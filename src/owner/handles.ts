@@ -4,7 +4,7 @@
  * was rolled back, and be committed with the batch. So the handles of a command that is
  * undone are closed first, and the next command gets new ones. What plainly reads
  * still passes: nobody may await it any more, and its refusal would end the process.
- * Not for ever, since the rollback waits for calls that are under way.
+ * The rollback waits for calls that are under way, so a loop of reads gets no answer in the end.
  */
 import type { Database } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -21,11 +21,14 @@ const lateReadsMax = 32
 export function closable(databases: Readonly<Record<string, Database>>): ClosableHandles {
   let isOpen = true
   let lateReads = 0
-  const mayRead = (): boolean => ++lateReads <= lateReadsMax
+  const late = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? read() : new Promise(() => {}))
   const handleOf = (database: Database): Database => ({
-    sql: (text, ...values) => (isOpen || (isPlainRead(text) && mayRead()) ? database.sql(text, ...values) : refusal()),
+    sql(text, ...values) {
+      if (isOpen) return database.sql(text, ...values)
+      return isPlainRead(text) ? late(() => database.sql(text, ...values)) : refusal()
+    },
     run: (query) => (isOpen ? database.run(query) : refusal()),
-    selectIn: (...given) => (isOpen || mayRead() ? database.selectIn(...given) : refusal()),
+    selectIn: (...given) => (isOpen ? database.selectIn(...given) : late(() => database.selectIn(...given))),
     insertMany: (...given) => (isOpen ? database.insertMany(...given) : refusal()),
     updateMany: (...given) => (isOpen ? database.updateMany(...given) : refusal()),
     addMany: (...given) => (isOpen ? database.addMany(...given) : refusal()),

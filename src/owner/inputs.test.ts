@@ -140,12 +140,38 @@ describe.each(['rejected', 'failed'])('beside a command that is %s, a part of an
 
 const keptOf = (value: unknown): KeptInput => new KeptInput({ value, caller: null }, { input: '', caller: '' })
 
-it('a wide constant of the app is read for one command, not for each', () => {
+it.each([
+  [2_000, 'for one command, not for each', 1],
+  [20_000, 'never', 0],
+])('a constant of the app with %i items is read %s', (length, _, times) => {
   let reads = 0
-  const prices = Object.fromEntries(Array.from({ length: 2_000 }, (_, n) => [`p${n}`, n]))
-  Object.defineProperty(prices, 'counted', { enumerable: true, get: () => reads++ })
+  const counted = new Proxy(
+    {},
+    {
+      ownKeys() {
+        reads += 1
+        return []
+      },
+    },
+  )
+  const prices = Array.from({ length }, () => counted)
   for (let commands = 0; commands < 3; commands++) keptOf({ prices })
-  expect(reads).toBe(1)
+  expect(reads).toBe(times)
+})
+
+it('no getter is called, and a new object has the getters, symbols, hidden fields and holes of the old one', () => {
+  const currency = Symbol('currency')
+  const never = (): never => expect.unreachable()
+  const plan = Object.defineProperty({}, 'perks', { get: never, enumerable: true })
+  const make = () =>
+    Object.defineProperties({ plan, n: 1, [currency]: 'EUR', slots: new Array(3) }, { next: { get: never }, hidden: { value: 1 } })
+  const value = make()
+  const kept = keptOf(value)
+  value.n += 1
+  value.slots.push(1)
+  const given = withLent((lend) => lend(kept).value) as typeof value
+  expect(inspect(given, { showHidden: true })).toBe(inspect(make(), { showHidden: true }))
+  expect(given.plan === plan).toBe(true)
 })
 
 it('whatever is done to objects that hold each other, they are given as before, and a trial leaves them as they were', () => {

@@ -14,12 +14,16 @@ import type { Given } from './accept.ts'
 /** What one object holds, in order: its items, or names and values by turns. */
 type Content = readonly unknown[]
 
-/** A schema may add anything to an input: so many items beyond what its JSON text can hold are usual, and so deep is it followed. */
-const addedItemsMax = 512
+/** In the place of a getter, which is never called, and of a field that is not enumerable. */
+const asItIs = Symbol('as it is')
+
+/** A schema may add anything to an input: so many items are noted beyond what its JSON text can hold, and so deep. */
+const addedItemsMax = 16_384
 const depthMax = 256
 
-/** Objects that were met beyond the usual. One that is met again is a constant of the app, too wide to note for each command. */
+/** Objects with more than `narrowItemsMax` below them. One that is met again is a constant of the app, too wide to note for each command. */
 const wide = new WeakSet<object>()
+const narrowItemsMax = 512
 
 export class KeptInput {
   readonly #given: Given
@@ -42,19 +46,20 @@ export class KeptInput {
     for (const [object, content] of this.#contents) {
       const made = anew.get(object)
       if (made === undefined) lent?.set(object, content)
-      else fill(made, content.map(now))
+      else fill(made, content.map(now), object)
     }
     return anew.size === 0 ? this.#given : { value: now(this.#given.value), caller: now(this.#given.caller) }
   }
 
   #note(value: unknown, depth: number): void {
     if (typeof value !== 'object' || value === null || depth > depthMax || this.#contents.has(value) || wide.has(value)) return
-    const content = contentOf(value)
+    const left = this.#itemsLeft
+    const content = contentOf(value, left)
     if (content === null) return
     this.#contents.set(value, content)
     this.#itemsLeft -= content.length
-    if (this.#itemsLeft < 0) wide.add(value)
     for (const item of content) this.#note(item, depth + 1)
+    if (left - this.#itemsLeft > narrowItemsMax) wide.add(value)
   }
 
   /** Whatever holds a new object is new, too. Parts come after their holders, unless they are held twice. */
@@ -74,40 +79,56 @@ export function withLent<T>(trial: (lend: (kept: KeptInput) => Given) => T): T {
   try {
     return trial((kept) => kept.asBefore(lent))
   } finally {
-    for (const [object, content] of lent) if (!holds(object, content)) fill(object, content)
+    for (const [object, content] of lent) if (!holds(object, content)) fill(object, content, object)
   }
 }
 
-function contentOf(object: object): Content | null {
+/** Null for an instance of another class, and for what has more than `itemsMax`. */
+function contentOf(object: object, itemsMax: number): Content | null {
+  if (Array.isArray(object)) return object.length > itemsMax ? null : object.slice()
   const kind: unknown = Object.getPrototypeOf(object)
-  if (kind === Object.prototype || kind === null) {
-    const content: unknown[] = []
-    for (const name of Object.keys(object)) content.push(name, (object as Record<string, unknown>)[name])
+  if (kind === Date.prototype) return [(object as Date).getTime()]
+  if (kind === Set.prototype) return (object as Set<unknown>).size > itemsMax ? null : [...(object as Set<unknown>)]
+  const content: unknown[] = []
+  if (kind === Map.prototype) {
+    if (2 * (object as Map<unknown, unknown>).size > itemsMax) return null
+    for (const [name, item] of object as Map<unknown, unknown>) content.push(name, item)
     return content
   }
-  if (Array.isArray(object) || kind === Set.prototype) return [...(object as Iterable<unknown>)]
-  if (kind === Map.prototype) return [...(object as Map<unknown, unknown>)].flat()
-  return kind === Date.prototype ? [(object as Date).getTime()] : null
+  if (kind !== Object.prototype && kind !== null) return null
+  const names = Reflect.ownKeys(object)
+  if (2 * names.length > itemsMax) {
+    // To count them takes long, too.
+    if (names.length > narrowItemsMax) wide.add(object)
+    return null
+  }
+  for (const name of names) {
+    const field = Reflect.getOwnPropertyDescriptor(object, name)
+    content.push(name, field?.enumerable === true && 'value' in field ? field.value : asItIs)
+  }
+  return content
 }
 
 function holds(object: object, content: Content): boolean {
-  const now = contentOf(object)
-  return now?.length === content.length && now.every((item, index) => Object.is(item, content[index]))
+  const now = Array.isArray(object) ? object : contentOf(object, content.length)
+  if (now?.length !== content.length) return false
+  for (let at = 0; at < content.length; at++) if (!Object.is(now[at], content[at])) return false
+  return true
 }
 
 function emptyLike(object: object): object {
-  if (Array.isArray(object)) return []
+  if (Array.isArray(object)) return object.slice(0, 0)
   const kind: object | null = Object.getPrototypeOf(object)
   if (kind === Set.prototype) return new Set()
   if (kind === Map.prototype) return new Map()
   return kind === Date.prototype ? new Date(0) : Object.create(kind)
 }
 
-function fill(object: object, content: Content): void {
+function fill(object: object, content: Content, original: object): void {
   const kind: unknown = Object.getPrototypeOf(object)
   if (Array.isArray(object)) {
     object.length = 0
-    for (const item of content) object.push(item)
+    Object.assign(object, content, { length: content.length })
   } else if (kind === Set.prototype) {
     const set = object as Set<unknown>
     set.clear()
@@ -117,16 +138,17 @@ function fill(object: object, content: Content): void {
     map.clear()
     for (let at = 0; at < content.length; at += 2) map.set(content[at], content[at + 1])
   } else if (kind === Date.prototype) {
-    ;(object as Date).setTime(content[0] as number)
-  } else {
-    for (const name of Object.keys(object)) Reflect.deleteProperty(object, name)
-    // Not by assignment: a field may be named __proto__.
-    for (let at = 0; at < content.length; at += 2)
-      Reflect.defineProperty(object, content[at] as string, {
-        value: content[at + 1],
-        writable: true,
-        enumerable: true,
-        configurable: true,
-      })
+    Date.prototype.setTime.call(object, content[0] as number)
+  } else fillFields(object, content, original)
+}
+
+function fillFields(object: object, content: Content, original: object): void {
+  const fields = new Map(Reflect.ownKeys(original).map((name) => [name, Reflect.getOwnPropertyDescriptor(original, name)]))
+  for (const name of Reflect.ownKeys(object)) Reflect.deleteProperty(object, name)
+  for (let at = 0; at < content.length; at += 2) {
+    const [name, value] = [content[at] as string | symbol, content[at + 1]]
+    const field = value === asItIs ? fields.get(name) : { value, writable: true, enumerable: true, configurable: true }
+    // Not by assignment: a field may be named __proto__. A sealed object takes the value alone.
+    if (field !== undefined && !Reflect.defineProperty(object, name, field) && value !== asItIs) Reflect.set(object, name, value)
   }
 }
