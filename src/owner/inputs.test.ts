@@ -145,15 +145,11 @@ it.each([
   [20_000, 'never', 0],
 ])('a constant of the app with %i items is read %s', (length, _, times) => {
   let reads = 0
-  const counted = new Proxy(
-    {},
-    {
-      ownKeys() {
-        reads += 1
-        return []
-      },
-    },
-  )
+  const getOwnPropertyDescriptor = (target: object, name: string) => {
+    reads += 1
+    return Reflect.getOwnPropertyDescriptor(target, name)
+  }
+  const counted = new Proxy({ cents: 1 }, { getOwnPropertyDescriptor })
   const prices = Array.from({ length }, () => counted)
   for (let commands = 0; commands < 3; commands++) keptOf({ prices })
   expect(reads).toBe(times)

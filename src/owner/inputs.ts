@@ -13,6 +13,7 @@ import type { Given } from './accept.ts'
 
 /** What one object holds, in order: its items, or names and values by turns. */
 type Content = readonly unknown[]
+type Lent = [object, Content][]
 
 /** In the place of a getter, which is never called, and of a field that is not enumerable. */
 const asItIs = Symbol('as it is')
@@ -38,14 +39,14 @@ export class KeptInput {
   }
 
   /** `lent` is told of the objects in it that are not new: see `withLent`. */
-  asBefore(lent?: Map<object, Content>): Given {
+  asBefore(lent?: Lent): Given {
     const anew = new Map<unknown, object>()
     for (const [object, content] of this.#contents) if (!holds(object, content)) anew.set(object, emptyLike(object))
     if (anew.size > 0) this.#addHolders(anew)
     const now = (item: unknown): unknown => anew.get(item) ?? item
     for (const [object, content] of this.#contents) {
       const made = anew.get(object)
-      if (made === undefined) lent?.set(object, content)
+      if (made === undefined) lent?.push([object, content])
       else fill(made, content.map(now), object)
     }
     return anew.size === 0 ? this.#given : { value: now(this.#given.value), caller: now(this.#given.caller) }
@@ -75,7 +76,7 @@ export class KeptInput {
 
 /** For decisions that are only a trial: the real state may hold what they are lent, so their changes to it are undone. `trial` must not wait. */
 export function withLent<T>(trial: (lend: (kept: KeptInput) => Given) => T): T {
-  const lent = new Map<object, Content>()
+  const lent: Lent = []
   try {
     return trial((kept) => kept.asBefore(lent))
   } finally {
@@ -96,7 +97,9 @@ function contentOf(object: object, itemsMax: number): Content | null {
     return content
   }
   if (kind !== Object.prototype && kind !== null) return null
-  const names = Reflect.ownKeys(object)
+  // In half the time of Reflect.ownKeys.
+  const names: (string | symbol)[] = Object.getOwnPropertyNames(object)
+  for (const symbol of Object.getOwnPropertySymbols(object)) names.push(symbol)
   if (2 * names.length > itemsMax) {
     // To count them takes long, too.
     if (names.length > narrowItemsMax) wide.add(object)
