@@ -180,8 +180,9 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     const busy = [await pool.connect(), await pool.connect()]
     await expect(locks.acquire('pool', { waitMs: 200 })).rejects.toMatchObject({ code: 'engine-timeout' })
     for (const client of busy) client.release()
-    for (const client of await Promise.all([pool.connect(), pool.connect()])) client.release()
+    // One that came just in time listens until then.
     await locks.close()
+    for (const client of await Promise.all([pool.connect(), pool.connect()])) client.release()
     await pool.end()
   })
 
