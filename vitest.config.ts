@@ -11,7 +11,7 @@ import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { configDefaults, defineConfig } from 'vitest/config'
 import { BaseSequencer, parseCLI, type TestSpecification } from 'vitest/node'
-import { sampled } from './test/support/sample.ts'
+import { filesLeftOut } from './test/support/sampled-files.ts'
 
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 
@@ -34,10 +34,8 @@ const alias = Object.entries(entries).flatMap(([subpath, target]) =>
 const { filter, options } = parseCLI(['vitest', ...process.argv.slice(2)], { allowUnknownOptions: true })
 const namesTests = filter.length > 0 || options.testNamePattern !== undefined
 
-/** Each installs a project for minutes. A run of all long tests takes a sample of them; one that is named always runs. */
-const projects = ['nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`)
-const taken = filter.join() === '.long.test.ts' ? sampled(projects, 1, '.long.test.ts') : projects
-const leftOut = projects.filter((file) => !taken.includes(file))
+/** A file that is named always runs. */
+const leftOut = filter.join() === '.long.test.ts' ? filesLeftOut() : []
 
 /** Without times of an earlier run, small files come last. This one is small and takes minutes, while the other workers would idle. */
 class InstallFirst extends BaseSequencer {

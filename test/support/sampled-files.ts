@@ -1,0 +1,26 @@
+/**
+ * The files that a run of all long tests leaves out, so that CI ends in time; others each time.
+ * What is not named here always runs: crashes, the simulation, several nodes, stored data, the README's first app.
+ */
+import { readdirSync } from 'node:fs'
+import { sampled } from './sample.ts'
+
+const longIn = (...folders: string[]): string[] =>
+  folders.flatMap((folder) =>
+    readdirSync(new URL(`../../${folder}`, import.meta.url))
+      .filter((name) => name.endsWith('.long.test.ts'))
+      .map((name) => `${folder}/${name}`),
+  )
+
+export function filesLeftOut(): string[] {
+  const groups = [
+    // Each installs a project for minutes.
+    { oneOf: 4, files: ['from-git', 'nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`) },
+    { oneOf: 3, files: longIn('test/cli', 'test/demo') },
+    { oneOf: 2, files: longIn('test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
+  ]
+  return groups.flatMap(({ oneOf, files }) => {
+    const taken = sampled(files.toSorted(), Math.ceil(files.length / oneOf), '.long.test.ts')
+    return files.filter((file) => !taken.includes(file))
+  })
+}
