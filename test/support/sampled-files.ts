@@ -16,8 +16,7 @@ export function filesLeftOut(): string[] {
   const groups = [
     // Each installs a project for minutes.
     { oneOf: 4, files: ['from-git', 'nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`) },
-    { oneOf: 3, files: longIn('test/cli', 'test/demo') },
-    { oneOf: 2, files: longIn('test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
+    { oneOf: 3, files: longIn('test/cli', 'test/demo', 'test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
   ]
   return groups.flatMap(({ oneOf, files }) => {
     const taken = sampled(files.toSorted(), Math.ceil(files.length / oneOf), '.long.test.ts')
