@@ -1059,13 +1059,13 @@ async function errorOf(running: Promise<unknown>): Promise<HeadraceError> {
 }
 
 /** Calls again while the error says that another call is worth it, as recovery does. */
-async function insist<T>(call: () => Promise<T>): Promise<T> {
+export async function insist<T>(call: () => Promise<T>, forMs = patienceMs): Promise<T> {
   const started = performance.now()
   for (;;) {
     try {
       return await call()
     } catch (error) {
-      if (!HeadraceError.is(error) || !error.retryable || performance.now() - started > patienceMs) throw error
+      if (!HeadraceError.is(error) || !error.retryable || performance.now() - started > forMs) throw error
       await new Promise((resolve) => setTimeout(resolve, 20))
     }
   }

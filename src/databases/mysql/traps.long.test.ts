@@ -9,6 +9,7 @@ import { type Server, serverMissing, startMariadb } from '../../testing/servers/
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { endByHand } from '../../testing/mysql-by-hand.ts'
 import { isShutOut } from '../failure-contract.ts'
+import { insist } from '../participant-conformance.ts'
 import { trustedMs } from '../sql/read-only.ts'
 import { type MysqlOptions, mysql } from './database.ts'
 
@@ -20,19 +21,6 @@ const schema = `
 let names = 0
 const newGid = (): string => `t_${process.pid}_${names++}`
 const newId = (): string => `i-${names++}`
-
-/** Again while the error says that it is worth it, as recovery does. */
-async function insist<T>(call: () => Promise<T>, patienceMs = 30_000): Promise<T> {
-  const started = performance.now()
-  for (;;) {
-    try {
-      return await call()
-    } catch (error) {
-      if (!HeadraceError.is(error) || !error.retryable || performance.now() - started > patienceMs) throw error
-      await new Promise((resolve) => setTimeout(resolve, 20))
-    }
-  }
-}
 
 describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
