@@ -6,7 +6,7 @@ export interface Target {
   readonly host: string
   readonly port: number
   /** Where it answers GET /readyz, when that is another port. */
-  readonly check?: Place | undefined
+  readonly check?: Endpoint | undefined
   /** False when it answers what it has, and gets nothing new: it leaves, or gives no sign of life. */
   readonly open: boolean
   /** Its share of the requests, beside the other nodes. */
@@ -24,7 +24,7 @@ export interface Shape {
 }
 
 /** Where something listens. */
-export interface Place {
+export interface Endpoint {
   readonly host: string
   readonly port: number
 }
@@ -44,6 +44,6 @@ export interface Balancer {
 }
 
 /** host:port, with an IPv6 address in brackets. */
-export function addressOf({ host, port }: Place): string {
+export function addressOf({ host, port }: Endpoint): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }

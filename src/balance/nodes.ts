@@ -13,18 +13,18 @@ import { askAdmin } from '../admin/ask.ts'
 import type { NodeStatus } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isLoopback } from '../std/loopback.ts'
-import { addressOf, type Place } from './contract.ts'
+import { addressOf, type Endpoint } from './contract.ts'
 import { errorMessage, fieldOf } from '../std/thrown.ts'
 
 /** Longest wait for the list, in milliseconds. */
 const answerTimeoutMs = 1_000
 
 /** A node that can be reached. */
-export interface ListedNode extends Place {
+export interface ListedNode extends Endpoint {
   readonly name: string
   readonly url: string
   /** Where it answers /readyz, when that is another port. */
-  readonly check?: Place
+  readonly check?: Endpoint
   readonly state: NodeStatus['state']
 }
 
@@ -103,7 +103,7 @@ export class Nodes {
   }
 
   /** Balancers get addresses: they would look a name up once, and refuse an unknown one. */
-  async #placeOf(url: string): Promise<Place | null> {
+  async #placeOf(url: string): Promise<Endpoint | null> {
     const { hostname, port } = new URL(url)
     // Only a node that is alone says so: it is the one that was asked.
     const named = hostname === '0.0.0.0' ? new URL(this.#source ?? url).hostname : hostname

@@ -12,7 +12,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import { addressOf, type Algorithm, type Balancer, type Place, type Shape, type Target } from './contract.ts'
+import { addressOf, type Algorithm, type Balancer, type Endpoint, type Shape, type Target } from './contract.ts'
 import { type ListedNode, Nodes } from './nodes.ts'
 
 /** Between two looks at the list of the nodes, in milliseconds. */
@@ -25,7 +25,7 @@ export interface BalanceOptions {
   /** As the nodes were started with. */
   readonly adminToken?: string | undefined
   /** Where a program that is started takes requests. Default: a free port of this machine alone. */
-  readonly place?: Place | undefined
+  readonly place?: Endpoint | undefined
   /** The runtime socket of a HAProxy that runs, or the file that a running nginx includes: then none is started. */
   readonly running?: { readonly socket: string } | { readonly include: string; readonly config?: string | undefined } | undefined
   /** The backend of HAProxy, or the upstream of nginx. Default: headrace. */
@@ -72,7 +72,7 @@ export async function startBalancer(options: BalanceOptions): Promise<Balance> {
  * A configuration for somebody who starts the program by other means: with the
  * nodes of this moment, or ready to be followed, when `running` says by what.
  */
-export async function configurationOf(options: BalanceOptions, place: Place): Promise<string> {
+export async function configurationOf(options: BalanceOptions, place: Endpoint): Promise<string> {
   const { program, running, nodes, adminToken, weights } = options
   const shape = shapeOf(options)
   const listing = nodes.length === 0 ? null : await new Nodes(nodes, adminToken).list()
@@ -94,7 +94,7 @@ export async function configurationOf(options: BalanceOptions, place: Place): Pr
 
 const shapeOf = ({ name = 'headrace', algorithm = 'least-connections' }: BalanceOptions): Shape => ({ name, algorithm })
 
-async function open(options: BalanceOptions, place: Place | null, targets: readonly Target[]): Promise<Balancer> {
+async function open(options: BalanceOptions, place: Endpoint | null, targets: readonly Target[]): Promise<Balancer> {
   const { program, running } = options
   const shape = shapeOf(options)
   if (program === 'haproxy') {

@@ -10,21 +10,21 @@ import { Ring } from './l2/ring.ts'
 const missing = serverMissing('redis')
 
 describe('the ring', () => {
-  const members = (count: number): string[] => Array.from({ length: count }, (_, place) => `redis-${place}:6379`)
+  const stores = (count: number): string[] => Array.from({ length: count }, (_, place) => `redis-${place}:6379`)
 
-  it('gives every process the same member for a key, in whatever order the members are listed', () => {
+  it('gives every process the same store for a key, in whatever order the stores are listed', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 1, max: 8 }), (key, count) => {
-        const names = members(count)
+        const names = stores(count)
         expect(new Ring([...names].reverse(), String).of(key)).toBe(new Ring(names, String).of(key))
       }),
     )
   })
 
-  it('moves only the keys of the member that goes', () => {
+  it('moves only the keys of the store that goes', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 2, max: 8 }), fc.nat(), (key, count, which) => {
-        const names = members(count)
+        const names = stores(count)
         const before = new Ring(names, String).of(key)
         const gone = names[which % count] as string
         const after = new Ring(
@@ -36,9 +36,9 @@ describe('the ring', () => {
     )
   })
 
-  it('spreads keys evenly: no member has a tenth more than its share', () => {
+  it('spreads keys evenly: no store has a tenth more than its share', () => {
     for (const count of [2, 3, 5, 8]) {
-      const ring = new Ring(members(count), String)
+      const ring = new Ring(stores(count), String)
       const counts = new Map<string, number>()
       const keys = 40_000
       for (let i = 0; i < keys; i++) counts.set(ring.of(`key-${i}`), (counts.get(ring.of(`key-${i}`)) ?? 0) + 1)

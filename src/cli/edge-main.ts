@@ -2,11 +2,11 @@
 import { edgeTable, serverTable } from '../edge/options.ts'
 import { linkTo } from '../node/node.ts'
 import { obey } from '../node/obey.ts'
-import type { Places } from '../node/places.ts'
+import type { NodePaths } from '../node/paths.ts'
 import { logOf, serveEdge, type ServerFlags } from './edge-server.ts'
 
 export interface EdgeOrder {
-  readonly places: Places
+  readonly paths: NodePaths
   readonly flags: ServerFlags
   /** How many edges share the limits of the node. */
   readonly edges: number
@@ -19,9 +19,9 @@ const shared = {
   connectionsMax: serverTable.connectionsMax,
 }
 
-obey<EdgeOrder>(async ({ places, flags, edges }) => {
+obey<EdgeOrder>(async ({ paths, flags, edges }) => {
   const shares = Object.entries(shared).map(([name, { default: value }]) => [name, Math.ceil(Number(flags[name] ?? value) / edges)])
-  const link = linkTo(places)
+  const link = linkTo(paths)
   const { limits } = await link.describe()
   const server = await serveEdge(
     {

@@ -104,7 +104,7 @@ async function openEdges(
         fork: () => cluster.fork().process,
         signs: [],
         log,
-        order: () => ({ places: node.places, flags, edges }),
+        order: () => ({ paths: node.paths, flags, edges }),
         cannotStart: () => {},
         failed: (error) => {
           // Of a first start the caller hears.

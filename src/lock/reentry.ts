@@ -7,7 +7,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { KeysLease } from './lease.ts'
 
-interface Held {
+interface Entered {
   readonly owner: object
   readonly lease: KeysLease
   readonly shared: boolean
@@ -15,14 +15,14 @@ interface Held {
 
 /** Emptied when its work has ended: promises keep their context, so each turn of a job that plans the next one would keep all earlier leases. */
 interface Scope {
-  held: Held | null
+  held: Entered | null
 }
 
 /** The innermost first. */
 const storage = new AsyncLocalStorage<readonly Scope[]>()
 
 /** The lease of `owner` under which the running code holds the key; work that outlived its lease holds nothing. */
-export function heldHere(owner: object, key: string): Held | undefined {
+export function heldHere(owner: object, key: string): Entered | undefined {
   for (const { held } of storage.getStore() ?? []) {
     if (held?.owner === owner && held.lease.held && held.lease.tokens.has(key)) return held
   }

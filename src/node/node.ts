@@ -13,7 +13,7 @@ import { limitTable } from '../app/options.ts'
 import type { Served } from '../edge/contract.ts'
 import { LinkClient } from '../link/client.ts'
 import { awayMsMax, type NodeAddress } from '../link/contract.ts'
-import { newLife } from '../members/life.ts'
+import { newLife } from '../nodes/life.ts'
 import { type Logger, wantsCommands } from '../observe/log.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { detach } from '../std/detach.ts'
@@ -23,7 +23,7 @@ import { Child, type Ended, mainModule } from './child.ts'
 import type { AppOrder } from './order.ts'
 import type { OwnerOrder } from './owner-main.ts'
 import { pastOwner } from './owner-watch.ts'
-import { makePlaces, type Places } from './places.ts'
+import { makePaths, type NodePaths } from './paths.ts'
 import type { ReaderOrder } from './reader-main.ts'
 
 /** What one edge lets wait for an answer. The owner lets fewer wait, by the limits of the app: this is for the time without one. */
@@ -39,14 +39,14 @@ export interface NodeOptions extends AppOrder {
 }
 
 /** The link of an edge to the owner of its node. */
-export function linkTo({ owner }: Pick<Places, 'owner'>): LinkClient {
+export function linkTo({ owner }: Pick<NodePaths, 'owner'>): LinkClient {
   return new LinkClient({ connect: () => connect(owner), awayMsMax, waitingMax, waitingUnitsMax })
 }
 
 export class Node implements Served {
   readonly apart = true
   readonly link: LinkClient
-  readonly places: Places = makePlaces()
+  readonly paths: NodePaths = makePaths()
   /** Resolves when the node cannot go on, with the reason. */
   readonly failure: Promise<HeadraceError>
   readonly #options: NodeOptions
@@ -55,7 +55,7 @@ export class Node implements Served {
   readonly #started: Promise<void>
   readonly #life = newLife()
   #address: NodeAddress | null = null
-  readonly #removeFolder = (): void => rmSync(this.places.folder, { recursive: true, force: true })
+  readonly #removeFolder = (): void => rmSync(this.paths.folder, { recursive: true, force: true })
   #reader: Child<ReaderOrder> | null = null
   readonly #lifetime = new Lifetime()
   /** What the last owner was told of the one before. */
@@ -63,19 +63,19 @@ export class Node implements Served {
 
   constructor(options: NodeOptions) {
     const { log, ...app } = options
-    const { places } = this
+    const { paths } = this
     this.#options = options
     this.failure = this.#failure.promise
-    this.link = linkTo(places)
+    this.link = linkTo(paths)
     this.#owner = new Child<OwnerOrder>({
       name: 'owner',
       fork: () => fork(mainModule('owner-main')),
-      signs: [places.batchSigns, places.checkSigns],
+      signs: [paths.batchSigns, paths.checkSigns],
       readsApp: true,
       log,
       order: (past) => ({
         ...app,
-        places,
+        paths,
         life: this.#life,
         address: this.#address,
         logCommands: wantsCommands(log),
@@ -116,14 +116,14 @@ export class Node implements Served {
 
   #startReader(): Child<ReaderOrder> {
     const { log, ...app } = this.#options
-    const { places } = this
+    const { paths } = this
     return new Child<ReaderOrder>({
       name: 'reader',
       fork: () => fork(mainModule('reader-main')),
-      signs: [places.querySigns],
+      signs: [paths.querySigns],
       readsApp: true,
       log,
-      order: () => ({ ...app, places }),
+      order: () => ({ ...app, paths }),
       cannotStart: () => {},
       failed: (error) => this.#fail(error),
     })

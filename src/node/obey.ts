@@ -7,7 +7,7 @@ import { tell as publish } from '../std/diagnostics.ts'
 import { errorMessage, isError } from '../std/thrown.ts'
 import type { Listening, ToChild, ToParent } from './child.ts'
 import { showCrashes } from './crash.ts'
-import type { Places } from './places.ts'
+import type { NodePaths } from './paths.ts'
 
 export interface Superior {
   /** Tells that the app is read, and whether it needs a reader. */
@@ -33,7 +33,7 @@ export interface Started extends Listening {
 }
 
 /** Does what the parent says: starts, and stops with what `start` returned. */
-export function obey<Order extends { readonly places: Places }>(start: (order: Order, superior: Superior) => Promise<Started>): void {
+export function obey<Order extends { readonly paths: NodePaths }>(start: (order: Order, superior: Superior) => Promise<Started>): void {
   showCrashes()
   const { ppid } = process
   // Signals are meant for the node, and Ctrl-C reaches all of its processes: the parent says when to stop.
@@ -52,7 +52,7 @@ export function obey<Order extends { readonly places: Places }>(start: (order: O
   process.on('message', (message: ToChild<Order>) => {
     if (message.kind === 'start') {
       process.once('disconnect', () => {
-        rmSync(message.order.places.folder, { recursive: true, force: true })
+        rmSync(message.order.paths.folder, { recursive: true, force: true })
         process.exit(1)
       })
       // Before any code of the app. The parent may have gone by the time that the thread runs.

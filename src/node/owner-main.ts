@@ -7,7 +7,7 @@ import { keepDataPrivate } from '../home/privacy.ts'
 import type { NodeAddress, PastOwner } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
 import { createMetrics } from '../observe/metrics.ts'
-import { openApp, type RunningApp } from '../members/open.ts'
+import { openApp, type RunningApp } from '../nodes/open.ts'
 import { blame } from '../owner/strays.ts'
 import { warnDeprecated } from '../std/deprecation.ts'
 import { detach } from '../std/detach.ts'
@@ -20,11 +20,11 @@ import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
 import { OwnerWatch, type PastSent, pastMessages } from './owner-watch.ts'
 import { version } from './package.ts'
-import type { Places } from './places.ts'
+import type { NodePaths } from './paths.ts'
 import { ReaderLink } from './reader-link.ts'
 
 export interface OwnerOrder extends AppOrder {
-  readonly places: Places
+  readonly paths: NodePaths
   readonly life: Life
   /** Where the node listens, if that is known already. */
   readonly address: NodeAddress | null
@@ -37,7 +37,7 @@ export interface OwnerOrder extends AppOrder {
 const turnEveryMs = 1_000
 
 obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
-  const { places, past, life, address, logCommands } = order
+  const { paths, past, life, address, logCommands } = order
   if (past !== null) leaveWarningsOfOpenFiles()
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
   if (past === null) definition.deprecations.forEach(warnDeprecated)
@@ -47,8 +47,8 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   // Before the first batch: it may have waited in home.
   strayRejections(definition.name, blame)
   const metrics = createMetrics(definition)
-  const reader = new ReaderLink(places.reader)
-  const watch = new OwnerWatch(places, definition, past?.sent)
+  const reader = new ReaderLink(paths.reader)
+  const watch = new OwnerWatch(paths, definition, past?.sent)
   const links = { watch, ...(past === null ? {} : { past: pastMessages(past) }) }
   const owner: RunningApp = await openApp({
     definition,
@@ -67,10 +67,10 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
     },
   })
-  rmSync(places.owner, { force: true })
+  rmSync(paths.owner, { force: true })
   if (address !== null) await owner.operations.reached(...address)
   watch.turns()
-  const server = await LinkServer.open(owner, { at: { path: places.owner }, ...links })
+  const server = await LinkServer.open(owner, { at: { path: paths.owner }, ...links })
   watch.flushing(() => {
     server.flush()
     owner.flush?.()

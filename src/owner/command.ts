@@ -33,14 +33,14 @@ export interface Command {
  *   home     in home alone, or on its way there
  *   over     decided, refused, or another command stands for it
  */
-export type Place = 'gate' | 'ready' | 'batch' | 'home' | 'over'
+export type Stage = 'gate' | 'ready' | 'batch' | 'home' | 'over'
 
 export class CommandState extends Awaiting implements Command, Taken {
   entry: Entry
   readonly definition: AnyCommand | null
   readonly checked: Given | null
   readonly takenAt = performance.now()
-  place: Place
+  stage: Stage
   inHome: boolean
   parked = false
   /** The queue in front of the path has delivered it, and keeps it until its caller hears of it. */
@@ -54,14 +54,14 @@ export class CommandState extends Awaiting implements Command, Taken {
     definition: AnyCommand | null,
     checked: Given | null,
     caller: Caller | null,
-    place: Place,
+    stage: Stage,
     onKeep: (command: CommandState) => void,
   ) {
     super(caller)
     this.entry = entry
     this.definition = definition
     this.checked = checked
-    this.place = place
+    this.stage = stage
     this.inHome = checked === null
     this.#onKeep = onKeep
   }

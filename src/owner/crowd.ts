@@ -52,7 +52,7 @@ export class Crowd {
    */
   tooMany(inFront: number, batchCommandsMax: number): readonly CommandState[] {
     const commands = this.#commands
-    const waits = ({ place, entry }: CommandState): boolean => place !== 'over' && entry.position > this.taken
+    const waits = ({ stage, entry }: CommandState): boolean => stage !== 'over' && entry.position > this.taken
     for (let first = commands.peek(); first !== undefined && !waits(first); first = commands.peek()) commands.shift()
     const hadRoom = this.#full ? commands.length : 0
     for (const command of this.#newest) if (waits(command)) commands.push(command)
@@ -110,6 +110,6 @@ export class Crowd {
 }
 
 /** Whether it may still be refused: it is written nowhere, and nobody was told that it is kept, or is about to be. */
-function mayGo({ place, inHome, keepAsked }: CommandState): boolean {
-  return (place === 'ready' || place === 'home') && !inHome && !keepAsked
+function mayGo({ stage, inHome, keepAsked }: CommandState): boolean {
+  return (stage === 'ready' || stage === 'home') && !inHome && !keepAsked
 }

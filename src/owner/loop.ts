@@ -216,8 +216,8 @@ export class Loop {
     const others = new Set([...definition.commands.values()].filter((each) => !usesDatabase(each, database)))
     if (others.size === 0) return 'no'
     for (const commands of waiting.everywhere)
-      for (const { place, definition: its } of commands)
-        if ((place === 'ready' || place === 'batch') && its !== null && others.has(its)) return 'yes'
+      for (const { stage, definition: its } of commands)
+        if ((stage === 'ready' || stage === 'batch') && its !== null && others.has(its)) return 'yes'
     return waiting.hasMore || queues.commands !== null ? 'perhaps' : 'no'
   }
 

@@ -61,9 +61,9 @@ export class Ready {
    */
   before(commands: readonly CommandState[]): CommandState[] {
     const ends = new Map<string, number>()
-    for (const { place, entry } of commands) {
+    for (const { stage, entry } of commands) {
       const { key, position, suspect } = entry
-      if ((place === 'home' || place === 'ready') && !suspect) ends.set(key, Math.max(position, ends.get(key) ?? 0))
+      if ((stage === 'home' || stage === 'ready') && !suspect) ends.set(key, Math.max(position, ends.get(key) ?? 0))
     }
     const before: CommandState[] = []
     // By index, since this comes with each batch while callers want 202: an iterator takes three times as long.

@@ -7,8 +7,8 @@ import { openDatabase } from '../connections/sqlite.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type AnyCommand, type App, accept, command, defineApp } from '../index.ts'
 import type { QueryLoader } from '../link/contract.ts'
-import { newLife } from '../members/life.ts'
-import { openApp } from '../members/open.ts'
+import { newLife } from '../nodes/life.ts'
+import { openApp } from '../nodes/open.ts'
 
 const limits = { handlerTimeoutMs: 400, retryBaseMs: 1, retryMaxMs: 1 }
 const main = sqlite('main', { schema: 'create table if not exists t (id text primary key not null)' })

@@ -78,7 +78,7 @@ export class Waiting {
     // First what is found by the id: what is in memory is walked through only for the rest.
     if (this.callers.has(id) || this.#gate.has(id)) return true
     for (const commands of this.everywhere)
-      for (const { entry, place, inHome } of commands) if (entry.id === id && !inHome && place !== 'over') return true
+      for (const { entry, stage, inHome } of commands) if (entry.id === id && !inHome && stage !== 'over') return true
     return false
   }
 
@@ -142,7 +142,7 @@ export class Waiting {
     } else {
       if (suspect) this.#suspectAt = Math.min(this.#suspectAt, command.entry.position)
       else this.#unread = true
-      command.place = 'home'
+      command.stage = 'home'
       this.#spilling += 1
       this.#toKeep.push(command)
     }
@@ -150,7 +150,7 @@ export class Waiting {
   }
 
   #push(command: CommandState): void {
-    command.place = 'ready'
+    command.stage = 'ready'
     this.#ready.push(command)
     if (!command.inHome) this.load.ready += 1
   }
@@ -177,11 +177,11 @@ export class Waiting {
   }
 
   readonly #onKeep = (command: CommandState): void => {
-    const { place, inHome, caller, entry } = command
-    if (place === 'ready' && !inHome) {
+    const { stage, inHome, caller, entry } = command
+    if (stage === 'ready' && !inHome) {
       this.#toKeep.push(command)
       this.wake()
-    } else if (place === 'over') {
+    } else if (stage === 'over') {
       // Home has another one under its id, and its caller waited for that outcome until now.
       if (caller !== null && this.callers.unawait(entry.id, caller)) caller.kept()
     } else if (inHome) this.#letWait(command)
@@ -214,12 +214,12 @@ export class Waiting {
     for (let next = this.#ready.peek(); next !== undefined; next = this.#ready.peek()) {
       const size = next.entry.input.length
       const isFull = taken.length > 0 && (taken.length === batchCommandsMax || bytes + size > batchBytesMax)
-      if (next.entry.position > this.#suspectAt || (isFull && next.place === 'ready')) break
+      if (next.entry.position > this.#suspectAt || (isFull && next.stage === 'ready')) break
       this.#ready.shift()
       if (!next.inHome) this.load.ready -= 1
-      if (next.place !== 'ready') continue
+      if (next.stage !== 'ready') continue
       bytes += size
-      next.place = 'batch'
+      next.stage = 'batch'
       this.#crowd.taken = next.entry.position
       taken.push(next)
     }
@@ -232,7 +232,7 @@ export class Waiting {
     const byId = new Map<string, CommandState>()
     const later: CommandState[] = []
     for (const command of new Set([...this.#ready.before(this.#toKeep), ...this.#toKeep])) {
-      if (command.inHome || (command.place !== 'ready' && command.place !== 'home')) continue
+      if (command.inHome || (command.stage !== 'ready' && command.stage !== 'home')) continue
       if (byId.has(command.entry.id)) later.push(command)
       else byId.set(command.entry.id, command)
     }
@@ -253,9 +253,9 @@ export class Waiting {
     if (entries.length === 0 && this.#spilling === 0) this.#unread = false
   }
 
-  #fromHome(entry: Entry, place: 'ready' | 'batch'): CommandState {
-    const command = new CommandState(entry, this.#commands.get(entry.command) ?? null, null, null, place, this.#onKeep)
-    command.parked = place === 'batch'
+  #fromHome(entry: Entry, stage: 'ready' | 'batch'): CommandState {
+    const command = new CommandState(entry, this.#commands.get(entry.command) ?? null, null, null, stage, this.#onKeep)
+    command.parked = stage === 'batch'
     return command
   }
 
@@ -279,16 +279,16 @@ export class Waiting {
     const knownById = new Map(known.map((each) => [each.id, each]))
     const answers: Answer[] = []
     for (const command of commands as readonly CommandState[]) {
-      if (command.place === 'home') this.#spilling -= 1
+      if (command.stage === 'home') this.#spilling -= 1
       const { entry } = command
       const before = knownById.get(entry.id)
       const outcome = outcomes.get(entry.id)
       if (outcome !== undefined) this.#decided(answers, command, outcome)
       else if (before !== undefined) this.#follow(command, before)
       else {
-        if (command.place === 'ready') this.load.ready -= 1
+        if (command.stage === 'ready') this.load.ready -= 1
         this.#enterHome(command, entry.suspect)
-        if (command.place === 'home' || command.keepAsked) this.#letWait(command)
+        if (command.stage === 'home' || command.keepAsked) this.#letWait(command)
       }
     }
     this.callers.tell(answers)
@@ -297,8 +297,8 @@ export class Waiting {
   /** Nobody was told of these, and nothing of them is kept. */
   refuse(commands: readonly Command[], error: HeadraceError): void {
     for (const command of commands as readonly CommandState[]) {
-      if (command.place === 'home' && !command.inHome) this.#spilling -= 1
-      command.place = 'over'
+      if (command.stage === 'home' && !command.inHome) this.#spilling -= 1
+      command.stage = 'over'
       this.callers.tell([{ to: command, told: this.callers.refusalFor(command, error) }])
       this.callers.refuse(command.entry.id, null, error)
     }
@@ -320,7 +320,7 @@ export class Waiting {
       if (command.parked) drained.add(entry.key)
       else this.#enterHome(command, true)
       command.entry = entry
-      command.place = 'home'
+      command.stage = 'home'
       this.#letWait(command)
     }
     for (const { key, retryAt } of result.blocked) {
@@ -337,20 +337,20 @@ export class Waiting {
 
   #decided(answers: Answer[], command: CommandState, outcome: StoredOutcome): void {
     if (this.callers.hides(outcome.id)) return this.#stand(command)
-    command.place = 'over'
+    command.stage = 'over'
     answers.push(command.answer(outcome), ...this.callers.answersTo(outcome))
   }
 
   /** Home keeps a command under the id of this one already: this one stands for it, or is refused. */
   #follow(command: CommandState, known: KnownId): void {
     if (known.digest === command.entry.digest) return this.#stand(command)
-    command.place = 'over'
+    command.stage = 'over'
     this.callers.tell([{ to: command, told: idReused(command.entry) }])
   }
 
   /** What home has under its id stands for it. */
   #stand(command: CommandState): void {
-    command.place = 'over'
+    command.stage = 'over'
     this.#letWait(command)
   }
 

@@ -12,6 +12,7 @@ import { backoffMs, pause } from '../std/backoff.ts'
 import { Deque } from '../std/deque.ts'
 import { tell } from '../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { Rounds } from '../std/rounds.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import { type Appended, isBlamed, type QueueTopic, topicFull } from './contract.ts'
 import type { QueueLimits } from './options.ts'
@@ -35,7 +36,7 @@ export class AppendLane {
   #failure: HeadraceError | null = null
   /** Ends the pause before it is repeated. */
   #rest: AbortController | null = null
-  #running: Promise<void> | null = null
+  readonly #calls = new Rounds(() => this.#call())
 
   constructor(topic: Target, limits: QueueLimits, onFull: OnFull) {
     this.#topic = topic
@@ -54,11 +55,11 @@ export class AppendLane {
   push(pending: Pending): void {
     this.#queueOf(pending.message.partition).push(pending)
     if (this.#stalls.size > 0) this.#wakeup.wake()
-    this.#running ??= this.#run()
+    this.#calls.ask()
   }
 
-  async idle(): Promise<void> {
-    await this.#running
+  idle(): Promise<void> {
+    return this.#calls.settled()
   }
 
   /** Refuses the messages whose time was up at that moment. */
@@ -83,15 +84,11 @@ export class AppendLane {
     return this.#failure === null && this.#stalls.has(message.partition)
   }
 
-  async #run(): Promise<void> {
-    // What is published in the same turn goes together.
-    await Promise.resolve()
-    while (this.#queues.size > 0) {
-      this.#sent = this.#batch()
-      if (this.#sent.length > 0) await this.#send()
-      else if (this.#queues.size > 0) await this.#untilUnstalled()
-    }
-    this.#running = null
+  async #call(): Promise<void> {
+    this.#sent = this.#batch()
+    if (this.#sent.length > 0) await this.#send()
+    else if (this.#queues.size > 0) await this.#untilUnstalled()
+    if (this.#queues.size > 0) this.#calls.ask()
   }
 
   /** What waits, partition by partition, in order. */

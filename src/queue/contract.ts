@@ -117,7 +117,7 @@ export interface LeaseOptions {
 }
 
 /** Where a message is: enough to acknowledge it. */
-export type Place = Pick<QueueMessage, 'partition' | 'position'>
+export type MessagePosition = Pick<QueueMessage, 'partition' | 'position'>
 
 export interface TakeOptions {
   /** Messages in the batch. */
@@ -153,7 +153,7 @@ export interface QueueLease {
   /** The messages after the last one taken, in order. One call at a time. Rejects with 'lease-lost'. */
   take(options: TakeOptions): Promise<QueueMessage[]>
   /** These messages are done; or all that an ordered lease has up to a position. Resolves when no other lease would get them. */
-  acknowledge(done: readonly Place[] | number): Promise<void>
+  acknowledge(done: readonly MessagePosition[] | number): Promise<void>
   /**
    * Writes down how often messages were tried, so that their next try may begin.
    * False when the engine can do so only by putting them back: they come again,

@@ -6,7 +6,8 @@ import { backoffMs, pause } from '../std/backoff.ts'
 import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { insist } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import type { Place, QueueLease, Tried } from './contract.ts'
+import { Rounds } from '../std/rounds.ts'
+import type { MessagePosition, QueueLease, Tried } from './contract.ts'
 import { endsLease } from './keep-lease.ts'
 import type { ConsumerLimits } from './options.ts'
 
@@ -39,8 +40,10 @@ export function enginePauses({ retryBaseMs, retryMaxMs, leaseTtlMs }: ConsumerLi
 export class LeaseCalls {
   readonly #options: LeaseCallsOptions
   /** Done, and not acknowledged yet. */
-  #done: Place[] = []
-  #acknowledging: Promise<void> | null = null
+  #done: MessagePosition[] = []
+  readonly #acknowledgements = new Rounds(() => this.#acknowledge())
+  /** Acknowledgements that have failed in a row. */
+  #failures = 0
   /** Failed, and not written down yet. */
   #failed: Tried[] = []
   #recording: Promise<boolean> = Promise.resolve(true)
@@ -113,34 +116,31 @@ export class LeaseCalls {
     return this.#records.keep(work)
   }
 
-  /** One call at a time: what is done meanwhile goes with the next. */
-  acknowledge(messages: readonly Place[]): void {
+  acknowledge(messages: readonly MessagePosition[]): void {
     this.#done.push(...messages)
-    this.#acknowledging ??= this.#acknowledge()
+    this.#acknowledgements.ask()
   }
 
   /** Resolves when all that is done is acknowledged, and all that failed written down, or cannot be. */
   async settled(): Promise<void> {
-    await Promise.all([this.#acknowledging, this.#records.settled()])
+    await Promise.all([this.#acknowledgements.settled(), this.#records.settled()])
   }
 
   async #acknowledge(): Promise<void> {
     const { lease, stop, lost } = this.#options
-    // What is done in the same turn goes together.
-    await Promise.resolve()
-    for (let failures = 0; this.#done.length > 0 && !lost.aborted; ) {
+    while (this.#done.length > 0 && !lost.aborted) {
       const done = this.#done
       this.#done = []
       try {
         await lease.acknowledge(done)
-        failures = 0
+        this.#failures = 0
         this.#toldCode = null
+        return
       } catch (error) {
         this.#done = [...done, ...this.#done]
-        if (!this.goesOn(error) || (stop.aborted && failures >= lastTriesMax)) break
-        await this.rest(failures++)
+        if (!this.goesOn(error) || (stop.aborted && this.#failures >= lastTriesMax)) return
+        await this.rest(this.#failures++)
       }
     }
-    this.#acknowledging = null
   }
 }

@@ -1,11 +1,11 @@
 /** Acknowledgements as ranges of positions, for engines that are SQL databases. */
-import type { Place } from './contract.ts'
+import type { MessagePosition } from './contract.ts'
 
 /** First and last position. */
 export type Range = [first: number, last: number]
 
 /** What an acknowledgement is for, by partition, as ranges of positions: most follow each other, and a range is one scan of an index. */
-export function rangesOf(done: readonly Place[] | number, partition: number): ReadonlyMap<number, readonly Range[]> {
+export function rangesOf(done: readonly MessagePosition[] | number, partition: number): ReadonlyMap<number, readonly Range[]> {
   if (typeof done === 'number') return new Map([[partition, [[1, done]]]])
   const byPartition = new Map<number, Range[]>()
   for (const place of done.toSorted((a, b) => a.position - b.position)) {

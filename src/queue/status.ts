@@ -11,6 +11,7 @@
  * then. It notes under a name of its own which death is undone (`redrive`).
  */
 import { checkNames, checkWhole } from '../std/bounds.ts'
+import { Rounds } from '../std/rounds.ts'
 import { isThenable } from '../std/thenable.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { Wakeup } from '../std/wakeup.ts'
@@ -134,7 +135,7 @@ export class Reporter {
   wasDone = false
   #progress: unknown = null
   #next: string | null = null
-  #writing: Promise<void> | null = null
+  readonly #writes = new Rounds(() => this.#write())
 
   constructor(options: ReporterOptions, message: QueueMessage) {
     this.#options = options
@@ -145,13 +146,13 @@ export class Reporter {
   progress(progress: unknown): void {
     this.#next = this.#text({ state: 'open', progress })
     this.#progress = progress
-    this.#writing ??= this.#write()
+    this.#writes.ask()
   }
 
   /** Resolves when none of its reports can come after what is done next. */
   async settled(): Promise<void> {
     this.#next = null
-    await this.#writing
+    await this.#writes.settled()
   }
 
   /** Resolves when whoever follows the message can see the result. */
@@ -196,11 +197,9 @@ export class Reporter {
   }
 
   async #write(): Promise<void> {
-    for (let text = this.#next; text !== null; text = this.#next) {
-      this.#next = null
-      await this.#keep(text).catch(() => {})
-    }
-    this.#writing = null
+    const text = this.#next
+    this.#next = null
+    if (text !== null) await this.#keep(text).catch(() => {})
   }
 
   async #keep(text: string): Promise<void> {

@@ -30,6 +30,7 @@ import type { Decision, DecisionLog } from '../databases/participant-contract.ts
 import { crashPoint } from '../std/crash-point.ts'
 import { detach } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import { Rounds } from '../std/rounds.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Ending, PhaseTwo } from './phase-two.ts'
@@ -110,8 +111,7 @@ export class Recovery {
   /** By log: how many of its decisions the last pass could not drop. */
   readonly #staying = new Map<string, number>()
   readonly #retired = new Set<string>()
-  #running: Promise<RecoveryReport> | null = null
-  #queued: Promise<RecoveryReport> | null = null
+  readonly #passes = new Rounds(() => this.#pass())
   #awayBefore: readonly string[] = []
 
   constructor(parts: RecoveryParts) {
@@ -134,21 +134,7 @@ export class Recovery {
 
   /** One pass that begins after this call; callers that come meanwhile share it. */
   pass(): Promise<RecoveryReport> {
-    if (this.#queued !== null) return this.#queued
-    if (this.#running === null) return this.#begin()
-    const next = (): Promise<RecoveryReport> => {
-      this.#queued = null
-      return this.#begin()
-    }
-    this.#queued = this.#running.then(next, next)
-    return this.#queued
-  }
-
-  #begin(): Promise<RecoveryReport> {
-    this.#running = this.#life.keep(this.#pass()).finally(() => {
-      this.#running = null
-    })
-    return this.#running
+    return this.#life.keep(this.#passes.next())
   }
 
   async #run(): Promise<void> {

@@ -5,7 +5,7 @@ import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
-import type { Place } from '../../src/balance/contract.ts'
+import type { Endpoint } from '../../src/balance/contract.ts'
 import { startHaproxy } from '../../src/balance/haproxy/engine.ts'
 import { Nodes } from '../../src/balance/nodes.ts'
 import { configurationOf, startBalancer } from '../../src/balance/start.ts'
@@ -38,7 +38,10 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
   })
 
   it('keeps no port for checks of a node that was in the slot before', async () => {
-    const [node, other] = (await Answerers.start(2)).all.map(({ url }) => ({ host, port: Number(new URL(url).port) })) as [Place, Place]
+    const [node, other] = (await Answerers.start(2)).all.map(({ url }) => ({ host, port: Number(new URL(url).port) })) as [
+      Endpoint,
+      Endpoint,
+    ]
     const place = { host, port: await freePort() }
     const sick = await Answerers.start(1)
     const [{ url }] = sick.all as [Answering]

@@ -16,7 +16,7 @@ const schema = 'create table if not exists note (id text not null, n bigint not 
 /** Longest life of a process of a test, in milliseconds. */
 export const timeoutMs = 1_800_000
 
-export interface Member {
+export interface GroupNode {
   /** As the list of the nodes has it: another one after each start. */
   readonly name: string
   readonly node: Node
@@ -40,7 +40,7 @@ export class Fleet {
   }
 
   /** Starts a node, and resolves when the balancer, if there is one, sends it requests. */
-  async join(port?: number): Promise<Member> {
+  async join(port?: number): Promise<GroupNode> {
     const chosen = port ?? (await freePort())
     const options = { environment: { NOTES_URL: this.#database }, timeoutMs }
     const node = await startNode(app, join(temporaryFolder(), 'data'), ['--port', String(chosen), '--drain-delay-ms', '1000'], options)
@@ -55,7 +55,7 @@ export class Fleet {
   }
 
   /** Sends new requests elsewhere, and then stops the node. */
-  async leave({ name, node }: Member): Promise<void> {
+  async leave({ name, node }: GroupNode): Promise<void> {
     // It is refused while the others seem to be gone, as on a busy machine.
     await until(async () => (await askAdmin(`${node.url}/admin/nodes/${name}/drain`, { method: 'POST' })).ok || undefined)
     await this.#taken(name, 'draining')
@@ -68,7 +68,7 @@ export class Fleet {
   }
 
   /** Starts `headrace balance`, and gives its url. */
-  async balance(program: 'haproxy' | 'nginx', { node }: Member): Promise<string> {
+  async balance(program: 'haproxy' | 'nginx', { node }: GroupNode): Promise<string> {
     const port = await freePort()
     const running = spawnHeadrace(['balance', '--with', program, '--node', node.url, '--port', String(port), '--json'], { timeoutMs })
     afterTest(() => running.child.kill())

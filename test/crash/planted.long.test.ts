@@ -72,9 +72,9 @@ const faults: readonly Fault[] = [
       {
         file: 'home/sqlite/home.js',
         from: "crashPoint('commit.before-decision');",
-        to: "members.commit(); crashPoint('commit.before-decision');",
+        to: "sides.commit(); crashPoint('commit.before-decision');",
       },
-      { file: 'home/sqlite/members.js', from: 'member.file.commit();', to: 'if (member.file.inTransaction) member.file.commit();' },
+      { file: 'home/sqlite/side-files.js', from: 'side.file.commit();', to: 'if (side.file.inTransaction) side.file.commit();' },
     ],
     shape: direct,
     crashAt: { name: 'commit.before-decision', visit: 3 },
@@ -82,7 +82,7 @@ const faults: readonly Fault[] = [
   },
   {
     fault: 'the redo is not applied at the start',
-    replacements: [{ file: 'home/sqlite/start.js', from: 'await member.redo(each.changes, each.batch);', to: ';' }],
+    replacements: [{ file: 'home/sqlite/start.js', from: 'await side.redo(each.changes, each.batch);', to: ';' }],
     shape: direct,
     crashAt: { name: 'commit.after-decision', visit: 3 },
     finding: /^2 once, all or none: /,

@@ -27,7 +27,7 @@ export interface GroupOptions {
 }
 
 /** A node, and its way to home, which can be cut. */
-export interface Member {
+export interface GroupNode {
   readonly name: string
   readonly environment: Readonly<Record<string, string>>
   readonly home: TcpProxy
@@ -49,7 +49,7 @@ const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout
 
 export class Group {
   readonly server: Server
-  readonly members: Member[] = []
+  readonly members: GroupNode[] = []
   readonly #options: GroupOptions
 
   private constructor(server: Server, options: GroupOptions) {
@@ -66,14 +66,14 @@ export class Group {
     return group
   }
 
-  async join(name: string, environment: Member['environment'] = {}): Promise<Member> {
+  async join(name: string, environment: GroupNode['environment'] = {}): Promise<GroupNode> {
     const home = await TcpProxy.to(this.server.port)
     const member = { name, environment, home, node: await this.#startNode({ name, environment, home }) }
     this.members.push(member)
     return member
   }
 
-  #startNode({ name, environment, home }: Omit<Member, 'node'>, port?: string): Promise<Node> {
+  #startNode({ name, environment, home }: Omit<GroupNode, 'node'>, port?: string): Promise<Node> {
     const { queue, main } = this.#options
     const url = this.server.url.replace(`:${this.server.port}/`, `:${home.port}/`)
     const args = [...(port === undefined ? [] : ['--port', port]), ...(queue === undefined ? [] : ['--queue', queue])]
@@ -84,7 +84,7 @@ export class Group {
   }
 
   /** Starts a node again that has ended, under its name and port. */
-  async restart(member: Member): Promise<void> {
+  async restart(member: GroupNode): Promise<void> {
     member.node = await this.#startNode(member, new URL(member.node.url).port)
   }
 
@@ -109,7 +109,7 @@ export class Group {
   }
 
   /** The node that owns home, as soon as there is one that lives. */
-  async owner(): Promise<Member> {
+  async owner(): Promise<GroupNode> {
     for (;;) {
       const owner = (await this.nodes()).find((each) => each.owner && each.state !== 'gone')
       const member = this.members.find(({ name }) => name === owner?.name)
@@ -119,7 +119,7 @@ export class Group {
   }
 
   /** The processes of a node: that which speaks HTTP, the owner's, the reader's. */
-  processesOf({ node }: Member): number[] {
+  processesOf({ node }: GroupNode): number[] {
     const pid = node.child.pid as number
     return [pid, ...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]
   }
@@ -134,7 +134,7 @@ export class Group {
     let going = true
     const ask = async (path: string, options: RequestInit = {}): Promise<unknown> => {
       for (;;) {
-        const { node, name } = this.members[Math.floor(Math.random() * this.members.length)] as Member
+        const { node, name } = this.members[Math.floor(Math.random() * this.members.length)] as GroupNode
         try {
           const answer = await fetch(`${node.url}${path}`, { ...options, signal: AbortSignal.timeout(20_000) })
           if (answer.status === 200) return await answer.json()

@@ -17,7 +17,7 @@ interface Fault {
 const faults: readonly Fault[] = [
   {
     fault: 'a node answers from its cache without asking what is old',
-    replacements: [{ file: 'members/freshness.js', from: 'return this.isSure && isSameServer ?', to: 'return this !== null ?' }],
+    replacements: [{ file: 'nodes/freshness.js', from: 'return this.isSure && isSameServer ?', to: 'return this !== null ?' }],
     finding: /^key-\d: \d+ after \d+$/,
   },
   {

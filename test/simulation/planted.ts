@@ -46,16 +46,16 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // A command whose key is blocked does not wait for it.
   'order': [['owner/loop.js', 'isBlocked: (key) => waiting.isBlocked(key)', 'isBlocked: () => false']],
   // A node believes for a minute that its cached answers are those of home.
-  'fresh': [['members/freshness.js', 'const sureMs = 500;', 'const sureMs = 60_000;']],
+  'fresh': [['nodes/freshness.js', 'const sureMs = 500;', 'const sureMs = 60_000;']],
   // A load that began before a change puts what it has read into the cache.
   'fresh/late-load': [['cache/local.js', 'return (!flight.cut && !flight.overtaken && ', 'return (true || ']],
   // Only the input says what a command makes old, and not its decision.
   'fresh/decision': [['owner/handlers.js', 'if (invalidates !== undefined)\n        noteOld(work, invalidates);', '']],
   // An owner believes for nearly as long as the others wait that nobody has taken its place: true where all clocks go alike.
   'fresh/clocks': [
-    ['members/freshness.js', 'const sureMs = 500;', 'const sureMs = 2_450;'],
-    ['members/succession.js', 'const endedMs = 1_500;', 'const endedMs = 2_500;'],
-    ['members/succession.js', 'const endedBeforeMs = 750;', 'const endedBeforeMs = 2_500;'],
+    ['nodes/freshness.js', 'const sureMs = 500;', 'const sureMs = 2_450;'],
+    ['nodes/succession.js', 'const endedMs = 1_500;', 'const endedMs = 2_500;'],
+    ['nodes/succession.js', 'const endedBeforeMs = 750;', 'const endedBeforeMs = 2_500;'],
   ],
   // A client forgets that one of its tries had no answer.
   'final': [['client/requests.js', 'inDoubt ||= leavesDoubt(reply);', 'inDoubt = leavesDoubt(reply);']],
@@ -78,13 +78,13 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // A node that stands by does not hear that there is somebody new to send commands to.
   'ends': [
     [
-      'members/tenure.js',
+      'nodes/tenure.js',
       'gone: () => this.beats.look(),\n        });\n        this.#kept.release();',
       'gone: () => this.beats.look(),\n        });',
     ],
   ],
   // The others wait longer for an owner that is silent.
-  'patience': [['members/succession.js', 'const goneMs = 2_500;', 'const goneMs = 4_000;']],
+  'patience': [['nodes/succession.js', 'const goneMs = 2_500;', 'const goneMs = 4_000;']],
   // Nobody looks for the reader that was started anew.
   'ends/reader': [
     [
@@ -125,7 +125,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // An owner asks neither whether home has still what it has committed, nor whether it is on the same server.
   'fresh/failover': [
     ['home/postgres/nodes.js', 'census.batch < known', 'false'],
-    ['members/freshness.js', 'const isSameServer = this.#known?.server === this.#owned?.server;', 'const isSameServer = true;'],
+    ['nodes/freshness.js', 'const isSameServer = this.#known?.server === this.#owned?.server;', 'const isSameServer = true;'],
   ],
   // Home does not wait for the disk.
   'sync@two-files': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'normal'"]],

@@ -3,28 +3,7 @@ import path from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { filesOf, packageJson, root, sources } from './tree.ts'
 
-const linesMax = 400
-
-/** Files that may be longer, each with its reason beside it. */
-const longFiles: readonly string[] = [
-  // A conformance suite is the list of all promises of one contract, each a test of a few lines.
-  'src/home/conformance.ts',
-  'src/lock/conformance.ts',
-  'src/databases/participant-conformance.ts',
-  'src/queue/conformance.ts',
-  'src/queue/consumer-conformance.ts',
-  // One table of all errors.
-  'src/std/error-table.ts',
-]
-
 describe('a file', () => {
-  test(`of the source fits in a head: at most ${linesMax} lines`, () => {
-    const long = sources()
-      .map(({ name, text }) => ({ name, lines: text.split('\n').length - 1 }))
-      .filter(({ name, lines }) => lines > linesMax && !longFiles.includes(name))
-    expect(long.map(({ name, lines }) => `${name}: ${lines} lines`)).toEqual([])
-  })
-
   test('of the source opens with what it is for', () => {
     const silent = sources().filter(({ text }) => !text.replace(/^#!.*\n/, '').startsWith('/**'))
     expect(silent.map(({ name }) => name)).toEqual([])

@@ -3,7 +3,7 @@
  * take and leave at run time, and, where the program is started here, all that
  * stands around it.
  */
-import { addressOf, type Place, type Shape, type Target } from '../contract.ts'
+import { addressOf, type Endpoint, type Shape, type Target } from '../contract.ts'
 
 /** Nodes that a backend can hold at once. */
 const slotsMax = 64
@@ -22,7 +22,7 @@ const nowhere = '127.0.0.1:1'
  * when it was sent already, and when HAProxy itself ends the connection to a
  * node whose checks fail.
  */
-export function configuration({ name, algorithm }: Shape, place: Place, socket: string, targets: readonly Target[]): string {
+export function configuration({ name, algorithm }: Shape, place: Endpoint, socket: string, targets: readonly Target[]): string {
   const taken = targets.slice(0, slotsMax)
   const free = taken.length + 1
   const line = ({ check, weight, ...node }: Target): string =>

@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { HeadraceError } from '../../std/errors.ts'
 import { hash32 } from '../../std/hash.ts'
 import { makeTemporaryFolder, writeFile } from '../../std/private-files.ts'
-import { addressOf, type Balancer, type Place, type Shape, type Target } from '../contract.ts'
+import { addressOf, type Balancer, type Endpoint, type Shape, type Target } from '../contract.ts'
 import { ask, findProgram, RunningProgram } from '../program.ts'
 import { configuration } from './configuration.ts'
 import { Runtime, type Slot } from './runtime.ts'
@@ -24,7 +24,7 @@ export function adoptHaproxy(socket: string, name: string): Balancer {
 }
 
 /** Starts HAProxy in front of these nodes. Throws 'balancer-missing' and 'balancer-refused'. */
-export async function startHaproxy(shape: Shape, place: Place, targets: readonly Target[]): Promise<Balancer> {
+export async function startHaproxy(shape: Shape, place: Endpoint, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('haproxy')
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'))
   let started: RunningProgram | undefined
@@ -117,7 +117,7 @@ function settings(slot: Slot, target: Target, former: FormerChecks): string[] {
 }
 
 /** Where a node is checked: at its port for operators, or else where the configuration says. Notes in `former` what is overwritten. */
-function checkOf({ name, check }: Slot, target: Target, former: FormerChecks): Place {
+function checkOf({ name, check }: Slot, target: Target, former: FormerChecks): Endpoint {
   if (target.check === undefined) {
     const { host, port } = former.get(name) ?? check
     return { host: host ?? target.host, port: port ?? target.port }

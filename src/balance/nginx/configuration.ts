@@ -3,7 +3,7 @@
  * when the nodes change, and, where the program is started here, all that stands
  * around it.
  */
-import { addressOf, type Place, type Shape, type Target } from '../contract.ts'
+import { addressOf, type Endpoint, type Shape, type Target } from '../contract.ts'
 
 /** The file that is included where nginx has `http { … }`. */
 export function upstream({ name, algorithm }: Shape, targets: readonly Target[]): string {
@@ -36,7 +36,7 @@ export const leavingMark = (include: string): string => `${include}.loading`
  * its connection ends, and clients open new ones. Without an include nothing is
  * loaded anew by itself.
  */
-export function server({ name }: Shape, place: Place, include: string | null): string {
+export function server({ name }: Shape, place: Endpoint, include: string | null): string {
   const leave =
     include === null
       ? ''
@@ -71,7 +71,7 @@ ${include === null ? '' : last}}
 }
 
 /** A whole file; what nginx writes stays in `folder`. */
-export function configuration(shape: Shape, place: Place, include: string, folder: string): string {
+export function configuration(shape: Shape, place: Endpoint, include: string, folder: string): string {
   const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((kind) => `  ${kind}_temp_path ${folder}/${kind};\n`)
   return `daemon off;
 worker_processes auto;

@@ -13,7 +13,7 @@ import { lockFile } from '../../connections/sqlite-lock.ts'
 import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { makeTemporaryFolder, publishFile, writeFile } from '../../std/private-files.ts'
-import type { Balancer, Place, Shape, Target } from '../contract.ts'
+import type { Balancer, Endpoint, Shape, Target } from '../contract.ts'
 import { ask, findProgram, RunningProgram, removeAtEnd } from '../program.ts'
 import { configuration, leavingMark, upstream } from './configuration.ts'
 import { Readiness } from './readiness.ts'
@@ -50,7 +50,7 @@ export function adoptNginx(include: string, shape: Shape, config: string | undef
 }
 
 /** Starts nginx in front of these nodes. Throws 'balancer-missing' and 'balancer-refused'. */
-export async function startNginx(shape: Shape, place: Place, targets: readonly Target[]): Promise<Balancer> {
+export async function startNginx(shape: Shape, place: Endpoint, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('nginx')
   // The workers of root's nginx are another user: they look for the mark, and keep large bodies in folders of their own here.
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'), { passable: process.geteuid?.() === 0 })

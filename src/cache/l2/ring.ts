@@ -8,21 +8,21 @@
  */
 import { hash32 } from '../../std/hash.ts'
 
-export class Ring<Member> {
-  readonly #members: readonly { readonly member: Member; readonly seed: number }[]
+export class Ring<Store> {
+  readonly #stores: readonly { readonly store: Store; readonly seed: number }[]
 
-  constructor(members: readonly Member[], nameOf: (member: Member) => string) {
-    this.#members = members.map((member) => ({ member, seed: hash32(nameOf(member)) }))
+  constructor(stores: readonly Store[], nameOf: (store: Store) => string) {
+    this.#stores = stores.map((store) => ({ store, seed: hash32(nameOf(store)) }))
   }
 
-  get all(): Member[] {
-    return this.#members.map(({ member }) => member)
+  get all(): Store[] {
+    return this.#stores.map(({ store }) => store)
   }
 
-  of(key: string): Member {
-    const [first, ...others] = this.#members
-    if (first === undefined) throw new RangeError('A ring needs a member')
-    if (others.length === 0) return first.member
+  of(key: string): Store {
+    const [first, ...others] = this.#stores
+    if (first === undefined) throw new RangeError('A ring needs a store')
+    if (others.length === 0) return first.store
     const keyHash = hash32(key)
     let best = first
     let bestWeight = mix(keyHash, first.seed)
@@ -32,7 +32,7 @@ export class Ring<Member> {
       best = candidate
       bestWeight = weight
     }
-    return best.member
+    return best.store
   }
 }
 

@@ -35,7 +35,7 @@ const keyBytesMax = 240
 /** Longer times are taken for a date. */
 const relativeSecondsMax = 30 * 86_400
 
-export interface Held {
+export interface Item {
   readonly value: Buffer
   readonly cas: string
 }
@@ -80,7 +80,7 @@ export class MemcachedConnection {
   }
 
   /** With the mark that `cas` asks for. */
-  async gets(key: string): Promise<Held | null> {
+  async gets(key: string): Promise<Item | null> {
     const found = (await this.#call('reading the cache', () => this.#client.gets<Buffer>(this.#name(key)))) as
       | { casUniq?: string | number }
       | undefined
@@ -89,7 +89,7 @@ export class MemcachedConnection {
   }
 
   /** Writes unless somebody else has written since `gets`. */
-  cas(key: string, { cas }: Held, value: Buffer, keepMs: number): Promise<Stored> {
+  cas(key: string, { cas }: Item, value: Buffer, keepMs: number): Promise<Stored> {
     return this.#store(() => this.#client.cas(this.#name(key), value, { casUniq: cas, lifetime: lifetimeOf(keepMs) }))
   }
 

@@ -8,7 +8,7 @@ import { type MetricSample, samplesIn } from '../metrics-text.ts'
 import { askNode, askNodeJson, type RemoteOptions } from '../remote.ts'
 
 /** A node, as GET /admin/nodes tells of it. */
-interface Member {
+interface ListedNode {
   readonly name: string
   readonly url: string | null
   readonly operationsUrl?: string | null
@@ -75,7 +75,7 @@ export interface PlacedRun {
 }
 
 interface Begun {
-  readonly member: Member
+  readonly node: ListedNode
   readonly first: NodeCounts
 }
 
@@ -89,26 +89,26 @@ export class NodesWatch {
 
   /** Looks at all nodes that the one at the address knows; at that one alone when it does not tell. */
   static async begin(options: RemoteOptions): Promise<NodesWatch> {
-    const alone: Member = { name: options.url, url: options.url, state: 'ready', owner: true }
-    const { nodes = [] } = await askNodeJson<{ nodes?: readonly Member[] }>(options, 'GET', '/admin/nodes').catch(() => ({ nodes: [] }))
-    const members = nodes.length > 1 ? nodes.filter(({ state }) => state !== 'gone') : [alone]
-    const looks = await Promise.all(members.map(async (member) => ({ member, first: await lookAt(member) })))
-    return new NodesWatch(looks.flatMap(({ member, first }) => (first === null ? [] : [{ member, first }])))
+    const alone: ListedNode = { name: options.url, url: options.url, state: 'ready', owner: true }
+    const { nodes = [] } = await askNodeJson<{ nodes?: readonly ListedNode[] }>(options, 'GET', '/admin/nodes').catch(() => ({ nodes: [] }))
+    const listed = nodes.length > 1 ? nodes.filter(({ state }) => state !== 'gone') : [alone]
+    const looks = await Promise.all(listed.map(async (node) => ({ node, first: await lookAt(node) })))
+    return new NodesWatch(looks.flatMap(({ node, first }) => (first === null ? [] : [{ node, first }])))
   }
 
   /** Null when no node tells what it has counted, or when one was started anew meanwhile. */
   async end(run: PlacedRun): Promise<NodesFigures | null> {
     const ms = performance.now() - this.#startedAt
     const nodes = await Promise.all(
-      this.#nodes.map(async ({ member, first }) => ({ name: member.name, owner: member.owner, first, last: await lookAt(member) })),
+      this.#nodes.map(async ({ node, first }) => ({ name: node.name, owner: node.owner, first, last: await lookAt(node) })),
     )
     const seen = nodes.filter((node): node is WatchedNode => node.last?.process === node.first.process)
     return seen.length === 0 || seen.length < nodes.length ? null : nodesFigures(seen, ms, run)
   }
 }
 
-async function lookAt(member: Member): Promise<NodeCounts | null> {
-  const url = member.operationsUrl ?? member.url
+async function lookAt(node: ListedNode): Promise<NodeCounts | null> {
+  const url = node.operationsUrl ?? node.url
   if (url === null) return null
   const reply = await askNode({ url }, 'GET', '/metrics').catch(() => null)
   return reply?.status === 200 ? countsIn(reply.text) : null

@@ -10,7 +10,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { damaged } from '../sqlite/checked.ts'
 import type { AppFile } from '../sqlite/file.ts'
 import { journalMarks, journalTable } from '../sqlite/mark.ts'
-import { Member } from '../sqlite/member.ts'
+import { SideFile } from '../sqlite/side-file.ts'
 import type { Redo } from '../sqlite/redo.ts'
 import { sync } from '../sqlite/replacement.ts'
 import type { Journal } from './journal.ts'
@@ -23,10 +23,10 @@ export async function redoFiles(journal: Journal, files: readonly AppFile[]): Pr
   syncLog(journal.file)
   for (const { file, redo } of lacking) {
     await file.open()
-    const member = new Member(file)
+    const side = new SideFile(file)
     for (const { changes, batch } of redo) {
       const move = (): unknown => file.run(`update ${journalTable} set batch = ? where scope = ?`).run(batch, scopeOf(journal, file))
-      await member.redo(changes, batch, { table: journalTable, move })
+      await side.redo(changes, batch, { table: journalTable, move })
       crashPoint('journal.after-redo')
     }
     syncLog(file)

@@ -41,7 +41,7 @@ const gid = 'home'
 
 export interface HoldParts {
   readonly participant: PostgresParticipant
-  readonly held: sql.Held
+  readonly held: sql.HomeRow
   /** Names the locks of this home among those of the database. */
   readonly lock: number
   readonly statementTimeoutMs: number
@@ -51,7 +51,7 @@ export class Hold {
   readonly counts: Counts
   readonly #parts: HoldParts
   readonly #openedAt = performance.now()
-  #now: sql.Held
+  #now: sql.HomeRow
   /** The highest epoch that home was asked to have: above that of `now` until it is known whether home has it. */
   #epochAsked: number
   #failure: HeadraceError | null = null
@@ -63,7 +63,7 @@ export class Hold {
     this.counts = counts
   }
 
-  get now(): sql.Held {
+  get now(): sql.HomeRow {
     return this.#now
   }
 
@@ -84,7 +84,7 @@ export class Hold {
   }
 
   /** Commits the changes with what the branch has done. After an error nothing of it is true, but for 'storage-failed'. */
-  async commit(branch: PostgresBranch, changes: Changes, change: Partial<sql.Held>): Promise<void> {
+  async commit(branch: PostgresBranch, changes: Changes, change: Partial<sql.HomeRow>): Promise<void> {
     const before = this.#now
     const position = Math.max(before.position, change.position ?? 0)
     const next = { ...before, ...change, position, batch: before.batch + 1, openMs: this.openMs }

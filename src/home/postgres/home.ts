@@ -351,7 +351,7 @@ export class PostgresHome implements Home {
   }
 
   /** Commands as they are from now on: parked, with another count. */
-  #change(positions: readonly number[], changed: (entry: Entry) => Entry, held: Partial<sql.Held> = {}): Promise<void> {
+  #change(positions: readonly number[], changed: (entry: Entry) => Entry, held: Partial<sql.HomeRow> = {}): Promise<void> {
     return this.#write(async (changes) => {
       const [rows] = await this.#read(sql.commandsAt(positions))
       changes.take(positions)
@@ -387,5 +387,5 @@ export class PostgresHome implements Home {
   }
 }
 
-type Make<T> = (changes: Changes) => Promise<{ readonly result: T } & Partial<sql.Held>>
+type Make<T> = (changes: Changes) => Promise<{ readonly result: T } & Partial<sql.HomeRow>>
 type Rows = readonly [Row[], Row[]]

@@ -131,7 +131,7 @@ async function take(participant: PostgresParticipant, options: HomeOptions, { no
     const queueNow = queue === null ? ((row?.['queue'] ?? null) as string | null) : queue.name
     const identity = String(row?.['identity'] ?? randomUUID())
     const lock = lockOf(identity)
-    const held: sql.Held = {
+    const held: sql.HomeRow = {
       owner,
       epoch: Number(row?.['epoch'] ?? 0) + 1,
       batch: Number(row?.['batch'] ?? 0),

@@ -21,7 +21,7 @@ const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string =>
 
 // The row that says who owns home.
 
-export interface Held {
+export interface HomeRow {
   readonly owner: string
   readonly epoch: number
   /** Number of the last commit. */
@@ -38,7 +38,7 @@ export interface Held {
  * The fence, in the message that commits: home goes from the last batch that its
  * owner knows to the next one, or the division by zero refuses the commit.
  */
-export function moveHome({ owner, epoch, batch }: Held, { position, openMs, turns, tried, closed }: Held): Part {
+export function moveHome({ owner, epoch, batch }: HomeRow, { position, openMs, turns, tried, closed }: HomeRow): Part {
   return ask(
     `with held as (
   update headrace_home set batch = batch + 1, position = $4, open_ms = $5, turns = $6, tried = $7, closed = $8
@@ -68,7 +68,7 @@ export const insertHome = (
   identity: string,
   secret: string,
   node: string,
-  { owner, position, turns, closed }: Held,
+  { owner, position, turns, closed }: HomeRow,
   queue: string | null,
 ): Part =>
   write(
@@ -85,7 +85,7 @@ values ($1, $2, $3, $4, $5, 1, 0, $8, 0, $6, $9, $7)`,
     closed,
   )
 
-export const takeHome = (node: string, { owner, epoch }: Held, queue: string | null): Part =>
+export const takeHome = (node: string, { owner, epoch }: HomeRow, queue: string | null): Part =>
   write(
     'update headrace_home set node = $1, owner = $2, epoch = $3, closed = false, successor = null, queue = $4',
     node,

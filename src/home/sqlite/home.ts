@@ -39,8 +39,8 @@ import { homeClosed, unlessClosed } from '../failures.ts'
 import { SqliteBatch } from './batch.ts'
 import { type AppFile, isFull, ownError } from './file.ts'
 import { type Mark, moveMark } from './mark.ts'
-import type { Member } from './member.ts'
-import { type MemberBatch, Members } from './members.ts'
+import type { SideFile } from './side-file.ts'
+import { type SideBatch, SideFiles } from './side-files.ts'
 import type { Records } from './records.ts'
 
 /** Bytes of redo after which the other files are brought to disk. */
@@ -50,7 +50,7 @@ const catchUpPauseMsMax = 1_000
 /** What the start found (start.ts). */
 export interface Found {
   readonly file: AppFile
-  readonly members: ReadonlyMap<string, Member>
+  readonly sides: ReadonlyMap<string, SideFile>
   readonly records: Records
   readonly redone: number
   readonly interrupted: boolean
@@ -68,7 +68,7 @@ export class SqliteHome implements DecidingHome {
   readonly epoch: number
   readonly decisions: DecisionLog
   readonly #file: AppFile
-  readonly #members: Members
+  readonly #sides: SideFiles
   readonly #records: Records
   readonly #retentionMs: number
   readonly #release: () => void
@@ -79,7 +79,7 @@ export class SqliteHome implements DecidingHome {
   #batch: DecidingBatch | null = null
   #failure: HeadraceError | null = null
 
-  constructor({ file, members, records, redone, interrupted, tried, release }: Found, outcomeRetentionMs: number, logName: string) {
+  constructor({ file, sides, records, redone, interrupted, tried, release }: Found, outcomeRetentionMs: number, logName: string) {
     const { position, home, epoch, openMs } = file.mark as Mark
     this.firstPosition = (position ?? 0) + 1
     this.redone = redone
@@ -89,7 +89,7 @@ export class SqliteHome implements DecidingHome {
     this.epoch = epoch
     this.decisions = this.#decisionLog(records, logName)
     this.#file = file
-    this.#members = new Members(members, records.redo)
+    this.#sides = new SideFiles(sides, records.redo)
     this.#records = records
     this.#retentionMs = outcomeRetentionMs
     this.#release = release
@@ -131,16 +131,16 @@ export class SqliteHome implements DecidingHome {
 
   async begin(databases: readonly string[], ids: readonly string[]): Promise<DecidingBatch> {
     await this.#turn.acquire()
-    let members: MemberBatch | null = null
+    let sides: SideBatch | null = null
     const abort = (): void => {
-      members?.abort()
+      sides?.abort()
       this.#file.rollback()
     }
     try {
       this.#mustWork()
       if (this.#records.redo.bytes >= redoBytesMax) await this.#moveMembers()
-      const others = await this.#members.begin(databases.filter((name) => name !== this.#file.name))
-      members = others
+      const others = await this.#sides.begin(databases.filter((name) => name !== this.#file.name))
+      sides = others
       await this.#file.begin()
       this.#life.check()
       const { outcomes, commands } = this.#records
@@ -274,7 +274,7 @@ export class SqliteHome implements DecidingHome {
   }
 
   get #files(): AppFile[] {
-    return [this.#file, ...this.#members.files]
+    return [this.#file, ...this.#sides.files]
   }
 
   get #position(): number {
@@ -286,10 +286,10 @@ export class SqliteHome implements DecidingHome {
     return Math.floor(this.#openMsBefore + performance.now() - this.#openedAt)
   }
 
-  #commit(members: MemberBatch, record: BatchRecord, decision: Decision | null): Committed {
+  #commit(sides: SideBatch, record: BatchRecord, decision: Decision | null): Committed {
     const version = this.#decide(
       (batch) => {
-        const redo = members.prepare(batch)
+        const redo = sides.prepare(batch)
         crashPoint('commit.before-decision')
         this.#records.commit(record, this.#openMs)
         for (const each of redo) this.#records.redo.insert(each)
@@ -300,7 +300,7 @@ export class SqliteHome implements DecidingHome {
     )
     crashPoint('commit.after-decision')
     try {
-      return { version, shown: members.commit() ? null : this.#untilShown() }
+      return { version, shown: sides.commit() ? null : this.#untilShown() }
     } catch (error) {
       throw this.#noted(error)
     } finally {
@@ -312,7 +312,7 @@ export class SqliteHome implements DecidingHome {
   async #untilShown(): Promise<void> {
     for (let attempt = 0; this.#failure === null; attempt++) {
       await pause(backoffMs(attempt, 10, catchUpPauseMsMax), this.#life.signal)
-      if (await this.#inTurn(() => this.#members.catchUp()).catch(() => false)) return
+      if (await this.#inTurn(() => this.#sides.catchUp()).catch(() => false)) return
     }
     await new Promise(() => {})
   }
@@ -320,7 +320,7 @@ export class SqliteHome implements DecidingHome {
   /** Brings the other files to disk, and forgets their redo. */
   async #moveMembers(): Promise<void> {
     if (this.#records.redo.bytes === 0) return
-    const has = this.#members.move()
+    const has = this.#sides.move()
     if (has === null) return
     crashPoint('checkpoint.before-drop')
     await this.#file.begin()

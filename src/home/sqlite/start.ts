@@ -24,7 +24,7 @@ import { AppFile, ownError } from './file.ts'
 import { type Found, SqliteHome } from './home.ts'
 import { lockHomeSoon } from './lock.ts'
 import { insertMark, journalMarks, journalTable, type Mark, markSchema, moveMark } from './mark.ts'
-import { Member } from './member.ts'
+import { SideFile } from './side-file.ts'
 import { writeClaim, writePlaces } from './places.ts'
 import { Records, recordSchema } from './records.ts'
 import { finishReplacement } from './replacement.ts'
@@ -97,23 +97,23 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
 
   const records = await take(home, options, kept)
   if (options.home.schema !== null) await home.define(options.home.schema)
-  const members = new Map<string, Member>()
+  const sides = new Map<string, SideFile>()
   let redone = 0
   for (const { file, schema } of others) {
-    if (members.size > 0) crashPoint('redo.between-files')
-    const member = new Member(file)
+    if (sides.size > 0) crashPoint('redo.between-files')
+    const side = new SideFile(file)
     await file.open()
     // What it lacks was written to the tables as they were, before this version of the app changes them.
-    redone += await bringUp(member, records)
+    redone += await bringUp(side, records)
     if (schema !== null) await file.define(schema)
-    member.checkTables()
+    side.checkTables()
     await claim(file, home.mark as Mark)
     file.relyOnHome()
-    members.set(file.name, member)
+    sides.set(file.name, side)
   }
-  await forgetRedo(home, members, records)
+  await forgetRedo(home, sides, records)
   const tried = before?.tried == null ? null : records.commands.at(before.tried)
-  return { file: home, members, records, redone, interrupted: before?.open === 1, tried }
+  return { file: home, sides, records, redone, interrupted: before?.open === 1, tried }
 }
 
 function keptIn(home: AppFile, mark: Mark): Records {
@@ -167,11 +167,11 @@ function firstOfHistory(batch: number): number {
 }
 
 /** Gives a file the redo that it lacks. Returns how many batches that were. */
-async function bringUp(member: Member, { redo }: Records): Promise<number> {
-  const { name, mark } = member.file
+async function bringUp(side: SideFile, { redo }: Records): Promise<number> {
+  const { name, mark } = side.file
   const missing = mark === null ? [] : redo.after(name, mark.batch)
   crashPoint('redo.before-apply')
-  for (const each of missing) await member.redo(each.changes, each.batch)
+  for (const each of missing) await side.redo(each.changes, each.batch)
   crashPoint('redo.after-apply')
   return missing.length
 }
@@ -194,10 +194,10 @@ async function claim(file: AppFile, { home, epoch, batch }: Mark): Promise<void>
 }
 
 /** Brings every file to disk. Then home relies on them, and its redo is not needed any more. */
-async function forgetRedo(home: AppFile, members: ReadonlyMap<string, Member>, { redo }: Records): Promise<void> {
+async function forgetRedo(home: AppFile, sides: ReadonlyMap<string, SideFile>, { redo }: Records): Promise<void> {
   const has = new Map<string, number>()
-  for (const { file } of members.values()) if (file.checkpoint()) has.set(file.name, (file.mark as Mark).batch)
-  if (has.size < members.size || members.size === 0) return
+  for (const { file } of sides.values()) if (file.checkpoint()) has.set(file.name, (file.mark as Mark).batch)
+  if (has.size < sides.size || sides.size === 0) return
   await home.begin()
   try {
     redo.drop(has)

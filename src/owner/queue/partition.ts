@@ -25,6 +25,7 @@ import { backoffMs, pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { endOfTurn, Rounds } from '../../std/rounds.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { unless, within } from '../../std/within.ts'
 import { commandGroup } from './message.ts'
@@ -112,7 +113,7 @@ interface Turn {
   /** Since when nothing was delivered; null after a message. */
   emptySince: number | null
   acknowledged: number
-  acknowledging: Promise<void> | null
+  readonly acknowledgements: Rounds
   /** When the oldest command that is done and not acknowledged was done; null when there is none. */
   doneSince: number | null
 }
@@ -199,7 +200,7 @@ export class CommandPartition {
       before: null,
       emptySince: null,
       acknowledged: 0,
-      acknowledging: null,
+      acknowledgements: new Rounds(() => this.#acknowledge(turn), endOfTurn),
       doneSince: null,
     }
     this.#turn = turn
@@ -316,14 +317,12 @@ export class CommandPartition {
     if (turn.life.isOver) return
     turn.open -= 1
     turn.doneSince ??= performance.now()
-    if (turn.progress.finish(position)) turn.acknowledging ??= this.#acknowledge(turn)
+    if (turn.progress.finish(position)) turn.acknowledgements.ask()
   }
 
-  /** One call at a time: what is done meanwhile goes with the next. */
+  /** Tries until the queue has heard it, or the lease is over. */
   async #acknowledge(turn: Turn): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
-    // What else this turn of the event loop ends goes with it.
-    await new Promise(setImmediate)
     for (let failures = 0; turn.acknowledged < turn.progress.reached && !turn.life.isOver; ) {
       const position = turn.progress.reached
       const since = performance.now()
@@ -333,19 +332,18 @@ export class CommandPartition {
         crashPoint('queue.after-acknowledge')
         turn.acknowledged = position
         turn.doneSince = turn.progress.reached > position || turn.progress.span > 0 ? since : null
-        failures = 0
+        return
       } catch (error) {
         if (endsLease(error)) turn.life.end()
         else await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), turn.life.signal)
       }
     }
-    turn.acknowledging = null
   }
 
   /** Until everything that was admitted has ended or stays in the queue, or the lease is over. */
   async #drained(turn: Turn): Promise<void> {
     const isOver = (): boolean => turn.life.isOver || this.#draining.isOver
-    while ((turn.open > 0 || turn.acknowledging !== null) && !isOver()) await pause(drainLookMs, turn.life.signal)
+    while ((turn.open > 0 || turn.acknowledgements.isBusy) && !isOver()) await pause(drainLookMs, turn.life.signal)
   }
 
   #note(level: 'warn' | 'error', message: string): void {

@@ -14,10 +14,9 @@
  */
 import type { Home } from '../../home/contract.ts'
 import { pause } from '../../std/backoff.ts'
-import { type Deferred, deferred } from '../../std/deferred.ts'
-import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
+import { Rounds } from '../../std/rounds.ts'
 import { late, within } from '../../std/within.ts'
 import type { CommandPartition } from './partition.ts'
 
@@ -34,7 +33,7 @@ export class StillOwner {
   readonly #partitions: () => readonly Pick<CommandPartition, 'giveBack'>[]
   /** Looks that were due since home has answered last. No clock: this process may have stood still. */
   #missed = 0
-  readonly #asking: Deferred<void>[] = []
+  readonly #confirmations = new Rounds(() => this.#confirm())
 
   /** `lookForNext` is that of `OwnerParts`; `life` is over when this owner ends. */
   constructor(
@@ -84,18 +83,15 @@ export class StillOwner {
 
   /** Resolves, in the order of the calls, when there is no other owner. Rejects with 'queue-closed' when this one has ended. */
   confirmed(): Promise<void> {
-    const call = deferred<void>()
-    if (this.#asking.push(call) === 1) detach(this.#confirm())
-    return call.promise
+    return this.#confirmations.next()
   }
 
   async #confirm(): Promise<void> {
-    while (this.#asking.length > 0) {
-      const asked = this.#asking.length
+    for (;;) {
       const isOwner = await this.#look()
-      if (this.#life.isOver) for (const { reject } of this.#asking.splice(0)) reject(new HeadraceError('queue-closed'))
-      else if (isOwner) for (const { resolve } of this.#asking.splice(0, asked)) resolve()
-      else await pause(lookEveryMs, this.#life.signal)
+      if (this.#life.isOver) throw new HeadraceError('queue-closed')
+      if (isOwner) return
+      await pause(lookEveryMs, this.#life.signal)
     }
   }
 }

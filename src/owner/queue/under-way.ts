@@ -13,8 +13,8 @@
  */
 import type { Home } from '../../home/contract.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
-import { detach } from '../../std/detach.ts'
 import { hash53 } from '../../std/hash.ts'
+import { Rounds } from '../../std/rounds.ts'
 import type { Callers } from '../callers.ts'
 
 /** Ids in one question to home. */
@@ -38,7 +38,7 @@ export class UnderWay {
   /** How many messages the queue has confirmed, by partition. */
   readonly #confirmed: number[] = []
   readonly #repeated = new Set<string>()
-  #asking = false
+  readonly #questions = new Rounds(() => this.#ask())
 
   constructor(context: UnderWayContext) {
     this.#context = context
@@ -87,13 +87,12 @@ export class UnderWay {
   /** The queue had a command before that it was given again. Whoever waits for it is told its outcome, if there is one. */
   repeated(id: string): void {
     this.#repeated.add(id)
-    if (!this.#asking) detach(this.#ask())
+    this.#questions.ask()
   }
 
-  /** One question at a time, until home has answered for all: it may be away for longer than it tries by itself. */
+  /** Until home has answered for all: it may be away for longer than it tries by itself. */
   async #ask(): Promise<void> {
     const { home, callers, retryBaseMs, retryMaxMs, stopped } = this.#context
-    this.#asking = true
     for (let failures = 0; this.#repeated.size > 0 && !stopped.aborted; ) {
       const ids = [...this.#repeated].slice(0, askedMax)
       // Now: one that is repeated once more meanwhile needs a newer answer.
@@ -113,6 +112,5 @@ export class UnderWay {
         await pause(backoffMs(failures++, retryBaseMs, retryMaxMs), stopped)
       }
     }
-    this.#asking = false
   }
 }

@@ -16,7 +16,7 @@ import { aborted, unless } from '../../std/within.ts'
 import {
   type DeathReason,
   type LeaseOptions,
-  type Place,
+  type MessagePosition,
   type QueueLease,
   type QueueMessage,
   queueLeaseLost,
@@ -115,7 +115,7 @@ export class PostgresLease implements QueueLease {
     }
   }
 
-  async acknowledge(done: readonly Place[] | number): Promise<void> {
+  async acknowledge(done: readonly MessagePosition[] | number): Promise<void> {
     for (const [partition, ranges] of rangesOf(done, this.partition))
       await this.#call(
         'acknowledge',

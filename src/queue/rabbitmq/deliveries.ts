@@ -6,10 +6,10 @@
 import type { ConsumeMessage } from 'amqplib'
 import { Deque } from '../../std/deque.ts'
 import { Numbered } from '../../std/numbered.ts'
-import type { Place } from '../contract.ts'
+import type { MessagePosition } from '../contract.ts'
 import { takeOrder } from '../partition.ts'
 
-export interface Delivered extends Place {
+export interface Delivered extends MessagePosition {
   readonly raw: ConsumeMessage
 }
 

@@ -7,6 +7,7 @@
  * processes add within `ageMaxMs`, nor what consumers hold.
  */
 import type { Channel } from 'amqplib'
+import { Rounds } from '../../std/rounds.ts'
 import { stateOf } from './browse.ts'
 import { withChannel } from './calls.ts'
 import type { TokenHost } from './token.ts'
@@ -25,9 +26,7 @@ export class Depths {
   readonly #topic: string
   readonly #groups: () => Iterable<string>
   readonly #depths = new Map<number, Depth>()
-  /** The question that has not begun yet; and the end of the last one, whatever became of it. */
-  #next: Promise<void> | null = null
-  #last: Promise<void> = Promise.resolve()
+  readonly #questions = new Rounds(() => this.#askAll())
   #wanted = new Set<number>()
 
   constructor(host: TokenHost, topic: string, groups: () => Iterable<string>) {
@@ -61,18 +60,12 @@ export class Depths {
     return room
   }
 
-  /** One question at a time: what is asked meanwhile goes with the next, and is answered by that one alone. */
   #ask(partitions: Iterable<number>): Promise<void> {
     for (const partition of partitions) this.#wanted.add(partition)
-    if (this.#next === null) {
-      this.#next = this.#last.then(() => this.#askAll())
-      this.#last = this.#next.catch(() => {})
-    }
-    return this.#next
+    return this.#questions.next()
   }
 
   async #askAll(): Promise<void> {
-    this.#next = null
     const wanted = [...this.#wanted]
     this.#wanted = new Set()
     const { consuming, options } = this.#host

@@ -16,7 +16,7 @@ import { checkWhole } from '../../std/bounds.ts'
 import {
   type DeathReason,
   type LeaseOptions,
-  type Place,
+  type MessagePosition,
   type QueueLease,
   type QueueMessage,
   queueLeaseLost,
@@ -149,7 +149,7 @@ export class RabbitLease implements QueueLease {
     }
   }
 
-  async acknowledge(done: readonly Place[] | number): Promise<void> {
+  async acknowledge(done: readonly MessagePosition[] | number): Promise<void> {
     this.#life.check()
     const gone: ConsumeMessage[] = []
     for (const { position } of typeof done === 'number' ? this.#deliveries.upTo(done) : done) {

@@ -26,6 +26,7 @@ import type { Tries } from '../contract.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { isPassing } from '../../std/insist.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { Rounds } from '../../std/rounds.ts'
 import { within } from '../../std/within.ts'
 import { answered, closeChannel, openChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
@@ -71,8 +72,8 @@ export class LeaseToken {
   #base = 0
   #reserved = 0
   #previousDied = false
-  #writing: Promise<boolean> = Promise.resolve(true)
-  #next: Promise<boolean> | null = null
+  readonly #writes = new Rounds(() => this.#write())
+  #isGivenBack = false
   #stopRenewing = (): void => {}
 
   private constructor(host: TokenHost, queue: string, channel: Channel) {
@@ -134,7 +135,7 @@ export class LeaseToken {
   /** Resolves when the next holder will know, by the ids of the messages. */
   async note(notes: readonly (readonly [id: string, tries: Tries])[]): Promise<void> {
     for (const [id, { attempts, crashes }] of notes) this.#tries.set(id, [attempts, crashes])
-    if (!(await this.#write())) throw new HeadraceError('lease-lost', 'The lease is over.')
+    if (!(await this.#writes.next())) throw new HeadraceError('lease-lost', 'The lease is over.')
   }
 
   /** The message is done. */
@@ -146,7 +147,8 @@ export class LeaseToken {
   async release(last: number): Promise<void> {
     this.#stopRenewing()
     this.#reserved = last
-    if (!this.#life.isOver) await this.#write(false).catch(() => false)
+    this.#isGivenBack = true
+    if (!this.#life.isOver) await this.#writes.next().catch(() => false)
     await this.close()
   }
 
@@ -190,26 +192,17 @@ export class LeaseToken {
     this.#reserved = Math.max(this.#reserved, this.#base) + positionsBlock
     if (!Number.isSafeInteger(this.#reserved))
       throw new HeadraceError('engine-failed', `The lease queue '${this.#queue}' has no positions left. Use a topic of another name.`)
-    return this.#write()
+    return this.#writes.next()
   }
 
-  /** Replaces the record. One at a time: what is noted meanwhile goes with the next. */
-  #write(isHeld = true): Promise<boolean> {
-    if (this.#next !== null && isHeld) return this.#next
-    const write = this.#writing
-      .catch(() => false)
-      .then(async () => {
-        this.#next = null
-        const tries = Object.fromEntries(this.#tries)
-        const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld, tries } as const
-        if (!(await this.#send(record, this.#host.options.timeoutMs))) return false
-        // All but the new record, which is the last of ours.
-        for (const { raw } of this.#held.splice(0, this.#held.length - 1)) this.#acknowledge(raw)
-        return !this.#life.isOver
-      })
-    this.#next = write
-    this.#writing = write
-    return write
+  /** Replaces the record. False when the lease is lost. */
+  async #write(): Promise<boolean> {
+    const tries = Object.fromEntries(this.#tries)
+    const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld: !this.#isGivenBack, tries } as const
+    if (!(await this.#send(record, this.#host.options.timeoutMs))) return false
+    // All but the new record, which is the last of ours.
+    for (const { raw } of this.#held.splice(0, this.#held.length - 1)) this.#acknowledge(raw)
+    return !this.#life.isOver
   }
 
   /** Sends a record and waits until it comes back to us. False when it did not in time, or the lease is lost. */

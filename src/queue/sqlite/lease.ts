@@ -10,7 +10,7 @@ import { Wakeup } from '../../std/wakeup.ts'
 import {
   type DeathReason,
   type LeaseOptions,
-  type Place,
+  type MessagePosition,
   type QueueLease,
   type QueueMessage,
   queueLeaseLost,
@@ -20,7 +20,7 @@ import {
   type Tries,
 } from '../contract.ts'
 import { takeOrder } from '../partition.ts'
-import type { Held, QueueStore } from './store.ts'
+import type { LeasedPartition, QueueStore } from './store.ts'
 import type { TopicRow } from './rows.ts'
 
 /** Partitions whose waiting consumers a step concerns, or messages whose status does. */
@@ -43,7 +43,7 @@ export class SqliteLease implements QueueLease {
   readonly partition: number
   readonly epoch: number
   readonly #engine: LeaseHost
-  readonly #held: Held
+  readonly #held: LeasedPartition
   readonly #ttlMs: number
   readonly #lost = new AbortController()
   #taken = 0
@@ -85,7 +85,7 @@ export class SqliteLease implements QueueLease {
     }
   }
 
-  acknowledge(done: readonly Place[] | number): Promise<void> {
+  acknowledge(done: readonly MessagePosition[] | number): Promise<void> {
     return this.#step((store) => store.acknowledge(this.#held, done))
   }
 
@@ -125,7 +125,7 @@ export class SqliteLease implements QueueLease {
     const { topic, group, partition } = this.#held
     if (this.#over) throw queueLeaseLost(topic.name, group, partition)
     const places = this.#places()
-    const isDue = (place: Held): boolean => store.nextDue(place) <= Date.now()
+    const isDue = (place: LeasedPartition): boolean => store.nextDue(place) <= Date.now()
     const hasWork = this.#engine.read(() => {
       if (!store.holds(this.#held)) this.#refuse()
       return !store.isPaused(topic, group) && places.some((place) => isDue(place) || store.hasNext(place, this.#taken))
@@ -147,7 +147,7 @@ export class SqliteLease implements QueueLease {
   }
 
   /** The partitions that a take looks into, one after the other. */
-  #places(): readonly Held[] {
+  #places(): readonly LeasedPartition[] {
     const partitions = this.partition === sharedPartition ? takeOrder(this.#turns) : [this.partition]
     return partitions.map((partition) => ({ ...this.#held, partition }))
   }

@@ -19,7 +19,7 @@ import {
   type NewMessage,
   partitionsDiffer,
   type PartitionCounts,
-  type Place,
+  type MessagePosition,
   type QueueMessage,
   reasonCharactersMax,
   sharedPartition,
@@ -33,7 +33,7 @@ import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow 
 import { type QueueStatements, queueStatements } from './statements.ts'
 
 /** A lease as the file knows it, or a partition that it is for: good while nobody has taken the partition since. */
-export interface Held {
+export interface LeasedPartition {
   readonly topic: TopicRow
   readonly group: string
   readonly partition: number
@@ -131,12 +131,12 @@ export class QueueStore {
   }
 
   /** When the next delayed message is due; Infinity when there is none. */
-  nextDue({ topic, group, partition }: Held): number {
+  nextDue({ topic, group, partition }: LeasedPartition): number {
     return (this.#sql.nextDue.get(topic.n, partition, group) as { at: number | null }).at ?? Number.POSITIVE_INFINITY
   }
 
   /** Gives delayed messages that are due their place in the order. False when there was none. */
-  promote({ topic, group, partition }: Omit<Held, 'epoch'>, now: number): boolean {
+  promote({ topic, group, partition }: Omit<LeasedPartition, 'epoch'>, now: number): boolean {
     const due = this.#sql.due.all(topic.n, partition, group, now, promotedMax) as { position: number }[]
     if (due.length === 0) return false
     const { next } = this.#place(topic, group, partition)
@@ -160,14 +160,14 @@ export class QueueStore {
     return epoch
   }
 
-  holds({ topic, group, partition, epoch }: Held): boolean {
+  holds({ topic, group, partition, epoch }: LeasedPartition): boolean {
     if (partition < 0) return this.#sql.isMember.get(topic.n, group, epoch) !== undefined
     const place = this.#place(topic, group, partition)
     return place.epoch === epoch && place.held === 1
   }
 
   /** A lease that has run out is good until somebody else asks; one of the shared partition, until another of its holders looks. */
-  extend({ topic, group, partition, epoch }: Held, ttlMs: number): boolean {
+  extend({ topic, group, partition, epoch }: LeasedPartition, ttlMs: number): boolean {
     if (partition !== sharedPartition)
       return Number(this.#sql.extend.run(topic.n, partition, group, epoch, nowUs(), ttlMs * 1_000).changes) === 1
     const stays = Number(this.#sql.stay.run(topic.n, group, epoch, nowUs(), ttlMs * 1_000).changes) === 1
@@ -178,7 +178,7 @@ export class QueueStore {
     return stays
   }
 
-  release({ topic, group, partition, epoch }: Held): void {
+  release({ topic, group, partition, epoch }: LeasedPartition): void {
     if (partition !== sharedPartition) return void this.#sql.letGo.run(topic.n, partition, group, epoch)
     for (const each of withoutKey) this.#sql.giveBack.run(topic.n, each, group, epoch, 0)
     this.#sql.leave.run(topic.n, group, epoch)
@@ -190,13 +190,13 @@ export class QueueStore {
   }
 
   /** Whether a lease that has taken all up to `after` would get something. */
-  hasNext({ topic, group, partition }: Held, after: number): boolean {
+  hasNext({ topic, group, partition }: LeasedPartition, after: number): boolean {
     if (partition < 0) return this.#sql.free.get(topic.n, partition, group, 1) !== undefined
     return this.#sql.next.get(topic.n, partition, group, after, 1) !== undefined
   }
 
   /** Gives messages out: from now on they come again as interrupted when the lease ends without a word. */
-  take({ topic, group, partition, epoch }: Held, after: number, messagesMax: number, bytesMax: number): QueueMessage[] {
+  take({ topic, group, partition, epoch }: LeasedPartition, after: number, messagesMax: number, bytesMax: number): QueueMessage[] {
     const isShared = partition < 0
     const rows = isShared
       ? this.#sql.free.iterate(topic.n, partition, group, messagesMax)
@@ -214,7 +214,7 @@ export class QueueStore {
     return messages
   }
 
-  acknowledge({ topic, group, epoch, partition: own }: Held, done: readonly Place[] | number): void {
+  acknowledge({ topic, group, epoch, partition: own }: LeasedPartition, done: readonly MessagePosition[] | number): void {
     for (const [partition, ranges] of rangesOf(done, own)) {
       let removed = 0
       for (const [first, last] of ranges) removed += Number(this.#sql.remove.run(topic.n, partition, group, first, last, epoch).changes)
@@ -222,11 +222,11 @@ export class QueueStore {
     }
   }
 
-  record({ topic, group, partition }: Held, position: number, { attempts, crashes }: Tries): void {
+  record({ topic, group, partition }: LeasedPartition, position: number, { attempts, crashes }: Tries): void {
     this.#sql.record.run(topic.n, partition, group, position, attempts, crashes)
   }
 
-  putBack(held: Held, position: number, tries: Tries, due: number | null): void {
+  putBack(held: LeasedPartition, position: number, tries: Tries, due: number | null): void {
     const { topic, group, partition } = held
     this.record(held, position, tries)
     this.#sql.claim.run(topic.n, partition, group, position, null)
@@ -236,7 +236,7 @@ export class QueueStore {
       this.#sql.count.run(topic.n, partition, group, 0, 1, 1)
   }
 
-  bury(held: Held, position: number, reason: DeathReason, now: number): void {
+  bury(held: LeasedPartition, position: number, reason: DeathReason, now: number): void {
     const { topic, group, partition } = held
     const message = reason.message.slice(0, reasonCharactersMax)
     this.#sql.bury.run(topic.n, partition, group, position, reason.code, message, reason.attempts, now)

@@ -29,8 +29,8 @@ import {
   storedRun,
 } from './log-contract.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
-import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { Rounds } from '../../std/rounds.ts'
 import { Commits } from './commits.ts'
 
 export interface ParticipantSagaLogOptions {
@@ -76,7 +76,7 @@ class ParticipantLog implements SagaLog {
   readonly #writesMax: number
   readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The saga log is closed.'))
   #writes: Write[] = []
-  #drains = false
+  readonly #rounds = new Rounds(() => this.#writeBatch())
   #claims = 0
 
   constructor(participant: Participant, options: ParticipantSagaLogOptions) {
@@ -230,7 +230,7 @@ class ParticipantLog implements SagaLog {
 
   close(): Promise<void> {
     return this.#life.close(async () => {
-      await this.#life.settled()
+      await Promise.all([this.#life.settled(), this.#rounds.settled()])
       await this.#commits.forget()
     })
   }
@@ -245,28 +245,22 @@ class ParticipantLog implements SagaLog {
       if (this.#writes.length >= this.#writesMax)
         throw new HeadraceError('overloaded', `${this.#writes.length} writes wait for the saga log; writesMax is ${this.#writesMax}.`)
       this.#writes.push({ id, locks, apply, resolve: resolve as (value: unknown) => void, reject })
-      if (this.#drains) return
-      this.#drains = true
-      detach(this.#life.keep(this.#drain()))
+      this.#rounds.ask()
     })
   }
 
-  async #drain(): Promise<void> {
-    // What else is called in this turn goes along.
-    await Promise.resolve()
-    while (this.#writes.length > 0) {
-      const batch = this.#nextBatch()
-      try {
-        const answers = await this.#commits.run((database) => this.#applyAll(database, batch))
-        for (const answer of answers) answer()
-      } catch (error) {
-        for (const { reject } of batch) reject(error)
-        // close() does not wait for one failure after the other.
-        if (this.#life.isOver) for (const { reject } of this.#writes.splice(0)) reject(error)
-      }
+  async #writeBatch(): Promise<void> {
+    const batch = this.#nextBatch()
+    if (batch.length === 0) return
+    try {
+      const answers = await this.#commits.run((database) => this.#applyAll(database, batch))
+      for (const answer of answers) answer()
+    } catch (error) {
+      for (const { reject } of batch) reject(error)
+      // close() does not wait for one failure after the other.
+      if (this.#life.isOver) for (const { reject } of this.#writes.splice(0)) reject(error)
     }
-    // In the turn in which nothing is left: a call of the next turn drains anew.
-    this.#drains = false
+    if (this.#writes.length > 0) this.#rounds.ask()
   }
 
   /** Of each run one write: the next one must see what it did. */

@@ -5,16 +5,16 @@ import { atOnce, done, know, rowsOf, whole } from './statement.ts'
 import { SqlError } from './transaction.ts'
 import { list, type Row } from './wire.ts'
 
-type Held = Parameters<typeof home.moveHome>[0]
+type HomeRow = Parameters<typeof home.moveHome>[0]
 
 const homeKey = 1
-const held: Held = {
+const held: HomeRow = {
   owner: '',
   epoch: 0,
   batch: 0,
   position: 0,
   openMs: 0,
-  turns: {} as Held['turns'],
+  turns: {} as HomeRow['turns'],
   tried: null,
   closed: false,
 }

@@ -15,7 +15,7 @@ import { Queries } from '../owner/queries.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Freshness } from './freshness.ts'
-import { Member } from './member.ts'
+import { NodeLink } from './node-link.ts'
 
 export interface OpenAppOptions
   extends Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'past' | 'watch' | 'now'> {
@@ -83,7 +83,7 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
     throw error
   })
   const queries: Queries = new Queries(definition, loader, () => freshness.current(queries))
-  return Member.open({
+  return NodeLink.open({
     ...parts,
     definition,
     identifier,

@@ -29,7 +29,7 @@ interface OtherMark {
   move(): unknown
 }
 
-export class Member {
+export class SideFile {
   readonly file: AppFile
   readonly #keyless: KeylessRows
   #session: Session | null = null

@@ -31,7 +31,7 @@ import type { Freshness } from './freshness.ts'
 import { waitingMax, waitingUnitsMax } from './held.ts'
 import { linkTo } from './owner-link.ts'
 import { connectToPeer, listenForPeers } from './peers.ts'
-import { Rounds } from './rounds.ts'
+import { Rounds } from '../std/rounds.ts'
 import { isNewer, mayTake, successorOf } from './succession.ts'
 
 /** A node that has not reached the owner for so long wants no new requests, in milliseconds: by then there would be another owner. */
@@ -84,7 +84,7 @@ export class Tenure {
   #reachedAt = performance.now()
   #beats: Beats | null = null
   #peers: LinkServer | null = null
-  readonly #looks = new Rounds()
+  readonly #looks = new Rounds(() => currentAnswer(async (asked) => this.#heard(await this.#tell(), asked)))
   #ownsSince = 0
   /** The last change that was begun. Never rejects. */
   #change: Promise<void> = Promise.resolve()
@@ -204,9 +204,7 @@ export class Tenure {
 
   /** Ends the owner of this node if another one has taken home, and this one has not heard of it yet. */
   async #lookForNext(): Promise<void> {
-    if (this.#parts.freshness.isSure) return
-    const look = async (asked: Moment): Promise<void> => this.#heard(await this.#tell(), asked)
-    await this.#looks.next(() => currentAnswer(look))
+    if (!this.#parts.freshness.isSure) await this.#looks.next()
   }
 
   /** A sign of life between those that come by themselves. */

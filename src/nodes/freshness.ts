@@ -13,7 +13,7 @@
 import type { SeenBatch, SharedHome } from '../home/nodes-contract.ts'
 import type { Queries } from '../owner/queries.ts'
 import { type Moment, msSince } from './current-answer.ts'
-import { Rounds } from './rounds.ts'
+import { Rounds } from '../std/rounds.ts'
 
 /** How long after a sign of life an owner is sure, in milliseconds: less than anybody waits before taking its place. */
 const sureMs = 500
@@ -24,7 +24,7 @@ export class Freshness {
   /** The last batch that was seen in home while this node owned it. */
   #owned: SeenBatch | null = null
   readonly #home: Pick<SharedHome, 'stale'>
-  readonly #questions = new Rounds()
+  #questions: Rounds | null = null
   /** When this node was last known to be the owner; null when it is none. */
   #ownedAt: Moment | null = null
 
@@ -61,7 +61,8 @@ export class Freshness {
   /** Resolves when the cache has dropped what is old now; null when it has nothing old. */
   current(queries: Queries): Promise<void> | null {
     const isSameServer = this.#known?.server === this.#owned?.server
-    return this.isSure && isSameServer ? null : this.#questions.next(() => this.#drop(queries))
+    this.#questions ??= new Rounds(() => this.#drop(queries))
+    return this.isSure && isSameServer ? null : this.#questions.next()
   }
 
   async #drop(queries: Queries): Promise<void> {

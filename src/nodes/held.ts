@@ -16,13 +16,13 @@ const notTaken: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
 /** Who sends commands on, and keeps them while nobody can take them. */
 export interface Holder {
   /** Keeps a command that an owner gave back. False when the error is for its caller. */
-  hold(command: Held, error: HeadraceError): boolean
+  hold(command: HeldCommand, error: HeadraceError): boolean
   answered(): void
   /** The key of a command, as the owner finds it; null when that takes time, or the owner refuses it. */
   keyOf(message: CommandMessage, sent: Caller['sent']): string | null
 }
 
-export class Held implements Caller, Taken {
+export class HeldCommand implements Caller, Taken {
   /** Its place among the commands that came to this node. */
   readonly order: number
   readonly #holder: Holder
@@ -113,7 +113,7 @@ export class Held implements Caller, Taken {
 
 /** Commands that nobody can take now. Later ones of their keys wait behind them. */
 export class HeldCommands {
-  #all: Held[] = []
+  #all: HeldCommand[] = []
   readonly #lines = new Set<string>()
   /** How many have their line in the set: to find a key costs as much as to accept a command, and mostly nobody has to know. */
   #lined = 0
@@ -128,13 +128,13 @@ export class HeldCommands {
     return this.#all.length >= waitingMax || this.#units >= waitingUnitsMax
   }
 
-  add(command: Held): void {
+  add(command: HeldCommand): void {
     this.#units += command.units
     this.#all.push(command)
   }
 
   /** Whether a command has to wait behind one of these. */
-  precede(command: Held): boolean {
+  precede(command: HeldCommand): boolean {
     if (this.#all.length === 0) return false
     for (const { line } of this.#all.slice(this.#lined)) this.#lines.add(line)
     this.#lined = this.#all.length
@@ -146,7 +146,7 @@ export class HeldCommands {
   }
 
   /** Takes all of them out, in the order in which they came. */
-  take(): Held[] {
+  take(): HeldCommand[] {
     const all = this.#all.sort((a, b) => a.order - b.order)
     this.#all = []
     this.#lines.clear()

@@ -35,7 +35,7 @@ import { Lifetime } from '../std/lifetime.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import { unless, within } from '../std/within.ts'
 import type { Beats } from './beats.ts'
-import { Held, HeldCommands, type Holder, waitingMax } from './held.ts'
+import { HeldCommand, HeldCommands, type Holder, waitingMax } from './held.ts'
 import { isNewer, successorOf } from './succession.ts'
 import { Tenure, type TenureParts } from './tenure.ts'
 
@@ -51,7 +51,7 @@ const silentMsMax = 2_000
 /** Errors by which an owner says that it is none any more. */
 const leaving: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed'])
 
-export class Member implements Link, Holder {
+export class NodeLink implements Link, Holder {
   readonly identity: IdentityRule | null
   readonly operations: Operations
   readonly #parts: TenureParts
@@ -65,13 +65,13 @@ export class Member implements Link, Holder {
   #unanswered = 0
 
   /** Joins the nodes on a home. Throws what home refuses with. */
-  static async open(parts: TenureParts): Promise<Member> {
-    const member = new Member(parts)
+  static async open(parts: TenureParts): Promise<NodeLink> {
+    const link = new NodeLink(parts)
     try {
-      await member.#tenure.begin()
-      return member
+      await link.#tenure.begin()
+      return link
     } catch (error) {
-      await member.stop()
+      await link.stop()
       throw error
     }
   }
@@ -97,7 +97,7 @@ export class Member implements Link, Holder {
     }
     this.#order += 1
     this.#unanswered += 1
-    const command = new Held(this, this.#order, message, caller)
+    const command = new HeldCommand(this, this.#order, message, caller)
     const { link } = this.#tenure
     if (link !== null && !this.#isEarly(message.command) && !this.#held.precede(command)) command.send(link)
     else if (!this.#held.isFull) this.#keep(command)
@@ -105,13 +105,13 @@ export class Member implements Link, Holder {
     return command
   }
 
-  #keep(command: Held): void {
+  #keep(command: HeldCommand): void {
     this.#held.add(command)
     // While home changes its owner, the end of that releases what is held.
     if (this.#tenure.link !== null) this.#releasing ??= setTimeout(() => this.#release(), releasePauseMs)
   }
 
-  hold(command: Held, error: HeadraceError): boolean {
+  hold(command: HeldCommand, error: HeadraceError): boolean {
     const { role } = this.#tenure
     // Nobody else takes it. (Another owner that is none any more has given it back: then this one does.)
     const isLast = role === 'ended' || (role === 'owner' && this.#life.isOver && error.code !== 'owner-changed')

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { awayMsMax, type CommandMessage, type Link } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { Held, HeldCommands, waitingUnitsMax } from './held.ts'
+import { HeldCommand, HeldCommands, waitingUnitsMax } from './held.ts'
 
 const message: CommandMessage = {
   command: 'c',
@@ -23,8 +23,8 @@ it('a command that an owner may have applied is not refused as if nobody had', (
       return { keep: () => {} }
     },
   })
-  const command = (): Held =>
-    new Held({ hold: (_command, { code }) => code === 'owner-changed', answered: () => {}, keyOf: () => null }, 1, message, {
+  const command = (): HeldCommand =>
+    new HeldCommand({ hold: (_command, { code }) => code === 'owner-changed', answered: () => {}, keyOf: () => null }, 1, message, {
       settled: () => {},
       kept: () => {},
       refused: ({ code }) => heard.push(code),
@@ -43,15 +43,15 @@ it('a node without an owner keeps no more text than its bound, however few the c
   const caller = { settled: () => {}, kept: () => {}, refused: () => {} }
   const large = { ...message, input: 'x'.repeat(waitingUnitsMax / 1024) }
   const held = new HeldCommands()
-  while (!held.isFull) held.add(new Held(holder, held.size, large, caller))
+  while (!held.isFull) held.add(new HeldCommand(holder, held.size, large, caller))
   expect(held.take()).toHaveLength(1024)
   expect(held.isFull).toBe(false)
 })
 
 it('a command under which owner after owner fails is given back to its caller, once that one has waited long enough', () => {
   const refused = vi.fn()
-  const command = (): Held =>
-    new Held({ hold: () => true, answered: () => {}, keyOf: () => null }, 1, message, { settled: () => {}, kept: () => {}, refused })
+  const command = (): HeldCommand =>
+    new HeldCommand({ hold: () => true, answered: () => {}, keyOf: () => null }, 1, message, { settled: () => {}, kept: () => {}, refused })
   const [often, once] = [command(), command()]
   const failure = new HeadraceError('storage-failed')
   for (let owners = 0; owners < 10; owners++) often.refused(failure)

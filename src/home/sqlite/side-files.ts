@@ -13,102 +13,102 @@ import { HeadraceError } from '../../std/errors.ts'
 import { markedAway } from '../failures.ts'
 import { type AppFile, isFull, ownError } from './file.ts'
 import type { Mark } from './mark.ts'
-import type { Member } from './member.ts'
+import type { SideFile } from './side-file.ts'
 import type { Redo, RedoLog } from './redo.ts'
 
 /** A file that is away is not waited for so long after the last try; later for a moment, as its lock may be another one. In milliseconds. */
 const sameLockMs = 1_000
 const awayWaitMs = 100
 
-export class Members {
-  readonly #members: ReadonlyMap<string, Member>
+export class SideFiles {
+  readonly #sides: ReadonlyMap<string, SideFile>
   readonly #redo: RedoLog
   /** Those that home has decided a batch for that they could not take. */
-  readonly #behind = new Set<Member>()
+  readonly #behind = new Set<SideFile>()
   /** Those that were locked when a batch last wanted them, and when that was. */
-  readonly #away = new Map<Member, number>()
+  readonly #away = new Map<SideFile, number>()
 
-  constructor(members: ReadonlyMap<string, Member>, redo: RedoLog) {
-    this.#members = members
+  constructor(sides: ReadonlyMap<string, SideFile>, redo: RedoLog) {
+    this.#sides = sides
     this.#redo = redo
   }
 
   get files(): AppFile[] {
-    return [...this.#members.values()].map(({ file }) => file)
+    return [...this.#sides.values()].map(({ file }) => file)
   }
 
   /** Begins on these databases, in one order always. */
-  async begin(names: readonly string[]): Promise<MemberBatch> {
-    const begun: Member[] = []
+  async begin(names: readonly string[]): Promise<SideBatch> {
+    const begun: SideFile[] = []
     try {
       for (const name of [...names].sort()) {
-        const member = this.#members.get(name)
-        if (member === undefined) throw new HeadraceError('internal', `There is no SQLite database '${name}' in this app.`)
-        if (this.#behind.has(member)) await this.#catchUp(member)
-        begun.push(member)
-        await this.#begin(member)
+        const side = this.#sides.get(name)
+        if (side === undefined) throw new HeadraceError('internal', `There is no SQLite database '${name}' in this app.`)
+        if (this.#behind.has(side)) await this.#catchUp(side)
+        begun.push(side)
+        await this.#begin(side)
       }
-      return new MemberBatch(begun, this.#behind)
+      return new SideBatch(begun, this.#behind)
     } catch (error) {
-      for (const member of begun) member.abort()
+      for (const side of begun) side.abort()
       throw error
     }
   }
 
   /** Applies what the files lack. True when none lacks anything. Throws 'disk-full' while there is no room. */
   async catchUp(): Promise<boolean> {
-    for (const member of this.#behind) await this.#catchUp(member)
+    for (const side of this.#behind) await this.#catchUp(side)
     return this.#behind.size === 0
   }
 
   /** Brings every file to disk. Returns the batch that each has, or null when a reader or a full disk does not let it. */
   move(): Map<string, number> | null {
     const has = new Map<string, number>()
-    for (const member of this.#members.values()) {
-      if (this.#behind.has(member) || !member.file.checkpoint()) return null
-      member.file.mustBeThere()
-      has.set(member.file.name, (member.file.mark as Mark).batch)
+    for (const side of this.#sides.values()) {
+      if (this.#behind.has(side) || !side.file.checkpoint()) return null
+      side.file.mustBeThere()
+      has.set(side.file.name, (side.file.mark as Mark).batch)
     }
     return has
   }
 
-  async #begin(member: Member): Promise<void> {
-    const lockedAt = this.#away.get(member)
-    this.#away.delete(member)
+  async #begin(side: SideFile): Promise<void> {
+    const lockedAt = this.#away.get(side)
+    this.#away.delete(side)
     try {
-      await member.begin(lockedAt === undefined ? undefined : performance.now() - lockedAt < sameLockMs ? 0 : awayWaitMs)
+      await side.begin(lockedAt === undefined ? undefined : performance.now() - lockedAt < sameLockMs ? 0 : awayWaitMs)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
-      this.#away.set(member, performance.now())
-      throw markedAway(member.file.name, error)
+      this.#away.set(side, performance.now())
+      throw markedAway(side.file.name, error)
     }
   }
 
-  async #catchUp(member: Member): Promise<void> {
-    for (const { changes, batch } of this.#redo.after(member.file.name, (member.file.mark as Mark).batch)) await member.redo(changes, batch)
-    this.#behind.delete(member)
+  async #catchUp(side: SideFile): Promise<void> {
+    for (const { changes, batch } of this.#redo.after(side.file.name, (side.file.mark as Mark).batch)) await side.redo(changes, batch)
+    this.#behind.delete(side)
   }
 }
 
 /** The files of one batch. */
-export class MemberBatch {
-  readonly #members: readonly Member[]
-  readonly #behind: Set<Member>
-  #changed: readonly Member[] = []
+export class SideBatch {
+  readonly #sides: readonly SideFile[]
+  readonly #behind: Set<SideFile>
+  #changed: readonly SideFile[] = []
 
-  constructor(members: readonly Member[], behind: Set<Member>) {
-    this.#members = members
+  constructor(sides: readonly SideFile[], behind: Set<SideFile>) {
+    this.#sides = sides
     this.#behind = behind
   }
 
   get files(): AppFile[] {
-    return this.#members.map(({ file }) => file)
+    return this.#sides.map(({ file }) => file)
   }
 
   /** What home must keep in its commit. */
   prepare(batch: number): Redo[] {
-    const redo = this.#members.map((member) => ({ batch, name: member.file.name, changes: member.prepare(batch) }))
-    this.#changed = this.#members.filter((_, index) => redo[index]?.changes !== null)
+    const redo = this.#sides.map((side) => ({ batch, name: side.file.name, changes: side.prepare(batch) }))
+    this.#changed = this.#sides.filter((_, index) => redo[index]?.changes !== null)
     return redo.filter((each): each is Redo => each.changes !== null)
   }
 
@@ -116,19 +116,19 @@ export class MemberBatch {
   commit(): boolean {
     let failure: HeadraceError | null = null
     let shown = true
-    for (const member of this.#members) {
-      if (!this.#changed.includes(member) || failure !== null) {
-        member.abort()
+    for (const side of this.#sides) {
+      if (!this.#changed.includes(side) || failure !== null) {
+        side.abort()
         continue
       }
-      if (member !== this.#changed[0]) crashPoint('commit.between-files')
+      if (side !== this.#changed[0]) crashPoint('commit.between-files')
       try {
-        member.file.commit()
+        side.file.commit()
       } catch (error) {
-        member.abort()
-        this.#behind.add(member)
+        side.abort()
+        this.#behind.add(side)
         shown = false
-        if (!isFull(error)) failure = ownError(member.file.name, error)
+        if (!isFull(error)) failure = ownError(side.file.name, error)
       }
     }
     if (failure === null) return shown
@@ -140,6 +140,6 @@ export class MemberBatch {
   }
 
   abort(): void {
-    for (const member of this.#members) member.abort()
+    for (const side of this.#sides) side.abort()
   }
 }

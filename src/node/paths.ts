@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { makeTemporaryFolder } from '../std/private-files.ts'
 
-export interface Places {
+export interface NodePaths {
   readonly folder: string
   /** Where edges find the owner: a socket, or a pipe on Windows. */
   readonly owner: string
@@ -16,7 +16,7 @@ export interface Places {
   readonly querySigns: string
 }
 
-export function makePlaces(): Places {
+export function makePaths(): NodePaths {
   const folder = makeTemporaryFolder(join(memoryFolder(), 'headrace-'))
   const meeting = (name: string): string => (process.platform === 'win32' ? `\\\\.\\pipe\\${basename(folder)}-${name}` : join(folder, name))
   return {
