@@ -25,8 +25,8 @@ import { backoffMs } from '../std/backoff.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { clean, isReadOnly, redisRefusal } from './redis-errors.ts'
-import { serverName, tlsOptions, tlsFailure } from './tls.ts'
-import { readUrl } from './url.ts'
+import { parseUrl } from './redis-url.ts'
+import { tlsFailure } from './tls.ts'
 
 export type RedisClient = Redis | Cluster
 
@@ -54,15 +54,6 @@ export interface RedisScript {
 
 export function redisScript(text: string): RedisScript {
   return { text, sha: createHash('sha1').update(text).digest('hex') }
-}
-
-const dialect = {
-  parameters:
-    `autoResendUnfulfilledCommands autoResubscribe blockingTimeout blockingTimeoutGrace clientInfoTag commandTimeout connectTimeout
-    connectionName db disableClientInfo disconnectTimeout enableAutoPipelining enableOfflineQueue enableReadyCheck family host keepAlive
-    keyPrefix lazyConnect maxLoadingRetryTime maxRetriesPerRequest noDelay password path port protocol readOnly replyMapping
-    showFriendlyErrorStack socketTimeout stringNumbers username`.split(/\s+/),
-  profiles: ['RedisCloudFixed', 'RedisCloudFlexible'],
 }
 
 const reconnectBaseMs = 50
@@ -354,26 +345,6 @@ export class RedisConnection {
       pending.reject(this.#timedOut(pending.what))
       if (pending.isMain) this.#leaveSilence()
     }
-  }
-}
-
-function parseUrl(given: string): { readonly url: string; readonly address: string; readonly options: Pick<RedisOptions, 'tls'> } {
-  let parsed: URL
-  try {
-    parsed = new URL(given)
-  } catch {
-    throw new HeadraceError('option-invalid', 'The url of Redis is not a URL: write redis://user:password@host:port/database.')
-  }
-  if (parsed.protocol !== 'redis:' && parsed.protocol !== 'rediss:') {
-    throw new HeadraceError('option-invalid', `The url of Redis must start with redis:// or rediss://, not ${parsed.protocol}//.`)
-  }
-  const port = parsed.port === '' ? '6379' : parsed.port
-  const { url, tls } = readUrl('Redis', given, dialect)
-  const host = parsed.hostname.replace(/^\[|\]$/g, '')
-  return {
-    url,
-    options: tls ? { tls: tlsOptions('Redis', tls, { ...serverName(host), profile: tls.profile }) } : {},
-    address: `${parsed.hostname === '' ? '127.0.0.1' : parsed.hostname}:${port}${parsed.pathname === '/' ? '' : parsed.pathname}`,
   }
 }
 

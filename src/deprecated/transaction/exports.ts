@@ -78,6 +78,8 @@ export type {
 } from '../../transaction/http/steps.ts'
 export type {
   /** @deprecated */ HttpAnswer,
+} from '../../transaction/http/answer.ts'
+export type {
   /** @deprecated */ HttpCall,
   /** @deprecated */ HttpRequest,
 } from '../../transaction/http/client.ts'
