@@ -4,6 +4,7 @@
  */
 import { accessSync, constants, readdirSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
+import { mysqld } from './mysql.ts'
 
 export type ServerKind = 'redis' | 'postgres' | 'mariadb' | 'memcached' | 'rabbitmq'
 
@@ -42,6 +43,8 @@ export function serverMissing(kind: keyof typeof table): string | null {
 
 /** Null when the programs of this server are here; else which are not, and the package to install. */
 export function programMissing(kind: keyof typeof table): string | null {
+  // Somebody has asked for this program: when it is not there, its tests fail.
+  if (kind === 'mariadb' && mysqld() !== null) return null
   const { programs, debianPackage } = table[kind]
   const absent = programs.filter((program) => findProgram(program) === null)
   if (absent.length === 0) return null

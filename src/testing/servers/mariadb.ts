@@ -1,9 +1,10 @@
-/** A MariaDB server of its own for a test, in a temporary folder. */
+/** A MariaDB server of its own for a test, in a temporary folder; or MySQL in its place (`mysql.ts`). */
 import { execFile } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { programPath } from './binaries.ts'
+import { copyMysqlData, mysqld, mysqldArgs } from './mysql.ts'
 import { type Server, startServer } from './server-process.ts'
 
 export interface MariadbServerOptions {
@@ -20,6 +21,7 @@ export interface MariadbServerOptions {
 export function startMariadb(options: MariadbServerOptions = {}): Promise<Server> {
   const { args = [], settings = {} } = options
   const asRoot = process.getuid?.() === 0 ? ['--user=root'] : []
+  const mysql = mysqld()
   return startServer({
     name: 'mariadb',
     stopSignal: 'SIGTERM',
@@ -30,18 +32,20 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
       // Of its own: a server that starts drops the temporary tables of all that share the folder.
       const tmp = join(directory, 'tmp')
       mkdirSync(tmp)
-      await promisify(execFile)(
-        programPath('mariadb-install-db'),
-        ['--no-defaults', `--datadir=${data}`, '--auth-root-authentication-method=normal', '--skip-test-db', ...asRoot],
-        { env: { ...process.env, TMPDIR: tmp } },
-      )
+      if (mysql !== null) await copyMysqlData(mysql, data, asRoot)
+      else
+        await promisify(execFile)(
+          programPath('mariadb-install-db'),
+          ['--no-defaults', `--datadir=${data}`, '--auth-root-authentication-method=normal', '--skip-test-db', ...asRoot],
+          { env: { ...process.env, TMPDIR: tmp } },
+        )
       writeFileSync(
         join(directory, 'init.sql'),
         "CREATE USER IF NOT EXISTS 'root'@'127.0.0.1';\nGRANT ALL PRIVILEGES ON *.* TO 'root'@'127.0.0.1' WITH GRANT OPTION;\nCREATE DATABASE IF NOT EXISTS test CHARACTER SET utf8mb4;\n",
       )
     },
     command: (directory, port) => ({
-      program: programPath('mariadbd'),
+      program: mysql ?? programPath('mariadbd'),
       args: [
         ...[
           '--no-defaults',
@@ -57,6 +61,7 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
           '--skip-name-resolve',
           '--innodb-buffer-pool-size=64M',
           ...asRoot,
+          ...(mysql === null ? [] : mysqldArgs),
         ],
         ...Object.entries(settings).map(([name, value]) => `--${name.replaceAll('_', '-')}=${value}`),
         ...args,
