@@ -5,6 +5,7 @@
  */
 import type { App } from '../app/contract.ts'
 import type { Link } from '../link/contract.ts'
+import { passOn } from '../link/pass-on.ts'
 import { logEvents, type Logger } from '../observe/log.ts'
 import { createMetrics } from '../observe/metrics.ts'
 import { Node } from '../node/node.ts'
@@ -25,26 +26,15 @@ function servedApp(app: App, log: Logger): Served {
   const metrics = createMetrics(definition)
   const stopLogging = logEvents(app.name, log)
   let unlisten: (() => void) | undefined
+  const passed = passOn(() => link)
   const withServices: Link = {
-    describe: () => link.describe(),
+    ...passed,
     identity: link.identity,
-    identify: (headers, request) => link.identify(headers, request),
-    take: (message, caller) => link.take(message, caller),
-    outcome: (address) => link.outcome(address),
-    awaitOutcome: (address, signal) => link.awaitOutcome(address, signal),
-    ask: (message, signal) => link.ask(message, signal),
     operations: {
+      ...passed.operations,
       status: () => app.status(),
       metrics: async () => metrics.figures(await app.status()),
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
-      deadLetters: async (options) => link.operations.deadLetters(options),
-      deadLetter: async (position) => link.operations.deadLetter(position),
-      redrive: async (position) => link.operations.redrive(position),
-      drop: async (position) => link.operations.drop(position),
-      blockedKeys: async () => link.operations.blockedKeys(),
-      nodes: async () => link.operations.nodes(),
-      drain: async (node, draining) => link.operations.drain(node, draining),
-      reached: async (...address) => link.operations.reached(...address),
     },
   }
   return {

@@ -16,22 +16,27 @@ import { type Deferred, deferred } from '../std/deferred.ts'
 import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Numbered } from '../std/numbered.ts'
-import type {
-  AppDescription,
-  Caller,
-  CommandAddress,
-  CommandMessage,
-  IdentityRule,
-  Link,
-  Operations,
-  OutcomeState,
-  QueryMessage,
-  Sender,
-  Settled,
-  Taken,
+import {
+  type AppDescription,
+  type Caller,
+  type CommandAddress,
+  type CommandMessage,
+  carriageOf,
+  type IdentityRule,
+  type Link,
+  type OperationName,
+  type Operations,
+  type OutcomeState,
+  operationNames,
+  type QueryMessage,
+  type RequestName,
+  type Sender,
+  type Settled,
+  type Taken,
 } from './contract.ts'
 import { broken, fitsFrame, type Frame, FrameWriter, textBytesMax } from './frames.ts'
 import { Line } from './line.ts'
+import { operationsBy } from './pass-on.ts'
 import { errorOf, nobody, signOfLife, statuses, toEdge, toOwner } from './protocol.ts'
 import { endedBefore, type Sent, SentCommand, SentRequest } from './sent.ts'
 import { traced } from './traced.ts'
@@ -64,7 +69,7 @@ const requestTriesDefault: Readonly<Record<string, number>> = { ask: 8 }
 type LinkState = 'starting' | 'owned' | 'away' | 'lost' | 'closed'
 
 export class LinkClient implements Link {
-  readonly operations: Operations
+  readonly operations: Operations = operationsBy(operationNames, (name, given) => this.#request(name, given))
   /** What this process adds to the metrics of the node, as a JSON list. */
   figures: () => Promise<string> = async () => '[]'
   readonly #options: LinkClientOptions
@@ -87,23 +92,6 @@ export class LinkClient implements Link {
 
   constructor(options: LinkClientOptions) {
     this.#options = options
-    const ask =
-      <Answer>(method: keyof Operations) =>
-      (...given: readonly unknown[]): Promise<Answer> =>
-        this.#request<Answer>(method, given)
-    this.operations = {
-      status: ask('status'),
-      metrics: () => this.#text('metrics', []),
-      openapi: (prefix) => this.#text('openapi', [prefix]),
-      deadLetters: ask('deadLetters'),
-      deadLetter: ask('deadLetter'),
-      redrive: ask('redrive'),
-      drop: ask('drop'),
-      blockedKeys: ask('blockedKeys'),
-      nodes: ask('nodes'),
-      drain: ask('drain'),
-      reached: ask('reached'),
-    }
     // Whoever asks hears it; nobody has to.
     this.#described.promise.catch(() => undefined)
     this.#line = new Line({
@@ -155,7 +143,7 @@ export class LinkClient implements Link {
   }
 
   ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
-    return this.#text('ask', [message], signal)
+    return this.#request('ask', [message], signal)
   }
 
   /** Refuses everybody who still waits, and whoever comes. The next owner, if that is the reason, is sent what this one may have applied. */
@@ -241,12 +229,7 @@ export class LinkClient implements Link {
     return waiting
   }
 
-  async #request<Answer>(method: string, given: readonly unknown[], signal?: AbortSignal): Promise<Answer> {
-    const text = await this.#text(method, given, signal)
-    return text === '' ? (undefined as Answer) : (JSON.parse(text) as Answer)
-  }
-
-  async #text(method: string, given: readonly unknown[], signal?: AbortSignal): Promise<string> {
+  async #request<Answer>(method: OperationName | RequestName, given: readonly unknown[], signal?: AbortSignal): Promise<Answer> {
     const text = JSON.stringify(given)
     const refusal = this.#refusal() ?? tooLarge(text)
     if (refusal !== null) throw refusal
@@ -264,7 +247,9 @@ export class LinkClient implements Link {
     if (signal?.aborted === true) cancel()
     signal?.addEventListener('abort', cancel, { once: true })
     try {
-      return await answer.promise
+      const told = await answer.promise
+      if (carriageOf[method].text) return told as Answer
+      return (told === '' ? undefined : JSON.parse(told)) as Answer
     } finally {
       signal?.removeEventListener('abort', cancel)
     }

@@ -149,7 +149,7 @@ export interface NodeStatus {
   readonly silentMs: number
 }
 
-/** What operators ask. Arguments and answers are plain data, so that they cross a socket as JSON. */
+/** What operators ask. Arguments and answers are plain data, so that they cross a socket as JSON. Each has a row in `operationTable`. */
 export interface Operations {
   status(): Promise<OwnerStatus>
   /** What the other processes of the node count: a JSON list of metrics, as `registry.getMetricsAsJSON()` of prom-client gives them. */
@@ -196,6 +196,56 @@ export interface Link {
   ask(message: QueryMessage, signal?: AbortSignal): Promise<string>
   readonly operations: Operations
 }
+
+/** How an operation or a request is carried. Its name goes over the wire, also to nodes of other versions. */
+interface Carriage {
+  /** Who answers an operation: the node that is asked, or the owner of home, which may be another node. */
+  readonly by?: 'node' | 'owner'
+  /** The answer is a text, and is sent as it is instead of as JSON. */
+  readonly text?: true
+  /** To ask again would not be the same: when an owner ends before it has answered, the next one is not asked. */
+  readonly once?: true
+  /** It takes a signal, which aborts when nobody waits for the answer any more. */
+  readonly abortable?: true
+}
+
+export type OperationName = keyof Operations
+
+const operationTable = {
+  status: { by: 'node' },
+  metrics: { by: 'node', text: true },
+  openapi: { by: 'node', text: true },
+  deadLetters: { by: 'owner' },
+  deadLetter: { by: 'owner' },
+  redrive: { by: 'owner', once: true },
+  drop: { by: 'owner', once: true },
+  blockedKeys: { by: 'owner' },
+  nodes: { by: 'node' },
+  drain: { by: 'node' },
+  reached: { by: 'node' },
+} as const satisfies Record<OperationName, Pick<Carriage, 'text' | 'once'> & Required<Pick<Carriage, 'by'>>>
+
+export type OwnerOperationName = {
+  [Name in OperationName]: (typeof operationTable)[Name]['by'] extends 'owner' ? Name : never
+}[OperationName]
+
+/** What callers ask between their commands, each with one argument that is plain data. */
+export type RequestName = Exclude<keyof Link, 'describe' | 'identity' | 'take' | 'operations'>
+
+const requestTable: Record<RequestName, Carriage> = {
+  identify: {},
+  outcome: {},
+  awaitOutcome: { abortable: true },
+  ask: { abortable: true, text: true },
+}
+
+export const operationNames = Object.keys(operationTable) as readonly OperationName[]
+export const ownerOperationNames = operationNames.filter((name): name is OwnerOperationName => operationTable[name].by === 'owner')
+export const requestNames = Object.keys(requestTable) as readonly RequestName[]
+export const carriageOf: Readonly<Record<OperationName | RequestName, Carriage>> = { ...operationTable, ...requestTable }
+
+export const isOperation = (name: string): name is OperationName => Object.hasOwn(operationTable, name)
+export const isRequest = (name: string): name is RequestName => Object.hasOwn(requestTable, name)
 
 /** Loads the answers of queries that no cache has, outside of the owner's thread: in the reader, a process of its own. */
 export interface QueryLoader {

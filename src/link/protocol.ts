@@ -38,7 +38,7 @@ export const toEdge = {
   kept: 3,
   /** number, error as JSON: of a command or a request */
   refused: 4,
-  /** number, answer as JSON, or as it is (`answeredAsText`) */
+  /** number, answer as JSON, or as it is (`text` in the tables of `contract.ts`) */
   answered: 5,
   /** another edge wants the figures of the whole node */
   tellFigures: 6,
@@ -46,9 +46,6 @@ export const toEdge = {
 
 /** A request for nothing but an answer. An owner of an earlier version refuses it, which says as much. */
 export const signOfLife = 'alive'
-
-/** Requests whose answer is a text that is sent as it is. */
-export const answeredAsText: ReadonlySet<string> = new Set(['ask', 'metrics', 'openapi'])
 
 export const statuses = ['committed', 'rejected', 'failed'] as const
 

@@ -1,14 +1,11 @@
 /** What an edge has sent and has no answer for: it can be sent again to the next owner. */
 import type { Deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
-import type { Caller, CommandMessage, Taken } from './contract.ts'
+import { type Caller, type CommandMessage, carriageOf, type OperationName, type RequestName, type Taken } from './contract.ts'
 import type { FrameWriter } from './frames.ts'
 import { commandFlags, toOwner } from './protocol.ts'
 
-/** Requests that an owner may have carried out before it went: to ask again would not be the same. */
-const onceOnly: ReadonlySet<string> = new Set(['redrive', 'drop'])
-
-/** What whoever sent such a request is told. */
+/** The answer to a request that is asked only once, when its owner has gone. */
 export const endedBefore = (): HeadraceError =>
   new HeadraceError('not-ready', 'The owner ended before it answered. Look whether it was done.')
 
@@ -87,13 +84,13 @@ export class SentCommand implements Sent, Taken {
 
 export class SentRequest implements Sent {
   readonly number: number
-  readonly method: string
+  readonly method: OperationName | RequestName
   readonly answer: Deferred<string>
   readonly #given: string
   /** How often it was sent. */
   sent = 0
 
-  constructor(number: number, method: string, given: string, answer: Deferred<string>) {
+  constructor(number: number, method: OperationName | RequestName, given: string, answer: Deferred<string>) {
     this.number = number
     this.method = method
     this.#given = given
@@ -105,7 +102,7 @@ export class SentRequest implements Sent {
   }
 
   get mayBeDone(): boolean {
-    return this.sent > 0 && onceOnly.has(this.method)
+    return this.sent > 0 && carriageOf[this.method].once === true
   }
 
   write(frames: FrameWriter): void {

@@ -12,6 +12,7 @@ import { noCounts, type OpenHome, type Readers } from '../home/contract.ts'
 import { openReaders } from '../home/open.ts'
 import { keepDataPrivate } from '../home/privacy.ts'
 import type { CommandMessage, Link, NodeAddress, Sender, Settled, Taken } from '../link/contract.ts'
+import { passOn } from '../link/pass-on.ts'
 import { traced } from '../link/traced.ts'
 import { abortable } from '../owner/abortable.ts'
 import { loaderIn } from '../owner/loader.ts'
@@ -58,22 +59,8 @@ export class HeadraceApp implements App {
     this.#parts = parts
     this.#dataDir = definition.options.dataDir
     const owner = (): RunningApp => this.#owner()
-    this.link = {
-      describe: async () => owner().describe(),
-      identity: identityRule(this.definition),
-      identify: async (headers, request) => owner().identify(headers, request),
-      take: traced((message, caller) => {
-        if (this.#running !== null) return this.#running.owner.take(message, caller)
-        caller.refused(this.#notStarted())
-        return { keep: () => {} }
-      }),
-      outcome: async (address) => owner().outcome(address),
-      awaitOutcome: async (address, signal) => owner().awaitOutcome(address, signal),
-      ask: async (message, signal) => owner().ask(message, signal),
-      get operations() {
-        return owner().operations
-      },
-    }
+    const link = passOn(owner)
+    this.link = { ...link, identity: identityRule(this.definition), take: traced(link.take) }
     this.gateway = gatewayOf(definition, this.link)
     this.deadLetters = {
       list: async ({ after = 0, limit = 100 } = {}) =>

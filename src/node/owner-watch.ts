@@ -9,7 +9,7 @@
  */
 import type { Definition } from '../app/definition.ts'
 import type { BatchWatch, Caller, PastOwner } from '../link/contract.ts'
-import { type CheckWatch, checking, type PastMessages } from '../link/connection.ts'
+import { type CheckWatch, checking, type PastMessages } from '../link/check-watch.ts'
 import type { QueueWatch } from '../owner/queue/watch.ts'
 import type { Ended } from './child.ts'
 import { Follower } from './follower.ts'

@@ -9,25 +9,29 @@
 import { isIPv6 } from 'node:net'
 import { identityRule } from '../app/identify.ts'
 import { noCounts } from '../home/contract.ts'
-import { checking } from '../link/connection.ts'
-import type {
-  AppDescription,
-  Caller,
-  CommandAddress,
-  CommandMessage,
-  IdentityRule,
-  Link,
-  NodeStatus,
-  Operations,
-  OutcomeState,
-  OwnerStatus,
-  QueryMessage,
-  Sender,
-  Settled,
-  Taken,
+import { checking } from '../link/check-watch.ts'
+import {
+  type AppDescription,
+  type Caller,
+  type CommandAddress,
+  type CommandMessage,
+  carriageOf,
+  type IdentityRule,
+  type Link,
+  type NodeStatus,
+  type Operations,
+  type OutcomeState,
+  type OwnerStatus,
+  ownerOperationNames,
+  type QueryMessage,
+  type Sender,
+  type Settled,
+  type Taken,
 } from '../link/contract.ts'
+import { operate, operationsBy } from '../link/pass-on.ts'
 import { endedBefore } from '../link/sent.ts'
 import { check } from '../owner/accept.ts'
+import { noServices } from '../owner/operations.ts'
 import { describeOwned } from '../owner/owner.ts'
 import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -285,25 +289,14 @@ export class NodeLink implements Link, Holder {
 
   #operations(): Operations {
     const { home, services, host } = this.#parts
-    const once =
-      <Name extends 'redrive' | 'drop'>(name: Name) =>
-      (position: number): ReturnType<Operations[Name]> =>
-        this.#askOwner<unknown>((owner) => owner.operations[name](position).catch(mayBeDone)) as ReturnType<Operations[Name]>
-    const ofOwner =
-      <Name extends 'deadLetters' | 'deadLetter' | 'blockedKeys'>(name: Name) =>
-      (...given: Parameters<Operations[Name]>): ReturnType<Operations[Name]> =>
-        this.#askOwner((owner) => (owner.operations[name] as (...given: unknown[]) => Promise<unknown>)(...given)) as ReturnType<
-          Operations[Name]
-        >
+    const { metrics, openapi } = { ...noServices, ...services }
     return {
+      ...operationsBy(ownerOperationNames, (name, given) =>
+        this.#askOwner((owner) => (carriageOf[name].once ? operate(owner, name, given).catch(mayBeDone) : operate(owner, name, given))),
+      ),
       status: () => this.status(),
-      metrics: services.metrics ?? (async () => ''),
-      openapi: services.openapi ?? (async () => '{}'),
-      deadLetters: ofOwner('deadLetters'),
-      deadLetter: ofOwner('deadLetter'),
-      redrive: once('redrive'),
-      drop: once('drop'),
-      blockedKeys: ofOwner('blockedKeys'),
+      metrics,
+      openapi,
       nodes: async () => nodesOf(this.#tenure.beats),
       drain: async (node, draining) => {
         const { census, signs } = this.#tenure.beats

@@ -11,7 +11,8 @@
 import type { OpenHome } from '../home/contract.ts'
 import type { Census, NodeAbout, SharedHome } from '../home/nodes-contract.ts'
 import { LinkClient } from '../link/client.ts'
-import { awayMsMax } from '../link/contract.ts'
+import { type AppDescription, awayMsMax } from '../link/contract.ts'
+import { passOn } from '../link/pass-on.ts'
 import type { LinkServer, LinkServerOptions } from '../link/server.ts'
 import { type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { commandTopic } from '../owner/queue/message.ts'
@@ -29,7 +30,6 @@ import { currentAnswer, type Moment } from './current-answer.ts'
 import { Fitness, reach, tryNeeds } from './fitness.ts'
 import type { Freshness } from './freshness.ts'
 import { waitingMax, waitingUnitsMax } from './held.ts'
-import { linkTo } from './owner-link.ts'
 import { connectToPeer, listenForPeers } from './peers.ts'
 import { Rounds } from '../std/rounds.ts'
 import { isNewer, mayTake, successorOf } from './succession.ts'
@@ -105,8 +105,9 @@ export class Tenure {
   /** Joins, and opens home when nobody owns it. Throws what home refuses with. */
   async begin(): Promise<void> {
     const { definition, dataDir, home, host, port, links } = this.#parts
+    const describe = async (): Promise<AppDescription> => describeOwned(definition, dataDir, { waiting: 0, redone: 0 })
     const peers = await listenForPeers(
-      linkTo(describeOwned(definition, dataDir, { waiting: 0, redone: 0 }), () => this.owner),
+      { ...passOn(() => this.owner ?? noOwner()), describe, identity: null },
       { host, port },
       // Others may come before this node has joined. Nobody gets in without a key.
       { ...links, isOpen: () => this.role === 'owner' && !this.#life.isOver, secret: () => this.#beats?.census.secret ?? '' },
@@ -383,6 +384,10 @@ export class Tenure {
 }
 
 const ignored = (): void => {}
+
+function noOwner(): never {
+  throw new HeadraceError('owner-changed')
+}
 
 function stoppedEarly(): never {
   throw new HeadraceError('engine-unavailable', 'The app was to stop before its queue had answered.')

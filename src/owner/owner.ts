@@ -39,6 +39,7 @@ import { isFatal, isOutage } from './judgement.ts'
 import type { Identifier } from './identifier.ts'
 import { KnownIds } from './known-ids.ts'
 import { Loop } from './loop.ts'
+import { noServices, ownerOperations, type Services } from './operations.ts'
 import type { Queries } from './queries.ts'
 import { Lines } from './queue/lines.ts'
 import type { Queues } from './queue/open.ts'
@@ -62,8 +63,7 @@ export interface OwnerParts {
   /** Who watches this process; null when nobody does. */
   readonly watch: (BatchWatch & { readonly queue?: QueueWatch }) | null
   readonly identifier: Identifier
-  /** What only the process that serves the app can tell. */
-  readonly services: Partial<Pick<Operations, 'metrics' | 'openapi' | 'nodes' | 'drain' | 'reached'>>
+  readonly services: Partial<Services>
   /** When a command is accepted, in tests of apps. Default: the time. */
   readonly now?: (() => number) | undefined
   /** For how long edges and nodes may still come that sent commands to the owner before this one, in milliseconds. */
@@ -119,7 +119,7 @@ export class Owner implements Link {
       lookForNext: parts.lookForNext,
     })
     this.#recovered = { waiting: waiting.load.inHome, redone: home.redone }
-    this.operations = operationsOf(this, { home, waiting, ids: this.#ids }, services)
+    this.operations = { ...noServices, ...services, status: () => this.status(), ...ownerOperations({ home, waiting, ids: this.#ids }) }
     this.#life.every(tickMs, 'idle', () => this.#tick())
   }
 
@@ -328,38 +328,4 @@ function stoppingError(): HeadraceError {
     'The node is stopping before this command was decided. If it was answered with 202, it is safe and goes on at the next start. Else send it again under the same id: it may go on as well, and is applied once.',
     { retryAfterMs: 1_000 },
   )
-}
-
-interface Operated {
-  readonly home: Home
-  readonly waiting: Waiting
-  readonly ids: KnownIds
-}
-
-function operationsOf(owner: Owner, { home, waiting, ids }: Operated, services: OwnerParts['services']): Operations {
-  const unknown = (position: number): never => {
-    throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
-  }
-  return {
-    status: () => owner.status(),
-    metrics: services.metrics ?? (async () => ''),
-    openapi: services.openapi ?? (async () => '{}'),
-    deadLetters: (options) => home.deadLetters(options),
-    deadLetter: async (position) => (await home.deadLetter(position)) ?? unknown(position),
-    redrive: async (position) => {
-      const letter = await home.deadLetter(position)
-      const { key, known, blocked } = (await ids.redrive(position)) ?? unknown(position)
-      if (known === undefined) waiting.redriven(key, letter?.input.length ?? 0)
-      if (blocked) waiting.dropped(key)
-      return known
-    },
-    drop: async (position) => {
-      const { key, blocked } = (await home.drop(position)) ?? unknown(position)
-      if (blocked) waiting.dropped(key)
-    },
-    blockedKeys: () => home.blockedKeys(),
-    nodes: services.nodes ?? (async () => []),
-    drain: services.drain ?? (async () => {}),
-    reached: services.reached ?? (async () => {}),
-  }
 }

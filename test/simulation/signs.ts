@@ -1,6 +1,6 @@
 /** What processes say of themselves, as src/node does in files: it is there after their end, and a process whose signs are late is killed. */
 import type { BatchWatch } from '../../dist/link/contract.js'
-import type { CheckWatch } from '../../dist/link/connection.js'
+import type { CheckWatch } from '../../dist/link/check-watch.js'
 import { type Sent, type Sign, phases } from '../../dist/node/signs.js'
 import type { Process } from './world.ts'
 

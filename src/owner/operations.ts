@@ -1,0 +1,46 @@
+/** What operators ask that only the owner of home can answer. */
+import type { Home } from '../home/contract.ts'
+import type { Operations, OwnerOperationName } from '../link/contract.ts'
+import { HeadraceError } from '../std/errors.ts'
+import type { KnownIds } from './known-ids.ts'
+import type { Waiting } from './waiting.ts'
+
+/** What only the node around an owner can tell. */
+export type Services = Omit<Operations, OwnerOperationName | 'status'>
+
+/** The answers where nobody tells. */
+export const noServices: Services = {
+  metrics: async () => '',
+  openapi: async () => '{}',
+  nodes: async () => [],
+  drain: async () => {},
+  reached: async () => {},
+}
+
+interface Operated {
+  readonly home: Home
+  readonly waiting: Waiting
+  readonly ids: KnownIds
+}
+
+export function ownerOperations({ home, waiting, ids }: Operated): Pick<Operations, OwnerOperationName> {
+  const unknown = (position: number): never => {
+    throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
+  }
+  return {
+    deadLetters: (options) => home.deadLetters(options),
+    deadLetter: async (position) => (await home.deadLetter(position)) ?? unknown(position),
+    redrive: async (position) => {
+      const letter = await home.deadLetter(position)
+      const { key, known, blocked } = (await ids.redrive(position)) ?? unknown(position)
+      if (known === undefined) waiting.redriven(key, letter?.input.length ?? 0)
+      if (blocked) waiting.dropped(key)
+      return known
+    },
+    drop: async (position) => {
+      const { key, blocked } = (await home.drop(position)) ?? unknown(position)
+      if (blocked) waiting.dropped(key)
+    },
+    blockedKeys: () => home.blockedKeys(),
+  }
+}
