@@ -226,15 +226,13 @@ export class Child<Order> {
 
   #watch(): Lifetime {
     const watching = new Lifetime()
-    let lookedAt = performance.now()
     watching.every(lookMs, 'busy', () => {
       const now = performance.now()
       // When this process did not get its turn, the other one may not have got its own either.
-      let passedMs = Math.min(now - lookedAt, 2 * lookMs)
-      lookedAt = now
+      let gapMsMax = 2 * lookMs
       for (const sign of this.#signs.toReversed()) {
-        if (sign.late(passedMs, lateMsMax)) this.#kill()
-        if (sign.isBusy) passedMs = 0
+        if (sign.late(now, lateMsMax, gapMsMax)) this.#kill()
+        if (sign.isBusy) gapMsMax = 0
       }
     })
     return watching

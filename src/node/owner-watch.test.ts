@@ -21,7 +21,7 @@ function watched(past?: PastSent) {
 it('is late when its event loop stands for longer than any handler and commit, whatever it has said', () => {
   const { watch, check } = watched()
   watch.turns()
-  expect([0, 150_000, 20_000].map((passedMs) => check.late(passedMs, 100))).toEqual([false, false, true])
+  expect([0, 150_000, 170_000].map((now) => check.late(now, 100))).toEqual([false, false, true])
 })
 
 it('remembers a message that has ended an owner when another one ends the next', () => {
@@ -37,7 +37,7 @@ it('owes a sign from its first check on', () => {
   const { watch, check } = watched()
   watch.checks(7, [1])
   watch.checked()
-  expect([0, 170_000].map((passedMs) => check.late(passedMs, 100))).toEqual([false, true])
+  expect([0, 170_000].map((now) => check.late(now, 100))).toEqual([false, true])
 })
 
 it('does not blame the batch that waited while a check ended the process', () => {

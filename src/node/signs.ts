@@ -11,6 +11,7 @@
  */
 import { closeSync, openSync, readSync, writeSync } from 'node:fs'
 import { createFile } from '../std/private-files.ts'
+import { Silence } from '../std/silence.ts'
 
 export const phases = {
   /** Waits for work. */
@@ -78,9 +79,7 @@ export class SignWriter {
 export class SignReader {
   readonly #file: number
   readonly #head = Buffer.alloc(headBytes)
-  /** The turn that was seen last, and how long it has stood since. */
-  #turn = 0
-  #stoodMs = 0
+  #silence = new Silence<number>()
 
   /** Makes the file. */
   constructor(path: string) {
@@ -91,18 +90,15 @@ export class SignReader {
   /** Before another process writes here: what the last one said is no sign of it. */
   reset(): void {
     writeSync(this.#file, Buffer.alloc(headBytes), 0, headBytes, 0)
-    this.#turn = 0
-    this.#stoodMs = 0
+    this.#silence = new Silence()
   }
 
-  /** Whether the next sign is late by more than `lateMsMax`; `passedMs` is the time since the last call. */
-  late(passedMs: number, lateMsMax: number): boolean {
+  /** Whether the next sign is late by more than `lateMsMax`. `now` and `gapMsMax` are those of `Silence.look`. */
+  late(now: number, lateMsMax: number, gapMsMax?: number): boolean {
     readSync(this.#file, this.#head, 0, headBytes, 0)
-    const turn = this.#head.readUInt32LE(0)
-    this.#stoodMs = turn === this.#turn ? this.#stoodMs + passedMs : 0
-    this.#turn = turn
+    const silentMs = this.#silence.look(this.#head.readUInt32LE(0), now, gapMsMax)
     const ms = this.#head.readUInt32LE(8)
-    return ms > 0 && this.#stoodMs > ms + lateMsMax
+    return ms > 0 && silentMs > ms + lateMsMax
   }
 
   /** Whether code of the app ran when `late` looked last. */

@@ -4,13 +4,13 @@
  * still, the others may be as mute, so that time does not count.
  */
 import type { Census } from '../home/nodes-contract.ts'
+import { Silence } from '../std/silence.ts'
 
 /** How much of the time between two looks counts, in milliseconds: what there is while home is busy, and less than makes a node gone. */
 const lookMsMax = 1_500
 
 interface Heard {
-  readonly beat: number
-  readonly at: number
+  readonly silence: Silence<number>
   /** Since when the node says that it cannot serve home; null when it can. */
   readonly unfitAt: number | null
 }
@@ -18,7 +18,6 @@ interface Heard {
 export class Signs {
   readonly #now: () => number
   #heard = new Map<string, Heard>()
-  #heardAt = 0
   #missed = false
 
   constructor(now: () => number = () => performance.now()) {
@@ -27,13 +26,12 @@ export class Signs {
 
   hear({ nodes }: Pick<Census, 'nodes'>): void {
     const now = this.#now()
-    const muteMs = Math.max(0, now - this.#heardAt - lookMsMax)
-    this.#heardAt = now
     const heard = new Map<string, Heard>()
     for (const { name, beat, about } of nodes) {
       const before = this.#heard.get(name)
-      const at = before?.beat === beat && !this.#missed ? before.at + muteMs : now
-      heard.set(name, { beat, at, unfitAt: about.fit ? null : (before?.unfitAt ?? now) })
+      const silence = before === undefined || this.#missed ? new Silence<number>() : before.silence
+      silence.look(beat, now, lookMsMax)
+      heard.set(name, { silence, unfitAt: about.fit ? null : (before?.unfitAt ?? now) })
     }
     this.#heard = heard
     this.#missed = false
@@ -46,9 +44,9 @@ export class Signs {
 
   /** Since the last sign of a node, in milliseconds; for ever when home does not know it. */
   silentMs(name: string): number {
-    const heard = this.#heard.get(name)
-    return heard === undefined ? Number.POSITIVE_INFINITY : this.#now() - heard.at
+    return this.#heard.get(name)?.silence.msAt(this.#now()) ?? Number.POSITIVE_INFINITY
   }
+
   /** For how long a node has said that it cannot serve home, in milliseconds. */
   unfitMs(name: string): number {
     const unfitAt = this.#heard.get(name)?.unfitAt ?? null

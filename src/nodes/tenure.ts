@@ -23,6 +23,7 @@ import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import { Silence } from '../std/silence.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { unless, within } from '../std/within.ts'
 import { Beats } from './beats.ts'
@@ -93,8 +94,8 @@ export class Tenure {
   /** Ends when this node has had its time to stop. */
   readonly #grace = new Lifetime()
   readonly #fitness: Fitness
-  /** The owner that has left home, and since when. */
-  #left: { readonly owner: string; readonly at: number } | null = null
+  /** Of the owner that has left home; its sign is null while home is not left. */
+  readonly #left = new Silence<string | null>()
 
   constructor(parts: TenureParts, kept: Kept) {
     this.#parts = parts
@@ -223,10 +224,8 @@ export class Tenure {
   #mayTake(starting: boolean): boolean {
     const { census, signs } = this.beats
     const { ownership } = census
-    if (ownership?.closed !== true) this.#left = null
-    else if (this.#left?.owner !== ownership.owner) this.#left = { owner: ownership.owner, at: performance.now() }
-    const leftMs = this.#left === null ? 0 : performance.now() - this.#left.at
-    return mayTake({ self: this.#parts.name, census, signs, starting, leftMs })
+    const leftMs = this.#left.look(ownership?.closed === true ? ownership.owner : null, performance.now())
+    return mayTake({ self: this.#parts.name, census, signs, starting, leftMs: ownership?.closed === true ? leftMs : 0 })
   }
 
   /** One change at a time, and none once this node ends. */

@@ -1,12 +1,15 @@
 /**
- * Which relay of an outbox works: one row names it, and the time until which it may.
+ * Which relay of an outbox works: one row names it, and that relay rewrites the row
+ * twice in each lease. The lease is over when it was given back, or when another
+ * relay has seen the row unchanged for as long as a lease lasts.
  *
- * That time is of the owner's wall clock, which may be wrong or be set. So a lease
- * is over, too, when its row has not changed for as long as a lease lasts, on a
- * clock that nobody sets.
+ * `until_ms` is 0 for a lease that was given back. Any other value is only a sign of
+ * life here. It is the end by the holder's wall clock, since relays of earlier
+ * releases read it as that.
  */
 import type { Database, Row, SqlValue } from '../databases/contract.ts'
 import { clientName } from '../std/client-name.ts'
+import { Silence } from '../std/silence.ts'
 
 export const ownerTable = 'message_outbox_owner'
 
@@ -18,8 +21,9 @@ interface OwnerRow extends Row {
 export class RelayLease {
   readonly #name = clientName()
   readonly #ttlMs: number
-  /** The lease of another relay, and since when it is seen, in milliseconds of `performance.now()`. */
-  #seen = { untilMs: 0, since: 0 }
+  readonly #silence = new Silence<string>()
+  /** What this relay wrote last, and when by `performance.now()`. The transaction may have failed. */
+  #written = { untilMs: 0, at: 0 }
 
   constructor(ttlMs: number) {
     this.#ttlMs = ttlMs
@@ -30,22 +34,22 @@ export class RelayLease {
     await database.insertMany(ownerTable, [{ scope: 'relay', owner: this.#name, until_ms: 0 }], { onConflict: 'ignore' })
     const row = await lockedRow(database)
     // After the wait for the row: its owner may have extended it meanwhile.
-    const now = Date.now()
+    const now = performance.now()
     const untilMs = Number(row?.until_ms ?? 0)
     const isOwn = row?.owner === this.#name
-    if (!isOwn && untilMs > now && !this.#isStale(untilMs)) return false
-    if (!isOwn || untilMs < now + this.#ttlMs / 2 || untilMs > now + this.#ttlMs)
-      await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', owner: this.#name, until_ms: now + this.#ttlMs }])
+    if (untilMs !== 0) {
+      if (!isOwn && this.#silence.look(`${row?.owner} ${untilMs}`, now) <= this.#ttlMs) return false
+      if (isOwn && untilMs === this.#written.untilMs && now - this.#written.at < this.#ttlMs / 2) return true
+    }
+    const end = Date.now() + this.#ttlMs
+    // The sign has to change, also when the clock was set back.
+    this.#written = { untilMs: end === untilMs ? end + 1 : end, at: now }
+    await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', owner: this.#name, until_ms: this.#written.untilMs }])
     return true
   }
 
   async release(database: Database): Promise<void> {
     if ((await lockedRow(database))?.owner === this.#name) await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', until_ms: 0 }])
-  }
-
-  #isStale(untilMs: number): boolean {
-    if (untilMs !== this.#seen.untilMs) this.#seen = { untilMs, since: performance.now() }
-    return performance.now() - this.#seen.since > this.#ttlMs
   }
 }
 

@@ -12,6 +12,7 @@
 import { backoffMs } from '../../std/backoff.ts'
 import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { Silence } from '../../std/silence.ts'
 import type { TransactionClock } from '../clock.ts'
 import type { OwnerBeat, SagaLog } from './log-contract.ts'
 import type { OrchestratorLimits } from './options.ts'
@@ -28,20 +29,13 @@ export interface OwnershipOptions {
   readonly onFree: () => void
 }
 
-interface Seen {
-  readonly beats: number
-  /** How long we have looked at this count. */
-  readonly ms: number
-}
-
 export class Ownership {
   readonly owner: string
   readonly #its: OwnershipOptions
   readonly #life = new Lifetime()
   #hasStarted = false
   #frees = false
-  #seen = new Map<string, Seen>()
-  #lookedAt = 0
+  #seen = new Map<string, Silence<number>>()
 
   constructor(options: OwnershipOptions) {
     this.#its = options
@@ -99,16 +93,14 @@ export class Ownership {
   #dead(beats: readonly OwnerBeat[]): string[] {
     const { earlier, limits, clock } = this.#its
     const now = clock.now()
-    const lookedMs = Math.min(now - this.#lookedAt, limits.beatMs)
-    this.#lookedAt = now
     const before = this.#seen
     this.#seen = new Map()
     const dead: string[] = []
     for (const { owner, beats: count } of beats) {
       if (owner === this.owner) continue
-      const known = before.get(owner)
-      const ms = known?.beats === count ? known.ms + lookedMs : 0
-      this.#seen.set(owner, { beats: count, ms })
+      const silence = before.get(owner) ?? new Silence<number>()
+      const ms = silence.look(count, now, limits.beatMs)
+      this.#seen.set(owner, silence)
       // A process without a name is host:pid:random, and a node may be named after its host.
       const wasMe = owner.slice(0, owner.lastIndexOf(':') + 1) === earlier
       if (wasMe || ms >= limits.leaseMs) dead.push(owner)
