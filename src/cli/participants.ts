@@ -6,6 +6,7 @@
  * command line, whose messages repeat what was given.
  */
 import { Option } from 'commander'
+import { withMysqlPassword } from '../connections/mysql-url.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
@@ -129,15 +130,6 @@ function fromEnvironment(name: string, given: string): string {
   const url = variable === undefined ? given : (process.env[variable] ?? '')
   if (variable === undefined || url !== '') return url
   throw new CliError(exitCodes.usage, 'usage', `The variable ${variable} is not set.`, `Set it to the url of '${name}'.`)
-}
-
-/** `pg` reads PGPASSWORD by itself; `mysql2` does not read MYSQL_PWD, as the programs of MySQL do. */
-function withMysqlPassword(given: string): string {
-  const url = new URL(given)
-  const password = process.env['MYSQL_PWD'] ?? ''
-  if (url.password !== '' || password === '') return given
-  url.password = encodeURIComponent(password)
-  return url.href
 }
 
 async function handleOf(name: string, url: string, schema: string | undefined): Promise<ParticipantHandle> {

@@ -28,11 +28,12 @@ import { errorMessage } from '../../std/thrown.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { databaseOf } from '../sql/calls.ts'
 import { lentClient, mysqlMethods } from '../../connections/lend.ts'
-import { errno } from './errors.ts'
+import { errno, errnoOf } from '../../connections/mysql-errors.ts'
 import type { Layout } from './layout.ts'
 import { decisionInsert, markerInsert, xidOf } from './own-tables.ts'
-import type { Quote, Result } from './values.ts'
-import type { Connection, RunOptions } from './connection.ts'
+import type { Result } from '../../connections/mysql-results.ts'
+import type { Quote } from './values.ts'
+import type { Connection, RunOptions } from '../../connections/mysql-connection.ts'
 import { Verbs, type VerbsOptions } from './verbs.ts'
 
 /** How long the end of an aborted branch may take before its connection is closed, in milliseconds. */
@@ -333,11 +334,6 @@ const closed = (name: string, gid: string): HeadraceError =>
     'transaction-closed',
     `The transaction ${gid} on MySQL '${name}' has ended: the call was not sent. Await every database call before the handler returns.`,
   )
-
-export function errnoOf(error: unknown): number | null {
-  const number = HeadraceError.is(error) ? error.details?.['errno'] : undefined
-  return typeof number === 'number' ? number : null
-}
 
 function isInterrupted(error: unknown): boolean {
   return HeadraceError.is(error) && (error.code === 'engine-timeout' || error.code === 'wait-aborted')

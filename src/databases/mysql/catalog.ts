@@ -16,8 +16,9 @@
 import type { Row, SqlValue } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { checkText, dateText, literal, type Quote, rowsOf } from './values.ts'
-import type { RunOptions, Connection } from './connection.ts'
+import { rowsOf } from '../../connections/mysql-results.ts'
+import { checkText, dateText, literal, type Quote } from './values.ts'
+import type { RunOptions, Connection } from '../../connections/mysql-connection.ts'
 
 type Kind = 'text' | 'number' | 'bytes' | 'moment' | 'other'
 

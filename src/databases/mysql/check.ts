@@ -4,10 +4,10 @@ import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { preparedOn } from './prepared-branches.ts'
 import { xidOf } from './own-tables.ts'
-import { rowsOf } from './values.ts'
+import { rowsOf } from '../../connections/mysql-results.ts'
 import { type Layout, layoutColumn, layoutOf } from './layout.ts'
 import { type OwnTable, ownTables, tableRights, tablesVersion, versionProblem } from '../sql/own-tables.ts'
-import type { Connection } from './connection.ts'
+import type { Connection } from '../../connections/mysql-connection.ts'
 
 const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']
 /** Names of tables or branches that a finding lists. */

@@ -1,12 +1,13 @@
 /** The handle of a MySQL or MariaDB database: its options, checked, and how it connects. */
-import type { Pool, PoolOptions } from 'mysql2/promise'
+import type { Pool } from 'mysql2/promise'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
 import { checkHandle } from '../sql/handle.ts'
-import { loadDriver } from './driver.ts'
+import { loadDriver } from '../../connections/mysql-driver.ts'
+import { addressOf, checkPool, limitOf, openPool, takesSeveral } from '../../connections/mysql-pool.ts'
 import { MysqlParticipant } from './participant.ts'
-import { mysqlTarget } from './url.ts'
+import { type MysqlTarget, mysqlTarget } from '../../connections/mysql-url.ts'
 
 export interface MysqlOptions {
   /** `mysql://user:password@host:port/database`; `mariadb://` is the same. Give this or `pool`. */
@@ -29,8 +30,6 @@ export interface MysqlOptions {
 
 const known = ['url', 'pool', 'schema', 'poolMax', 'statementTimeoutMs', 'connectTimeoutMs'] as const
 const asideMax = 4
-const preparedStatementsMax = 64
-const idleMs = 60_000
 
 /**
  * Names a MySQL or MariaDB database for an app or a coordinator; nothing connects
@@ -73,15 +72,16 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
           ...common,
           branches: { pool, max },
           aside: { pool, max: aside },
-          several: configOf(pool).connectionConfig?.multipleStatements === true,
+          several: takesSeveral(pool),
           owned: [],
         })
       }
       const max = branchesMax ?? poolMax
-      const base = { ...target?.options(driver), ...poolOptions(connectTimeoutMs) }
-      const branches = driver.createPool({ ...base, connectionLimit: max, maxIdle: Math.max(1, max - 1) })
+      const open = (connectionLimit: number, maxIdle: number): Pool =>
+        openPool(driver, target as MysqlTarget, { connectionLimit, maxIdle, connectTimeout: connectTimeoutMs })
+      const branches = open(max, Math.max(1, max - 1))
       // One more ends statements that take too long.
-      const aside = driver.createPool({ ...base, connectionLimit: asideMax + 1, maxIdle: asideMax - 1 })
+      const aside = open(asideMax + 1, asideMax - 1)
       return new MysqlParticipant({
         ...common,
         branches: { pool: branches, max },
@@ -91,57 +91,4 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
       })
     },
   })
-}
-
-function poolOptions(connectTimeout: number): PoolOptions {
-  return {
-    connectTimeout,
-    idleTimeout: idleMs,
-    // The statements of Headrace's own at the ends of a branch go in one call; a statement of the app is looked at first.
-    multipleStatements: true,
-    // Counts rows that were changed, not rows that were found; and no file of this machine goes to a server that asks for it.
-    flags: ['-FOUND_ROWS', '-LOCAL_FILES'],
-    maxPreparedStatements: preparedStatementsMax,
-    jsonStrings: true,
-    trace: false,
-    enableKeepAlive: true,
-  } as PoolOptions
-}
-
-interface PoolConfig {
-  readonly connectionLimit?: number
-  readonly resetOnRelease?: boolean
-  readonly connectionConfig?: {
-    readonly host?: string
-    readonly port?: number
-    readonly database?: string
-    readonly multipleStatements?: boolean
-  }
-}
-
-const configOf = (pool: Pool): PoolConfig => (pool as unknown as { pool?: { config?: PoolConfig } }).pool?.config ?? {}
-
-function limitOf(pool: Pool): number {
-  const { connectionLimit = 10 } = configOf(pool)
-  return connectionLimit === 0 ? 1_000 : connectionLimit
-}
-
-function checkPool(name: string, pool: Pool): void {
-  if (typeof (pool as { getConnection?: unknown } | null)?.getConnection !== 'function' || configOf(pool).connectionConfig === undefined)
-    throw new HeadraceError('option-invalid', `The pool of MySQL '${name}' must be one of mysql2/promise: createPool(…).`)
-  if (limitOf(pool) < 2)
-    throw new HeadraceError(
-      'option-invalid',
-      `The pool of MySQL '${name}' has a connectionLimit of 1: recovery needs a connection besides that of a branch.`,
-    )
-  if (configOf(pool).resetOnRelease === true)
-    throw new HeadraceError(
-      'option-invalid',
-      `The pool of MySQL '${name}' resets its connections on release, which breaks them after XA PREPARE: leave resetOnRelease out.`,
-    )
-}
-
-function addressOf(pool: Pool): string {
-  const { host = '127.0.0.1', port = 3306, database = '' } = configOf(pool).connectionConfig ?? {}
-  return `${host}:${port}/${database}`
 }

@@ -1,10 +1,11 @@
 /** Makes and upgrades the tables, on a connection of its own with an account that may. */
-import type { Connection, ConnectionOptions, Pool } from 'mysql2/promise'
+import type { Connection, Pool } from 'mysql2/promise'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
-import { coreOf, cutOff, type MysqlDriver } from './driver.ts'
-import { type ErrorContext, errno, type MysqlClientError, mysqlError } from './errors.ts'
+import { coreOf, cutOff, type MysqlDriver } from '../../connections/mysql-driver.ts'
+import { type ErrorContext, errno, type MysqlClientError, mysqlError } from '../../connections/mysql-errors.ts'
+import { connectBeside } from '../../connections/mysql-pool.ts'
 import { migrationMsMax, whenUnlocked } from '../sql/migration.ts'
 import { tablesOutdated, tablesVersion, withSchema } from '../sql/own-tables.ts'
 import { currentLayout, type Layout, layoutColumn, layoutOf } from './layout.ts'
@@ -36,7 +37,7 @@ export function migrateDatabase(options: MigrateOptions, context: ErrorContext, 
     life.check()
     let connection: Connection | null = null
     try {
-      connection = await life.during(options.driver.createConnection(settingsOf(options.branches.pool, options.connectTimeoutMs)), close)
+      connection = await life.during(connectBeside(options.driver, options.branches.pool, options.connectTimeoutMs), close)
       connection.on('error', () => undefined)
       await within(life.during(changeTables(connection, database, options.schema)), migrationMsMax, refuse)
     } catch (error) {
@@ -66,27 +67,5 @@ async function versionOf(connection: Connection, layout: Layout): Promise<number
   } catch (error) {
     if ((error as MysqlClientError).errno === errno.noSuchTable) return null
     throw error
-  }
-}
-
-/** The pool's own way to connect, and several statements in one call: a schema is a text of many. */
-function settingsOf(pool: Pool, connectTimeout: number): ConnectionOptions {
-  const { config } = pool.pool as unknown as { config: { connectionConfig: ConnectionOptions } }
-  const { host, port, user, password, database, socketPath, ssl, localAddress, stream } = config.connectionConfig
-  const given = {
-    host,
-    port,
-    user,
-    password,
-    database,
-    socketPath,
-    ssl,
-    localAddress,
-    stream: typeof stream === 'function' ? stream : null,
-  }
-  return {
-    ...(Object.fromEntries(Object.entries(given).filter(([, value]) => Boolean(value))) as ConnectionOptions),
-    connectTimeout,
-    multipleStatements: true,
   }
 }

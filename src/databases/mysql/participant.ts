@@ -1,13 +1,8 @@
 /**
  * A MySQL or MariaDB database as a participant of global transactions.
- *
- * Branches run on connections of their own. The one that prepared a branch stays
- * with it, since it ends the branch without a look at the server's list; it is
- * let go when another branch needs the connection, on failure, and on close.
- * Everything else (markers, decisions, recovery, reads) runs on a few other
- * connections, so that it works while every branch is taken.
+ * Its connections are in `pools.ts`, and the ends of its prepared branches in
+ * `prepared-branches.ts`.
  */
-import type { Pool } from 'mysql2/promise'
 import type { ReadDatabase, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { insist, isPassing } from '../../std/insist.ts'
@@ -22,11 +17,10 @@ import type {
   Participant,
   PreparedBranch,
 } from '../participant-contract.ts'
-import { errnoOf, type BranchHost, MysqlBranch, runAll } from './branch.ts'
+import { type BranchHost, MysqlBranch, runAll } from './branch.ts'
 import { checkDatabase } from './check.ts'
-import { endPool, type MysqlDriver } from './driver.ts'
-import type { ErrorContext } from './errors.ts'
-import { currentLayout } from './layout.ts'
+import type { MysqlDriver } from '../../connections/mysql-driver.ts'
+import { errno, errnoOf } from '../../connections/mysql-errors.ts'
 import { migrateDatabase, migrationText } from './migrate.ts'
 import { readerOf } from '../sql/calls.ts'
 import { checkGid, decisionColumns, decisionOf } from '../sql/own-tables.ts'
@@ -34,38 +28,22 @@ import { Names } from '../sql/rules.ts'
 import { checkEpochs, decisionInsert, epochStatements, refuseOutdated, xidOf } from './own-tables.ts'
 import { endSessions, markSession } from './owner-sessions.ts'
 import { PreparedBranches } from './prepared-branches.ts'
-import { rowsOf } from './values.ts'
-import type { Connection } from './connection.ts'
-import { type Server, Connections } from './connections.ts'
+import { rowsOf } from '../../connections/mysql-results.ts'
+import { asideLockWaitS, Pools, type PoolsOptions } from './pools.ts'
 import { Catalog } from './catalog.ts'
 import { Verbs } from './verbs.ts'
 
-/** How long a call outside of branches waits for a row lock, in seconds. */
-const asideLockWaitS = 1
 /** Gids that one statement forgets. */
 const forgetMax = 1_000
 /** Tries to undo a branch whose prepare was not answered; after that, recovery finds it. */
 const undoTriesMax = 5
 const undoPauseMs = 100
 
-export interface MysqlParticipantOptions {
-  readonly name: string
-  /** Host, port and database, without credentials. */
-  readonly address: string
+export interface MysqlParticipantOptions extends PoolsOptions {
   readonly driver: MysqlDriver
-  readonly branches: { readonly pool: Pool; readonly max: number }
-  /** For everything outside of branches; the same pool when it was handed over. */
-  readonly aside: { readonly pool: Pool; readonly max: number }
   /** Whether the branches' pool takes several statements in one call. */
   readonly several: boolean
-  /** Pools to end on close: those made here. */
-  readonly owned: readonly Pool[]
   readonly schema: string | null
-  readonly connectTimeoutMs: number
-  /** For calls outside of branches. */
-  readonly statementTimeoutMs: number
-  /** As in `ConnectOptions`. */
-  readonly idleMsMin: number
 }
 
 export class MysqlParticipant implements Participant {
@@ -75,16 +53,10 @@ export class MysqlParticipant implements Participant {
   readonly canDecide = true
   readonly reader: ReadDatabase
   readonly #options: MysqlParticipantOptions
-  readonly #context: ErrorContext
-  readonly #branches: Connections
-  readonly #aside: Connections
-  /** One more of the pool of `#aside`: a kill must not wait behind the statements that it is to end. */
-  readonly #kills: Connections
+  readonly #pools: Pools
   readonly #prepared: PreparedBranches
   readonly #catalog: Catalog
   readonly #names: Names
-  /** Connections of prepared branches, the oldest first. At most as many as branches. */
-  readonly #attached = new Map<string, Connection>()
   readonly #open = new Set<MysqlBranch>()
   readonly #quote: (text: string) => string
   readonly #life: Lifetime
@@ -92,32 +64,23 @@ export class MysqlParticipant implements Participant {
   constructor(options: MysqlParticipantOptions) {
     this.#options = options
     this.name = options.name
-    this.#context = { name: options.name, address: options.address }
     this.#quote = (text) => options.driver.escape(text)
     this.#catalog = new Catalog(options.name, this.#quote)
     this.#names = new Names(options.name, { quote: '`', lengthMax: 64 })
     this.#life = new Lifetime(() => new HeadraceError('engine-unavailable', `MySQL '${options.name}' at ${options.address} is closed.`))
-    const common = {
-      context: this.#context,
-      life: this.#life,
-      idleMsMin: options.idleMsMin,
-      killQuery: (busy: Connection) => this.#killQuery(busy),
-    }
-    this.#branches = new Connections({ ...options.branches, ...common, spare: () => this.#spare() })
-    this.#aside = new Connections({ ...options.aside, ...common, spare: () => {} })
-    this.#kills = new Connections({ pool: options.aside.pool, max: 1, ...common, spare: () => {} })
+    this.#pools = new Pools(options, this.#life)
     this.#prepared = new PreparedBranches({
       name: options.name,
       timeoutMs: this.#lockingTimeoutMs,
       several: options.several,
-      isMariadb: () => this.#server.mariadb,
-      layout: () => this.#server.layout,
-      aside: (run) => this.#asideOf(run),
-      detach: (gid) => this.#detach(gid),
+      isMariadb: () => this.#pools.server.mariadb,
+      layout: () => this.#pools.layout,
+      aside: (run) => this.#pools.aside(run),
+      detach: (gid) => this.#pools.detach(gid),
     })
     this.reader = readerOf(async (verb) => {
       const read = (): Promise<Row[] | number> =>
-        this.#asideOf((connection) => this.#readVerbs().run(verb, connection, { timeoutMs: options.statementTimeoutMs }), true)
+        this.#pools.aside((connection) => this.#readVerbs().run(verb, connection, { timeoutMs: options.statementTimeoutMs }), true)
       try {
         return await read()
       } catch (error) {
@@ -140,7 +103,7 @@ export class MysqlParticipant implements Participant {
       lockTimeoutMs === undefined ? Math.max(1, Math.ceil(statementTimeoutMs / 1_000) - 1) : Math.floor(lockTimeoutMs / 1_000)
     const timeoutMs = Math.max(statementTimeoutMs, this.#options.connectTimeoutMs)
     const branchIdleS = idleMsMax === undefined ? null : Math.ceil(idleMsMax / 1_000)
-    const connection = await this.#branches.acquire({ timeoutMs, lockWaitS, branchIdleS, signal })
+    const connection = await this.#pools.forBranch({ timeoutMs, lockWaitS, branchIdleS, signal })
     this.#life.check()
     const branch = new MysqlBranch(this.#host(), connection, start)
     // From now on close() ends it, too.
@@ -149,15 +112,15 @@ export class MysqlParticipant implements Participant {
       const options = { timeoutMs: statementTimeoutMs, signal, own: true, shape: 'the begin of a branch' }
       if (epochs[0] !== undefined) await markSession(connection, epochs[0].deployment, { timeoutMs: statementTimeoutMs, signal })
       connection.ahead = `xa start ${xidOf(gid, this.name)}`
-      if (!this.#several) await connection.run('', options)
+      if (!this.#options.several) await connection.run('', options)
       if (epochs.length > 0) {
-        const results = await runAll(connection, this.#epochStatements(epochs), this.#several, options)
+        const results = await runAll(connection, this.#epochStatements(epochs), this.#options.several, options)
         checkEpochs(epochs, rowsOf(results.at(-1)), this.name)
       }
       this.#life.check()
     } catch (error) {
       // One that was in a transaction already, or in a branch, is not ours to use.
-      if (errnoOf(error) === 1399 || errnoOf(error) === 1400) connection.destroy()
+      if (errnoOf(error) === errno.begunAlready || errnoOf(error) === errno.workOutsideXa) connection.destroy()
       await branch.abort()
       throw error
     }
@@ -234,13 +197,13 @@ export class MysqlParticipant implements Participant {
       // A newer owner lives, and its sessions have the same marks.
       refuseOutdated(epochs, await this.#rows(this.#epochStatements(epochs)[1]), this.name)
       const options = { timeoutMs: this.#options.statementTimeoutMs }
-      if (!(await this.#asideOf((connection) => endSessions(connection, first.deployment, options)))) throw error
+      if (!(await this.#pools.aside((connection) => endSessions(connection, first.deployment, options)))) throw error
       await this.#raise(epochs)
     }
   }
 
   async #raise(epochs: readonly PartitionEpoch[]): Promise<void> {
-    await this.#asideOf(async (connection) => {
+    await this.#pools.aside(async (connection) => {
       const [raise, read] = this.#epochStatements(epochs)
       const options = { timeoutMs: this.#lockingTimeoutMs, own: true, shape: 'raising epochs' }
       try {
@@ -261,7 +224,7 @@ export class MysqlParticipant implements Participant {
 
   /** The layout is known with the first connection. */
   #epochStatements(epochs: readonly PartitionEpoch[]): [raise: string, read: string] {
-    return epochStatements(this.#server.layout, epochs, this.name, this.#quote)
+    return epochStatements(this.#pools.layout, epochs, this.name, this.#quote)
   }
 
   migration(): string {
@@ -269,20 +232,19 @@ export class MysqlParticipant implements Participant {
   }
 
   async migrate(): Promise<void> {
-    await migrateDatabase(this.#options, this.#context, this.#life)
+    await migrateDatabase(this.#options, this.#pools.context, this.#life)
     this.#catalog.clear()
   }
 
   async check(): Promise<Finding[]> {
-    return checkDatabase(this.name, this.#options.address, (run) => this.#asideOf(run), this.#options.statementTimeoutMs)
+    return checkDatabase(this.name, this.#options.address, (run) => this.#pools.aside(run), this.#options.statementTimeoutMs)
   }
 
   close(): Promise<void> {
     return this.#life.close(async () => {
       for (const branch of this.#open) branch.drop()
       this.#open.clear()
-      this.#attached.clear()
-      for (const pool of this.#options.owned) endPool(pool)
+      this.#pools.end()
     })
   }
 
@@ -291,31 +253,25 @@ export class MysqlParticipant implements Participant {
     return Math.max(this.#options.statementTimeoutMs, (asideLockWaitS + 1) * 1_000)
   }
 
-  get #several(): boolean {
-    return this.#options.several
-  }
-
   #host(): BranchHost {
-    const { mariadb, packetBytesMax, layout } = this.#server
+    const { mariadb, packetBytesMax } = this.#pools.server
     return {
-      layout,
+      layout: this.#pools.layout,
       name: this.name,
       names: this.#names,
       quote: this.#quote,
       catalog: this.#catalog,
       mariadb,
       packetBytesMax,
-      several: this.#several,
-      attach: (gid, attached) => {
-        this.#attached.set(gid, attached)
-      },
+      several: this.#options.several,
+      attach: (gid, attached) => this.#pools.attach(gid, attached),
       undo: (gid) => this.#undo(gid),
       ended: (branch) => this.#open.delete(branch),
     }
   }
 
   #readVerbs(): Verbs {
-    const { mariadb, packetBytesMax } = this.#server
+    const { mariadb, packetBytesMax } = this.#pools.server
     return new Verbs({
       name: this.name,
       names: this.#names,
@@ -323,58 +279,16 @@ export class MysqlParticipant implements Participant {
       catalog: this.#catalog,
       mariadb,
       packetBytesMax,
-      several: this.#several,
+      several: this.#options.several,
       onWrite: () => undefined,
     })
   }
 
-  get #server(): Server {
-    return this.#branches.server ?? this.#aside.server ?? { version: '', mariadb: false, packetBytesMax: 1024 ** 2, layout: currentLayout }
-  }
-
   async #rows(text: string) {
-    return this.#asideOf(async (connection) => {
+    return this.#pools.aside(async (connection) => {
       const [result] = await connection.run(text, { timeoutMs: this.#options.statementTimeoutMs, own: true, shape: text.slice(0, 80) })
       return rowsOf(result)
     })
-  }
-
-  /** On a connection outside of any branch, which is given back. */
-  async #asideOf<T>(run: (connection: Connection) => Promise<T>, readOnly = false): Promise<T> {
-    const { statementTimeoutMs, connectTimeoutMs } = this.#options
-    const timeoutMs = Math.max(statementTimeoutMs, connectTimeoutMs)
-    const connection = await this.#aside.acquire({ timeoutMs, lockWaitS: asideLockWaitS, readOnly, readsLast: true })
-    try {
-      return await run(connection)
-    } finally {
-      connection.release()
-    }
-  }
-
-  /** Within a bound of its own: whoever interrupts waits for it. */
-  async #killQuery({ id, state: { mark } }: Connection): Promise<void> {
-    const options = { timeoutMs: this.#options.connectTimeoutMs, interruptible: false }
-    const connection = await this.#kills.acquire({ timeoutMs: options.timeoutMs, lockWaitS: asideLockWaitS })
-    try {
-      // After a failover or a restart, its number is that of somebody else's session.
-      if (mark !== null && rowsOf((await connection.run(`select is_used_lock('${mark}') as id`, options))[0])[0]?.['id'] === null)
-        throw new HeadraceError('engine-unavailable', `MySQL '${this.name}' does not have the session whose statement is to end.`)
-      await connection.run(`kill query ${id}`, options)
-    } finally {
-      connection.release()
-    }
-  }
-
-  #detach(gid: string): Connection | null {
-    const connection = this.#attached.get(gid)
-    this.#attached.delete(gid)
-    return connection ?? null
-  }
-
-  /** Lets the oldest prepared branch go: closing its connection keeps it prepared, for anybody to end. */
-  #spare(): void {
-    const [oldest] = this.#attached.keys()
-    if (oldest !== undefined) this.#detach(oldest)?.destroy()
   }
 
   async #undo(gid: string): Promise<void> {

@@ -10,7 +10,7 @@ import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { endByHand } from '../../testing/mysql-by-hand.ts'
 import { isShutOut } from '../failure-contract.ts'
 import { insist } from '../participant-conformance.ts'
-import { trustedMs } from '../sql/read-only.ts'
+import { trustedMs } from '../../connections/read-only.ts'
 import { type MysqlOptions, mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')

@@ -15,11 +15,12 @@ import type { SqlVerb, Verb } from '../sql/calls.ts'
 import { columnsBeside, columnsOf, type Names } from '../sql/rules.ts'
 import { type Column, keyOf, type Table } from './catalog.ts'
 import { CheckedTables, type CheckedTablesOptions } from './checked-tables.ts'
-import type { RunOptions, Connection } from './connection.ts'
-import { errno } from './errors.ts'
+import type { RunOptions, Connection } from '../../connections/mysql-connection.ts'
+import { errno } from '../../connections/mysql-errors.ts'
 import { foldsKeys, type KeyColumn, wavesOf } from './folded-keys.ts'
 import { statementOf } from './statement.ts'
-import { changedBy, matchedBy, type Quote, type Result, rowsOf } from './values.ts'
+import { changedBy, matchedBy, type Result, rowsOf } from '../../connections/mysql-results.ts'
+import type { Quote } from './values.ts'
 
 /** Rows, and values of an IN list, that one statement takes. Above 1,000, MariaDB turns a list into a join of its own. */
 const rowsPerStatementMax = 900

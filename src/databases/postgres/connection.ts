@@ -21,7 +21,7 @@ import {
   postgresError,
   sqlState,
 } from '../../connections/postgres-errors.ts'
-import { readOnlyNow, trustedMs } from '../sql/read-only.ts'
+import { readOnlyNow, trustedMs } from '../../connections/read-only.ts'
 import { requestCancel } from './cancel.ts'
 import { flightClassOf, fly, type Part, type Result } from './flight.ts'
 import type { PreparedStatements } from './prepared-statements.ts'

@@ -12,6 +12,7 @@
  * `é`, for one key under most collations.
  */
 import { lend, mysqlMethods } from '../../connections/lend.ts'
+import { errno, errnoOf, mayHaveCommitted } from '../../connections/mysql-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
 
@@ -30,7 +31,6 @@ export const mysqlFenceSql =
 
 const raise =
   'INSERT INTO headrace_fence (resource, token) VALUES (?, ?) ON DUPLICATE KEY UPDATE token = LAST_INSERT_ID(GREATEST(token, VALUES(token)))'
-const tableMissing = 1146
 
 /**
  * Refuses the transaction that `connection` is in when a token of the lease is
@@ -49,7 +49,7 @@ export async function mysqlFence(connection: MysqlFenceConnection, lease: Fencea
       if (highest !== token && highest !== 0) throw new FencedError(key, token, highest)
     }
   } catch (error) {
-    if ((error as { errno?: number }).errno !== tableMissing) throw error
+    if (errnoOf(error) !== errno.noSuchTable) throw error
     throw new HeadraceError('sql-failed', 'The table headrace_fence is missing: run mysqlFenceSql once, in a migration.')
   }
 }
@@ -136,23 +136,13 @@ const letGo = 'SET autocommit = 1'
 
 /** A savepoint goes with its transaction. */
 const proof = 'headrace_fence'
-const savepointMissing = 1305
 
 async function mustBeOpen(connection: MysqlFenceConnection): Promise<void> {
   await connection.query(`RELEASE SAVEPOINT ${proof}`).catch((error: unknown) => {
-    if ((error as { errno?: number }).errno !== savepointMissing) throw error
+    if (errnoOf(error) !== errno.savepointMissing) throw error
     throw new HeadraceError(
       'transaction-closed',
       'The fenced transaction ended before its COMMIT. Either MySQL has undone it for a deadlock, whose error was caught: let that error through, and run all of it again. Or a statement in it commits, such as START TRANSACTION or ALTER TABLE: what came before that is written, and the rest is undone.',
     )
   })
-}
-
-/** Numbers with which the server ends a COMMIT in the middle: shutdown, error during COMMIT, interrupted, killed. */
-const endedInCommit = new Set([1053, 1180, 1317, 1927])
-
-/** Not when the server refused. Errors of a client have no number, a negative one, or one of 2000 to 2999, which proxies pass on. */
-function mayHaveCommitted(error: unknown): boolean {
-  const { errno = 0 } = error as { errno?: number }
-  return errno <= 0 || Math.trunc(errno / 1_000) === 2 || endedInCommit.has(errno)
 }

@@ -1,8 +1,7 @@
 /** The client library `mysql2`: an optional peer dependency, loaded when the first participant connects; and how its connections are closed. */
 import type { Connection, ConnectionOptions, Pool, PoolOptions } from 'mysql2/promise'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage } from '../../std/thrown.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
 
 export interface MysqlDriver {
   createPool(options: PoolOptions): Pool
@@ -28,15 +27,6 @@ export function cutOff(connection: CoreConnection): void {
   connection.on('error', () => {})
   connection.destroy()
   connection.stream.destroy(Object.assign(new Error('The connection was closed'), { code: 'PROTOCOL_CONNECTION_LOST' }))
-}
-
-/** Ends a pool, and waits for no server. The pool itself would wait for connections that are being made, and a silent server closes none. */
-export function endPool(pool: Pool): void {
-  const { _allConnections: all } = pool.pool as unknown as { _allConnections?: { length: number; get(place: number): CoreConnection } }
-  const connections = all === undefined ? [] : Array.from({ length: all.length }, (_, place) => all.get(place))
-  // It tells the server of those that idle.
-  detach(pool.end().catch(() => undefined))
-  for (const connection of connections) cutOff(connection)
 }
 
 /** Throws 'engine-refused' with the command that installs the library when it is missing. */

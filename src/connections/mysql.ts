@@ -9,16 +9,16 @@
  */
 import { randomUUID } from 'node:crypto'
 import type { Pool, PoolConnection } from 'mysql2/promise'
-import { deferred } from '../../std/deferred.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Lifetime } from '../../std/lifetime.ts'
-import { unless, within } from '../../std/within.ts'
-import { trustedMs } from '../sql/read-only.ts'
-import { coreOf, cutOff } from './driver.ts'
-import { errno, type ErrorContext, mysqlError } from './errors.ts'
-import { type Layout, layoutColumn, layoutOf } from './layout.ts'
-import { rowsOf } from './values.ts'
-import { type ConnectionState, Connection, type ConnectionHost } from './connection.ts'
+import type { Row } from '../databases/contract.ts'
+import { deferred } from '../std/deferred.ts'
+import { HeadraceError } from '../std/errors.ts'
+import type { Lifetime } from '../std/lifetime.ts'
+import { unless, within } from '../std/within.ts'
+import { trustedMs } from './read-only.ts'
+import { coreOf, cutOff } from './mysql-driver.ts'
+import { errno, errnoOf, type ErrorContext, mysqlError } from './mysql-errors.ts'
+import { rowsOf } from './mysql-results.ts'
+import { type ConnectionState, Connection, type ConnectionHost } from './mysql-connection.ts'
 
 /** How long the server keeps a connection that says nothing, at least, in seconds: one that is lost to the network holds its locks no longer. */
 const idleSMin = 300
@@ -37,12 +37,11 @@ const pin = (idleS: number): string =>
   ].join(', ')
 
 export interface Server {
-  readonly version: string
   readonly mariadb: boolean
   /** Bytes of the longest statement. */
   readonly packetBytesMax: number
-  /** Of Headrace's tables in the database. */
-  readonly layout: Layout
+  /** The answers to `asks`. */
+  readonly row: Row | undefined
 }
 
 export interface ConnectionsOptions {
@@ -54,6 +53,8 @@ export interface ConnectionsOptions {
   readonly life: Lifetime
   /** How long a connection may be left without a statement, in milliseconds. */
   readonly idleMsMin: number
+  /** Further columns for the select that asks the first connection about its server. */
+  readonly asks: string
   killQuery(connection: Connection): Promise<void>
   /** Called when all are in use: closes one that can be spared, if there is one. */
   spare(): void
@@ -231,7 +232,7 @@ export class Connections implements ConnectionHost {
         (error: unknown) => {
           if (connection.lost) throw error
           // The server has let the session in only to change the password, and refuses its statements for good.
-          if (HeadraceError.is(error) && error.details?.['errno'] === errno.passwordExpired)
+          if (HeadraceError.is(error) && errnoOf(error) === errno.passwordExpired)
             throw new HeadraceError(error.code, error.message, { details: { ...error.details, connecting: true } })
           return null
         },
@@ -243,7 +244,7 @@ export class Connections implements ConnectionHost {
       state.idleS = this.#idleS
     }
     // The sessions of a pool that is handed over may have been pinned by an earlier participant.
-    this.#server ??= await serverOf(connection, timeoutMs)
+    this.#server ??= await serverOf(connection, this.#options.asks, timeoutMs)
     if (state.lockWaitS !== lockWaitS) {
       // MySQL waits a second at least; MariaDB takes 0 as not at all.
       await run(`set session innodb_lock_wait_timeout = ${Math.max(lockWaitS, this.#server?.mariadb === true ? 0 : 1)}`)
@@ -273,12 +274,11 @@ async function isTrusted(connection: Connection, timeoutMs: number): Promise<boo
   return Number(rowsOf(result)[0]?.['read_only']) === 0
 }
 
-async function serverOf(connection: Connection, timeoutMs: number): Promise<Server> {
-  const [result] = await connection.run(`select version() as version, @@max_allowed_packet as packet, ${layoutColumn}`, {
+async function serverOf(connection: Connection, asks: string, timeoutMs: number): Promise<Server> {
+  const [result] = await connection.run(`select version() as version, @@max_allowed_packet as packet, ${asks}`, {
     timeoutMs,
     interruptible: false,
   })
   const [row] = rowsOf(result)
-  const version = String(row?.['version'] ?? '')
-  return { version, mariadb: /mariadb/i.test(version), packetBytesMax: Number(row?.['packet'] ?? 1024 ** 2), layout: layoutOf(row) }
+  return { mariadb: /mariadb/i.test(String(row?.['version'])), packetBytesMax: Number(row?.['packet'] ?? 1024 ** 2), row }
 }

@@ -5,7 +5,7 @@
  * So it is away, not wrong: a write may be tried again, over a new connection. And
  * since no read fails there, a connection that reads asks whether its server is one.
  */
-import { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 
 /** How long a connection reads without asking again, in milliseconds: less than any switchover takes. */
 export const trustedMs = 100

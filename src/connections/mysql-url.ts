@@ -1,10 +1,10 @@
 /** The url of a MySQL or MariaDB server, as options of `mysql2`. No url reaches `mysql2` any other way. */
 import { connect, isIP, type Socket } from 'node:net'
 import type { ConnectionOptions, SslOptions } from 'mysql2/promise'
-import { tlsOptions } from '../../connections/tls.ts'
-import { readUrl } from '../../connections/url.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { MysqlDriver } from './driver.ts'
+import { tlsOptions } from './tls.ts'
+import { readUrl } from './url.ts'
+import { HeadraceError } from '../std/errors.ts'
+import type { MysqlDriver } from './mysql-driver.ts'
 
 export interface MysqlTarget {
   /** Host, port and database, without credentials. */
@@ -46,6 +46,15 @@ export function mysqlTarget(of: string, given: string): MysqlTarget {
       return { uri, ssl, ...(isIP(host) === 0 || parameters.has('socketPath') ? {} : { stream: () => socketTo(host, port) }) }
     },
   }
+}
+
+/** For the command line: a url without a password gets that of MYSQL_PWD, as in the programs of MySQL. `mysql2` does not read it. */
+export function withMysqlPassword(given: string): string {
+  const url = new URL(given)
+  const password = process.env['MYSQL_PWD'] ?? ''
+  if (url.password !== '' || password === '') return given
+  url.password = encodeURIComponent(password)
+  return url.href
 }
 
 /**

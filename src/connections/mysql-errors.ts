@@ -3,12 +3,12 @@
  * https://mariadb.com/kb/en/mariadb-error-code-reference/
  *
  * The client's own errors carry the text of the statement with its values, so
- * none of them leaves this folder, not even as a cause. Passwords are in none.
+ * `mysqlError` hands none of them on, not even as a cause. Passwords are in none.
  */
-import { tlsFailure } from '../../connections/tls.ts'
-import type { ErrorCode } from '../../std/error-table.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { errorMessage, isError } from '../../std/thrown.ts'
+import { tlsFailure } from './tls.ts'
+import type { ErrorCode } from '../std/error-table.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage, fieldOf, isError } from '../std/thrown.ts'
 
 /** What the client throws. */
 export interface MysqlClientError extends Error {
@@ -27,8 +27,10 @@ export const errno = Object.freeze({
   deadlock: 1213,
   interrupted: 1317,
   packetTooLarge: 1153,
+  savepointMissing: 1305,
   unknownXid: 1397,
   begunAlready: 1399,
+  workOutsideXa: 1400,
   xidTaken: 1440,
   xaRolledBack: 1402,
   xaTimedOut: 1613,
@@ -75,6 +77,21 @@ const refusals: ReadonlyMap<number, string> = new Map([
   [3159, 'Encrypt the connection, by sslmode=require in the url.'],
 ])
 
+/** The number that the server has given an error, which is the client's or ours; null when there is none. */
+export function errnoOf(error: unknown): number | null {
+  const number = HeadraceError.is(error) ? error.details?.['errno'] : fieldOf(error, 'errno')
+  return typeof number === 'number' && number > 0 ? number : null
+}
+
+/** Numbers with which the server ends a COMMIT in the middle: shutdown, error during COMMIT, interrupted, killed. */
+const endedInCommit = new Set([1053, 1180, errno.interrupted, 1927])
+
+/** After an error of COMMIT. Not when the server refused. Errors of a client have no number, or one of 2000 to 2999, which proxies pass on. */
+export function mayHaveCommitted(error: unknown): boolean {
+  const number = errnoOf(error)
+  return number === null || Math.trunc(number / 1_000) === 2 || endedInCommit.has(number)
+}
+
 /** Whether the server has refused a write because it is read-only. 1290 is for any option, and names it in every language. */
 export function isReadOnly(error: unknown): boolean {
   if (!isError(error)) return false
@@ -108,7 +125,7 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
   if (HeadraceError.is(error)) return error
   const { name, address } = context
   const client = error as MysqlClientError
-  const number = client.errno !== undefined && client.errno > 0 ? client.errno : 0
+  const number = errnoOf(error) ?? 0
   const said = firstLine(client.sqlMessage ?? errorMessage(error))
   const details = {
     database: name,

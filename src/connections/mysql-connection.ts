@@ -8,14 +8,14 @@
  * pool: it is closed, which ends what was open on it (but for what is prepared).
  */
 import type { PoolConnection } from 'mysql2/promise'
-import { answerLimit } from '../../std/answer-limit.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { late, within } from '../../std/within.ts'
-import { readOnlyNow } from '../sql/read-only.ts'
-import { coreOf, cutOff } from './driver.ts'
-import { errno, type ErrorContext, isLost, isReadOnly, type MysqlClientError, mysqlError } from './errors.ts'
-import { type Result, reading, resultsOf } from './values.ts'
+import { answerLimit } from '../std/answer-limit.ts'
+import { detach } from '../std/detach.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { late, within } from '../std/within.ts'
+import { readOnlyNow } from './read-only.ts'
+import { coreOf, cutOff } from './mysql-driver.ts'
+import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './mysql-errors.ts'
+import { type Result, reading, resultsOf } from './mysql-results.ts'
 
 /** How long an interrupted statement may take to end before its connection is closed, in milliseconds. */
 const interruptGraceMs = 1_000
@@ -132,7 +132,7 @@ export class Connection {
    */
   async #confirm(xaStart: string, options: RunOptions, context: ErrorContext): Promise<void> {
     await this.#bounded(xaStart, options, context).catch((error: unknown) => {
-      if ((error as MysqlClientError).errno !== errno.begunAlready) throw error
+      if (errnoOf(error) !== errno.begunAlready) throw error
     })
     this.#doubtful = null
     options.mustGoOn?.()
