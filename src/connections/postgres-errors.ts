@@ -65,10 +65,11 @@ export const sameType = 'operator(pg_catalog.&&)'
 
 const typesLine = /\nwhere \(true or exists \(select from .*\n(and)?/
 
-/** A column has another type than the statement was made for, and that may be gone. */
+/** A column has another type or collation than the statement was made for, and that may be gone. */
 function isTypeChange(error: unknown, statement: string | undefined): boolean {
   if (statement?.includes(typesCheck) !== true) return false
   const { code, position } = error as PostgresError
+  if (code === '42P21') return position !== undefined
   // With a position it is the statement that names what is missing, and not a trigger.
   return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }

@@ -2,7 +2,8 @@
 import type { Database, ReadDatabase, Row, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { partsOf } from '../sql/compiled.ts'
-import { keyOf, keyPart, type MemoryStore, type Session, type StoredTable } from './store.ts'
+import { keyText } from '../sql/key-text.ts'
+import { keyOf, type MemoryStore, type Session, type StoredTable } from './store.ts'
 
 /** Stands in for SQL: gets the text with `?` for the values. */
 export type MemorySql = (text: string, values: readonly SqlValue[], database: MemoryTables) => readonly Row[]
@@ -33,8 +34,9 @@ function hasOneOf(
 ): (row: Row) => boolean {
   const columns = typeof column === 'string' ? [column] : column
   const keys = (typeof column === 'string' ? values.map((value) => [value]) : values) as readonly (readonly SqlValue[])[]
-  const wanted = new Set(keys.map((key) => key.map(keyPart).join('\0')))
-  return (row) => wanted.has(columns.map((name) => keyPart(row[name])).join('\0'))
+  // Null is equal to nothing.
+  const wanted = new Set(keys.filter((key) => !key.includes(null)).map(keyText))
+  return (row) => wanted.has(keyOf(columns, row))
 }
 
 export function committedReader(store: MemoryStore, sql: MemorySql | undefined, arrive: () => Promise<void>): ReadDatabase {
@@ -84,7 +86,8 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
         for (const old of await found(stored, table, columns, row, session, lock)) {
           const next = change(old, row)
           if (next === null) continue
-          store.write(session, table, keyOf(stored.key, next), next)
+          // A row keeps its key as it was first written: 7 stays 7 when 7n finds it.
+          store.write(session, table, keyOf(stored.key, next), old === null ? next : { ...next, ...only(old, columns) })
           changed += 1
         }
       }
@@ -103,7 +106,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
       await lock(table, key)
       return [store.read(session, table, key)]
     }
-    return locked(table, (each) => columns.every((column) => keyPart(each[column]) === keyPart(row[column])), session, lock)
+    return locked(table, hasOneOf(columns, [columns.map((column) => row[column] ?? null)]), session, lock)
   }
   /** The rows that fit, and still do once they are locked: their holder may have changed or deleted them meanwhile. */
   const locked = async (
@@ -158,13 +161,16 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
     updateMany: (table, key, rows) => change(table, key, rows, (old, row) => (old === null ? null : { ...old, ...row })),
     addMany: (table, key, rows) => change(table, key, rows, (old, row) => (old === null ? null : added(old, row, names(key), null))),
     upsertMany: (table, key, rows, { add = [] } = {}) =>
-      change(table, key, rows, (old, row) => (old === null ? row : added({ ...old, ...row, ...only(old, add) }, row, names(key), add))),
+      change(table, key, rows, (old, row) => {
+        if (old === null) return row
+        const isOnlyKey = Object.keys(row).every((column) => names(key).includes(column))
+        return isOnlyKey ? null : added({ ...old, ...row, ...only(old, add) }, row, names(key), add)
+      }),
     deleteIn: (table, column, values) =>
       runner.run(async (session, lock) => {
         const { key } = store.table(table)
-        const wanted = new Set(values.map(keyPart))
         session.wrote = true
-        const hits = await locked(table, (row) => wanted.has(keyPart(row[column])), session, lock)
+        const hits = await locked(table, hasOneOf(column, values), session, lock)
         for (const row of hits) store.write(session, table, keyOf(key, row), null)
         return hits.length
       }),

@@ -6,7 +6,7 @@
  * Rows that a session reads with a lock or writes are its own until it ends; a
  * prepared session outlives its client and a crash of the server.
  */
-import type { Row, SqlValue } from '../contract.ts'
+import type { Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { keyText } from '../sql/key-text.ts'
@@ -265,11 +265,7 @@ export class MemoryStore {
 }
 
 export function keyOf(columns: readonly string[], row: Row): string {
-  return columns.map((column) => keyPart(row[column])).join('\0')
-}
-
-export function keyPart(value: SqlValue | undefined): string {
-  return `${typeof value === 'bigint' ? 'number' : typeof value}:${keyText(value)}`
+  return keyText(columns.map((column) => row[column]))
 }
 
 function busy(store: string, gid: string): HeadraceError {

@@ -6,19 +6,22 @@ import type { Connection } from './connection.ts'
 export interface ColumnType {
   /** As it is written in a cast. */
   readonly type: string
-  /** A column of arrays: its values travel as text, for an array of arrays is another thing. */
-  readonly isArray: boolean
+  /** Its values travel as an array of texts: an array of arrays is another thing, and one of boxes is written without commas. */
+  readonly viaText: boolean
   /** Two values are equal exactly when they are the same text. */
   readonly isExact: boolean
+  /** As it is written after COLLATE, with "C" for that of the database; null: the type has none. */
+  readonly collation: string | null
 }
 
 export type TableTypes = ReadonlyMap<string, ColumnType>
 
 /** The columns of one table, by name, with their types. `$1`: the quoted name. */
 const typesQuery = `
-select a.attname as name, format_type(a.atttypid, -1) as type, t.typcategory = 'A' as is_array,
+select a.attname as name, format_type(a.atttypid, -1) as type, t.typcategory = 'A' or t.typdelim <> ',' as is_array,
   coalesce(c.collisdeterministic, true)
-    and a.atttypid in ('text'::regtype, 'varchar'::regtype, 'int2'::regtype, 'int4'::regtype, 'int8'::regtype) as is_exact
+    and a.atttypid in ('text'::regtype, 'varchar'::regtype, 'int2'::regtype, 'int4'::regtype, 'int8'::regtype) as is_exact,
+  case when c.collprovider = 'd' then '"C"' else c.collnamespace::regnamespace || '.' || quote_ident(c.collname) end as collation
 from pg_attribute a join pg_type t on t.oid = a.atttypid left join pg_collation c on c.oid = a.attcollation
 where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 
@@ -26,7 +29,7 @@ where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 const tablesMax = 1_000
 
 /** SQLSTATEs of statements that may have been made for other types, or for another table: 22 is a value that does not fit. */
-const typeTrouble = /^(22...|3F000|42703|42704|42804|42883|42P01|XX000)$/
+const typeTrouble = /^(22...|3F000|42703|42704|42804|42883|42P01|42P21|XX000)$/
 
 /** Whether a statement may have failed by what was remembered of its table. */
 export function mayBeOutdated(error: unknown): boolean {
@@ -60,6 +63,11 @@ export class Catalog {
   }
 }
 
-function typeOf({ type, is_array, is_exact }: Row): ColumnType {
-  return { type: String(type), isArray: is_array === true, isExact: is_exact === true }
+function typeOf({ type, is_array, is_exact, collation }: Row): ColumnType {
+  return {
+    type: String(type),
+    viaText: is_array === true,
+    isExact: is_exact === true,
+    collation: typeof collation === 'string' ? collation : null,
+  }
 }

@@ -7,7 +7,8 @@
  * Rows count one by one, in their order, as if each were a statement of its own:
  * of two rows for one key the later one wins, amounts to add are summed up. A
  * statement that changes a row twice cannot do that, so rows that may share a
- * key are first brought together by the server, which knows what is equal.
+ * key are first brought together by the server, which knows what is equal
+ * (`same-keys.ts`).
  *
  * Types are remembered, and another program may change a column at any time: a
  * value would be cast to the old type first, and lose what that does not hold. So
@@ -21,6 +22,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { SqlVerb, TableVerb } from '../sql/calls.ts'
 import { columnsBeside, columnsOf, Names } from '../sql/rules.ts'
 import type { ColumnType, TableTypes } from './catalog.ts'
+import { type Groups, groupsOf, mayRepeat } from './same-keys.ts'
 import { statementText } from './statement.ts'
 import { sameType, typesCheck } from '../../connections/postgres-errors.ts'
 import { arrayOf, asText, bound } from './values.ts'
@@ -125,17 +127,21 @@ export class Verbs {
     if (others.length === 0) return { text: 'select 1 where false', values: [], rows: false, read: () => 0 }
     const target = this.names.table(table)
     const match = key.map((column) => `t.${this.names.column(column)} = ${set.value(column)}`).join(' and ')
-    const where = `${this.#same(types, table, set.columns)}and ${match}`
+    const where = `${this.#same(types, table, set.columns, key)}and ${match}`
     const assignments = others.map((column) => {
       const name = this.names.column(column)
       return how === 'add' ? `${name} = t.${name} + ${set.value(column)}` : `${name} = ${set.value(column)}`
     })
     const update = `update ${target} as t set ${assignments.join(', ')}`
-    if (!set.mayRepeat(key)) {
+    if (!mayRepeat(key, rows, types)) {
       const from = set.source === null ? '' : ` from ${set.source}`
       return { text: `${update}${from}${where}`, values: set.values, rows: false, read: readCount }
     }
-    const together = this.#together(set, key, (column) => (others.includes(column) && how === 'add' ? 'sum' : 'last'))
+    const together = this.#together(
+      set,
+      groupsOf({ table: target, key, rows, types, place: set.place }, 'found'),
+      how === 'add' ? others : [],
+    )
     return {
       text: `with s as (${together}), changed as (${update} from s${where} returning s.times) select coalesce(sum(times), 0)::bigint as changed from changed`,
       values: set.values,
@@ -152,11 +158,13 @@ export class Verbs {
       const name = this.names.column(column)
       return add.includes(column) ? `${name} = t.${name} + excluded.${name}` : `${name} = excluded.${name}`
     })
-    const repeats = changes.length > 0 && set.mayRepeat(key)
-    const source = repeats ? `(${this.#together(set, key, (column) => (add.includes(column) ? 'sum' : 'last'))}) as s` : set.source
+    const repeats = changes.length > 0 && mayRepeat(key, rows, types)
+    const source = repeats
+      ? `(${this.#together(set, groupsOf({ table: target, key, rows, types, place: set.place }, 'stored'), add)}) as s`
+      : set.source
     const action = changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`
     return {
-      text: `insert into ${target} as t (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns)}on conflict (${this.names.columns(key)}) do ${action}`,
+      text: `insert into ${target} as t (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns, key)}on conflict (${this.names.columns(key)}) do ${action}`,
       values: set.values,
       rows: false,
       read: ({ rowCount }) => (repeats && (rowCount ?? 0) > 0 ? rows.length : (rowCount ?? 0)),
@@ -173,22 +181,28 @@ export class Verbs {
   }
 
   /** The first condition, which names the types of these columns, on a line of its own: messages of errors leave it out. */
-  #same(types: TableTypes, table: string, columns: readonly string[]): string {
+  #same(types: TableTypes, table: string, columns: readonly string[], key: readonly string[] = []): string {
     // Nothing but the same type overlaps: operators of other kinds take an int for a bigint, and a date for a moment. So does the && of intarray.
     const same = columns.map((column) => `array[${this.names.column(column)}] ${sameType} null::${this.#type(types, table, column).type}[]`)
-    return `\n${typesCheck} ${this.names.table(table)} where ${same.join(' and ')}))\n`
+    // Texts that were told apart here may be one key in another collation. Nothing can be sorted that has two collations.
+    const sorted = key.flatMap((column) => {
+      const { isExact, collation } = this.#type(types, table, column)
+      return isExact && collation !== null ? [`${this.names.column(column)} || (select '' collate ${collation})`] : []
+    })
+    const order = sorted.length === 0 ? '' : ` order by ${sorted.join(', ')}`
+    return `\n${typesCheck} ${this.names.table(table)} where ${same.join(' and ')}${order}))\n`
   }
 
   /** One row per key: the last value of each column, or the sum of what is added. */
-  #together(set: RowSet, key: readonly string[], how: (column: string) => 'last' | 'sum'): string {
+  #together(set: RowSet, { by, keys }: Groups, summed: readonly string[]): string {
     const chosen = set.columns.map((column) => {
       const place = set.place(column)
-      if (key.includes(column)) return place
+      const key = keys.get(column)
+      if (key !== undefined) return key
       // What is added to nothing is nothing, as when the rows come one by one.
-      if (how(column) === 'sum') return `case when bool_or(${place} is null) then null else sum(${place}) end as ${place}`
+      if (summed.includes(column)) return `case when bool_or(${place} is null) then null else sum(${place}) end as ${place}`
       return `(array_agg(${place} order by nth desc))[1] as ${place}`
     })
-    const by = key.map((column) => set.place(column)).join(', ')
     return `select ${chosen.join(', ')}, count(*) as times from ${set.numbered} group by ${by}`
   }
 
@@ -202,7 +216,7 @@ export class Verbs {
     const value = (column: string): string => {
       const type = known[placeOf(column)]
       if (alone) return `$${placeOf(column) + 1}::${type?.type}`
-      return type?.isArray === true ? `s.${place(column)}::${type.type}` : `s.${place(column)}`
+      return type?.viaText === true ? `s.${place(column)}::${type.type}` : `s.${place(column)}`
     }
     const arrays = columns.map((column, index) => this.#parameter(types, table, column, index + 1)).join(', ')
     const names = columns.map(place).join(', ')
@@ -220,32 +234,20 @@ export class Verbs {
       place,
       value,
       select: (source) => `select ${columns.map(value).join(', ')}${source === null ? '' : ` from ${source}`}`,
-      mayRepeat(key) {
-        if (rows.length < 2) return false
-        if (key.some((column) => known[columns.indexOf(column)]?.isExact !== true)) return true
-        const seen = new Set<string>()
-        for (const row of rows) {
-          for (const column of key) {
-            // The text '01' and the number 1 are one key of a column of integers.
-            if (typeof row[column] === 'string' && /int|serial/.test(known[columns.indexOf(column)]?.type ?? '')) return true
-          }
-          seen.add(key.map((column) => String(row[column])).join('\0'))
-        }
-        return seen.size < rows.length
-      },
     }
   }
 
   /** Compares a column with the values of parameter 1: a list, or one. */
   #isOneOf(types: TableTypes, table: string, column: string, values: readonly SqlValue[]): string {
-    if (values.length === 1) return `= $1::${this.#type(types, table, column).type}`
-    return `= any(${this.#parameter(types, table, column, 1)})`
+    const { type, viaText } = this.#type(types, table, column)
+    if (values.length === 1) return `= $1::${type}`
+    return viaText ? `in (select unnest($1::text[])::${type})` : `= any($1::${type}[])`
   }
 
   /** The cast of a parameter that holds one column of many rows. */
   #parameter(types: TableTypes, table: string, column: string, number: number): string {
-    const { type, isArray } = this.#type(types, table, column)
-    return `$${number}::${isArray ? 'text' : type}[]`
+    const { type, viaText } = this.#type(types, table, column)
+    return `$${number}::${viaText ? 'text' : type}[]`
   }
 
   #type(types: TableTypes, table: string, column: string): ColumnType {
@@ -275,7 +277,6 @@ interface RowSet {
   value(column: string): string
   /** All columns of it. */
   select(source: string | null): string
-  mayRepeat(key: readonly string[]): boolean
 }
 
 /** One column of many rows as an array, of one row as itself. */

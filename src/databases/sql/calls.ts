@@ -73,6 +73,6 @@ function mayBeLeft<T>(call: Promise<T>): Promise<T> {
 
 /** Keys of several columns as rows that have no other columns, each once. */
 function keysOf(columns: readonly string[], keys: readonly (readonly SqlValue[])[]): readonly Row[] {
-  const distinct = new Map(keys.map((key) => [key.map((value) => `${typeof value} ${keyText(value)}`).join('\0'), key]))
+  const distinct = new Map(keys.map((key) => [keyText(key), key]))
   return [...distinct.values()].map((key) => Object.fromEntries(columns.map((column, place) => [column, key[place] as SqlValue])))
 }

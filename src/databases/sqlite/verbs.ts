@@ -8,6 +8,9 @@
  * json_each 2.3; reads one by one 2.6, by `in (?, …)` 2.0, over json_each 1.7.
  * So inserts go by 32, reads by json_each where JSON says the same as the
  * values, and updates one by one.
+ *
+ * Which values are one key, the column says, by its affinity and its collation. So
+ * a value is always compared with the column, and never with another value here.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import type { InsertOptions, Row, SelectOptions, SqlValue } from '../contract.ts'
@@ -61,7 +64,7 @@ export class Verbs {
       case 'selectIn':
         return this.#selectIn(verb.table, verb.column, verb.values, verb.options)
       case 'selectKeys':
-        return this.#selectKeys(verb.table, verb.rows, verb.options)
+        return this.#selectEach(verb.table, verb.rows, verb.options)
       case 'insertMany':
         return this.#insertMany(verb.table, verb.rows, verb.options)
       case 'updateMany':
@@ -71,12 +74,12 @@ export class Verbs {
       case 'upsertMany':
         return this.#upsertMany(verb.table, verb.key, verb.rows, verb.add)
       case 'deleteIn':
-        return this.#eachValue(`delete from ${this.#names.table(verb.table)} where ${this.#names.column(verb.column)} = ?`, verb.values)
+        return this.#deleteIn(verb.table, verb.column, verb.values)
     }
   }
 
   #sql({ parts, values }: SqlVerb): RowSet {
-    const text = parts.join('?')
+    const text = values.some(isTiny) ? withTinyNumbers(parts, values) : parts.join('?')
     const refused = refusedStatement.exec(text)?.[1]
     if (refused !== undefined) throw statementRefused(refused, this.#name)
     refuseOwnTables(text, this.#name)
@@ -94,40 +97,39 @@ export class Verbs {
   }
 
   #selectIn(table: string, column: string, values: readonly SqlValue[], options: SelectOptions): RowSet {
-    const from = this.#names.table(table)
-    const wanted =
-      options.columns === undefined ? `${from}.*` : options.columns.map((name) => `${from}.${this.#names.column(name)}`).join(', ')
-    const found = [...distinct(values)]
-    const json = asJson(found)
-    if (json !== null) {
-      const text = `select ${wanted} from json_each(?) as wanted join ${from} on ${from}.${this.#names.column(column)} = wanted.value`
-      return this.#attempt(text, (statement) => rowsOf(statement, [json]))
-    }
-    return this.#selectEach(
-      `select ${wanted} from ${from} where ${this.#names.column(column)} = ?`,
-      found.map((value) => [value]),
-    )
+    const json = asJson(values, column)
+    if (json === null) return this.#selectEach(table, { columns: [column], values, even: true }, options)
+    // The plus takes the affinity of json_each from the values, so that they get that of the column.
+    const text = `select ${this.#wanted(options)} from ${this.#names.table(table)} where ${this.#names.column(column)} in (select +value from json_each(?))`
+    return this.#attempt(text, (statement) => rowsOf(statement, [json]))
   }
 
-  #selectKeys(table: string, { columns, values }: RowSet, options: SelectOptions): RowSet {
-    const wanted = options.columns === undefined ? '*' : this.#names.columns(options.columns)
-    const where = columns.map((column) => `${this.#names.column(column)} = ?`).join(' and ')
-    const keys: Bound[][] = []
-    for (let start = 0; start < values.length; start += columns.length)
-      keys.push(columns.map((column, place) => bound(values[start + place], column)))
-    return this.#selectEach(`select ${wanted} from ${this.#names.table(table)} where ${where}`, keys)
-  }
-
-  /** One statement, run with each of these parameters. */
-  #selectEach(text: string, parameters: readonly (readonly Bound[])[]): RowSet {
+  /** Key by key. Two keys find the same rows or no common one, so the first row that a key finds tells whether its rows are new. */
+  #selectEach(table: string, keys: RowSet, options: SelectOptions): RowSet {
+    const by = keys.columns.map((column) => this.#names.column(column))
+    const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
+    const text = `select ${this.#wanted(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}`
     return this.#attempt(text, (statement) => {
-      const sets = parameters.map((each) => rowsOf(statement, each))
-      return {
-        columns: sets.find((set) => set.columns.length > 0)?.columns ?? [],
-        values: sets.flatMap((set) => set.values),
-        even: true,
+      const seen = new Set<unknown>()
+      const values: (SqlValue | undefined)[] = []
+      let columns: readonly string[] = []
+      for (let start = 0; start < keys.values.length; start += by.length) {
+        const found = rowsOf(
+          statement,
+          keys.columns.map((column, place) => bound(keys.values[start + place], column)),
+        )
+        const keyAt = found.columns.length - 1
+        if (keyAt < 0 || seen.has(found.values[keyAt])) continue
+        seen.add(found.values[keyAt])
+        columns = found.columns
+        for (let at = 0; at < found.values.length; at++) if (at % columns.length !== keyAt) values.push(found.values[at])
       }
+      return { columns: columns.slice(0, -1), values, even: true }
     })
+  }
+
+  #wanted({ columns }: SelectOptions): string {
+    return columns === undefined ? '*' : this.#names.columns(columns)
   }
 
   #insertMany(table: string, rows: RowSet, options: InsertOptions): number {
@@ -193,12 +195,9 @@ export class Verbs {
     })
   }
 
-  #eachValue(text: string, values: readonly SqlValue[]): number {
-    return this.#attempt(text, (statement) => {
-      let changed = 0
-      for (const value of distinct(values)) changed += Number(statement.run(value).changes)
-      return changed
-    })
+  #deleteIn(table: string, column: string, values: readonly SqlValue[]): number {
+    const text = `delete from ${this.#names.table(table)} where ${this.#names.column(column)} = ?`
+    return this.#eachRow(text, [column], { columns: [column], values: [...new Set(values)], even: true })
   }
 
   #attempt<T>(text: string, use: (statement: StatementSyncInstance) => T): T {
@@ -255,8 +254,11 @@ function bound(value: SqlValue | undefined, column: string): Bound {
         )
       return value
     case 'number':
+      if (value === (value | 0)) return value
+      // The driver binds them as doubles: a text column would keep '4915112345678.0', and a sum beyond 2^53 be rounded.
+      if (Number.isSafeInteger(value)) return BigInt(value)
       if (Number.isNaN(value)) throw valueRefused(value, column)
-      return value
+      return isTiny(value) ? value.toExponential(18) : value
     case 'bigint':
       return value
     case 'boolean':
@@ -268,26 +270,27 @@ function bound(value: SqlValue | undefined, column: string): Bound {
   }
 }
 
-/** Each value once, as SQLite compares them. */
-function distinct(values: readonly SqlValue[]): Iterable<Bound> {
-  const found = new Map<Bound, Bound>()
-  for (const each of values) {
-    const value = bound(each, 'value')
-    // No text has a zero character, so none is taken for these bytes.
-    if (value instanceof Uint8Array) found.set(`\0${Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('hex')}`, value)
-    else found.set(typeof value === 'bigint' && isSafe(value) ? Number(value) : value, value)
-  }
-  return found.values()
-}
+/** The driver takes it for a whole number, and binds 0. So it goes as text, of which a column of numbers makes a number again. */
+const isTiny = (value: SqlValue): boolean => typeof value === 'number' && value > 0 && value < Number.EPSILON
+
+/** In a statement of the app there may be no column that does so. */
+const withTinyNumbers = (parts: readonly string[], values: readonly SqlValue[]): string =>
+  parts.reduce((text, part, index) => `${text}${isTiny(values[index - 1] ?? null) ? '(0.0 + ?)' : '?'}${part}`)
 
 function isSafe(value: bigint): boolean {
   return value <= BigInt(Number.MAX_SAFE_INTEGER) && value >= BigInt(Number.MIN_SAFE_INTEGER)
 }
 
-/** The values as a JSON list, or null when it would not say the same: bytes, big integers, infinities. */
-function asJson(values: readonly Bound[]): string | null {
-  const plain = values.every((value) => typeof value === 'string' || (typeof value === 'number' && Number.isFinite(value)))
-  return plain ? JSON.stringify(values) : null
+/** The values as a JSON list, or null when it would not say the same: of bytes, and of doubles, whose digits it rounds. */
+function asJson(values: readonly SqlValue[], column: string): string | null {
+  const plain: Bound[] = []
+  for (const each of values) {
+    const value = Number.isSafeInteger(each) ? (each as number) : bound(each, column)
+    if (typeof value === 'string' || Number.isSafeInteger(value)) plain.push(value)
+    else if (typeof value === 'bigint' && isSafe(value)) plain.push(Number(value))
+    else return null
+  }
+  return JSON.stringify(plain)
 }
 
 /**
