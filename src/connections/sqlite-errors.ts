@@ -54,3 +54,10 @@ export function sqliteError(name: string, error: unknown, statement?: string): H
   const what = statement === undefined ? '' : ` in ${JSON.stringify(statement.length > 200 ? `${statement.slice(0, 200)}…` : statement)}`
   return new HeadraceError(code, `SQLite '${name}': ${message}${what}`, { details: { database: name, sqliteCode: extended }, cause: error })
 }
+
+/** SQLITE_IOERR_FSYNC, SQLITE_IOERR_DIR_FSYNC, and an I/O error of which the driver tells no more. */
+const syncFailures: readonly unknown[] = [1_034, 1_290, primary.ioerr]
+
+export function mayBeFailedSync({ details }: HeadraceError): boolean {
+  return syncFailures.includes(details?.['sqliteCode'])
+}

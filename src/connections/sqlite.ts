@@ -4,25 +4,40 @@
  * Home commits with synchronous=FULL: its commit is the decision. The other files
  * of the app commit with NORMAL: the redo in home makes good what a power cut
  * takes from them. A file that a coordinator uses commits with FULL.
+ * Whoever writes opens it through sqlite-writer.ts.
  */
 import { existsSync } from 'node:fs'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { HeadraceError } from '../std/errors.ts'
 import { warnOfOpenFiles } from '../std/open-files.ts'
 import { makeDatabaseFile } from '../std/private-files.ts'
 import { sqliteError } from './sqlite-errors.ts'
 
+export type Synchronous = 'full' | 'normal'
+
+/** Makes or changes the tables of a file. */
+export interface SetUp {
+  /** Only reads, and may throw to refuse the file. Asked without the write lock, which a file that is up to date never waits for, and again under it. */
+  isDue(database: DatabaseSyncInstance): boolean
+  /** Under the write lock, in one transaction. */
+  run(database: DatabaseSyncInstance): void
+}
+
 export interface OpenOptions {
-  readonly synchronous: 'full' | 'normal'
+  readonly synchronous: Synchronous
   readonly readOnly?: boolean
   /** Pages kept in memory. Default: 2000. */
   readonly cacheKiB?: number
   /** How long a statement waits for a lock that another process holds, in milliseconds. The thread waits with it. Default: 250. */
   readonly busyTimeoutMs?: number
-  /** SQL that makes tables, run at once. It waits longer for others: several processes may begin together. */
+  /** Runs at once. A file that it refuses keeps its journal mode. */
+  readonly setUp?: SetUp
+  /** SQL of the user, run at once and in no transaction: it may have pragmas, and transactions of its own. */
   readonly schema?: string
 }
 
-const schemaBusyMs = 5_000
+/** How long `setUp` and `schema` wait for others, with the thread, in milliseconds: several processes may begin together. */
+const setUpBusyMs = 5_000
 /** SQLITE_READONLY_ROLLBACK. */
 const readOnlyRollback = 776
 
@@ -60,22 +75,43 @@ function failureOfRead(path: string, readOnly: boolean): unknown {
 }
 
 export function openDatabase(name: string, path: string, options: OpenOptions): DatabaseSyncInstance {
-  const { busyTimeoutMs = 250, cacheKiB = 2_000, schema } = options
+  const { busyTimeoutMs = 250, cacheKiB = 2_000, setUp, schema } = options
   let database: DatabaseSyncInstance | null = null
   try {
     database = options.readOnly === true ? openToRead(path) : openToWrite(path)
-    database.exec(`pragma busy_timeout = ${schema === undefined ? busyTimeoutMs : schemaBusyMs}`)
+    database.exec(`pragma busy_timeout = ${(setUp ?? schema) === undefined ? busyTimeoutMs : setUpBusyMs}`)
     if (options.readOnly !== true) {
       warnOfOpenFiles([path])
+      const isDue = setUp?.isDue(database) === true
       database.exec('pragma journal_mode = wal')
       database.exec(`pragma synchronous = ${options.synchronous}`)
       database.exec('pragma foreign_keys = on')
+      if (isDue) setUpFile(database, setUp)
+      if (schema !== undefined) database.exec(schema)
     }
-    if (schema !== undefined) database.exec(`${schema}; pragma busy_timeout = ${busyTimeoutMs}`)
-    database.exec(`pragma cache_size = -${cacheKiB}`)
+    database.exec(`pragma busy_timeout = ${busyTimeoutMs}; pragma cache_size = -${cacheKiB}`)
     return database
   } catch (error) {
     database?.close()
     throw sqliteError(name, error)
   }
+}
+
+/** Runs a set-up if it is due, and leaves no transaction open. Throws what SQLite throws, also while others write. */
+export function setUpFile(database: DatabaseSyncInstance, setUp: SetUp): void {
+  if (!setUp.isDue(database)) return
+  database.exec('begin immediate')
+  try {
+    // Another process may have been faster.
+    if (setUp.isDue(database)) setUp.run(database)
+    database.exec('commit')
+  } finally {
+    if (database.isTransaction) database.exec('rollback')
+  }
+}
+
+/** Throws 'option-invalid' unless the option `file` names a file. */
+export function checkFile(file: unknown): void {
+  if (typeof file !== 'string' || file === '' || file === ':memory:' || file.includes('\0'))
+    throw new HeadraceError('option-invalid', 'file must be the path of a SQLite file.')
 }

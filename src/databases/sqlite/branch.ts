@@ -15,7 +15,6 @@
 import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { type ClientMethods, lentClient } from '../../connections/lend.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { writeHandle } from './handle.ts'
@@ -70,12 +69,12 @@ export class SqliteBranch implements Branch {
   get client(): unknown {
     this.#mustBeOpen()
     this.#wrote = true
-    const { writer } = this.#writing
+    const { database } = this.#writing.writer
     const mustGoOn = (target: object, given: readonly unknown[]): void => {
-      if (target === writer) this.#lend()
+      if (target === database) this.#lend()
       else this.#mayRun(textOf(target, given))
     }
-    this.#client ??= lentClient(writer, methods, mustGoOn, (error) => {
+    this.#client ??= lentClient(database, methods, mustGoOn, (error) => {
       throw error
     })
     return this.#client
@@ -139,16 +138,16 @@ export class SqliteBranch implements Branch {
   async commit(decision?: Decision): Promise<void> {
     this.#mustBeOpen()
     this.#end()
-    const { own } = this.#writing
+    const { own, writer } = this.#writing
     try {
       this.#mustBeWhole('commit')
       own.mark(this.gid, 'committed')
       if (decision !== undefined) own.decide(decision)
     } catch (error) {
-      this.#writing.rollback()
-      throw sqliteError(this.participant, error)
+      writer.rollback()
+      throw writer.failed(error)
     }
-    this.#writing.commit(this.gid)
+    this.#file.commit(this.#writing, this.gid)
     await this.#file.breathe()
   }
 
@@ -159,7 +158,7 @@ export class SqliteBranch implements Branch {
   #undo(): void {
     if (!this.#open) return
     this.#end()
-    this.#writing.rollback()
+    this.#writing.writer.rollback()
   }
 
   #end(): void {
@@ -186,16 +185,16 @@ export class SqliteBranch implements Branch {
 
   #control(text: string): void {
     try {
-      this.#writing.writer.exec(text)
+      this.#writing.writer.database.exec(text)
     } catch (error) {
       throw this.#fail(error)
     }
   }
 
   #fail(error: unknown): HeadraceError {
-    const known = sqliteError(this.participant, error)
+    const known = this.#writing.writer.failed(error)
     this.#failed ??= known
-    if (!this.#writing.writer.isTransaction) this.#undone ??= known
+    if (!this.#writing.writer.database.isTransaction) this.#undone ??= known
     return known
   }
 
@@ -219,7 +218,7 @@ export class SqliteBranch implements Branch {
   }
 
   #mustBeBegun(): void {
-    if (this.#writing.writer.isTransaction) return
+    if (this.#writing.writer.database.isTransaction) return
     this.#undone ??= new HeadraceError(
       'transaction-closed',
       `The transaction of SQLite '${this.participant}' was ended through its client, or undone by SQLite for an error there.`,

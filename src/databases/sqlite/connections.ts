@@ -1,10 +1,7 @@
 /**
  * A SQLite file that a coordinator uses, with other processes if need be.
  *
- * One connection writes, one only reads. Whoever writes takes the turn of the
- * file in this process, then BEGIN IMMEDIATE, so that a transaction which has
- * begun never fails for another's sake. The lock of another process is waited
- * for by polling: the event loop goes on meanwhile.
+ * One connection writes, one only reads.
  *
  * What must hold:
  * - every commit is on disk when it returns (WAL, synchronous=FULL);
@@ -14,7 +11,6 @@
  * - after a commit whose fsync failed nothing is written or answered here any
  *   more: the next process to open the file finds out what is true.
  */
-import { realpathSync } from 'node:fs'
 import { dirname } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors.ts'
@@ -24,8 +20,9 @@ import { errorMessage } from '../../std/thrown.ts'
 import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { givenUp } from '../sql/given-up.ts'
-import { takeTurn, type TurnOptions } from './file-turn.ts'
-import { openDatabase } from '../../connections/sqlite.ts'
+import { openDatabase, setUpFile } from '../../connections/sqlite.ts'
+import type { TurnOptions } from '../../connections/sqlite-turn.ts'
+import { SqliteWriter } from '../../connections/sqlite-writer.ts'
 import { isFirstLayout, OwnTables, refuseApps, tablesSql, upgradeSql, versionOf } from './own-tables.ts'
 import { tablesOutdated, tablesVersion } from '../sql/own-tables.ts'
 import { makeTables, type Schema } from './schema.ts'
@@ -46,9 +43,7 @@ export interface ConnectionsOptions {
 }
 
 interface Opened {
-  /** The real path. */
-  readonly path: string
-  readonly writer: DatabaseSyncInstance
+  readonly writer: SqliteWriter
   readonly reader: DatabaseSyncInstance
   readonly writes: Verbs
   readonly reads: Verbs
@@ -57,13 +52,8 @@ interface Opened {
   readonly seen: OwnTables
 }
 
-/** A transaction that has begun. */
-export interface Writing extends Pick<Opened, 'writer' | 'writes' | 'own'> {
-  /** Throws what COMMIT threw; then nothing of it is true, unless that is 'transaction-unknown'. */
-  commit(gid: string): void
-  /** Never throws. */
-  rollback(): void
-}
+/** A transaction that has begun. It ends by `commit` of the connections, or by `rollback` of its writer. */
+export type Writing = Pick<Opened, 'writer' | 'writes' | 'own'>
 
 export class Connections {
   readonly name: string
@@ -71,7 +61,6 @@ export class Connections {
   readonly life: Lifetime
   readonly #options: ConnectionsOptions
   #connections: Promise<Opened> | null = null
-  #failure: HeadraceError | null = null
   #turnBegan = 0
 
   constructor(options: ConnectionsOptions) {
@@ -85,7 +74,7 @@ export class Connections {
 
   /** Opens the file and makes its tables, once; what fails is tried again by the next call. */
   async open(): Promise<Opened> {
-    this.#mustBeOpen()
+    this.life.check()
     if (this.#connections === null) {
       const opening = this.#open()
       this.#connections = opening
@@ -93,44 +82,42 @@ export class Connections {
         if (this.#connections === opening) this.#connections = null
       })
     }
-    return this.#connections
+    const opened = await this.#connections
+    opened.writer.check()
+    return opened
   }
 
   /** Sets the tables up again, as a first opening does. */
   async migrate(): Promise<void> {
-    const { path, writer } = await this.open()
-    await this.life.call(() => this.#setUp(path, writer))
+    const { writer } = await this.open()
+    await this.life.call(() => this.#setUp(writer))
   }
 
   /** Takes the turn and the lock. Throws 'sql-busy' when either takes longer than `waitMs`, and what the signal says. */
-  async begin(options: Omit<TurnOptions, 'name' | 'life'>): Promise<Writing> {
-    const deadline = performance.now() + options.waitMs
-    const { path, writer, writes, own } = await this.open()
-    const end = await takeTurn(path, { ...options, name: this.name, life: this.life })
+  async begin(options: TurnOptions): Promise<Writing> {
+    const opened = await this.open()
     try {
-      await this.#poll(() => writer.exec('begin immediate'), deadline, options.signal)
+      await opened.writer.beginInTurn(options)
     } catch (error) {
-      this.#rollback(writer)
-      end()
-      throw error
+      throw options.signal?.aborted === true ? givenUp(`SQLite '${this.name}'`, options.signal) : error
     }
-    return {
-      writer,
-      writes,
-      own,
-      commit: (gid) => {
-        try {
-          writer.exec('commit')
-        } catch (error) {
-          throw this.#refusedCommit(writer, gid, error)
-        } finally {
-          end()
-        }
-      },
-      rollback: () => {
-        this.#rollback(writer)
-        end()
-      },
+    return opened
+  }
+
+  /** Throws what COMMIT threw; then nothing of it is true, unless that is 'transaction-unknown'. */
+  commit({ writer }: Writing, gid: string): void {
+    try {
+      writer.commit()
+    } catch (error) {
+      const known = sqliteError(this.name, error)
+      if (known.code !== 'storage-failed') throw known
+      // The log may hold the commit, and the disk may keep it or not.
+      writer.stop('could not write a commit to disk', known)
+      throw new HeadraceError(
+        'transaction-unknown',
+        `The disk failed in the commit of '${gid}' on SQLite '${this.name}': whether it is kept is found out when the file is opened again.`,
+        { details: { database: this.name, gid }, cause: known },
+      )
     }
   }
 
@@ -142,10 +129,10 @@ export class Connections {
       this.life.check()
       result = write(writing.own)
     } catch (error) {
-      writing.rollback()
-      throw sqliteError(this.name, error)
+      writing.writer.rollback()
+      throw writing.writer.failed(error)
     }
-    writing.commit(gid)
+    this.commit(writing, gid)
     await this.breathe()
     return result
   }
@@ -153,7 +140,11 @@ export class Connections {
   /** Runs `read` on committed data. */
   async read<T>(read: (connections: Pick<Opened, 'reads' | 'seen'>) => T): Promise<T> {
     const connections = await this.open()
-    const result = await this.#poll(() => read(connections), performance.now() + openWaitMs)
+    const { writer } = connections
+    const result = await writer.whenFree(performance.now() + openWaitMs, () => {
+      writer.check()
+      return read(connections)
+    })
     await this.breathe()
     return result
   }
@@ -176,8 +167,6 @@ export class Connections {
       await this.life.settled()
       const connections = await this.#connections?.catch(() => null)
       if (connections === null || connections === undefined) return
-      // Closed with its transaction open, the driver would keep the lock.
-      this.#rollback(connections.writer)
       connections.reader.close()
       connections.writer.close()
     })
@@ -193,54 +182,50 @@ export class Connections {
       throw new HeadraceError('data-unreadable', `The folder of SQLite '${name}' cannot be used: ${why}.`, { cause: error })
     }
     const settings = { synchronous: 'full', cacheKiB, busyTimeoutMs: busyMs } as const
-    const writer = await this.#poll(() => openDatabase(name, path, settings), deadline)
+    const whenFree = <T>(open: () => T): Promise<T> =>
+      retryWhileBusy(name, deadline, () => {
+        this.life.check()
+        return open()
+      })
+    const writer = await whenFree(() => new SqliteWriter(name, path, { ...settings, life: this.life }))
     try {
-      const real = realpathSync(path)
-      this.#mustBeWal(writer)
-      await this.#setUp(real, writer)
-      const reader = await this.#poll(() => openDatabase(name, path, { ...settings, readOnly: true }), deadline)
+      this.#mustBeWal(writer.database)
+      await this.#setUp(writer)
+      const reader = await whenFree(() => openDatabase(name, path, { ...settings, readOnly: true }))
       return {
-        path: real,
         writer,
         reader,
-        writes: new Verbs(name, writer),
+        writes: new Verbs(name, writer.database),
         reads: new Verbs(name, reader, { readOnly: true }),
-        own: new OwnTables(name, writer),
+        own: new OwnTables(name, writer.database),
         seen: new OwnTables(name, reader),
       }
     } catch (error) {
-      this.#rollback(writer)
       writer.close()
       throw sqliteError(name, error)
     }
   }
 
-  async #setUp(path: string, writer: DatabaseSyncInstance): Promise<void> {
-    const { name, schema } = this.#options
-    const deadline = performance.now() + openWaitMs
-    const end = await takeTurn(path, { name, gid: null, waitMs: openWaitMs, life: this.life })
-    try {
-      const isBehind = await this.#poll(() => {
-        refuseApps(name, path, writer)
-        return versionOf(writer) < tablesVersion || isFirstLayout(writer)
-      }, deadline)
-      if (isBehind) {
-        await this.#poll(() => writer.exec('begin immediate'), deadline)
-        // Looked at again under the lock: an app may have come meanwhile.
-        refuseApps(name, path, writer)
-        if (isFirstLayout(writer)) writer.exec(upgradeSql)
-        writer.exec(tablesSql)
-        writer.exec('commit')
-      }
-      const version = versionOf(writer)
+  #setUp(writer: SqliteWriter): Promise<void> {
+    const { name, path, schema } = this.#options
+    const { database } = writer
+    return writer.inTurn(openWaitMs, () => {
+      setUpFile(database, {
+        isDue() {
+          refuseApps(name, database.location() ?? path, database)
+          return versionOf(database) < tablesVersion || isFirstLayout(database)
+        },
+        run() {
+          if (isFirstLayout(database)) database.exec(upgradeSql)
+          database.exec(tablesSql)
+        },
+      })
+      const version = versionOf(database)
       if (version !== tablesVersion) throw tablesOutdated(`SQLite '${name}'`, version)
-      if (schema !== null) await this.#poll(() => makeTables(name, writer, schema), deadline)
+      if (schema !== null) makeTables(name, database, schema)
       // While others use the file a part may be left: then what is in the log is theirs, and known to be on disk.
-      writer.prepare('pragma wal_checkpoint(passive)').get()
-    } finally {
-      this.#rollback(writer)
-      end()
-    }
+      writer.checkpoint('passive')
+    })
   }
 
   #mustBeWal(writer: DatabaseSyncInstance): void {
@@ -251,51 +236,5 @@ export class Connections {
       `SQLite '${this.name}' (${this.#options.path}) stays in journal mode '${mode}': with another than 'wal', a power cut may take acknowledged commits. Put the file on a local disk, and close programs that use it.`,
       { details: { database: this.name, mode } },
     )
-  }
-
-  /** Whatever a failed COMMIT has left is undone; what it means for the caller. */
-  #refusedCommit(writer: DatabaseSyncInstance, gid: string, error: unknown): HeadraceError {
-    const known = sqliteError(this.name, error)
-    this.#rollback(writer)
-    if (known.code !== 'storage-failed') return known
-    // The log may hold the commit, and the disk may keep it or not.
-    this.#failure = new HeadraceError(
-      'storage-failed',
-      `SQLite '${this.name}' could not write a commit to disk (${known.message}). Nothing is read or written here any more: look after the disk, then start the process again.`,
-      { details: { database: this.name }, cause: error },
-    )
-    return new HeadraceError(
-      'transaction-unknown',
-      `The disk failed in the commit of '${gid}' on SQLite '${this.name}': whether it is kept is found out when the file is opened again.`,
-      { details: { database: this.name, gid }, cause: known },
-    )
-  }
-
-  #rollback(writer: DatabaseSyncInstance): void {
-    try {
-      if (writer.isOpen && writer.isTransaction) writer.exec('rollback')
-    } catch (error) {
-      const { message } = sqliteError(this.name, error)
-      this.#failure ??= new HeadraceError(
-        'storage-failed',
-        `SQLite '${this.name}' could not undo a transaction (${message}). Start the process again: opening the file undoes it.`,
-        { details: { database: this.name }, cause: error },
-      )
-    }
-  }
-
-  /** Tries again while another process holds the lock. */
-  #poll<T>(act: () => T, deadline: number, signal?: AbortSignal): Promise<T> {
-    const actUnlessOver = (): T => {
-      if (signal?.aborted === true) throw givenUp(`SQLite '${this.name}'`, signal)
-      this.#mustBeOpen()
-      return act()
-    }
-    return retryWhileBusy(this.name, deadline, actUnlessOver, signal)
-  }
-
-  #mustBeOpen(): void {
-    if (this.#failure !== null) throw this.#failure
-    this.life.check()
   }
 }

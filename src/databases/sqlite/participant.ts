@@ -75,8 +75,8 @@ export class SqliteParticipant implements Participant {
       this.#file.life.check()
       writing.own.raiseEpochs(epochs)
     } catch (error) {
-      writing.rollback()
-      throw sqliteError(this.name, error)
+      writing.writer.rollback()
+      throw writing.writer.failed(error)
     }
     const branch = new SqliteBranch(this.#file, writing, start)
     await this.#file.breathe()

@@ -3,6 +3,7 @@
  * a list of steps, each of which runs once, in one transaction with its number.
  */
 import { constants, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { type SetUp, setUpFile } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { digestOf } from '../../std/hash.ts'
@@ -30,23 +31,24 @@ export function makeTables(name: string, database: DatabaseSyncInstance, schema:
 }
 
 function applySteps(name: string, database: DatabaseSyncInstance, steps: readonly string[], begins: (step: string) => void): void {
-  while (checkSteps(name, database, steps) <= steps.length) {
-    // A step may build a table anew: to drop the old one would delete what refers to it.
-    database.exec('pragma foreign_keys = off')
-    try {
-      database.exec('begin immediate')
-      // Another process may have been faster.
+  const nextStep: SetUp = {
+    isDue: () => checkSteps(name, database, steps) <= steps.length,
+    run() {
       const number = checkSteps(name, database, steps)
-      const step = steps[number - 1]
-      if (step === undefined) return
+      const step = steps[number - 1] as string
       begins(step)
       runAlone(name, database, step)
       refuseBroken(name, database, number)
       database.exec(stepTable)
       database.prepare('insert into headrace_schema values (?, ?)').run(number, digestOfStep(step))
-      database.exec('commit')
+    },
+  }
+  while (nextStep.isDue(database)) {
+    // A step may build a table anew: to drop the old one would delete what refers to it.
+    database.exec('pragma foreign_keys = off')
+    try {
+      setUpFile(database, nextStep)
     } finally {
-      if (database.isTransaction) database.exec('rollback')
       database.exec('pragma foreign_keys = on')
     }
   }

@@ -9,10 +9,7 @@ import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
-import { fieldOf, isError } from '../../std/thrown.ts'
-import { openDatabase } from '../../connections/sqlite.ts'
-import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { SqliteWriter } from '../../connections/sqlite-writer.ts'
 import { writeHandle } from './handle.ts'
 import { Verbs } from './verbs.ts'
 
@@ -21,7 +18,7 @@ export interface SqliteTransactionsOptions {
   readonly file: string
   /** SQL that makes the tables, run at the start: write it so that a second run changes nothing. */
   readonly schema?: string
-  /** Longest wait for other processes that write, in milliseconds. Default: 5000. */
+  /** Longest wait for others that write to the file, in milliseconds. Default: 5000. */
   readonly timeoutMs?: number
 }
 
@@ -32,65 +29,47 @@ export interface SqliteTransactions {
   close(): void
 }
 
-const busyMs = 5
-
 /** Opens a file for transactions. Throws 'data-unreadable' and 'sql-failed'. */
 export function sqliteTransactions({ file, schema, timeoutMs = 5_000 }: SqliteTransactionsOptions): SqliteTransactions {
   checkWhole('timeoutMs', timeoutMs, 10, 600_000)
-  const turn = new Mutex()
-  const database = openDatabase(file, file, { synchronous: 'full', busyTimeoutMs: busyMs, schema: schema ?? '' })
-  const verbs = new Verbs(file, database)
   const life = new Lifetime(() => new HeadraceError('sql-failed', `SQLite '${file}' is closed: do not use it after close().`))
-  const rollBack = (): void => {
-    try {
-      if (database.isOpen && database.isTransaction) database.exec('rollback')
-    } catch {
-      // What made it necessary is the error to tell. The next BEGIN fails, and tries again.
-    }
-  }
-  life.atClose(() => {
-    // Closed with its transaction open, the driver would keep the lock.
-    rollBack()
-    database.close()
-  })
+  const writer = new SqliteWriter(file, file, { synchronous: 'full', schema: schema ?? '', life })
+  const verbs = new Verbs(file, writer.database)
+  // `timeoutMs` is not for the wait behind its own transactions: handlers may take long.
+  const own = new Mutex()
+  const wait = { gid: null, waitMs: timeoutMs }
+  life.atClose(() => writer.close())
 
   return {
     async transact(run) {
-      await life.during(turn.acquire(), () => turn.release())
+      await life.during(own.acquire(), () => own.release())
       let over = false
       let failed: unknown = null
       try {
-        await retryWhileBusy(file, performance.now() + timeoutMs, () => {
-          life.check()
-          database.exec('begin immediate')
-        })
+        await writer.beginInTurn(wait)
         const handle = writeHandle(async (verb) => {
           if (over) throw new HeadraceError('transaction-closed')
-          life.check()
+          writer.check()
           // SQLite undoes the whole transaction on some errors: a statement after that would be true at once, and alone.
-          if (!database.isTransaction) throw failed
+          if (!writer.database.isTransaction) throw failed
           try {
             return verbs.run(verb)
           } catch (error) {
             failed ??= error
-            throw error
+            throw HeadraceError.is(error) ? writer.failed(error) : error
           }
         })
         const result = await run(handle)
         if (failed !== null) throw failed as Error
         life.check()
-        database.exec('commit')
+        writer.commit()
         return result
-      } catch (error) {
-        rollBack()
-        throw HeadraceError.is(error) || !isSqlite(error) ? error : sqliteError(file, error)
       } finally {
         over = true
-        turn.release()
+        writer.rollback()
+        own.release()
       }
     },
     close: () => life.end(),
   }
 }
-
-const isSqlite = (error: unknown): boolean => isError(error) && fieldOf(error, 'sqliteExtendedCode') !== undefined

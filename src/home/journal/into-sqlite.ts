@@ -13,7 +13,7 @@ import type { DeadLetter, Entry, StoredOutcome } from '../contract.ts'
 import { appFilesOf, serverNamesOf } from '../files.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
 import { examine } from '../sqlite/examine.ts'
-import { AppFile, ownError } from '../sqlite/file.ts'
+import { AppFile } from '../sqlite/file.ts'
 import { lockHomeSoon } from '../sqlite/lock.ts'
 import { insertMark, type Mark, markSchema, moveMark } from '../sqlite/mark.ts'
 import { writeClaim, writePlaces } from '../sqlite/places.ts'
@@ -137,15 +137,10 @@ function writeNotes({ journal, options, outcomesMax }: Handover, home: AppFile, 
 }
 
 async function inTransaction(handover: Handover, home: AppFile, write: () => Promise<void>): Promise<void> {
-  await home.begin()
-  try {
+  await home.write(async () => {
     await write()
     await handover.close()
-    home.commit()
-  } catch (error) {
-    home.rollback()
-    throw ownError(home.name, error)
-  }
+  })
   home.empty()
 }
 

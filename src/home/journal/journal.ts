@@ -210,17 +210,9 @@ export class Journal {
     this.file.close()
   }
 
-  /** Without a pause between its begin and its commit: recovery makes several calls at once. */
+  /** Recovery makes several calls at once. */
   async #write<T>(action: () => T): Promise<T> {
-    try {
-      this.file.database.exec('begin immediate')
-      const result = action()
-      this.file.commit()
-      return result
-    } catch (error) {
-      this.file.rollback()
-      throw sqliteError(this.file.name, error)
-    }
+    return this.file.writeAtOnce(action)
   }
 
   #outcomeOf({ crc, ...outcome }: Checked<StoredOutcome>): StoredOutcome {

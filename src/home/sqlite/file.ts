@@ -11,9 +11,9 @@
  * - What the tables of Headrace keep in memory changes only after the commit.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import { openDatabase } from '../../connections/sqlite.ts'
 import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { type LogPages, SqliteWriter } from '../../connections/sqlite-writer.ts'
 import { makeTables, type Schema } from '../../databases/sqlite/schema.ts'
 import { Verbs } from '../../databases/sqlite/verbs.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -40,6 +40,7 @@ export class AppFile {
   readonly path: string
   readonly #statements = new Map<string, StatementSyncInstance>()
   #database: DatabaseSyncInstance | null
+  #writer: SqliteWriter | null = null
   #verbs: Verbs | null = null
   #identity: FileIdentity | null = null
   /** What is to be done in memory when the open transaction commits. */
@@ -57,20 +58,20 @@ export class AppFile {
   /** Opens the file to write. A commit is on disk when it returns. */
   async open(): Promise<void> {
     const reader = this.#database
-    const options = { synchronous: 'full', cacheKiB, busyTimeoutMs: 0 } as const
-    const database = await whenFree(this.name, () => openDatabase(this.name, this.path, options))
+    const options = { synchronous: 'full', cacheKiB, busyTimeoutMs: 0, ownCheckpoints: true } as const
+    this.#writer = await whenFree(this.name, () => new SqliteWriter(this.name, this.path, options))
+    const { database } = this.#writer
     this.#database = database
     this.#statements.clear()
     reader?.close()
-    // Headrace moves the log by itself, at times of its own.
-    database.exec(`pragma wal_autocheckpoint = 0; pragma journal_size_limit = ${logBytesKept}`)
+    database.exec(`pragma journal_size_limit = ${logBytesKept}`)
     this.#verbs = new Verbs(this.name, database)
     this.#identity = new FileIdentity(this.path)
   }
 
   /** From now on home remembers what this file commits: its commits do not wait for the disk. */
   relyOnHome(): void {
-    this.database.exec('pragma synchronous = normal')
+    this.#writing.setSynchronous('normal')
   }
 
   /** False for a file that was not there, until it is opened to write. */
@@ -81,6 +82,11 @@ export class AppFile {
   get database(): DatabaseSyncInstance {
     if (this.#database === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open.`)
     return this.#database
+  }
+
+  get #writing(): SqliteWriter {
+    if (this.#writer === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open to write.`)
+    return this.#writer
   }
 
   /** What handlers do with the file. */
@@ -114,8 +120,25 @@ export class AppFile {
   /** Waits for other programs that write to the file. Throws 'sql-busy'. */
   async begin(waitMs?: number): Promise<void> {
     this.#tidy()
-    await whenFree(this.name, () => this.run('begin immediate').run(), waitMs)
+    await whenFree(this.name, () => this.#writing.begin(), waitMs)
     this.#after = []
+  }
+
+  /** One transaction of Headrace's own, that waits as `begin` does. */
+  async write(action: () => void | Promise<void>): Promise<void> {
+    await this.begin()
+    try {
+      await action()
+      this.commit()
+    } catch (error) {
+      this.rollback()
+      throw ownError(this.name, error)
+    }
+  }
+
+  /** A transaction without a pause between its begin and its commit, so that several may be asked for at once. Changes nothing in memory. */
+  writeAtOnce<T>(action: () => T): T {
+    return this.#writing.transaction(action)
   }
 
   /** Makes the tables of the app. Waits for other programs as `begin` does. */
@@ -137,7 +160,7 @@ export class AppFile {
   }
 
   commit(): void {
-    this.run('commit').run()
+    this.#writing.commit()
     this.anticipateCommit()
   }
 
@@ -151,7 +174,7 @@ export class AppFile {
   /** Undoes the open transaction, if there is one. */
   rollback(): void {
     this.#after = []
-    if (this.#database?.isTransaction === true) this.#database.exec('rollback')
+    this.#writer?.rollback()
   }
 
   /** Throws 'storage-failed' when the file or its log was deleted or replaced: what is committed would be gone with it. */
@@ -176,8 +199,9 @@ export class AppFile {
   }
 
   close(): void {
-    this.rollback()
-    this.#database?.close()
+    if (this.#writer === null) this.#database?.close()
+    else this.#writer.close()
+    this.#writer = null
     this.#database = null
     // The driver keeps a connection while there are statements of it.
     this.#statements.clear()
@@ -207,10 +231,10 @@ export class AppFile {
     return log - checkpointed
   }
 
-  /** An fsync that fails in here is the fault of no command, and nothing may be written after it. */
-  #checkpoint(mode: string): { readonly log: number; readonly checkpointed: number } {
+  /** What fails in here is the fault of no command. */
+  #checkpoint(mode: 'noop' | 'passive' | 'truncate'): LogPages {
     try {
-      return this.run(`pragma wal_checkpoint(${mode})`).get() as { log: number; checkpointed: number }
+      return this.#writing.checkpoint(mode)
     } catch (error) {
       throw ownError(this.name, error)
     }

@@ -127,8 +127,7 @@ function keptIn(home: AppFile, mark: Mark): Records {
 /** Raises the epoch, so that an older owner is refused from now on; a new home gets its tables. */
 async function take(home: AppFile, { app, queue, others, servers }: SqliteHomeOptions, kept: Records | null): Promise<Records> {
   await home.open()
-  await home.begin()
-  try {
+  await home.write(() => {
     if (kept === null) {
       home.database.exec(markSchema + recordSchema)
       const mark = { home: randomUUID(), name: home.name, epoch: 1, batch: 1, moved: 0 }
@@ -140,11 +139,7 @@ async function take(home: AppFile, { app, queue, others, servers }: SqliteHomeOp
     }
     if (servers !== null) writePlaces(home, others, servers)
     if (app !== undefined) writeClaim(home, app)
-    home.commit()
-  } catch (error) {
-    home.rollback()
-    throw ownError(home.name, error)
-  }
+  })
   return kept ?? new Records(home, home.mark as Mark)
 }
 
@@ -178,19 +173,14 @@ async function bringUp(side: SideFile, { redo }: Records): Promise<number> {
 
 /** Takes a file that has all that home has for this epoch. */
 async function claim(file: AppFile, { home, epoch, batch }: Mark): Promise<void> {
-  await file.begin()
-  try {
+  await file.write(() => {
     if (file.mark !== null) moveMark(file, { epoch, batch })
     else {
       file.database.exec(markSchema)
       const none = { position: null, openMs: null, open: null, tried: null, queue: null }
       insertMark(file, { home, name: file.name, epoch, batch, moved: 0, ...none })
     }
-    file.commit()
-  } catch (error) {
-    file.rollback()
-    throw ownError(file.name, error)
-  }
+  })
 }
 
 /** Brings every file to disk. Then home relies on them, and its redo is not needed any more. */
@@ -198,15 +188,10 @@ async function forgetRedo(home: AppFile, sides: ReadonlyMap<string, SideFile>, {
   const has = new Map<string, number>()
   for (const { file } of sides.values()) if (file.checkpoint()) has.set(file.name, (file.mark as Mark).batch)
   if (has.size < sides.size || sides.size === 0) return
-  await home.begin()
-  try {
+  await home.write(() => {
     redo.drop(has)
     moveMark(home, { batch: (home.mark as Mark).batch + 1 })
-    home.commit()
-  } catch (error) {
-    home.rollback()
-    throw ownError(home.name, error)
-  }
+  })
 }
 
 function refuseStranger({ name, path, mark }: AppFile, home: Mark | null, records: Records | null): void {

@@ -2,7 +2,7 @@
  * Locks in a SQLite file, for the processes of one machine. Not over a network
  * file system: neither the file locks nor the sockets reach across.
  *
- * Each call is one transaction (`BEGIN IMMEDIATE`), so calls run one after the
+ * Each call is one transaction under the write lock, so calls run one after the
  * other; after its commit the waiters that it served are woken over their
  * sockets, and one that turns out to be dead is skipped in a further
  * transaction.
@@ -13,7 +13,7 @@
  * file need not be synced: what a power cut takes from it, it takes from the
  * holders too. Tokens go on from the wall clock, in microseconds.
  */
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
@@ -21,8 +21,8 @@ import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
 import { clientName } from '../../std/client-name.ts'
-import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
-import { openDatabase } from '../../connections/sqlite.ts'
+import { checkFile, type SetUp } from '../../connections/sqlite.ts'
+import { SqliteWriter } from '../../connections/sqlite-writer.ts'
 import { SocketWake } from './wake.ts'
 
 export interface SqliteLocksOptions {
@@ -36,8 +36,6 @@ export interface SqliteLocksOptions {
   readonly tokenMemoryMs?: number
 }
 
-/** How long the thread itself waits for another process, in milliseconds; longer waits leave the event loop free. */
-const busyMs = 5
 const pruneEveryMs = 600_000
 /** Longest wait of close() for pushes under way, in milliseconds. */
 const tellMsMax = 1_000
@@ -56,13 +54,15 @@ create table if not exists headrace_lock_waiter (
 create index if not exists headrace_lock_waiter_order on headrace_lock_waiter (key, seq);
 `
 
+const setUp: SetUp = {
+  isDue: (database) => database.prepare("select 1 from sqlite_master where name = 'headrace_lock_waiter_order'").get() === undefined,
+  run: (database) => database.exec(schema),
+}
+
 /** A lease is live while it began in the past of this machine and has not run out. */
 const live = 'from_us <= ?2 and from_us + ttl_us > ?2'
 
 const statements = {
-  begin: 'begin immediate',
-  commit: 'commit',
-  rollback: 'rollback',
   lock: 'select token, capacity from headrace_lock where key = ?1',
   create: 'insert into headrace_lock (key, token, capacity, touched) values (?1, 0, ?2, ?3)',
   save: 'update headrace_lock set token = ?2, capacity = ?3, touched = ?4 where key = ?1',
@@ -108,33 +108,30 @@ class SqliteLockEngine implements LockEngine {
   readonly engine = 'sqlite'
   readonly client = clientName()
   readonly tellsGaps = true
-  readonly #file: string
+  readonly #file: SqliteWriter
   readonly #timeoutMs: number
   readonly #waitersMax: number
   readonly #tokenMemoryMs: number
   readonly #wake: SocketWake
-  readonly #database: DatabaseSyncInstance
   readonly #sql: Statements
   /** Keeps the pushes under way. */
   readonly #life = new Lifetime()
   /** Of the file and the sockets, which those pushes still need. */
-  readonly #open = new Lifetime(() => new HeadraceError('engine-unavailable', `The locks in ${this.#file} are closed.`))
+  readonly #open: Lifetime = new Lifetime(() => new HeadraceError('engine-unavailable', `The locks in ${this.#file.name} are closed.`))
   #events: LockEvents | null = null
 
   constructor(options: SqliteLocksOptions) {
     checkNames('sqliteLocks', options, ['file', 'timeoutMs', 'waitersMax', 'tokenMemoryMs'])
     const { file, timeoutMs = 1_000, waitersMax = 10_000, tokenMemoryMs = 86_400_000 } = options
-    if (typeof file !== 'string' || file === '' || file === ':memory:' || file.includes('\0'))
-      throw new HeadraceError('option-invalid', 'file must be the path of a SQLite file.')
+    checkFile(file)
     checkWhole('timeoutMs', timeoutMs, 10, 60_000)
     checkWhole('waitersMax', waitersMax, 1, 1_000_000)
     checkWhole('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
-    this.#file = file
     this.#timeoutMs = timeoutMs
     this.#waitersMax = waitersMax
     this.#tokenMemoryMs = tokenMemoryMs
-    this.#database = openDatabase(file, file, { synchronous: 'normal', busyTimeoutMs: busyMs, schema })
-    this.#sql = prepare(this.#database)
+    this.#file = new SqliteWriter(file, file, { synchronous: 'normal', setUp, life: this.#open })
+    this.#sql = this.#file.prepare(statements)
     this.#wake = new SocketWake(this.#open, file, this.client, (line) => this.#hear(line))
     this.#life.every(pruneEveryMs, 'idle', () => this.#prune())
   }
@@ -200,7 +197,7 @@ class SqliteLockEngine implements LockEngine {
     return this.#life.close(async () => {
       await within(this.#life.settled(), tellMsMax)
       await this.#open.close()
-      this.#database.close()
+      this.#file.close()
     })
   }
 
@@ -279,26 +276,12 @@ class SqliteLockEngine implements LockEngine {
 
   /** Runs one transaction, trying again while another process writes; then tells what it decided. */
   #transaction<T>(run: (pushes: Push[]) => T): Promise<T> {
-    return retryWhileBusy(this.#file, performance.now() + this.#timeoutMs, () => {
-      this.#open.check()
+    return this.#file.whenFree(performance.now() + this.#timeoutMs, () => {
       const pushes: Push[] = []
-      this.#sql.begin.run()
-      const result = this.#commit(() => run(pushes))
+      const result = this.#file.transaction(() => run(pushes))
       for (const push of pushes) detach(this.#life.keep(this.#push(push)))
       return result
     })
-  }
-
-  #commit<T>(run: () => T): T {
-    try {
-      const result = run()
-      this.#sql.commit.run()
-      return result
-    } catch (error) {
-      // SQLite undoes a transaction itself when the disk is full.
-      if (this.#database.isTransaction) this.#sql.rollback.run()
-      throw error
-    }
   }
 
   async #push({ key, id, line, takeBack }: Push): Promise<void> {
@@ -325,17 +308,15 @@ class SqliteLockEngine implements LockEngine {
     try {
       const before = Date.now() - this.#tokenMemoryMs
       // What dead clients have left of a key that nobody asks for.
-      this.#sql.pruneHolders.run(before, nowUs())
-      this.#sql.pruneWaiters.run(before, nowUs())
-      this.#sql.prune.run(before, pruneRowsMax)
+      this.#file.transaction(() => {
+        this.#sql.pruneHolders.run(before, nowUs())
+        this.#sql.pruneWaiters.run(before, nowUs())
+        this.#sql.prune.run(before, pruneRowsMax)
+      })
     } catch {
       // Another process writes; next time.
     }
   }
-}
-
-function prepare(database: DatabaseSyncInstance): Statements {
-  return Object.fromEntries(Object.entries(statements).map(([name, text]) => [name, database.prepare(text)])) as Statements
 }
 
 const nowUs = (): number => Number(process.hrtime.bigint() / 1_000n)

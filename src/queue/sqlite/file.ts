@@ -1,9 +1,10 @@
 /** Opens a queue file, and makes or upgrades its tables in one transaction. */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { openToRead, openToWrite } from '../../connections/sqlite.ts'
+import { openToRead, type SetUp } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { SqliteWriter } from '../../connections/sqlite-writer.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { warnOfOpenFiles } from '../../std/open-files.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
 import { standardGroup } from '../contract.ts'
 import { withoutKey } from '../partition.ts'
 import { repeatedIdReason } from '../repeated-id.ts'
@@ -54,29 +55,25 @@ drop table first_group;
 drop table part;
 drop table delayed;`
 
-/** `busyMs`: how long a statement waits for another process, once the file is open. `timeoutMs`: how long an upgrade waits for one. */
-export function openQueueFile(file: string, cacheKiB: number, busyMs: number, timeoutMs: number): DatabaseSyncInstance {
+/** `timeoutMs`: how long an upgrade waits for another process. */
+export function openQueueFile(file: string, life: Lifetime, cacheKiB: number, timeoutMs: number): SqliteWriter {
   let format = 0
-  let database: DatabaseSyncInstance | null = null
+  const setUp: SetUp = {
+    isDue(database) {
+      format = formatOf(database)
+      if (format !== 0 && format !== queueFormat && format !== firstQueueFormat)
+        throw new HeadraceError(
+          'data-version',
+          `The queue in ${file} has format ${format}; this Headrace reads format ${queueFormat}. Use the version of Headrace that made it.`,
+        )
+      if (format === firstQueueFormat) database.exec(`pragma busy_timeout = ${timeoutMs}`)
+      return true
+    },
+    run: (database) => database.exec(`${format === firstQueueFormat ? upgradeSql : queueSchema}; pragma user_version = ${queueFormat}`),
+  }
   try {
-    database = openToWrite(file)
-    warnOfOpenFiles([file])
-    // Setting up waits longer: several processes may begin at once.
-    database.exec('pragma busy_timeout = 5000')
-    format = formatOf(database)
-    if (format !== 0 && format !== queueFormat && format !== firstQueueFormat)
-      throw new HeadraceError(
-        'data-version',
-        `The queue in ${file} has format ${format}; this Headrace reads format ${queueFormat}. Use the version of Headrace that made it.`,
-      )
-    if (format === firstQueueFormat) database.exec(`pragma busy_timeout = ${timeoutMs}`)
-    database.exec('pragma journal_mode = wal; pragma synchronous = full; begin immediate')
-    // Asked again under the lock: another process may have upgraded it meanwhile.
-    database.exec(`${formatOf(database) === firstQueueFormat ? upgradeSql : queueSchema}; pragma user_version = ${queueFormat}; commit`)
-    database.exec(`pragma busy_timeout = ${busyMs}; pragma cache_size = -${cacheKiB}`)
-    return database
+    return new SqliteWriter(file, file, { synchronous: 'full', cacheKiB, setUp, life })
   } catch (error) {
-    database?.close()
     const known = sqliteError(file, error)
     if (format !== firstQueueFormat || known.code !== 'sql-busy') throw known
     throw new HeadraceError(

@@ -8,7 +8,7 @@
  * share and nobody can set; one that begins in the future is from before the
  * machine was started again. Epochs go on from the wall clock, in microseconds.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { SqliteWriter } from '../../connections/sqlite-writer.ts'
 import {
   type Appended,
   type DeadLetterQuery,
@@ -62,8 +62,8 @@ const promotedMax = 1_000
 export class QueueStore {
   readonly #sql: QueueStatements
 
-  constructor(database: DatabaseSyncInstance) {
-    this.#sql = Object.fromEntries(Object.entries(queueStatements).map(([name, text]) => [name, database.prepare(text)])) as QueueStatements
+  constructor(file: SqliteWriter) {
+    this.#sql = file.prepare(queueStatements)
   }
 
   topic(name: string): TopicRow | null {

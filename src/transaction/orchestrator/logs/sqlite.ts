@@ -2,16 +2,14 @@
  * A saga log in a SQLite file, for the processes of one machine. Not over a
  * network file system.
  *
- * Calls that are made in the same turn of the event loop share one transaction,
- * and one wait for the disk. They resolve after its commit, with
- * synchronous=FULL: what is answered survives a power cut.
+ * Calls are committed in groups, with synchronous=FULL: what is answered survives
+ * a power cut.
  *
  * It may be a file of its own, or the file of a database of the app, whose
  * commands then start runs in their own commit (`enqueueSaga`).
  */
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { checkWhole } from '../../../std/bounds.ts'
-import { detach } from '../../../std/detach.ts'
 import { HeadraceError } from '../../../std/errors.ts'
 import { Lifetime } from '../../../std/lifetime.ts'
 import {
@@ -27,9 +25,9 @@ import {
   type StoredRun,
   storedRun,
 } from '../log-contract.ts'
-import { retryWhileBusy } from '../../../connections/sqlite-busy.ts'
-import { sqliteError } from '../../../connections/sqlite-errors.ts'
-import { openDatabase } from '../../../connections/sqlite.ts'
+import { checkFile, type SetUp } from '../../../connections/sqlite.ts'
+import { CommitGroups } from '../../../connections/sqlite-groups.ts'
+import { SqliteWriter } from '../../../connections/sqlite-writer.ts'
 
 export interface SqliteSagaLogOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */
@@ -42,9 +40,7 @@ export interface SqliteSagaLogOptions {
 
 const cacheKiB = 8 * 1024
 /** Calls of one transaction. */
-const batchMax = 256
-/** The thread itself waits for another process no longer than this. */
-const busyMs = 5
+const groupCallsMax = 256
 
 /** The tables of a saga log in SQLite; safe to run again. Also for `schema` of a database whose commands start sagas. */
 export const sqliteSagaSql = `
@@ -57,10 +53,12 @@ create table if not exists saga_record (id text not null, seq integer not null, 
 create table if not exists saga_owner (owner text primary key not null, beats integer not null) strict;
 `
 
+const setUp: SetUp = {
+  isDue: (database) => database.prepare("select 1 from sqlite_master where name = 'saga_owner'").get() === undefined,
+  run: (database) => database.exec(sqliteSagaSql),
+}
+
 const statements = {
-  begin: 'begin immediate',
-  commit: 'commit',
-  rollback: 'rollback',
   start: `insert into saga_run (id, name, gid, input, status, owner, epoch, records, error, started_at, changed_at)
     values (?, ?, ?, ?, 'running', ?, ?, 0, null, ?, ?) on conflict (id) do nothing`,
   run: 'select * from saga_run where id = ?',
@@ -92,14 +90,6 @@ const statements = {
 
 type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstance }
 
-interface Call {
-  readonly run: () => unknown
-  /** When it stops waiting for other writers, on `performance.now()`. */
-  readonly until: number
-  resolve(value: unknown): void
-  reject(error: unknown): void
-}
-
 /** A saga log in a SQLite file. Throws 'option-invalid', and what opening the file throws. */
 export function sqliteSagaLog(options: SqliteSagaLogOptions): SagaLog {
   return new SqliteLog(options)
@@ -107,31 +97,24 @@ export function sqliteSagaLog(options: SqliteSagaLogOptions): SagaLog {
 
 class SqliteLog implements SagaLog {
   readonly engine = 'sqlite'
-  readonly #file: string
-  readonly #timeoutMs: number
+  readonly #path: string
   readonly #callsMax: number
-  readonly #database: DatabaseSyncInstance
+  readonly #file: SqliteWriter
+  readonly #groups: CommitGroups
   readonly #sql: Statements
-  readonly #life = new Lifetime(() => new HeadraceError('stopping', 'The saga log is closed.'))
-  readonly #calls: Call[] = []
-  #drains = false
+  readonly #life = new Lifetime(closed)
 
   constructor(options: SqliteSagaLogOptions) {
     const { file, timeoutMs = 5_000, callsMax = 10_000 } = options
-    if (typeof file !== 'string' || file === '' || file === ':memory:' || file.includes('\0'))
-      throw new HeadraceError('option-invalid', 'file must be the path of a SQLite file.')
+    checkFile(file)
     checkWhole('timeoutMs', timeoutMs, 10, 600_000)
     checkWhole('callsMax', callsMax, 1, 1_000_000)
-    this.#file = file
-    this.#timeoutMs = timeoutMs
+    this.#path = file
     this.#callsMax = callsMax
-    this.#database = openDatabase('sagas', file, { synchronous: 'full', cacheKiB, busyTimeoutMs: busyMs, schema: sqliteSagaSql })
-    try {
-      this.#sql = Object.fromEntries(Object.entries(statements).map(([name, text]) => [name, this.#database.prepare(text)])) as Statements
-    } catch (error) {
-      this.#database.close()
-      throw sqliteError('sagas', error)
-    }
+    // Not under its lifetime: calls that were taken are written after close(), too.
+    this.#file = new SqliteWriter('sagas', file, { synchronous: 'full', cacheKiB, setUp })
+    this.#groups = new CommitGroups(this.#file, { groupCallsMax, timeoutMs })
+    this.#sql = this.#file.prepare(statements)
   }
 
   start(run: NewRun): Promise<{ readonly created: boolean; readonly run: StoredRun }> {
@@ -218,69 +201,26 @@ class SqliteLog implements SagaLog {
 
   close(): Promise<void> {
     return this.#life.close(async () => {
-      await this.#life.settled()
-      this.#database.close()
+      await this.#groups.settled()
+      this.#file.close()
     })
   }
 
   #read<T>(run: () => T): T {
     this.#life.check()
-    try {
-      return run()
-    } catch (error) {
-      throw sqliteError('sagas', error)
-    }
+    return this.#file.read(run)
   }
 
   #write<T>(run: () => T): Promise<T> {
-    return new Promise((resolve, reject) => {
-      this.#life.check()
-      if (this.#calls.length >= this.#callsMax)
-        throw new HeadraceError(
-          'overloaded',
-          `${this.#calls.length} calls wait for the saga log ${this.#file}; callsMax is ${this.#callsMax}.`,
-        )
-      this.#calls.push({ run, until: performance.now() + this.#timeoutMs, resolve: resolve as (value: unknown) => void, reject })
-      if (this.#drains) return
-      this.#drains = true
-      detach(this.#life.keep(this.#drain()))
-    })
+    if (this.#life.isOver) return Promise.reject(closed())
+    const { waiting } = this.#groups
+    if (waiting < this.#callsMax) return this.#groups.call(run, true)
+    return Promise.reject(
+      new HeadraceError('overloaded', `${waiting} calls wait for the saga log ${this.#path}; callsMax is ${this.#callsMax}.`),
+    )
   }
+}
 
-  async #drain(): Promise<void> {
-    while (this.#calls.length > 0) {
-      // What else is called in this turn goes along.
-      await new Promise(setImmediate)
-      const batch = this.#calls.splice(0, batchMax)
-      try {
-        await retryWhileBusy('sagas', (batch.at(-1) as Call).until, () => this.#sql.begin.run())
-        this.#commit(batch)
-      } catch (error) {
-        for (const { reject } of batch) reject(sqliteError('sagas', error))
-      }
-    }
-    // In the turn in which nothing is left: a call of the next turn drains anew.
-    this.#drains = false
-  }
-
-  /** All or none, but for calls that were refused: those have changed nothing. */
-  #commit(batch: readonly Call[]): void {
-    const answers: (() => void)[] = []
-    try {
-      for (const { run, resolve, reject } of batch) {
-        try {
-          const value = run()
-          answers.push(() => resolve(value))
-        } catch (error) {
-          if (!HeadraceError.is(error)) throw error
-          answers.push(() => reject(error))
-        }
-      }
-      this.#sql.commit.run()
-    } catch (error) {
-      if (this.#database.isTransaction) this.#sql.rollback.run()
-      throw error
-    }
-    for (const answer of answers) answer()
-  }
+function closed(): HeadraceError {
+  return new HeadraceError('stopping', 'The saga log is closed.')
 }

@@ -1,27 +1,29 @@
 /**
- * Writers of one SQLite file in this process take turns, first come, first
- * served. SQLite has one writer; without turns those of one process would poll
- * against each other, and some would wait for ever.
+ * Transactions on one SQLite file that stay open across an `await` take turns in
+ * this process, first come, first served. SQLite has one writer; without turns
+ * they would poll against each other, and some would wait for ever.
  *
  * The turn belongs to the file, not to the handle: two handles of one file
  * share it. Other processes are waited for by polling, with the turn held.
  */
-import { deferred } from '../../std/deferred.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import type { Lifetime } from '../../std/lifetime.ts'
-import { unless, within } from '../../std/within.ts'
-import { givenUp } from '../sql/given-up.ts'
+import { deferred } from '../std/deferred.ts'
+import { HeadraceError } from '../std/errors.ts'
+import type { Lifetime } from '../std/lifetime.ts'
+import { unless, within } from '../std/within.ts'
 
 /** Writers that wait for one file, at most. */
 const waitersMax = 10_000
 
 export interface TurnOptions {
-  /** The name of the database, for messages. */
-  readonly name: string
   /** The global transaction that wants to write; null when none does. */
   readonly gid: string | null
   readonly waitMs: number
   readonly signal?: AbortSignal | undefined
+}
+
+interface Writer {
+  /** The name of the database, for messages. */
+  readonly name: string
   /** Its end ends the wait. */
   readonly life: Lifetime
 }
@@ -38,28 +40,29 @@ interface Line {
 }
 
 /** By real path; a file that nobody writes to has none. */
-const lines = new Map<string, Line>()
+const lines = new Map<unknown, Line>()
 
 /**
  * Resolves when it is the caller's turn, with what ends it. `file` is the real
- * path. Throws 'sql-busy' when it takes longer than `waitMs`, and what the
- * signal says; 'protocol-unavailable' when the same transaction holds the file
- * under another name, since it would wait for itself.
+ * path, or anything else that stands for a database in memory. Throws 'sql-busy'
+ * when it takes longer than `waitMs`, and 'wait-aborted'; 'protocol-unavailable'
+ * when the same transaction holds the file under another name, since it would
+ * wait for itself.
  */
-export async function takeTurn(file: string, options: TurnOptions): Promise<() => void> {
-  const { name, gid, signal } = options
-  if (signal?.aborted === true) throw givenUp(`SQLite '${name}'`, signal)
+export async function takeTurn(file: unknown, writer: Writer, options: TurnOptions): Promise<() => void> {
+  const { gid, signal } = options
+  if (signal?.aborted === true) throw waitAborted(writer.name, signal)
   const line = lines.get(file)
   if (line === undefined) lines.set(file, { holder: gid, waiting: new Set() })
-  else await waitInLine(file, line, options)
+  else await waitInLine(file, line, writer, options)
   return once(() => next(file))
 }
 
-async function waitInLine(file: string, line: Line, { name, gid, waitMs, signal, life }: TurnOptions): Promise<void> {
+async function waitInLine(file: unknown, line: Line, { name, life }: Writer, { gid, waitMs, signal }: TurnOptions): Promise<void> {
   if (gid !== null && line.holder === gid)
     throw new HeadraceError(
       'protocol-unavailable',
-      `SQLite '${name}' is the file ${file}, which this transaction uses under another name: name each file once.`,
+      `SQLite '${name}' is the file ${String(file)}, which this transaction uses under another name: name each file once.`,
       { details: { database: name, gid } },
     )
   if (line.waiting.size >= waitersMax) throw busy(name, `${waitersMax} writers wait for it already`)
@@ -67,7 +70,7 @@ async function waitInLine(file: string, line: Line, { name, gid, waitMs, signal,
   const waiter: Waiter = { gid, go: turn.resolve }
   line.waiting.add(waiter)
   const whenAborted = (): never => {
-    throw givenUp(`SQLite '${name}'`, signal)
+    throw waitAborted(name, signal)
   }
   const whenLate = (): never => {
     throw busy(name, `others of this process wrote to it for longer than ${waitMs} ms`)
@@ -83,6 +86,10 @@ async function waitInLine(file: string, line: Line, { name, gid, waitMs, signal,
   }
 }
 
+export function waitAborted(name: string, signal: AbortSignal | undefined): HeadraceError {
+  return new HeadraceError('wait-aborted', `The wait for SQLite '${name}' was given up by its signal.`, { cause: signal?.reason })
+}
+
 function busy(name: string, why: string): HeadraceError {
   return new HeadraceError('sql-busy', `SQLite '${name}' has one writer at a time, and ${why}. Try again.`, {
     details: { database: name },
@@ -90,7 +97,7 @@ function busy(name: string, why: string): HeadraceError {
   })
 }
 
-function next(file: string): void {
+function next(file: unknown): void {
   const line = lines.get(file)
   if (line === undefined) return
   const [first] = line.waiting
