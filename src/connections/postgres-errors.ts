@@ -29,11 +29,14 @@ const what: Readonly<Record<Doing, string>> = {
   prepare: 'PREPARE TRANSACTION',
   commit: 'COMMIT',
   read: 'a read',
-  call: 'a call about a transaction',
+  call: 'a call',
 }
 
 const statementCharactersMax = 200
 const messageCharactersMax = 300
+
+/** How a pool of `pg` says that no connection came free in time. */
+export const noneFreeText = 'timeout exceeded when trying to connect'
 
 export const sqlState = (error: unknown): string => textFieldOf(error, 'code')
 
@@ -41,7 +44,14 @@ export const sqlState = (error: unknown): string => textFieldOf(error, 'code')
 export function connectionLost(error: unknown): boolean {
   const code = sqlState(error)
   // Without a SQLSTATE it is the client's own: a socket error, or a connection that was ended.
-  return !/^[0-9A-Z]{5}$/.test(code) || /^(08|57P|25P03)/.test(code) || /^E[A-Z]{4}$/.test(code)
+  if (!/^[0-9A-Z]{5}$/.test(code) || /^E[A-Z]{4}$/.test(code)) return true
+  // A server may translate the severity. Then the usual codes tell, and else the socket, which closes next.
+  return /^(FATAL|PANIC)/.test(textFieldOf(error, 'severity')) || /^(08|57P|25P0[34])/.test(code)
+}
+
+/** Whether the code of an error that ends a session tells more than that: why none is begun, or that the disk is full. */
+function tellsWhy(code: string, doing: Doing): boolean {
+  return doing === 'connect' ? /^(0A|22|28|3D|42|53[123]00|55)/.test(code) : doing !== 'commit' && code === '53100'
 }
 
 /** Where the server finds out that it cannot use a planned statement any more; the same SQLSTATEs have other causes, too. */
@@ -98,7 +108,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       cause: error,
     })
 
-  if (connectionLost(error)) {
+  if (connectionLost(error) && !tellsWhy(code, doing)) {
     // No second try mends it, though no server has said it: the client gives up while it connects.
     if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
       return make('engine-refused', 'asks for a password, and there is none in its url.')
@@ -106,8 +116,13 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       return make('transaction-unknown', `was lost during COMMIT: ${said}. Whether it is committed, its marker tells.`)
     const failure = tlsFailure(`PostgreSQL '${name}'`, said, { database: name })
     if (failure !== null) return failure
-    if (said === 'timeout exceeded when trying to connect')
-      return make('engine-timeout', 'has no free connection in its pool in time: raise poolMax, or connectTimeoutMs.')
+    if (said === noneFreeText)
+      return make(
+        'engine-timeout',
+        'has no free connection in its pool in time: raise poolMax, or connectTimeoutMs (of a queue or locks: connectionsMax, or timeoutMs).',
+      )
+    // By `query_timeout` of the url, or of a pool of the user.
+    if (said === 'Query read timeout') return make('engine-timeout', `did not answer ${what[doing]} in time.`)
     return make('engine-unavailable', `cannot be reached for ${what[doing]}: ${said}.`)
   }
   if (isPlanTrouble(error)) return make('sql-conflict', `has changed under a statement that it had planned: ${said}${at}.`)

@@ -8,6 +8,10 @@ import { readUrl } from './url.ts'
 const ofClient = `host port user password db encoding options application_name fallback_application_name client_encoding binary replication
   statement_timeout lock_timeout idle_in_transaction_session_timeout query_timeout`.split(/\s+/)
 
+export function isPostgresUrl(url: unknown): url is string {
+  return typeof url === 'string' && URL.canParse(url) && /^postgres(ql)?:$/.test(new URL(url).protocol)
+}
+
 /**
  * Reads the url, and throws 'option-invalid' and 'option-unknown'. The answer is
  * called for the settings: it reads the certificates, and throws 'engine-refused'.

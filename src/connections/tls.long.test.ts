@@ -13,9 +13,7 @@ import { MemcachedConnection } from '../cache/memcached/connection.ts'
 import { readServer } from '../cli/demo/databases.ts'
 import { mysql } from '../databases/mysql/database.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
-import { Connections } from '../databases/postgres/connections.ts'
 import { postgres } from '../databases/postgres/database.ts'
-import { Plans } from '../databases/postgres/prepared-statements.ts'
 import { untilItAnswers } from '../home/take-over.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { postgresLocks } from '../lock/postgres/engine.ts'
@@ -32,6 +30,7 @@ import {
   startRabbitmq,
   startRedis,
 } from '../testing/servers/index.ts'
+import { ConnectionPool } from './postgres-pool.ts'
 import { postgresSettings } from './postgres-url.ts'
 import { RedisConnection } from './redis.ts'
 
@@ -329,7 +328,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
   it('encrypts the request that cancels a statement of PostgreSQL', async () => {
     const { url, firsts } = await elsewhere(urls.postgres)
     const config = { connectionString: url, ssl: { ca: readFileSync(file('authority.crt')), checkServerIdentity: () => undefined } }
-    await using(Connections.open('stock', pg, config, { connectTimeoutMs: timeoutMs, plans: new Plans(0) }), async (connections) => {
+    await using(ConnectionPool.open(config, { name: 'stock', connectTimeoutMs: timeoutMs, statementsMax: 0 }), async (connections) => {
       const connection = await connections.take()
       const sleep = connection.client.query('select pg_sleep(60)').catch((error: unknown) => error)
       await expect.poll(async () => (await admin.query("select from pg_stat_activity where wait_event = 'PgSleep'")).rowCount).toBe(1)
@@ -337,6 +336,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
       expect(await sleep).toMatchObject({ code: '57014' })
       const sslRequest = '0000000804d2162f'
       expect(firsts.map((first) => first.toString('hex'))).toEqual([sslRequest, sslRequest])
+      connection.release()
     })
   })
 })

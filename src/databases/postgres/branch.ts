@@ -25,8 +25,8 @@ import { givenUp } from '../sql/given-up.ts'
 import { epochOutdated } from '../sql/own-tables.ts'
 import { lostInCommit } from '../../connections/postgres-errors.ts'
 import { type Catalog, mayBeOutdated } from './catalog.ts'
-import { type Connection, deadlineGraceMs } from './connection.ts'
-import { noResult, type Part, type Result } from './flight.ts'
+import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres.ts'
+import { noResult, type Part, type Result } from '../../connections/postgres-flight.ts'
 import { decisionPart, durably, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
 import type { Statement, Verbs } from './verbs.ts'
 
@@ -37,7 +37,7 @@ type State = 'open' | 'closing' | 'ending' | 'prepared' | 'committed' | 'aborted
 
 export interface BranchContext {
   readonly name: string
-  readonly connection: Connection
+  readonly connection: PostgresConnection
   readonly catalog: Catalog
   readonly verbs: Verbs
   readonly start: BranchStart
@@ -55,7 +55,7 @@ export class PostgresBranch implements Branch {
   readonly participant: string
   readonly gid: string
   readonly database: Database
-  readonly #connection: Connection
+  readonly #connection: PostgresConnection
   readonly #catalog: Catalog
   readonly #verbs: Verbs
   readonly #deadlineMs: number

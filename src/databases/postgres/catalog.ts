@@ -1,7 +1,7 @@
 /** The types of the columns of the app's tables: read once per table, and again when a statement shows that they have changed. */
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row } from '../contract.ts'
-import type { Connection } from './connection.ts'
+import type { PostgresConnection } from '../../connections/postgres.ts'
 
 export interface ColumnType {
   /** As it is written in a cast. */
@@ -46,7 +46,7 @@ export class Catalog {
    * been added since. Asked through the connection of the branch, which may be the
    * only one there is.
    */
-  async of(table: string, columns: readonly string[], connection: Connection, deadlineMs: number): Promise<TableTypes> {
+  async of(table: string, columns: readonly string[], connection: PostgresConnection, deadlineMs: number): Promise<TableTypes> {
     const known = this.#known.get(table)
     if (known !== undefined && columns.every((column) => known.has(column))) return known
     const { rows } = await connection.query(typesQuery, [table], 'statement', deadlineMs)

@@ -1,6 +1,6 @@
 /** What would go wrong later with a PostgreSQL database, said now. */
 import type { Finding } from '../participant-contract.ts'
-import type { Connection } from './connection.ts'
+import type { PostgresConnection } from '../../connections/postgres.ts'
 import { tableRights, tablesVersion, versionProblem } from '../sql/own-tables.ts'
 import { homeTableRights } from './home-tables.ts'
 import { isFirstLayout, upgradeProblem, upgradeRemedy } from './upgrade.ts'
@@ -25,7 +25,7 @@ from unnest($1::text[], $2::text[]) as wanted (name, rights)`
 export const checkOrphans = `select count(*)::int as number, min(gid) as gid, min(owner) as owner from pg_prepared_xacts
 where database = current_database() and prepared < now() - make_interval(mins => $1::int)`
 
-export async function checkPostgres(name: string, connection: Connection, deadlineMs: number, asHome: boolean): Promise<Finding[]> {
+export async function checkPostgres(name: string, connection: PostgresConnection, deadlineMs: number, asHome: boolean): Promise<Finding[]> {
   const findings: Finding[] = []
   const say = (finding: string, level: Finding['level'], message: string, remedy?: string): void => {
     findings.push({ name: finding, level, message: `PostgreSQL '${name}' ${message}`, ...(remedy === undefined ? {} : { remedy }) })

@@ -1,6 +1,7 @@
 /** The options of `postgres(name, …)`: checked when the handle is made. */
 import type { ClientConfig, Pool } from 'pg'
-import { postgresSettings } from '../../connections/postgres-url.ts'
+import { preparedStatementsMax } from '../../connections/postgres-prepared.ts'
+import { isPostgresUrl, postgresSettings } from '../../connections/postgres-url.ts'
 import { shownUrl } from '../../connections/url.ts'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -44,7 +45,7 @@ const bounds = {
   statementTimeoutMs: [10_000, 10, 3_600_000],
   lockTimeoutMs: [1_000, 10, 600_000],
   idleTimeoutMs: [60_000, 100, 86_400_000],
-  preparedStatementsMax: [100, 0, 10_000],
+  preparedStatementsMax: [preparedStatementsMax, 0, 10_000],
 } as const
 
 type Bounds = { readonly [Name in keyof typeof bounds]: number }
@@ -69,7 +70,8 @@ export function knownOptions(name: string, options: PostgresOptions): KnownOptio
   const of = `of PostgreSQL '${name}'`
   const { url, pool, schema, isolation = 'read committed', pipeline = true } = options
   if ((url === undefined) === (pool === undefined)) throw invalid(`Give the url ${of}, or a pool of your own: one of them.`)
-  if (url !== undefined && !isUrl(url)) throw invalid(`The url ${of} is not valid: use postgres://user:password@host:port/database.`)
+  if (url !== undefined && !isPostgresUrl(url))
+    throw invalid(`The url ${of} is not valid: use postgres://user:password@host:port/database.`)
   if (pool !== undefined) {
     if (typeof pool !== 'object' || pool === null || typeof pool.connect !== 'function')
       throw invalid(`The pool ${of} must be a Pool of pg.`)
@@ -86,16 +88,6 @@ export function knownOptions(name: string, options: PostgresOptions): KnownOptio
   })
   const settings = url === undefined ? undefined : postgresSettings(`PostgreSQL '${name}'`, url)
   return { ...(Object.fromEntries(numbers) as Bounds), settings, pool, schema, isolation, pipeline }
-}
-
-function isUrl(url: unknown): boolean {
-  if (typeof url !== 'string') return false
-  try {
-    return /^postgres(ql)?:$/.test(new URL(url).protocol)
-  } catch {
-    // The error would show the password.
-    return false
-  }
 }
 
 /** The options as others may see them: a password is not shown. */

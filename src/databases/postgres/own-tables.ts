@@ -2,7 +2,7 @@
 import { decisionColumns, ownTablesSql, withSchema } from '../sql/own-tables.ts'
 import type { Decision, PartitionEpoch } from '../participant-contract.ts'
 import { lockOf, lockValues } from './epoch-locks.ts'
-import type { Part } from './flight.ts'
+import type { Part } from '../../connections/postgres-flight.ts'
 import { homeTablesSql } from './home-tables.ts'
 import { upgradeSql } from './upgrade.ts'
 import { arrayOf, literal } from './values.ts'

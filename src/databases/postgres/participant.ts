@@ -17,11 +17,11 @@ import { checkGid, decisionColumns, decisionOf, epochOutdated, tablesOutdated, t
 import { PostgresBranch } from './branch.ts'
 import { Catalog, mayBeOutdated } from './catalog.ts'
 import { checkPostgres } from './check.ts'
-import { type Connection, deadlineGraceMs } from './connection.ts'
+import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres.ts'
 import type { Connections } from './connections.ts'
 import { endOlder, lockOf } from './epoch-locks.ts'
 import { sqlState } from '../../connections/postgres-errors.ts'
-import { noResult, type Part, type Result } from './flight.ts'
+import { noResult, type Part, type Result } from '../../connections/postgres-flight.ts'
 import type { KnownOptions } from './options.ts'
 import { decideFirst, migrationSql, once, plain, raisedEpochs, upgradeScript } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
@@ -107,7 +107,9 @@ export class PostgresParticipant implements Participant {
     const { isolation, idleTimeoutMs, lockTimeoutMs } = this.#options
     // Calls about transactions share the connections, so what is set for good must leave them their time.
     const settle =
-      this.#branches.own && !connection.greeting.pooled && start.statementTimeoutMs >= Math.max(settledTimeoutMsMin, 2 * lockTimeoutMs)
+      this.#branches.pool.isOwn &&
+      !connection.greeting.pooled &&
+      start.statementTimeoutMs >= Math.max(settledTimeoutMsMin, 2 * lockTimeoutMs)
     return PostgresBranch.begin({
       name: this.name,
       connection,
@@ -127,7 +129,7 @@ export class PostgresParticipant implements Participant {
   }
 
   /** A connection that is kept for long: its session is that of its owner alone, unless a pooler is between. */
-  keep(): Promise<Connection> {
+  keep(): Promise<PostgresConnection> {
     return this.#branches.take()
   }
 
@@ -229,7 +231,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 
   async migrate(): Promise<void> {
-    const migrate = async (connection: Connection): Promise<void> => {
+    const migrate = async (connection: PostgresConnection): Promise<void> => {
       try {
         if (!connection.greeting.pooled)
           await connection.settle(
@@ -243,14 +245,14 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
       }
     }
     const tries = { lockWaitMs: migrationLockWaitMs, patienceMs: migrationMsMax }
-    await whenUnlocked(() => this.#with(migrate), { database: `PostgreSQL '${this.name}'`, life: this.#branches.life, ...tries })
+    await whenUnlocked(() => this.#with(migrate), { database: `PostgreSQL '${this.name}'`, life: this.#branches.pool.life, ...tries })
     this.#isVerified = false
   }
 
   async check(asHome = false): Promise<Finding[]> {
-    let connection: Connection
+    let connection: PostgresConnection
     try {
-      connection = await this.#branches.takeAny()
+      connection = await this.#branches.pool.take()
     } catch (error) {
       if (!HeadraceError.is(error)) throw error
       return [{ name: 'connection', level: 'error', message: error.message }]
@@ -266,7 +268,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#branches.close(), this.#readers?.close()])
+    await Promise.all([this.#branches.pool.destroy(), this.#readers?.pool.destroy()])
   }
 
   async #rows(text: string, values: Part['values']): Promise<readonly Row[]> {
@@ -275,7 +277,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 
   /** Statements as one transaction, on disk when it resolves; a lock that others hold is waited for only for a moment. */
-  #locking(connection: Connection, text: string): Promise<Result[]> {
+  #locking(connection: PostgresConnection, text: string): Promise<Result[]> {
     return connection.script(
       `set local lock_timeout = ${this.#options.lockTimeoutMs}; set local synchronous_commit = on; ${text}`,
       'call',
@@ -284,7 +286,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 
   /** That the tables are of the version that is worked with here. Each branch asks for itself until one knows: the connection of another may be silent. */
-  async #verify(connection: Connection): Promise<void> {
+  async #verify(connection: PostgresConnection): Promise<void> {
     const { rows } = await connection.query(selectVersion, [], 'call', this.#callDeadlineMs)
     const version = Number(rows[0]?.['value'] ?? 0)
     if (version !== tablesVersion) throw tablesOutdated(`PostgreSQL '${this.name}'`, version)
@@ -293,7 +295,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 
   /** Changes nothing unless the tables have the first layout. */
-  async #upgrade(connection: Connection): Promise<void> {
+  async #upgrade(connection: PostgresConnection): Promise<void> {
     try {
       await connection.script(
         `set local statement_timeout = ${this.#options.statementTimeoutMs}; ${upgradeScript}`,
@@ -314,7 +316,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
     }
   }
 
-  async #with<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
+  async #with<T>(use: (connection: PostgresConnection) => Promise<T>): Promise<T> {
     const connection = await this.#branches.take()
     this.#preparedMax = connection.greeting.preparedMax
     try {
@@ -333,7 +335,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
     return (await this.#tryToRead(verb)) ?? this.#read(verb)
   }
 
-  /** Null as in `Connection.read`. */
+  /** Null as in `PostgresConnection.read`. */
   async #tryToRead(verb: Verb): Promise<Row[] | number | null> {
     const connection = await (this.#readers ?? this.#branches).take()
     const run = async (): Promise<Row[] | number | null> => {

@@ -16,19 +16,19 @@ import type { Row } from '../contract.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
 import { sqlState } from '../../connections/postgres-errors.ts'
 import { checkGid, endOf } from '../sql/own-tables.ts'
-import type { Connection } from './connection.ts'
-import type { Part, Result } from './flight.ts'
+import type { PostgresConnection } from '../../connections/postgres.ts'
+import type { Part, Result } from '../../connections/postgres-flight.ts'
 import { preparedName, refuseBranch, selectMarker } from './own-tables.ts'
 
 export interface PreparedHost {
   readonly name: string
   readonly deadlineMs: number
   /** On a connection outside of any branch. */
-  aside<T>(run: (connection: Connection) => Promise<T>): Promise<T>
+  aside<T>(run: (connection: PostgresConnection) => Promise<T>): Promise<T>
   /** A read outside of any branch, and not over a connection whose server has turned read-only. */
   rows(text: string, values: Part['values']): Promise<readonly Row[]>
   /** Statements as one transaction, on disk when it resolves; a lock that others hold is waited for only for a moment. */
-  locking(connection: Connection, text: string): Promise<Result[]>
+  locking(connection: PostgresConnection, text: string): Promise<Result[]>
 }
 
 export class PreparedBranches {
@@ -92,7 +92,7 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
   }
 
   /** COMMIT PREPARED or ROLLBACK PREPARED; false when there is no such branch. */
-  async #finish(connection: Connection, how: 'commit' | 'rollback', gid: string): Promise<boolean> {
+  async #finish(connection: PostgresConnection, how: 'commit' | 'rollback', gid: string): Promise<boolean> {
     const { name, deadlineMs } = this.#host
     try {
       await connection.script(`${how} prepared '${preparedName(gid, name)}'`, 'call', deadlineMs)
@@ -107,7 +107,7 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
   }
 
   /** Takes the marker as 'aborted' unless it is there; 'busy' when somebody holds it for longer than a moment. */
-  async #refuse(connection: Connection, gid: string): Promise<BranchEnd | 'busy'> {
+  async #refuse(connection: PostgresConnection, gid: string): Promise<BranchEnd | 'busy'> {
     try {
       const results = await this.#host.locking(connection, refuseBranch(gid, this.#host.name))
       return endOf(results.at(-1)?.rows[0]) ?? 'busy'
@@ -117,7 +117,7 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
     }
   }
 
-  async #markerOf(connection: Connection, gid: string): Promise<BranchEnd | null> {
+  async #markerOf(connection: PostgresConnection, gid: string): Promise<BranchEnd | null> {
     const [result] = await connection.script(selectMarker(gid, this.#host.name), 'call', this.#host.deadlineMs)
     return endOf(result?.rows[0])
   }

@@ -8,7 +8,7 @@ import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { postgres } from './database.ts'
-import type { Part } from './flight.ts'
+import type { Part } from '../../connections/postgres-flight.ts'
 import type { PostgresOptions } from './options.ts'
 import type { PostgresParticipant } from './participant.ts'
 

@@ -6,6 +6,8 @@ import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Participant } from '../participant-contract.ts'
 import { codeOf } from '../../home/harness.ts'
+import { postgresLocks } from '../../lock/postgres/engine.ts'
+import { createLocks } from '../../lock/locks.ts'
 import { type Server, serverMissing, startPgbouncer, startPostgres } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { postgres } from './database.ts'
@@ -171,6 +173,19 @@ describe.skipIf(missing !== null)(`behind PgBouncer${missing === null ? '' : ` (
       expect((await first.check()).filter(({ level }) => level === 'error')).toEqual([])
     } finally {
       await Promise.all(nodes.map((node) => node.close()))
+    }
+  })
+
+  it('locks that share one session keep no statement in it', async () => {
+    for (const key of ['first', 'a "second", {with} \\ and NULL']) {
+      const locks = createLocks(postgresLocks({ url: pooler.url, timeoutMs: 20_000 }))
+      try {
+        const lease = await locks.tryAcquire(key)
+        expect(await locks.list()).toMatchObject([{ key }])
+        expect(await lease?.release()).toBe(true)
+      } finally {
+        await locks.close()
+      }
     }
   })
 

@@ -8,8 +8,8 @@
 import { randomUUID } from 'node:crypto'
 import type { Row } from '../../databases/contract.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
-import type { Connection } from '../../databases/postgres/connection.ts'
-import type { Part } from '../../databases/postgres/flight.ts'
+import type { PostgresConnection } from '../../connections/postgres.ts'
+import type { Part } from '../../connections/postgres-flight.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -70,7 +70,7 @@ class PostgresNodes implements SharedHome {
   readonly #handle: ParticipantHandle
   readonly #self: Life
   readonly #life = new Lifetime(homeClosed)
-  #connection: Connection
+  #connection: PostgresConnection
   /** Resolves when there is another session in place of one that was lost, or whose server takes no writes. */
   #renewing: Promise<void> | null = null
   /** The opening whose lock is to be held here. */
@@ -83,7 +83,7 @@ class PostgresNodes implements SharedHome {
   /** The last that was done. */
   #emptied: Emptying | null = null
 
-  constructor(participant: PostgresParticipant, handle: ParticipantHandle, life: Life, connection: Connection) {
+  constructor(participant: PostgresParticipant, handle: ParticipantHandle, life: Life, connection: PostgresConnection) {
     this.#participant = participant
     this.#handle = handle
     this.#self = life

@@ -4,7 +4,7 @@
  * that is alone is sent at once, and waits for nobody.
  */
 import { type Deferred, deferred } from '../../std/deferred.ts'
-import { detach } from '../../std/detach.ts'
+import { Rounds } from '../../std/rounds.ts'
 
 /** Calls in one statement: they hold the rows of their keys until all are done. */
 const batchCallsMax = 100
@@ -33,8 +33,8 @@ export class Batch<Call extends Named, Answer> {
   readonly #order: Order
   /** Sends some calls; their answers are in the same order. */
   readonly #send: (calls: readonly Call[]) => Promise<readonly Answer[]>
-  #waiting: Waiting<Call, Answer>[] = []
-  #sending = false
+  readonly #waiting: Waiting<Call, Answer>[] = []
+  readonly #rounds = new Rounds(() => this.#sendNext())
 
   constructor(order: Order, send: (calls: readonly Call[]) => Promise<readonly Answer[]>) {
     this.#order = order
@@ -44,22 +44,20 @@ export class Batch<Call extends Named, Answer> {
   add(call: Call): Promise<Answer> {
     const answer = deferred<Answer>()
     this.#waiting.push({ call, answer })
-    if (!this.#sending) detach(this.#sendAll())
+    this.#rounds.ask()
     return answer.promise
   }
 
-  async #sendAll(): Promise<void> {
-    this.#sending = true
-    while (this.#waiting.length > 0) {
-      const batch = this.#waiting.splice(0, batchCallsMax).sort((a, b) => this.#order(a.call, b.call))
-      try {
-        const answers = await this.#send(batch.map(({ call }) => call))
-        for (const [place, { answer }] of batch.entries()) answer.resolve(answers[place] as Answer)
-      } catch (error) {
-        // Calls behind them would wait for the same server, and longer than a call may: all of them hear it now.
-        for (const { answer } of [...batch, ...this.#waiting.splice(0)]) answer.reject(error)
-      }
+  async #sendNext(): Promise<void> {
+    const batch = this.#waiting.splice(0, batchCallsMax).sort((a, b) => this.#order(a.call, b.call))
+    if (batch.length === 0) return
+    if (this.#waiting.length > 0) this.#rounds.ask()
+    try {
+      const answers = await this.#send(batch.map(({ call }) => call))
+      for (const [place, { answer }] of batch.entries()) answer.resolve(answers[place] as Answer)
+    } catch (error) {
+      // Calls behind them would wait for the same server, and longer than a call may: all of them hear it now.
+      for (const { answer } of [...batch, ...this.#waiting.splice(0)]) answer.reject(error)
     }
-    this.#sending = false
   }
 }

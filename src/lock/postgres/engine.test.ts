@@ -49,12 +49,12 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
       const answer = await engine.acquire({ key: 'three', id, permits: 1, limit: 3, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
       if (answer.state === 'granted') tokens.set(id, answer.token)
     }
-    // Both batches stop halfway. The first call of each kind goes alone.
+    // Both batches stop halfway.
     const gate = await admin.connect()
     await gate.query("begin; select from headrace_lock_holder where key = 'three' and id = 'b' for update")
     const calls = Promise.allSettled([
-      ...['alone', 'a', 'b', 'c'].map((id) => engine.extend('three', id, tokens.get(id) ?? 0, 60_000)),
-      ...['alone', 'c', 'b', 'a'].map((id) => engine.release('three', id)),
+      ...['a', 'b', 'c'].map((id) => engine.extend('three', id, tokens.get(id) ?? 0, 60_000)),
+      ...['c', 'b', 'a'].map((id) => engine.release('three', id)),
     ])
     const blocked = "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
     await expect.poll(async () => (await admin.query(blocked)).rowCount, { interval: 5 }).toBe(2)
@@ -88,11 +88,9 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     try {
       await blocker.query("begin; select from headrace_lock where key = 'late:a' for update")
       // The first goes alone, the others together in the next call, which waits for the row.
-      const [free, waiting, failed] = [
-        late.tryAcquire('late:c').catch(() => null),
-        late.acquire('late:a', { waitMs: 60_000 }),
-        late.tryAcquire('late:b', { ttlMs: 60_000 }),
-      ]
+      const free = late.tryAcquire('late:c').catch(() => null)
+      await new Promise(process.nextTick)
+      const [waiting, failed] = [late.acquire('late:a', { waitMs: 60_000 }), late.tryAcquire('late:b', { ttlMs: 60_000 })]
       await expect(failed).rejects.toMatchObject({ code: 'engine-timeout' })
       // It has been given back, and the server has yet to grant it.
       await expect.poll(touched, { interval: 5 }).not.toEqual(before)

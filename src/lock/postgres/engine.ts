@@ -1,34 +1,40 @@
 /**
- * Locks on PostgreSQL. The protocol is in `sql.ts`, the pushes in `session.ts`.
+ * Locks on PostgreSQL. The protocol is in `sql.ts`.
  *
  * A lock is on disk before it is granted, so it outlives a crash of the server.
  * The engine needs sessions of its own: not through a pooler in transaction mode, which
  * gives neither LISTEN nor session locks.
  */
-import { createHash } from 'node:crypto'
-import type { EventEmitter } from 'node:events'
-import type { Socket } from 'node:net'
-import { Client, Pool } from 'pg'
-import { connectionLost } from '../../connections/postgres-errors.ts'
-import { hearClient, hearClients } from '../../connections/postgres-pool.ts'
+import { randomBytes } from 'node:crypto'
+import type { Pool } from 'pg'
+import type { Part, Result } from '../../connections/postgres-flight.ts'
+import { PostgresListener } from '../../connections/postgres-listener.ts'
+import { ConnectionPool } from '../../connections/postgres-pool.ts'
+import { preparedStatementsMax } from '../../connections/postgres-prepared.ts'
 import { postgresSettings } from '../../connections/postgres-url.ts'
-import { tlsFailure } from '../../connections/tls.ts'
+import type { PostgresConnection } from '../../connections/postgres.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
+import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../std/client-name.ts'
-import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
-import { errorMessage, textFieldOf } from '../../std/thrown.ts'
-import { type GiveBack, within } from '../../std/within.ts'
+import { errorMessage } from '../../std/thrown.ts'
+import { within } from '../../std/within.ts'
 import { Batch, byHolder, byKey } from './batch.ts'
-import { type OpenSession, type PostgresClient, PostgresLockSession } from './session.ts'
 import { lockCalls, postgresLocksSql } from './sql.ts'
 
 interface PostgresQuery {
   readonly name?: string
   readonly text: string
   readonly values?: readonly unknown[]
+}
+
+/** The part of a `pg` client that is used here. */
+interface PostgresClient {
+  query(query: { readonly text: string; readonly values?: readonly unknown[] }): Promise<{ readonly rows: Record<string, unknown>[] }>
+  on(event: 'notification', listener: (message: { readonly payload?: string | undefined }) => void): unknown
+  on(event: 'error' | 'end', listener: (error?: Error) => void): unknown
 }
 
 /** The part of a `pg` pool that is used here. */
@@ -81,21 +87,21 @@ class PostgresLockEngine implements LockEngine {
   readonly client = clientName()
   readonly tellsGaps = true
   readonly #life = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to PostgreSQL is closed.'))
-  readonly #pool: PostgresPool
-  readonly #ownPool: Pool | null
-  readonly #session: PostgresLockSession
+  readonly #callPool: ConnectionPool
+  readonly #listenPool: ConnectionPool
+  /** Gives the number of the session that listens. */
+  readonly #listener: PostgresListener<string>
   readonly #calls: ReturnType<typeof lockCalls>
   readonly #takings = new Batch<Taking, LockAnswer>(byKey, (calls) => this.#take(calls))
   readonly #extensions = new Batch<Extension, LockEnd>(byHolder, (calls) => this.#extend(calls))
   readonly #releases = new Batch<Release, LockEnd>(byHolder, (calls) => this.#release(calls))
   readonly #schema: string
-  /** In the names of prepared statements, which have room for 63 characters. */
-  readonly #schemaDigest: string
   readonly #timeoutMs: number
   readonly #waitersMax: number
   readonly #durable: boolean
   readonly #tokenMemoryMs: number
   readonly #setsUp: boolean
+  #events: LockEvents | null = null
   #setUp: Promise<void> | null = null
 
   constructor(options: PostgresLocksOptions) {
@@ -120,47 +126,38 @@ class PostgresLockEngine implements LockEngine {
     checkWhole('waitersMax', waitersMax, 1, 1_000_000)
     checkWhole('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
     this.#schema = schema
-    this.#schemaDigest = createHash('sha256').update(schema).digest('hex').slice(0, 16)
     this.#calls = lockCalls(schema)
     this.#timeoutMs = timeoutMs
     this.#waitersMax = waitersMax
     this.#durable = durable
     this.#tokenMemoryMs = tokenMemoryMs
     this.#setsUp = setUp
+    const alike = { name: 'locks', connectTimeoutMs: timeoutMs, statementsMax: preparedStatementsMax }
     const config = {
       ...(url === undefined ? {} : postgresSettings('postgresLocks', url)()),
       application_name: `headrace-lock:${this.client.slice(this.client.lastIndexOf(':') + 1)}`,
-      connectionTimeoutMillis: timeoutMs,
-      keepAlive: true,
     }
-    this.#ownPool = pool === undefined ? new Pool({ ...config, max: connectionsMax, idleTimeoutMillis: 60_000 }) : null
-    // A connection that idles in the pool may break; the next call tells.
-    this.#ownPool?.on('error', () => {})
-    this.#ownPool?.on('connect', (client) => this.#letGoAtClose(client as Client))
-    this.#pool = pool ?? (this.#ownPool as unknown as PostgresPool)
-    hearClients(this.#pool)
-    const openSession = async (): Promise<OpenSession> => {
-      if (pool !== undefined) {
-        const client = await this.#within('connecting', pool.connect(), (late) => late.release())
-        return { client, end: () => client.release(true) }
-      }
-      const client = new Client(config)
-      const end = (): void => detach(client.end().catch(() => {}))
-      client.on('error', () => {})
-      await this.#within('connecting', client.connect(), end)
-      this.#letGoAtClose(client)
-      return { client: client as unknown as PostgresClient, end }
-    }
-    this.#session = new PostgresLockSession(this.#life, openSession, (what, work) => this.#within(what, work))
+    const open = (max: number): ConnectionPool =>
+      pool === undefined ? ConnectionPool.open({ ...config, max }, alike) : ConnectionPool.over(pool as unknown as Pool, alike)
+    this.#callPool = open(connectionsMax)
+    this.#listenPool = open(1)
+    this.#listener = new PostgresListener({
+      life: this.#life,
+      timeoutMs,
+      take: () => this.#listenPool.take(),
+      listen: listenAsWaiter,
+      hear: (payload) => this.#hear(payload),
+      gap: () => this.#events?.gap(),
+    })
   }
 
   listen(events: LockEvents): void {
-    this.#session.listen(events)
+    this.#events = events
   }
 
   async acquire(request: LockRequest): Promise<LockAnswer> {
     await this.#ready()
-    const session = request.waitMs > 0 ? await this.#within('listening for locks', this.#session.ready()) : '0'
+    const session = request.waitMs > 0 ? await this.#within('listening for locks', this.#listener.ready()) : '0'
     return this.#takings.add({ ...request, session })
   }
 
@@ -208,13 +205,14 @@ class PostgresLockEngine implements LockEngine {
   }
 
   close(): Promise<void> {
-    return this.#life.close(() => this.#ownPool?.end().catch(() => {}))
+    return this.#life.close(() => Promise.all([this.#callPool.close(), this.#listenPool.close()]))
   }
 
-  /** A connection ends when the server says so, and a silent server would keep the process alive. */
-  #letGoAtClose(client: Client): void {
-    const forget = this.#life.atClose(() => (client.connection.stream as Socket).unref())
-    client.once('end', forget)
+  #hear(payload: string): void {
+    const [word, value, id] = payload.split(' ')
+    if (id === undefined) return
+    if (word === 'g') this.#events?.granted(id, Number(value))
+    else if (word === 'b') this.#events?.broken(id)
   }
 
   #ready(): Promise<void> {
@@ -249,62 +247,66 @@ class PostgresLockEngine implements LockEngine {
     this.#life.every(pruneEveryMs, 'idle', () => prune().catch(() => {}))
   }
 
+  /** Without `values`, the text may have several statements. */
   #query(what: string, text: string, values?: readonly unknown[]): Promise<Record<string, unknown>[]> {
-    return this.#send(what, values === undefined ? { text } : { text, values })
+    return this.#send(what, async (connection) =>
+      values === undefined
+        ? connection.script(text, 'call', this.#timeoutMs)
+        : [await connection.query(text, values, 'call', this.#timeoutMs)],
+    )
   }
 
   /** Planned once for each connection: planning costs a fifth of a call. */
   #prepared(what: string, call: 'acquire' | 'extend' | 'release', values: readonly unknown[]): Promise<Record<string, unknown>[]> {
-    return this.#send(what, {
-      name: `headrace_${call}_${this.#schemaDigest}`,
-      text: this.#calls[call],
-      values: [...values, this.#timeoutMs],
-    })
+    const part: Part = { text: this.#calls[call], values: [...values, this.#timeoutMs].map(String), keep: true, rows: true }
+    return this.#send(what, (connection) => connection.flight([part], 'call', this.#timeoutMs))
   }
 
-  /**
-   * A call that has run out of time is not sent when a connection comes free at last.
-   * A connection that does not answer in time is closed, so that later calls get another one.
-   */
-  async #send(what: string, query: PostgresQuery): Promise<Record<string, unknown>[]> {
-    this.#life.check()
+  /** The wait for a connection counts: a call that has run out of time is not sent when one comes free at last. */
+  #send(what: string, send: (connection: PostgresConnection) => Promise<Result[]>): Promise<Record<string, unknown>[]> {
     let isLate = false
-    let release = (_failed: boolean): void => {}
+    let taken: PostgresConnection | undefined
     const ask = async (): Promise<Record<string, unknown>[]> => {
-      const client = await this.#pool.connect()
-      if (isLate) {
-        client.release()
-        return []
+      taken = await this.#callPool.take()
+      try {
+        return isLate ? [] : ((await send(taken)).at(-1)?.rows ?? [])
+      } finally {
+        taken.release()
       }
-      hearClient(client as unknown as EventEmitter)
-      release = (failed) => client.release(failed)
-      return (await client.query(query)).rows
     }
-    const rows = await this.#within(what, ask()).catch((error: unknown) => {
+    return this.#within(what, ask(), () => {
       isLate = true
-      release(true)
-      throw error
+      taken?.destroy()
     })
-    release(false)
-    return rows
   }
 
-  /** Bounds a call, and gives its error a code of ours; the client's own error is not passed on. */
-  async #within<T>(what: string, work: Promise<T>, giveBack?: GiveBack<T>): Promise<T> {
+  async #within<T>(what: string, work: Promise<T>, giveUp?: () => void): Promise<T> {
     const timedOut = (): never => {
+      giveUp?.()
       throw new HeadraceError('engine-timeout', `PostgreSQL did not answer ${what} within ${this.#timeoutMs} ms.`)
     }
     try {
-      return await within(work, this.#timeoutMs, timedOut, giveBack)
+      return await within(work, this.#timeoutMs, timedOut)
     } catch (error) {
-      throw explained(what, error)
+      throw asErrorOfLocks(error as HeadraceError)
     }
   }
 }
 
-/** For each name the list of what the calls have under it. */
-function listsOf<Call>(calls: readonly Call[], names: readonly (keyof Call)[]): unknown[][] {
-  return names.map((name) => calls.map((call) => call[name]))
+/**
+ * A session listens under a number of its own, and holds the advisory lock that shows
+ * the others that it is alive. Pushes to the number of an earlier session reach nobody.
+ */
+async function listenAsWaiter(send: (text: string) => Promise<unknown>): Promise<string> {
+  const number = (randomBytes(8).readBigUInt64BE() >> 1n).toString()
+  await send(`select pg_advisory_lock(${number})`)
+  await send(`listen headrace_lock_${number}`)
+  return number
+}
+
+/** For each name the array of what the calls have under it. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
+function listsOf<Call>(calls: readonly Call[], names: readonly (keyof Call)[]): string[] {
+  return names.map((name) => `{${calls.map((call) => `"${String(call[name]).replace(/["\\]/g, '\\$&')}"`).join(',')}}`)
 }
 
 function answerOf(row: Record<string, unknown>): LockAnswer {
@@ -328,28 +330,20 @@ function endOf(row: Record<string, unknown>): LockEnd {
   return { held: row['held'] === true, tokenBefore: row['token_before'] === null ? null : Number(row['token_before']) }
 }
 
-function explained(what: string, error: unknown): HeadraceError {
-  if (error instanceof HeadraceError) return error
-  const code = textFieldOf(error, 'code')
-  const said = errorMessage(error, 200).split('\n')[0] ?? ''
-  const failure = connectionLost(error) ? tlsFailure('PostgreSQL', said) : null
-  if (failure !== null) return failure
-  if (code === '28000' && said.endsWith('no encryption'))
-    return new HeadraceError('engine-refused', `PostgreSQL refuses the connection: ${said}. Encrypt it, by sslmode=verify-full in its url.`)
-  if (code.startsWith('28'))
-    return new HeadraceError('engine-refused', `PostgreSQL refused the user or password while ${what}. Correct them in its url.`)
-  if (code === '3D000') return new HeadraceError('engine-refused', `PostgreSQL: ${said}. Correct the database in its url.`)
-  if (code === '42501')
-    return new HeadraceError(
-      'engine-refused',
-      `PostgreSQL does not allow ${what}: ${said}. Give the user the rights, or run postgresLocksSql() as the owner.`,
-    )
-  if (code === '25006')
-    return new HeadraceError('engine-refused', `PostgreSQL is read-only here: ${what} needs the primary. Correct its url.`)
-  if (code === '57014' || code === '55P03' || said === 'Query read timeout')
-    return new HeadraceError('engine-timeout', `PostgreSQL did not answer ${what} in time.`)
-  // Classes: connection, resources, operator intervention; then serialization and deadlock.
-  if (/^(08|53|57P|40)/.test(code) || code.startsWith('E') || code === '')
-    return new HeadraceError('engine-unavailable', `PostgreSQL cannot be reached for ${what}: ${said}.`)
-  return new HeadraceError('engine-failed', `PostgreSQL answered ${what} with an error: ${said}.`)
+/** The users of a lock send no SQL: they hear the codes that its other engines have. */
+const engineCodes: Partial<Record<ErrorCode, ErrorCode>> = {
+  'sql-busy': 'engine-timeout',
+  'sql-conflict': 'engine-unavailable',
+  'disk-full': 'engine-unavailable',
+  'sql-failed': 'engine-failed',
+}
+
+function asErrorOfLocks(error: HeadraceError): HeadraceError {
+  const { code, message, details = {}, cause } = error
+  const as = (other: ErrorCode, said: string): HeadraceError => new HeadraceError(other, said, { details, cause })
+  if (code === 'tables-missing' || code === 'tables-outdated')
+    return as('engine-failed', `PostgreSQL lacks the tables of locks: ${errorMessage(cause)}. Run postgresLocksSql() in a migration.`)
+  if (details['sqlState'] === '42501') return as(code, `${message} Or run postgresLocksSql() as the owner.`)
+  const other = engineCodes[code]
+  return other === undefined ? error : as(other, message)
 }

@@ -9,7 +9,7 @@
  */
 import type { PoolClient } from 'pg'
 import { lend, postgresMethods } from '../../connections/lend.ts'
-import { connectionLost } from '../../connections/postgres-errors.ts'
+import { connectionLost, isRefusedAsReadOnly } from '../../connections/postgres-errors.ts'
 import { hearClient, hearClients } from '../../connections/postgres-pool.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
@@ -80,6 +80,7 @@ export async function postgresFenced<T>(
   const client = await pool.connect()
   hearClient(client)
   let broken = false
+  let isReadOnly = false
   let committing = false
   try {
     await client.query('begin')
@@ -96,10 +97,12 @@ export async function postgresFenced<T>(
     await client.query('rollback').catch(() => {
       broken = true
     })
+    isReadOnly = isRefusedAsReadOnly(error)
     // A server that refuses to commit goes on, whatever the error; a pooler that has lost its server does not.
     throw committing && (broken || connectionLost(error)) ? commitUnknown('PostgreSQL', error) : error
   } finally {
-    client.release(broken)
+    // The address may lead to a new primary by now, and only a new connection gets there.
+    client.release(broken || isReadOnly)
   }
 }
 

@@ -1,25 +1,24 @@
 /**
- * The connections of a queue on PostgreSQL: a pool for calls, and one session
- * that listens (`listener.ts`).
+ * How a queue speaks to PostgreSQL: a pool for calls, and one session that listens
+ * for those who wait (`watchers.ts`).
  *
- * What must hold: every statement ends within `timeoutMs` (but the work of an upgrade, which
- * `endUpgrade` ends), for past it the connection is destroyed; and after `close()` no
- * socket is left, also when the server is silent.
+ * What must hold: every statement ends within `timeoutMs`, but the work of an upgrade,
+ * which `endUpgrade` ends.
  */
-import type { ClientConfig, Pool, PoolClient, PoolConfig } from 'pg'
+import type { ClientConfig } from 'pg'
 import { HeadraceError } from '../../std/errors.ts'
 import { clientName } from '../../std/client-name.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import { within } from '../../std/within.ts'
-import { connectionLost, postgresError, sqlState } from '../../connections/postgres-errors.ts'
-import { hearClients } from '../../connections/postgres-pool.ts'
+import { sqlState } from '../../connections/postgres-errors.ts'
+import { noResult } from '../../connections/postgres-flight.ts'
+import { ConnectionPool } from '../../connections/postgres-pool.ts'
+import type { PostgresConnection } from '../../connections/postgres.ts'
 import { type QueueCalls, queueCalls } from './calls.ts'
-import { destroySocket, driver } from './driver.ts'
-import { Listener } from './listener.ts'
 import { leaseOver, postgresQueueSql, quoted } from './sql.ts'
 import { firstQueueTablesVersion, queueTablesVersion } from './tables.ts'
 import { queueSetUpLocks, setUpBlocked } from './upgrade.ts'
+import { Watchers } from './watchers.ts'
 
 export interface QueueClientOptions {
   /** What the url says. */
@@ -44,7 +43,6 @@ interface StatementOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-const name = 'queue'
 /** How long an upgrade may take, in milliseconds: it copies every message. */
 const upgradeTimeoutMs = 600_000
 /** The server ends its work when the client is gone. Before PostgreSQL 14, and on Windows, it cannot: there the upgrade goes on to its end. */
@@ -56,20 +54,19 @@ export class QueueClient {
   readonly #options: QueueClientOptions
   readonly #life = new Lifetime(queueClosed)
   readonly #upgrading = new AbortController()
-  readonly #listener: Listener
-  /** Of the pool, until their sockets have ended. */
-  readonly #clients = new Set<PoolClient>()
-  #pool: Promise<Pool> | null = null
+  readonly #watchers: Watchers
+  /** Each is made at its first use, which reads the certificates. */
+  #callPool: ConnectionPool | null = null
+  #listenPool: ConnectionPool | null = null
   #ready: Promise<void> | null = null
   #firstFormatTopics = 0
 
   constructor(options: QueueClientOptions) {
     this.#options = options
     this.calls = queueCalls(options.schema)
-    this.#listener = new Listener({
-      life: this.#life,
-      timeoutMs: options.timeoutMs,
-      config: () => this.#config('listen'),
+    this.#watchers = new Watchers(this.#life, options.timeoutMs, () => {
+      this.#listenPool ??= this.#open('listen', 1)
+      return this.#listenPool.take()
     })
   }
 
@@ -92,9 +89,9 @@ export class QueueClient {
     return this.#within(text, values, { next })
   }
 
-  /** As `Listener.watch`. */
+  /** As `Watchers.watch`. */
   watch(place: string, wake: () => void): Promise<() => void> {
-    return this.#listener.watch(place, wake)
+    return this.#watchers.watch(place, wake)
   }
 
   endUpgrade(): void {
@@ -105,10 +102,7 @@ export class QueueClient {
   close(): Promise<void> {
     return this.#life.close(async () => {
       this.#upgrading.abort()
-      const pool = await this.#pool?.catch(() => null)
-      await pool?.end().catch(() => {})
-      // The pool has only said goodbye: a server that is silent would keep the sockets half open.
-      for (const client of this.#clients) destroySocket(client)
+      await Promise.all([this.#callPool?.close(), this.#listenPool?.close()])
     })
   }
 
@@ -178,79 +172,38 @@ export class QueueClient {
   async #within(text: string, values: readonly unknown[] | null, options: StatementOptions = {}): Promise<QueueAnswer> {
     const { next, timeoutMs = this.#options.timeoutMs, signal } = options
     this.#life.check()
-    const client = await this.#connect()
-    let broken = false
-    const breaks = (): void => {
-      broken = true
-    }
-    client.on('error', breaks)
-    const abort = (): void => destroySocket(client)
+    this.#callPool ??= this.#open('calls', this.#options.connectionsMax)
+    let connection: PostgresConnection | undefined
+    const abort = (): void => connection?.destroy()
     signal?.addEventListener('abort', abort)
-    const answered = <T>(running: Promise<T>): Promise<T> =>
-      within(running, timeoutMs, () => {
-        broken = true
-        throw new HeadraceError('engine-timeout', `PostgreSQL did not answer a call of the queue within ${timeoutMs} ms.`)
-      })
     try {
+      connection = await this.#callPool.take()
       if (signal?.aborted === true) throw queueClosed()
-      const result = await answered(values === null ? client.query(text) : client.query({ text, values: values as unknown[] }))
-      if (next !== undefined) await answered(client.query(next))
-      return { rows: (result.rows ?? []) as QueueRow[], changed: result.rowCount ?? 0 }
+      const { rows, rowCount } =
+        values === null
+          ? ((await connection.script(text, 'statement', timeoutMs)).at(-1) ?? noResult)
+          : await connection.query(text, values, 'statement', timeoutMs)
+      if (next !== undefined) await connection.script(next, 'statement', timeoutMs)
+      return { rows: rows as QueueRow[], changed: rowCount ?? 0 }
     } catch (error) {
-      if (connectionLost(error)) broken = true
-      throw this.#life.isOver || signal?.aborted === true ? queueClosed() : this.#explained(error)
+      throw this.#life.isOver || signal?.aborted === true ? queueClosed() : this.#explained(error as HeadraceError)
     } finally {
       signal?.removeEventListener('abort', abort)
-      client.off('error', breaks)
-      this.#release(client, broken)
+      connection?.release()
     }
   }
 
-  #release(client: PoolClient, isBroken: boolean): void {
-    client.release(isBroken)
-    // A pool that ends would wait until the server has closed it.
-    if (isBroken || this.#life.isOver) destroySocket(client)
-  }
-
-  async #connect(): Promise<PoolClient> {
-    if (this.#pool === null) {
-      const pool = this.#open()
-      this.#pool = pool
-      pool.catch(() => {
-        if (this.#pool === pool) this.#pool = null
-      })
-    }
-    try {
-      // A pool that ends serves nobody who waits for it, and does not tell them.
-      return await this.#life.during((await this.#pool).connect(), (unwanted) => this.#release(unwanted, false))
-    } catch (error) {
-      throw this.#life.isOver ? queueClosed() : postgresError(name, error, 'connect')
-    }
-  }
-
-  async #open(): Promise<Pool> {
-    const { Pool } = await driver()
-    const pool = new Pool({ ...this.#config('calls'), max: this.#options.connectionsMax, allowExitOnIdle: true, idleTimeoutMillis: 60_000 })
-    // A connection that breaks while it idles is gone from the pool; the next call opens another.
-    pool.on('error', () => {})
-    pool.on('connect', (client) => this.#clients.add(client))
-    pool.on('remove', (client) => this.#clients.delete(client))
-    hearClients(pool)
-    return pool
-  }
-
-  #config(what: string): PoolConfig {
+  #open(what: string, max: number): ConnectionPool {
     const { settings, timeoutMs } = this.#options
-    return {
-      ...settings(),
-      application_name: `headrace-queue:${what}:${clientName().slice(-12)}`,
-      connectionTimeoutMillis: timeoutMs,
-      statement_timeout: timeoutMs,
-      keepAlive: true,
-    }
+    return ConnectionPool.open(
+      { ...settings(), application_name: `headrace-queue:${what}:${clientName().slice(-12)}`, statement_timeout: timeoutMs, max },
+      { name: 'queue', connectTimeoutMs: timeoutMs, statementsMax: 0 },
+    )
   }
 
-  #explained(error: unknown): HeadraceError {
+  /** What the states of the queue's own functions and tables mean. */
+  #explained(known: HeadraceError): HeadraceError {
+    const error = known.cause
     const code = sqlState(error)
     if (code === leaseOver) return new HeadraceError('lease-lost', 'The lease is over.')
     if (code === setUpBlocked)
@@ -274,7 +227,7 @@ export class QueueClient {
         `PostgreSQL lacks tables or functions of the queue in the schema ${this.#options.schema}: run postgresQueueSql('${this.#options.schema}') in a migration.`,
         { cause: error },
       )
-    return postgresError(name, error, 'statement')
+    return known
   }
 }
 

@@ -5,7 +5,7 @@
  * `synchronous_commit=on`. It needs one session of its own to listen with: not
  * through a pooler in transaction mode.
  */
-import { postgresSettings } from '../../connections/postgres-url.ts'
+import { isPostgresUrl, postgresSettings } from '../../connections/postgres-url.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import {
@@ -74,7 +74,7 @@ export function postgresQueue(options: PostgresQueueOptions): QueueEngine {
   checkNames('postgresQueue', options, optionNames)
   const { url, schema = 'public', setUp = true, timeoutMs = 5_000, connectionsMax = 8 } = options
   // The url itself is not shown: it may hold a password.
-  if (!isUrl(url))
+  if (!isPostgresUrl(url))
     throw new HeadraceError('option-invalid', 'The url of postgresQueue is not valid: use postgres://user:password@host:port/database.')
   if (!/^[a-z_][a-z0-9_]{0,62}$/.test(schema))
     throw new HeadraceError('option-invalid', 'schema must be a plain name: lower-case letters, digits and underscores.')
@@ -301,13 +301,3 @@ class PostgresTopic implements QueueTopic {
 
 /** Names of letters are numbers; others name none. */
 const letterNumbers = (letters: readonly string[]): string[] => letters.filter((letter) => /^\d{1,18}$/.test(letter))
-
-function isUrl(url: unknown): url is string {
-  if (typeof url !== 'string') return false
-  try {
-    return /^postgres(ql)?:$/.test(new URL(url).protocol)
-  } catch {
-    // The error would show the password.
-    return false
-  }
-}

@@ -1,31 +1,25 @@
 /**
- * Connections of `pg`, checked out for one branch or one call.
+ * A connection to PostgreSQL, as databases, queues and locks use it: a client of `pg`,
+ * taken from a pool (`postgres-pool.ts`) for one call, one transaction or one listener.
  *
  * What must hold: every query ends within its deadline, for when it passes the
  * connection is destroyed; a connection goes back to its pool only when it is
- * known to be idle; an error between queries ends nobody's process.
+ * known to be idle, and is neither lost nor read-only; an error between queries
+ * ends nobody's process.
  *
  * States: taken → (queries) → released or destroyed. A connection that breaks,
  * or answers too late, is lost: it takes no query any more.
  */
-import type { PoolClient } from 'pg'
-import { answerLimit } from '../../std/answer-limit.ts'
-import { detach } from '../../std/detach.ts'
-import { HeadraceError } from '../../std/errors.ts'
-import { within } from '../../std/within.ts'
-import {
-  connectionLost,
-  type Doing,
-  isPlanTrouble,
-  isRefusedAsReadOnly,
-  postgresError,
-  sqlState,
-} from '../../connections/postgres-errors.ts'
-import { readOnlyNow, trustedMs } from '../../connections/read-only.ts'
-import { requestCancel } from './cancel.ts'
-import { flightClassOf, fly, type Part, type Result } from './flight.ts'
-import type { PreparedStatements } from './prepared-statements.ts'
-import { columnTypes } from './values.ts'
+import type { CustomTypesConfig, PoolClient } from 'pg'
+import { answerLimit } from '../std/answer-limit.ts'
+import { detach } from '../std/detach.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { within } from '../std/within.ts'
+import { connectionLost, type Doing, isPlanTrouble, isRefusedAsReadOnly, postgresError, sqlState } from './postgres-errors.ts'
+import { readOnlyNow, trustedMs } from './read-only.ts'
+import { requestCancel } from './postgres-cancel.ts'
+import { flightClassOf, fly, type Part, type Result } from './postgres-flight.ts'
+import type { PreparedStatements } from './postgres-prepared.ts'
 
 /** How long a cancel request may take, in milliseconds; then the connection is destroyed. */
 const cancelTimeoutMs = 1_000
@@ -57,19 +51,35 @@ export interface Memory {
   settings: string | null
   /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
   trustedUntil: number
+  /** Tells the connection that has the client now that it has broken. */
+  broke: ((error?: Error) => void) | null
 }
 
-export class Connection {
+/** What a connection has from its pool. */
+export interface ConnectionOptions {
+  /** Of the database, in messages. */
+  readonly name: string
+  /** How values are read. Default: as the client reads them. */
+  readonly types?: CustomTypesConfig | undefined
+  /** Statements that a connection keeps parsed, unless a pooler is between. */
+  readonly statementsMax: number
+}
+
+export class PostgresConnection {
   /** The client of `pg`. */
   readonly client: PoolClient
   /** Queries may be sent before the earlier ones are answered. */
   readonly pipelined: boolean
   readonly #name: string
+  readonly #types: CustomTypesConfig | undefined
+  readonly #statementsMax: number
   readonly #memory: Memory
-  readonly #over: (connection: Connection) => void
+  readonly #over: (connection: PostgresConnection) => void
   readonly #deadlines: number[] = []
   readonly #idle = new Set<() => void>()
   #watchdog: (() => void) | null = null
+  #atLoss: (() => void) | null = null
+  #atEnd: (() => void) | null = null
   #lost: HeadraceError | null = null
   #tainted = false
   /** As of when it was taken, so that a new one is trusted however slow its server is. */
@@ -77,15 +87,21 @@ export class Connection {
   #isReadOnly = false
   #done = false
 
-  constructor(name: string, client: PoolClient, memory: Memory, over: (connection: Connection) => void) {
+  constructor(
+    { name, types, statementsMax }: ConnectionOptions,
+    client: PoolClient,
+    memory: Memory,
+    over: (connection: PostgresConnection) => void,
+  ) {
     this.#name = name
+    this.#types = types
+    this.#statementsMax = memory.greeting.pooled ? 0 : statementsMax
     this.client = client
     this.#memory = memory
     this.pipelined = client.pipeline === true && flightClassOf(client) !== null
     this.#over = over
     this.#isTrusted = performance.now() < memory.trustedUntil
-    client.on('error', this.#broke)
-    client.on('end', this.#broke)
+    memory.broke = this.#broke
   }
 
   get greeting(): Greeting {
@@ -119,16 +135,26 @@ export class Connection {
     return (this.client as { getTransactionStatus?: () => string | null }).getTransactionStatus?.() ?? null
   }
 
+  /** Calls `tell` when it is lost. It has one such listener. */
+  atLoss(tell: () => void): void {
+    this.#atLoss = tell
+  }
+
+  /** Calls `tell` when it is released or destroyed. It has one such listener. */
+  atEnd(tell: () => void): void {
+    this.#atEnd = tell
+  }
+
   /** Several statements in one round trip, without parameters: it stops at the first that fails. */
   async script(text: string, doing: Doing, deadlineMs: number): Promise<Result[]> {
-    const results = await this.#within(text, doing, deadlineMs, () => this.#sent({ text, types: columnTypes }))
+    const results = await this.#within(text, doing, deadlineMs, () => this.#sent({ text, types: this.#types }))
     return Array.isArray(results) ? results : [results]
   }
 
   /** One statement with parameters. */
   query(text: string, values: readonly unknown[], doing: Doing, deadlineMs: number): Promise<Result> {
     // The extended protocol takes one statement only, also when there are no parameters.
-    const query = { text, values, types: columnTypes, queryMode: 'extended' }
+    const query = { text, values, types: this.#types, queryMode: 'extended' }
     return this.#within(text, doing, deadlineMs, () => this.#sent(query)) as Promise<Result>
   }
 
@@ -137,7 +163,8 @@ export class Connection {
     const { client } = this
     const Flight = flightClassOf(client)
     const said = parts.at(-1)?.text ?? ''
-    const send = (): Promise<Result[]> => (Flight === null ? this.#oneByOne(parts) : fly(client, Flight, this.#memory.prepared, parts))
+    const send = (): Promise<Result[]> =>
+      Flight === null ? this.#oneByOne(parts) : fly(client, Flight, parts, this.#memory.prepared, this.#statementsMax, this.#types)
     return (await this.#within(said, doing, deadlineMs, send)) as Result[]
   }
 
@@ -147,11 +174,15 @@ export class Connection {
     const ahead = [...(this.#isTrusted ? [] : [askReadOnly]), ...(this.#memory.settings === null ? [] : [waitForLocks])]
     const results = await this.flight([...ahead, ...parts], doing, deadlineMs)
     if (!this.#isTrusted) {
-      this.#isReadOnly ||= results[0]?.rows[0]?.['read_only'] === true
-      if (this.#isReadOnly) return null
+      if (this.#noteReadOnly(results)) return null
       this.#memory.trustedUntil = askedAt + trustedMs
     }
     return results.slice(ahead.length)
+  }
+
+  /** Asks whether the server has turned read-only: a connection that does not write hears of it in no other way. */
+  async askReadOnly(deadlineMs: number): Promise<boolean> {
+    return this.#noteReadOnly(await this.flight([askReadOnly], 'call', deadlineMs))
   }
 
   /** Sets the session once, until another text is asked for. Settings that the app changes through its client are set again. */
@@ -167,12 +198,17 @@ export class Connection {
     this.#memory.settings &&= ''
   }
 
+  #noteReadOnly([answer]: readonly Result[]): boolean {
+    this.#isReadOnly ||= answer?.rows[0]?.['read_only'] === true
+    return this.#isReadOnly
+  }
+
   /** For clients that take one statement at a time. What is cancelled ends there, as it would in one message. */
   async #oneByOne(parts: readonly Part[]): Promise<Result[]> {
     const results: Result[] = []
     for (const { text, values } of parts) {
       if (this.#tainted) throw cancelled(this.#name)
-      results.push((await this.#sent({ text, values, types: columnTypes, queryMode: 'extended' })) as Result)
+      results.push((await this.#sent({ text, values, types: this.#types, queryMode: 'extended' })) as Result)
     }
     return results
   }
@@ -263,6 +299,7 @@ export class Connection {
     if (this.#done || this.#lost !== null) return
     this.#lost = why
     cutOff(this.client)
+    this.#atLoss?.()
   }
 
   /** The deadline of the oldest query runs from when it is the oldest. */
@@ -276,9 +313,9 @@ export class Connection {
   #finish(): void {
     this.#done = true
     this.#watchdog?.()
-    this.client.off('error', this.#broke)
-    this.client.off('end', this.#broke)
+    this.#memory.broke = null
     this.#over(this)
+    this.#atEnd?.()
   }
 }
 

@@ -10,10 +10,9 @@
  * the server answers, and copes with several results, so a subclass of it sends
  * the message.
  */
-import type { PoolClient } from 'pg'
-import type { Row } from '../contract.ts'
-import type { PreparedStatements, Use } from './prepared-statements.ts'
-import { columnTypes } from './values.ts'
+import type { CustomTypesConfig, PoolClient } from 'pg'
+import type { Row } from '../databases/contract.ts'
+import type { PreparedStatements, Use } from './postgres-prepared.ts'
 
 export interface Result {
   readonly command: string
@@ -50,7 +49,7 @@ type QueryClass = new (
   values: undefined,
   callback: Done,
 ) => { readonly _result: { _types: unknown }; submit(wire: Wire): Error | null }
-type FlightClass = new (parts: readonly Part[], uses: readonly Use[], unused: readonly string[], done: Done) => object
+type FlightClass = new (parts: readonly Part[], uses: readonly Use[], unused: readonly string[], types: unknown, done: Done) => object
 
 /** By the class Query that they extend: an app may have several versions of `pg`. */
 const classes = new WeakMap<QueryClass, FlightClass>()
@@ -73,9 +72,9 @@ function extend(Query: QueryClass): FlightClass {
     readonly #uses: readonly Use[]
     readonly #unused: readonly string[]
 
-    constructor(parts: readonly Part[], uses: readonly Use[], unused: readonly string[], done: Done) {
+    constructor(parts: readonly Part[], uses: readonly Use[], unused: readonly string[], types: unknown, done: Done) {
       super('several statements', undefined, done)
-      this._result._types = columnTypes
+      this._result._types = types
       this.#parts = parts
       this.#uses = uses
       this.#unused = unused
@@ -106,16 +105,18 @@ function extend(Query: QueryClass): FlightClass {
 export async function fly(
   client: PoolClient,
   Flight: FlightClass,
-  prepared: PreparedStatements,
   parts: readonly Part[],
+  prepared: PreparedStatements,
+  statementsMax: number,
+  types: CustomTypesConfig | undefined,
 ): Promise<Result[]> {
   const unused = prepared.unused
-  const uses = parts.map(({ text, keep }) => (keep ? prepared.use(text) : { name: '', parse: true, kept: null }))
+  const uses = parts.map(({ text, keep }) => prepared.use(text, keep ? statementsMax : 0))
   const closing = [...new Set([...unused, ...prepared.unused])]
   try {
     const results = await new Promise<Result | Result[]>((resolve, reject) => {
       const done: Done = (error, given) => (error === null ? resolve(given ?? []) : reject(error))
-      client.query(new Flight(parts, uses, closing, done) as never)
+      client.query(new Flight(parts, uses, closing, types, done) as never)
     })
     prepared.confirm(uses)
     prepared.closed(closing)

@@ -16,15 +16,12 @@
 /** How long a plan is used, in milliseconds. */
 const planAgeMaxMs = 30_000
 
-/** What all connections of a participant share. */
-export class Plans {
-  /** Statements kept per connection; 0: none. */
-  readonly statementsMax: number
-  #generation = 0
+/** Statements that a connection keeps, unless an option says otherwise. */
+export const preparedStatementsMax = 100
 
-  constructor(statementsMax: number) {
-    this.statementsMax = statementsMax
-  }
+/** What all connections of a pool share. */
+export class Plans {
+  #generation = 0
 
   get generation(): number {
     return this.#generation
@@ -67,9 +64,10 @@ export class PreparedStatements {
     this.#plans = plans
   }
 
-  use(text: string): Use {
-    const { statementsMax, generation } = this.#plans
+  /** `statementsMax` is the caller's: those who share a pool of the user share its connections. 0: it is not kept. */
+  use(text: string, statementsMax: number): Use {
     if (statementsMax === 0) return unkept
+    const { generation } = this.#plans
     const now = performance.now()
     const known = this.#byText.get(text)
     // Its first use is on the way, and may fail.
@@ -105,7 +103,7 @@ export class PreparedStatements {
     for (const { kept } of uses) if (kept !== null) kept.state = 'doubtful'
   }
 
-  /** A table has changed. Participants that share a pool share its connections, so the plans may be those of another one. */
+  /** A table has changed. In a pool of the user, the plans are those of whoever used the connection first. */
   renewPlans(): void {
     this.#plans.renew()
   }

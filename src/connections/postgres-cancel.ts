@@ -8,7 +8,7 @@
 import { connect, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
 import type { PoolClient } from 'pg'
-import { serverName } from '../../connections/tls.ts'
+import { serverName } from './tls.ts'
 
 /** What a client of `pg` knows of its session. */
 interface Session {
