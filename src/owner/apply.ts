@@ -24,13 +24,16 @@ import type { Command } from './command.ts'
 import { Culprits, type Failure, HandlerFailed, type Inputs } from './handlers.ts'
 import { hopelessSuspect, isClosed, isFatal, isForOthers, isOutage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
 import { Outage, type OutageContext } from './outage.ts'
+import { reportRetry } from './report.ts'
 import { InDoubt } from './strays.ts'
+import type { Waiting } from './waiting.ts'
 
-export interface ApplyContext extends BatchContext, OutageContext {
-  readonly isBlocked: (key: string) => boolean
-  /** A part of the commands is committed. Resolves when the next part may begin. */
-  readonly committed: (result: BatchResult, ms: number) => Promise<void>
-}
+export type ApplyContext = BatchContext &
+  OutageContext & {
+    readonly waiting: Pick<Waiting, 'isBlocked'>
+    /** A part of the commands is committed. Resolves when the next part may begin. */
+    readonly committed: (result: BatchResult, ms: number) => Promise<void>
+  }
 
 /** What the parts of one batch share. */
 interface Whole {
@@ -46,7 +49,7 @@ interface Whole {
 /** `due` says that the commands were parked, and that their keys are blocked by nothing but them. */
 export async function applyCommands(context: ApplyContext, commands: readonly Command[], due: boolean): Promise<void> {
   const blocked = new Set<string>()
-  const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (!due && context.isBlocked(entry.key))
+  const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (!due && context.waiting.isBlocked(entry.key))
   const hopeless = commands.flatMap((command) => {
     const error = hopelessSuspect(command)
     return error === null ? [] : [judge(command, error, context.limits)]
@@ -57,7 +60,7 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
 
 async function applyPart(whole: Whole, commands: readonly Command[], failures: readonly Judged[], outage: Outage): Promise<void> {
   const { context } = whole
-  const { limits } = context
+  const { definition, limits } = context
   let rest = commands
   let failed = failures
   while (rest.length + failed.length > 0) {
@@ -70,14 +73,14 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     } catch (error) {
       let isAmongThem = false
       if (isInstance(error, Culprits)) {
-        context.retried(error.failures.length, 'alone', error.failures[0]?.error)
+        reportRetry(definition.name, error.failures.length, 'alone', error.failures[0]?.error)
         rest = without(rest, error.failures)
         const verdicts = error.failures.map(({ command, error: why }) =>
           isForOthers(command, context.home) ? postponed(command, limits) : judge(command, why, limits),
         )
         failed = [...failed, ...verdicts]
       } else if (isInstance(error, InDoubt)) {
-        context.retried(ready.length, 'whole', error.error)
+        reportRetry(definition.name, ready.length, 'whole', error.error)
       } else if (isOutage(error)) {
         const next = await outage.after(error, { ready, all: [...rest, ...failed.map(({ command }) => command)], wasCalled })
         isAmongThem = next.isAmongThem
@@ -97,7 +100,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
         failed = [...failed, verdict]
         rest = without(rest, [verdict])
       } else {
-        context.retried(ready.length, 'split', why)
+        reportRetry(definition.name, ready.length, 'split', why)
         const half = Math.ceil(rest.length / 2)
         // A verdict commits in its place in the order: it may block its key.
         const middle = (rest[half] as Command).entry.position

@@ -10,11 +10,12 @@
  * When it throws, nothing of the batch is true (but see `Batch.commit`), and
  * apply.ts knows by the error what to do.
  */
-import type { Limits } from '../app/options.ts'
 import type { Batch, BatchRecord, Committed, Entry, Home, KnownId, StoredOutcome } from '../home/contract.ts'
 import { crashPoint } from '../std/crash-point.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { type Given, givenOf } from './accept.ts'
+import type { BatchSigns } from './batch-signs.ts'
+import type { Callers } from './callers.ts'
 import type { Command } from './command.ts'
 import { callHandlers, Culprits, type Failure, type HandlerContext, type Inputs, type Work } from './handlers.ts'
 import { isOfStorage, isRowLocked, type Judged, postponed } from './judgement.ts'
@@ -62,20 +63,19 @@ export function decidedIn({ outcomes, repeated }: Pick<BatchResult, 'outcomes' |
 
 export interface BatchContext extends HandlerContext {
   readonly home: Home
-  readonly limits: Limits
-  /** The highest position given out so far. */
-  readonly position: () => number
-  /** Called before each try. */
-  readonly beginning: () => void
-  /** Called when nothing but the commit is left, with the commands that had no outcome before. */
-  readonly applied: (commands: readonly Command[]) => void
+  /** Of `Waiting`. */
+  readonly waiting: { readonly position: number; readonly callers: Pick<Callers, 'committing'> }
+  readonly signs: Pick<BatchSigns, 'alive' | 'waitsForDisk'>
 }
 
 export async function applyBatch(context: BatchContext, plan: BatchPlan): Promise<BatchResult> {
+  const { home, signs } = context
+  const { callers } = context.waiting
   const { ready, held, aside } = plan
   crashPoint('apply.before-load')
-  context.beginning()
-  const batch = await context.home.begin(
+  // A home in files may move its log first, which holds the event loop for as long as the disk needs.
+  if (!home.shared) signs.waitsForDisk()
+  const batch = await home.begin(
     databasesOf(ready),
     [...ready, ...held, ...aside, ...plan.failed].map(({ entry }) => entry.id),
   )
@@ -84,7 +84,8 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     if (fresh.length > 0) plan.calling()
     const inputs = await inputsOf(context, fresh, plan.kept)
     const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs))
-    context.applied(fresh)
+    callers.committing = fresh
+    signs.waitsForDisk()
 
     const { verdicts, behind } = inTurn([...failed, ...work.failed, ...delayed.map((each) => postponed(each, context.limits))])
     for (const { command, outcome } of verdicts) if (outcome !== null) work.outcomes.set(command, outcome)
@@ -97,7 +98,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     }
 
     const committing = performance.now()
-    const record = recordOf(context.position(), { work, outcomes, parked: [...parked.values()], verdicts })
+    const record = recordOf(context.waiting.position, { work, outcomes, parked: [...parked.values()], verdicts })
     crashPoint('apply.before-commit')
     const committed = await batch.commit(record)
     crashPoint('acknowledge.before')
@@ -126,6 +127,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   } catch (error) {
     const { failure } = batch
     await batch.abort()
+    callers.committing = []
     // A handler may hide that the storage has failed, and it may throw the storage's own errors: only the batch tells.
     throw isOfStorage(failure) || isRowLocked(failure) ? failure : error
   }
@@ -185,7 +187,7 @@ function lookUp(batch: Batch, { ready, held, aside, failed }: BatchPlan): Found 
 
 /** Home keeps inputs as they were sent: the schemas of the version that applies them make them what handlers take. */
 async function inputsOf(
-  { limits: { handlerTimeoutMs }, alive }: BatchContext,
+  { limits: { handlerTimeoutMs }, signs }: BatchContext,
   commands: readonly Command[],
   kept: Inputs['kept'],
 ): Promise<Inputs> {
@@ -194,7 +196,7 @@ async function inputsOf(
   // Side by side, as when they came: all of them may wait for one database that is away.
   const checkAgain = async (command: Command): Promise<void> => {
     const { definition, entry } = command
-    alive(definition?.options.timeoutMs ?? handlerTimeoutMs)
+    signs.alive(definition?.options.timeoutMs ?? handlerTimeoutMs)
     try {
       if (definition === null)
         throw new HeadraceError('command-unknown', `The app has no command '${entry.command}' any more. Define it again, then redrive.`)

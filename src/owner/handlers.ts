@@ -17,6 +17,7 @@ import type { Database } from '../databases/contract.ts'
 import type { Batch, StoredEvent, StoredOutcome } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Given } from './accept.ts'
+import type { BatchSigns } from './batch-signs.ts'
 import type { Command } from './command.ts'
 import { checkedDecision } from './decision.ts'
 import { storedEvents } from './events.ts'
@@ -58,8 +59,7 @@ export interface HandlerContext {
   readonly limits: Limits
   /** Topics that commands may emit to. */
   readonly topics: ReadonlySet<string>
-  /** Called before each call of the app's code, with the time that it may take. */
-  readonly alive: (ms: number) => void
+  readonly signs: Pick<BatchSigns, 'alive'>
 }
 
 /** What the handlers of a batch have done. */
@@ -98,7 +98,7 @@ interface Segment {
 }
 
 export async function callHandlers(
-  context: HandlerContext,
+  { limits, topics, signs }: HandlerContext,
   batch: Batch,
   segments: readonly (readonly Command[])[],
   inputs: Inputs,
@@ -111,7 +111,7 @@ export async function callHandlers(
     invalidated: new Set(),
     times: { loadMs: 0, decideMs: 0, saveMs: 0 },
   }
-  const calls: Calls = { ...context, batch, work, inputs, waitingKeys: new Set() }
+  const calls: Calls = { limits, topics, signs, batch, work, inputs, waitingKeys: new Set() }
   for (const commands of segments) {
     const segment = segmentOf(calls, commands)
     const handlers = segment.commands[0]?.definition?.handlers
@@ -161,7 +161,7 @@ async function decideSegment(calls: Calls, segment: Segment, handlers: BatchHand
   const start = performance.now()
   const state = await call(calls, segment, 'load', () => handlers.load(submitted, databases))
   const loaded = performance.now()
-  calls.alive(segment.timeoutMs)
+  calls.signs.alive(segment.timeoutMs)
   const accepted = decideAll(calls, segment, state, handlers)
   const decided = performance.now()
   if (accepted.length > 0) await call(calls, segment, 'save', () => handlers.save(state, accepted, databases))
@@ -171,7 +171,7 @@ async function decideSegment(calls: Calls, segment: Segment, handlers: BatchHand
 }
 
 async function call<T>(calls: Calls, { commands, timeoutMs }: Segment, name: 'load' | 'save', handler: () => Promise<T> | T): Promise<T> {
-  calls.alive(timeoutMs)
+  calls.signs.alive(timeoutMs)
   try {
     return await withinTime(`${name} of command '${commands[0]?.entry.command}'`, timeoutMs, handler)
   } catch (error) {
@@ -236,7 +236,7 @@ async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<un
   }
   for (const [index, command] of commands.entries()) {
     if (standsBehind(calls, command)) continue
-    calls.alive(timeoutMs)
+    calls.signs.alive(timeoutMs)
     await batch.savepoint()
     handles ??= closable(segment.databases)
     const { databases } = handles

@@ -22,19 +22,18 @@ import { errorMessage } from '../std/thrown.ts'
 import { within } from '../std/within.ts'
 import { type ApplyContext, applyCommands } from './apply.ts'
 import { type BatchResult, decidedIn } from './batch.ts'
+import { BatchSigns } from './batch-signs.ts'
 import type { Answer } from './callers.ts'
-import { type Command, usesDatabase } from './command.ts'
+import type { Command } from './command.ts'
 import { crowded } from './crowd.ts'
-import { isClosed, isFatal, isOfTemporaryFile, isOutage } from './judgement.ts'
-import { Outage, type OutageContext } from './outage.ts'
+import type { Impairment } from './impairment.ts'
+import { isClosed, isOutage } from './judgement.ts'
+import { Outage } from './outage.ts'
 import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
 import { reportBatch, reportRefusal } from './report.ts'
 import type { Waiting } from './waiting.ts'
-
-/** A sign of life is sent when the last one is as old as this, in milliseconds. */
-const signEveryMs = 100
 
 export interface LoopParts {
   readonly definition: Definition
@@ -43,6 +42,7 @@ export interface LoopParts {
   readonly queries: Queries
   readonly queues: Queues
   readonly watch: BatchWatch | null
+  readonly impairment: Impairment
   /** A batch has made room. */
   readonly openGates: () => void
   /** The storage failed, or another owner took over: nothing goes on. */
@@ -54,15 +54,25 @@ export class Loop {
   readonly #context: ApplyContext
   /** Over when the loop is to end: nothing is waited for any more. It keeps the loop, and batches of which nobody is told until every database shows them. */
   readonly #life = new Lifetime()
-  /** While the app is called: the time that it was given, in milliseconds. */
-  #givenMs: number | null = null
-  #signedAt = 0
-  /** Why home takes no writes for now; null when it does. */
-  impaired: HeadraceError | null = null
+  readonly #signs: BatchSigns
 
   constructor(parts: LoopParts) {
     this.#parts = parts
-    this.#context = this.#makeContext()
+    const { definition, home, waiting, queues, watch, impairment } = parts
+    this.#signs = new BatchSigns(watch)
+    this.#context = {
+      definition,
+      limits: definition.options,
+      topics: new Set(Object.keys(definition.events?.topics ?? {})),
+      home,
+      waiting,
+      impairment,
+      signs: this.#signs,
+      hasQueue: queues.commands !== null,
+      givenUpAt: new Map(),
+      stopped: this.#life.signal,
+      committed: (result, ms) => this.#committed(result, ms),
+    }
     detach(this.#life.keep(this.#run()))
   }
 
@@ -76,11 +86,10 @@ export class Loop {
   }
 
   async #run(): Promise<void> {
-    const { definition, waiting, watch, fail } = this.#parts
+    const { definition, waiting, fail } = this.#parts
     const { name: app } = definition
-    // Whoever watches ends a process that does not get here. A wait for a database is no reason.
     const living = new Lifetime()
-    if (watch !== null) living.every(signEveryMs, 'busy', () => this.#givenMs !== null && watch.alive(this.#givenMs))
+    this.#signs.repeatDuring(living)
     try {
       while (!this.#life.isOver) {
         await waiting.work()
@@ -107,7 +116,7 @@ export class Loop {
   }
 
   async #keep(): Promise<void> {
-    const { definition, home, waiting } = this.#parts
+    const { definition, home, waiting, impairment } = this.#parts
     let commands = waiting.takeToKeep()
     for (const outage = new Outage(this.#context); commands.length > 0; ) {
       const startedAt = performance.now()
@@ -115,7 +124,7 @@ export class Loop {
         const known = await home.append(commands.map(({ entry }) => entry))
         const decided = known.filter((each) => each.known === 'decided').map(({ id }) => id)
         waiting.kept(commands, known, decided.length === 0 ? new Map() : await this.#patient(() => home.outcomes(decided)))
-        this.impaired = null
+        impairment.written()
         tell('headrace:append', () => ({ app: definition.name, commands: commands.length, ms: performance.now() - startedAt }))
         return
       } catch (error) {
@@ -151,80 +160,22 @@ export class Loop {
   }
 
   async #apply(commands: readonly Command[], due: boolean): Promise<void> {
-    const { watch, definition, waiting, openGates } = this.#parts
+    const { definition, waiting, openGates } = this.#parts
     if (commands.length === 0) return
-    if (watch !== null) {
-      const callers = commands.flatMap(({ caller }) => (caller === null ? [] : [caller]))
-      const positions = commands.flatMap(({ inHome, entry }) => (inHome ? [entry.position] : []))
-      this.#givenMs = definition.options.handlerTimeoutMs
-      watch.begins(callers, positions, this.#givenMs)
-    }
-    this.#signedAt = performance.now()
+    this.#signs.begins(commands, definition.options.handlerTimeoutMs)
     try {
       await applyCommands(this.#context, commands, due)
     } finally {
       waiting.callers.committing = []
-      this.#givenMs = null
-      watch?.ended()
+      this.#signs.ended()
     }
     openGates()
   }
 
-  #makeContext(): ApplyContext {
-    const { definition, home, waiting, watch } = this.#parts
-    const { name: app, options: limits, events } = definition
-    return {
-      home,
-      limits,
-      topics: new Set(Object.keys(events?.topics ?? {})),
-      position: () => waiting.position,
-      alive: (ms) => {
-        if (watch === null) return
-        const now = performance.now()
-        if (ms === this.#givenMs && now - this.#signedAt < signEveryMs) return
-        this.#signedAt = now
-        this.#givenMs = ms
-        watch.alive(ms)
-      },
-      beginning: () => {
-        // A home in files may move its log first, which holds the event loop for as long as the disk needs.
-        if (home.shared) return
-        this.#givenMs = null
-        watch?.commits()
-      },
-      applied: (commands) => {
-        waiting.callers.committing = commands
-        this.#givenMs = null
-        watch?.commits()
-      },
-      isBlocked: (key) => waiting.isBlocked(key),
-      committed: (result, ms) => this.#committed(result, ms),
-      refuse: (commands, error) => waiting.refuse(commands, error),
-      retried: (commands, way, error) => {
-        waiting.callers.committing = []
-        if (way === 'whole' && isOutage(error)) this.impair(error)
-        tell('headrace:retry', () => ({ app, commands, way, error }))
-      },
-      othersWait: (database) => this.#othersWait(database),
-      givenUpAt: new Map(),
-      stopped: this.#life.signal,
-    }
-  }
-
-  #othersWait(database: string): ReturnType<OutageContext['othersWait']> {
-    const { definition, waiting, queues } = this.#parts
-    const others = new Set([...definition.commands.values()].filter((each) => !usesDatabase(each, database)))
-    if (others.size === 0) return 'no'
-    for (const commands of waiting.everywhere)
-      for (const { stage, definition: its } of commands)
-        if ((stage === 'ready' || stage === 'batch') && its !== null && others.has(its)) return 'yes'
-    return waiting.hasMore || queues.commands !== null ? 'perhaps' : 'no'
-  }
-
   async #committed(result: BatchResult, ms: number): Promise<void> {
-    const { definition, waiting, queries, queues } = this.#parts
+    const { definition, waiting, queries, queues, impairment } = this.#parts
     const { shown } = result.committed
-    this.impaired = null
+    impairment.written()
     // All at once: from now on whoever asks for an outcome is told, or waits until it may be told.
     const dropped = queries.drop(result.invalidated)
     waiting.callers.committing = []
@@ -254,23 +205,5 @@ export class Loop {
     if (!home.shared || load.ready === 0) return callers.tell(answers)
     // In the first turn of the event loop the next batch is taken, in the second it is on its way.
     setImmediate(() => setImmediate(() => callers.tell(answers)))
-  }
-
-  /** A full disk does not pass in the time that a caller waits: callers are refused at once, and the node is not ready, until a write goes through. */
-  impair(error: HeadraceError): void {
-    if (error.code === 'disk-full' && !isOfTemporaryFile(error))
-      this.impaired = new HeadraceError(error.code, error.message, { retryAfterMs: 1_000, cause: error })
-  }
-
-  /** Whether home takes writes again. Throws what ends the owner. */
-  async probe(): Promise<void> {
-    if (this.impaired === null) return
-    try {
-      await this.#parts.home.probe()
-      this.impaired = null
-    } catch (error) {
-      if (isFatal(error) || !HeadraceError.is(error)) throw error
-      this.impair(error)
-    }
   }
 }

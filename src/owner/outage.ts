@@ -13,13 +13,17 @@
  *   again and again, and  the locks, memory or temporary files of the server, is judged.
  *   home takes writes     One that meets anything else is set aside, and not blamed.
  */
+import type { Definition } from '../app/definition.ts'
 import type { Limits } from '../app/options.ts'
 import type { Home } from '../home/contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { type Command, usesDatabase } from './command.ts'
+import type { Impairment } from './impairment.ts'
 import { awayDatabase, isFatal, isOfTemporaryFile, mayBeItsOwn } from './judgement.ts'
+import { reportRetry } from './report.ts'
+import type { Waiting } from './waiting.ts'
 
 /** Failures in a row, with a write that went through after each, until a batch is split; and until a lone command is blamed. */
 const splitFailuresMin = 3
@@ -32,11 +36,11 @@ const ofStatements: readonly ErrorCode[] = ['engine-unavailable', 'disk-full', '
 export interface OutageContext {
   readonly home: Home
   readonly limits: Limits
-  /** The storage did not take these, and nobody was told of them. */
-  readonly refuse: (commands: readonly Command[], error: HeadraceError) => void
-  readonly retried: (commands: number, way: 'whole' | 'split' | 'alone', error: unknown) => void
-  /** Whether a command that does not use this database waits in memory, or may wait where nobody sees it. */
-  readonly othersWait: (database: string) => 'yes' | 'perhaps' | 'no'
+  readonly definition: Pick<Definition, 'name' | 'commands'>
+  readonly waiting: Pick<Waiting, 'refuse' | 'everywhere' | 'hasMore'>
+  readonly impairment: Pick<Impairment, 'writeFailed'>
+  /** Whether commands come through a queue. */
+  readonly hasQueue: boolean
   /** Databases that are away and have had their tries: when their commands made way last, on the monotonic clock. */
   readonly givenUpAt: Map<string, number>
   /** Aborts when the owner stops: then nothing is waited for. */
@@ -84,8 +88,9 @@ export class Outage {
 
   /** Resolves when it is time for the next try. Throws the error when the owner stops, and what ends the owner. */
   async after(error: HeadraceError, tried: FailedTry): Promise<NextTry> {
-    const { retried, stopped } = this.#context
-    retried(tried.all.length, 'whole', error)
+    const { definition, impairment, stopped } = this.#context
+    impairment.writeFailed(error)
+    reportRetry(definition.name, tried.all.length, 'whole', error)
     if (stopped.aborted) throw error
     const away = awayDatabase(error, this.#context.home)
     if (away !== null) return this.#without(away, error, tried)
@@ -109,17 +114,17 @@ export class Outage {
 
   /** Refuses those that may still be refused. */
   #refuse(error: HeadraceError, commands: readonly Command[]): Set<Command> {
-    const { refuse, limits } = this.#context
+    const { waiting, limits } = this.#context
     const refused = commands.filter(({ safe }) => !safe)
-    refuse(refused, new HeadraceError(error.code, error.message, { retryAfterMs: limits.retryMaxMs, cause: error }))
+    waiting.refuse(refused, new HeadraceError(error.code, error.message, { retryAfterMs: limits.retryMaxMs, cause: error }))
     return new Set(refused)
   }
 
   async #without(database: string, error: HeadraceError, { ready, all }: FailedTry): Promise<NextTry> {
-    const { othersWait, givenUpAt, limits, stopped } = this.#context
+    const { givenUpAt, limits, stopped } = this.#context
     this.#lone = 0
     const users = ready.filter(({ definition }) => usesDatabase(definition, database))
-    const others = users.length < ready.length ? 'yes' : othersWait(database)
+    const others = users.length < ready.length ? 'yes' : this.#othersWait(database)
     // The tries count for the outage, not for each batch of a backlog. What is set aside comes again within retryMaxMs.
     const lasts = this.#startedAt - (givenUpAt.get(database) ?? Number.NEGATIVE_INFINITY) <= 2 * limits.retryMaxMs
     const hadTries = lasts || this.#failures >= limits.batchRetriesMax
@@ -128,9 +133,20 @@ export class Outage {
       return { ...unchanged, refused: this.#refuse(error, users), aside: users }
     }
     return this.#repeat(error, all, async (ms) => {
-      for (let left = ms; left > 0 && !stopped.aborted && othersWait(database) !== 'yes'; left -= lookMs)
+      for (let left = ms; left > 0 && !stopped.aborted && this.#othersWait(database) !== 'yes'; left -= lookMs)
         await pause(Math.min(left, lookMs), stopped)
     })
+  }
+
+  /** Whether a command that does not use this database waits in memory, or may wait where nobody sees it. */
+  #othersWait(database: string): 'yes' | 'perhaps' | 'no' {
+    const { definition, waiting, hasQueue } = this.#context
+    const others = new Set([...definition.commands.values()].filter((each) => !usesDatabase(each, database)))
+    if (others.size === 0) return 'no'
+    for (const commands of waiting.everywhere)
+      for (const { stage, definition: its } of commands)
+        if ((stage === 'ready' || stage === 'batch') && its !== null && others.has(its)) return 'yes'
+    return waiting.hasMore || hasQueue ? 'perhaps' : 'no'
   }
 
   /** Whether the commands may have caused a failure, since home takes another write. */

@@ -37,6 +37,7 @@ import { check, type Checked } from './accept.ts'
 import { Arrivals } from './arrivals.ts'
 import { isFatal, isOutage } from './judgement.ts'
 import type { Identifier } from './identifier.ts'
+import { Impairment } from './impairment.ts'
 import { KnownIds } from './known-ids.ts'
 import { Loop } from './loop.ts'
 import { noServices, ownerOperations, type Services } from './operations.ts'
@@ -81,6 +82,7 @@ export class Owner implements Link {
   readonly #home: Home
   readonly #waiting: Waiting
   readonly #loop: Loop
+  readonly #impairment = new Impairment()
   readonly #life = new Lifetime(stoppingError)
   readonly #recovered: AppDescription['recovered']
   readonly #rates: RateCounts
@@ -100,7 +102,13 @@ export class Owner implements Link {
     this.#home = home
     this.#waiting = waiting
     this.#rates = new RateCounts(definition.rates, definition.commands)
-    this.#loop = new Loop({ ...parts, waiting, openGates: () => this.#openGates(), fail: (error) => this.#fail(error) })
+    this.#loop = new Loop({
+      ...parts,
+      waiting,
+      impairment: this.#impairment,
+      openGates: () => this.#openGates(),
+      fail: (error) => this.#fail(error),
+    })
     this.#arrivals = new Arrivals({
       app: definition.name,
       letIn: (checked, message, caller) => this.#letIn(checked, message, caller),
@@ -141,7 +149,7 @@ export class Owner implements Link {
       return { keep: () => {} }
     }
     try {
-      if (this.#loop.impaired !== null) throw this.#loop.impaired
+      if (this.#impairment.reason !== null) throw this.#impairment.reason
       const { commands, options } = this.#parts.definition
       const waits = this.#arrivals.isChecking(message.command)
       if (waits) this.#arrivals.checkRoom(message, options.inFlightMax)
@@ -193,7 +201,7 @@ export class Owner implements Link {
     const times = [counts.oldestAcceptedAt, this.#parts.queues.commands?.oldestPublishedAt ?? null].filter((time) => time !== null)
     return {
       state: this.#state,
-      reason: (this.#closed() ?? this.#loop.impaired)?.message ?? null,
+      reason: (this.#closed() ?? this.#impairment.reason)?.message ?? null,
       inFlight: callers + this.#arrivals.size,
       expectedWaitMs,
       counts: { ...counts, waiting: counts.waiting + inQueue, oldestAcceptedAt: times.length === 0 ? null : Math.min(...times) },
@@ -260,7 +268,7 @@ export class Owner implements Link {
   async #tick(): Promise<void> {
     if (this.#state !== 'ready') return
     try {
-      await this.#loop.probe()
+      await this.#impairment.probe(this.#home)
       this.#openGates()
       const { commands } = this.#parts.queues
       const mayForget = (): boolean => commands?.mayForget(this.#parts.definition.options.outcomeRetentionMs) ?? true

@@ -1,4 +1,4 @@
-/** Tells the diagnostics channels of a batch, its outcomes and its dead letters, and of refusals. */
+/** Tells the diagnostics channels of a batch, its outcomes and its dead letters, and of retries and refusals. */
 import type { StoredOutcome } from '../home/contract.ts'
 import type { CommandAddress } from '../link/contract.ts'
 import { tell } from '../std/diagnostics.ts'
@@ -27,6 +27,10 @@ export function reportBatch(app: string, { outcomes, repeated, dead, times }: Ba
     }))
   for (const { command, key, id, position, code, message } of dead)
     tell('headrace:dead-letter', () => ({ app, command, key, id, position, code, message }))
+}
+
+export function reportRetry(app: string, commands: number, way: 'whole' | 'split' | 'alone', error: unknown): void {
+  tell('headrace:retry', () => ({ app, commands, way, error }))
 }
 
 export function reportRefusal(app: string, { command, tenant, id }: CommandAddress, { code, message }: HeadraceError): void {

@@ -44,7 +44,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // A command whose key is blocked does not wait for it.
-  'order': [['owner/loop.js', 'isBlocked: (key) => waiting.isBlocked(key)', 'isBlocked: () => false']],
+  'order': [['owner/apply.js', 'context.waiting.isBlocked(entry.key)', 'false']],
   // A node believes for a minute that its cached answers are those of home.
   'fresh': [['nodes/freshness.js', 'const sureMs = 500;', 'const sureMs = 60_000;']],
   // A load that began before a change puts what it has read into the cache.
