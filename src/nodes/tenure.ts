@@ -6,12 +6,12 @@
  *      └──────── changing <──handed over, or replaced┘
  *
  * `link` is where commands go: the owner in this process, or the way to the node
- * that owns home. While home changes its owner there is none.
+ * that owns home (`standby-link.ts`). While home changes its owner there is none.
  */
 import type { OpenHome } from '../home/contract.ts'
 import type { Census, NodeAbout, SharedHome } from '../home/nodes-contract.ts'
-import { LinkClient } from '../link/client.ts'
-import { type AppDescription, awayMsMax } from '../link/contract.ts'
+import type { LinkClient } from '../link/client.ts'
+import type { AppDescription } from '../link/contract.ts'
 import { passOn } from '../link/pass-on.ts'
 import type { LinkServer, LinkServerOptions } from '../link/server.ts'
 import { type OpenOwnerOptions, openOwner } from '../owner/open.ts'
@@ -23,6 +23,7 @@ import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import { Rounds } from '../std/rounds.ts'
 import { Silence } from '../std/silence.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { unless, within } from '../std/within.ts'
@@ -30,13 +31,10 @@ import { Beats } from './beats.ts'
 import { currentAnswer, type Moment } from './current-answer.ts'
 import { Fitness, reach, tryNeeds } from './fitness.ts'
 import type { Freshness } from './freshness.ts'
-import { waitingMax, waitingUnitsMax } from './held.ts'
-import { connectToPeer, listenForPeers } from './peers.ts'
-import { Rounds } from '../std/rounds.ts'
+import { listenForPeers } from './peers.ts'
+import { type Kept, StandbyLink } from './standby-link.ts'
 import { isNewer, mayTake, successorOf } from './succession.ts'
 
-/** A node that has not reached the owner for so long wants no new requests, in milliseconds: by then there would be another owner. */
-const unreachedMsMax = 5_000
 /** A node that gives no sign for so long is forgotten, in milliseconds. */
 const forgetMs = 60_000
 /** Longest wait of a node that stands by for a database that is away, once home is free, in milliseconds: another one may reach it. */
@@ -60,15 +58,6 @@ export interface TenureParts extends Omit<OpenOwnerOptions, 'openHome' | 'openQu
   readonly links: Pick<LinkServerOptions, 'watch' | 'past'>
 }
 
-/** Commands of this node that it sends to no owner now. */
-export interface Kept {
-  readonly size: number
-  /** Whether a command has to wait here, perhaps behind others. */
-  holds(command: string): boolean
-  /** There is somebody new to send them to. */
-  release(): void
-}
-
 export class Tenure {
   role: 'standby' | 'changing' | 'owner' | 'ended' = 'changing'
   owner: Owner | null = null
@@ -76,13 +65,7 @@ export class Tenure {
   urls: Pick<NodeAbout, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
   readonly #parts: TenureParts
   readonly #kept: Kept
-  #remote: LinkClient | null = null
-  /** The opening of home whose owner the link leads to. */
-  #linked: string | null = null
-  /** The opening of home whose owner was sent what waits in the link. */
-  #sentTo: string | null = null
-  /** When the owner was reached last, or had not to be. */
-  #reachedAt = performance.now()
+  readonly #standby: StandbyLink
   #beats: Beats | null = null
   #peers: LinkServer | null = null
   readonly #looks = new Rounds(() => currentAnswer(async (asked) => this.#heard(await this.#tell(), asked)))
@@ -100,6 +83,7 @@ export class Tenure {
   constructor(parts: TenureParts, kept: Kept) {
     this.#parts = parts
     this.#kept = kept
+    this.#standby = new StandbyLink(parts.name, kept, () => this.beats)
     this.#fitness = new Fitness(() => tryNeeds(parts.home, parts.definition, this.#life))
   }
 
@@ -120,7 +104,7 @@ export class Tenure {
       home,
       about,
       heard: (census, asked) => this.#heard(census, asked),
-      hurry: () => this.role === 'standby' && this.#remote?.state !== 'owned',
+      hurry: () => this.role === 'standby' && this.#standby.client?.state !== 'owned',
     })
     const { queue } = definition
     // A queue may be silent for long: this node gives no signs meanwhile, so that others take home.
@@ -133,7 +117,7 @@ export class Tenure {
 
   get link(): Owner | LinkClient | null {
     if (this.role === 'owner') return this.owner
-    return this.role === 'standby' ? this.#remote : null
+    return this.role === 'standby' ? this.#standby.client : null
   }
 
   /** Resolves when no change is under way: one may follow another at once. */
@@ -149,17 +133,17 @@ export class Tenure {
   #about(port: number): NodeAbout {
     const { host, version, definition, freshness } = this.#parts
     const fit = this.role !== 'standby' || this.#fitness.isFit
-    const sends = this.#kept.size > 0 || (this.#remote !== null && (this.role === 'changing' || this.#remote.isUnread))
+    const { client } = this.#standby
+    const sends = this.#kept.size > 0 || (client !== null && (this.role === 'changing' || client.isUnread))
     return { host, port, ...this.urls, version, commands: [...definition.commands.keys()], seen: freshness.known, fit, sends }
   }
 
   #heard(census: Census, asked: Moment): void {
     const { name, home, freshness } = this.#parts
     const { ownership, nodes, batch, server, lost } = census
-    if (this.#remote === null || this.#remote.state === 'owned') this.#reachedAt = performance.now()
+    this.#standby.look()
     if (this.role === 'standby') {
-      // The last owner may stand still, and never say that it is none any more.
-      if (this.#linked !== null && this.#linked !== ownership?.owner) this.#remote?.leave()
+      this.#standby.follow(ownership?.owner)
       const { isFit, isRested } = this.#fitness
       const may = isFit || (isRested && this.successor === null)
       if (this.#mayTake(false) && may) this.#begin(() => this.#take(false))
@@ -275,8 +259,7 @@ export class Tenure {
     this.#ownsSince = performance.now()
     this.owner = owner
     this.role = 'owner'
-    this.#remote?.close(new HeadraceError('owner-changed'))
-    this.#remote = null
+    this.#standby.close(new HeadraceError('owner-changed'))
     this.#kept.release()
   }
 
@@ -312,40 +295,13 @@ export class Tenure {
   #standBy(): void {
     if (this.role === 'ended') return
     this.role = 'standby'
-    this.#remote ??= new LinkClient({
-      connect: () => {
-        const { ownership, nodes, secret } = this.beats.census
-        const owner = nodes.find(({ name }) => name === ownership?.node)
-        this.#linked = null
-        if (owner === undefined || ownership?.closed !== false || owner.name === this.#parts.name) return null
-        this.#linked = ownership.owner
-        if (this.#sentTo !== ownership.owner) this.#sendTo(ownership.owner)
-        return connectToPeer(owner.about, secret)
-      },
-      awayMsMax,
-      waitingMax,
-      waitingUnitsMax,
-      expected: true,
-      gone: () => this.beats.look(),
-    })
-    this.#kept.release()
-  }
-
-  /** Another owner may not know a command that the last one has not answered: then later ones must not pass it. */
-  #sendTo(owner: string): void {
-    this.#sentTo = owner
-    this.#remote?.giveBack((command) => this.#kept.holds(command))
+    this.#standby.open()
     this.#kept.release()
   }
 
   /** Why this node has not reached the owner for long; null when it has, or may still. */
   get trouble(): string | null {
-    if (this.#remote === null || this.#remote.state === 'owned' || performance.now() - this.#reachedAt < unreachedMsMax) return null
-    const { census, trouble } = this.beats
-    if (trouble !== null) return `Home does not answer: ${errorMessage(trouble)}`
-    const owner = census.nodes.find(({ name }) => name === census.ownership?.node)
-    if (owner === undefined) return 'No node owns home.'
-    return `This node cannot reach the node '${owner.name}', which owns home, at ${owner.about.host}:${owner.about.port}. Let that one listen where others reach it: linkHost, linkPort.`
+    return this.#standby.trouble
   }
 
   /** Sends what was answered to other nodes. */
@@ -374,7 +330,7 @@ export class Tenure {
     await this.owner?.stop()
     this.role = 'ended'
     this.#beats?.stop()
-    this.#remote?.close()
+    this.#standby.close()
     await this.#peers?.close()
     await within(this.#life.settled(), this.#parts.definition.options.stopTimeoutMs)
     await within(closeEngines(this.#parts.definition), closeMsMax).catch(ignored)

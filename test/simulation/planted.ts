@@ -76,13 +76,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // A node that stands by does not hear that there is somebody new to send commands to.
-  'ends': [
-    [
-      'nodes/tenure.js',
-      'gone: () => this.beats.look(),\n        });\n        this.#kept.release();',
-      'gone: () => this.beats.look(),\n        });',
-    ],
-  ],
+  'ends': [['nodes/tenure.js', 'this.#standby.open();\n        this.#kept.release();', 'this.#standby.open();']],
   // The others wait longer for an owner that is silent.
   'patience': [['nodes/succession.js', 'const goneMs = 2_500;', 'const goneMs = 4_000;']],
   // Nobody looks for the reader that was started anew.
@@ -94,9 +88,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // A command is acknowledged to its queue when it is taken, not when it is applied.
-  'taken+queue': [
-    ['owner/queue/command-queue.js', 'this.#waiting.deliver(checked', 'delivery.end();\n        this.#waiting.deliver(checked'],
-  ],
+  'taken+queue': [['owner/queue/intake.js', 'this.#waiting.deliver(checked', 'delivery.end();\n        this.#waiting.deliver(checked']],
   // An event is forgotten before it is on its way to the queue.
   'told+events': [
     [

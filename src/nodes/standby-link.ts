@@ -1,0 +1,101 @@
+/** The link of a standby to the node that owns home. It follows the owner that home names. */
+import { LinkClient } from '../link/client.ts'
+import { awayMsMax } from '../link/contract.ts'
+import type { HeadraceError } from '../std/errors.ts'
+import { errorMessage } from '../std/thrown.ts'
+import type { Beats } from './beats.ts'
+import { waitingMax, waitingUnitsMax } from './held.ts'
+import { connectToPeer } from './peers.ts'
+
+/** A node that has not reached the owner for so long wants no new requests, in milliseconds: by then there would be another owner. */
+const unreachedMsMax = 5_000
+
+/** Commands of this node that it sends to no owner now. */
+export interface Kept {
+  readonly size: number
+  /** Whether a command has to wait here, perhaps behind others. */
+  holds(command: string): boolean
+  /** There is somebody new to send them to. */
+  release(): void
+}
+
+export class StandbyLink {
+  readonly #self: string
+  readonly #kept: Kept
+  readonly #beats: () => Beats
+  #client: LinkClient | null = null
+  /** The opening of home whose owner the link leads to. */
+  #linked: string | null = null
+  /** The opening of home whose owner was sent what waits in the link. */
+  #sentTo: string | null = null
+  /** When the owner was reached last, or had not to be. */
+  #reachedAt = performance.now()
+
+  /** `self` is the name of this node. */
+  constructor(self: string, kept: Kept, beats: () => Beats) {
+    this.#self = self
+    this.#kept = kept
+    this.#beats = beats
+  }
+
+  /** Null unless it is open. */
+  get client(): LinkClient | null {
+    return this.#client
+  }
+
+  open(): void {
+    this.#client ??= new LinkClient({
+      connect: () => {
+        const { ownership, nodes, secret } = this.#beats().census
+        const owner = nodes.find(({ name }) => name === ownership?.node)
+        this.#linked = null
+        if (owner === undefined || ownership?.closed !== false || owner.name === this.#self) return null
+        this.#linked = ownership.owner
+        if (this.#sentTo !== ownership.owner) this.#sendTo(ownership.owner)
+        return connectToPeer(owner.about, secret)
+      },
+      awayMsMax,
+      waitingMax,
+      waitingUnitsMax,
+      expected: true,
+      gone: () => this.#beats().look(),
+    })
+  }
+
+  /** Refuses what waits in the link. It can be opened again. */
+  close(reason?: HeadraceError): void {
+    this.#client?.close(reason)
+    this.#client = null
+  }
+
+  /** Another owner may not know a command that the last one has not answered: then later ones must not pass it. */
+  #sendTo(owner: string): void {
+    this.#sentTo = owner
+    this.#client?.giveBack((command) => this.#kept.holds(command))
+    this.#kept.release()
+  }
+
+  /** Notes whether the owner is reached now. */
+  look(): void {
+    if (!this.#isUnreached) this.#reachedAt = performance.now()
+  }
+
+  /** Home names this opening. The last owner may stand still, and never say that it is none any more. */
+  follow(owner: string | undefined): void {
+    if (this.#linked !== null && this.#linked !== owner) this.#client?.leave()
+  }
+
+  get #isUnreached(): boolean {
+    return this.#client !== null && this.#client.state !== 'owned'
+  }
+
+  /** Why this node has not reached the owner for long; null when it has, or may still. */
+  get trouble(): string | null {
+    if (!this.#isUnreached || performance.now() - this.#reachedAt < unreachedMsMax) return null
+    const { census, trouble } = this.#beats()
+    if (trouble !== null) return `Home does not answer: ${errorMessage(trouble)}`
+    const owner = census.nodes.find(({ name }) => name === census.ownership?.node)
+    if (owner === undefined) return 'No node owns home.'
+    return `This node cannot reach the node '${owner.name}', which owns home, at ${owner.about.host}:${owner.about.port}. Let that one listen where others reach it: linkHost, linkPort.`
+  }
+}
