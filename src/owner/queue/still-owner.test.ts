@@ -44,8 +44,9 @@ describe('what other nodes send', () => {
 
   it('is published in its order, each after a look at home that began when it was there', async () => {
     const { looks, published, send } = owner()
-    send('a', 'b')
-    send('c')
+    send('a')
+    await settled()
+    send('b', 'c')
     await settled()
     expect(published).toEqual([])
     looks[0]?.resolve()
@@ -63,6 +64,7 @@ describe('what other nodes send', () => {
   it('is not published when home answers that another node owns it', async () => {
     const { stop, looks, published, send } = owner()
     send('a', 'b')
+    await settled()
     stop.end()
     looks[0]?.resolve()
     await settled()
@@ -74,6 +76,7 @@ describe('what other nodes send', () => {
     onTestFinished(() => void vi.useRealTimers())
     const { looks, published, send } = owner()
     send('a')
+    await settled()
     // The answer to an earlier question comes first.
     vi.advanceTimersByTime(1_400)
     looks[0]?.resolve()
