@@ -5,6 +5,9 @@
  * Every verb takes sets of rows and costs a bounded number of round trips,
  * whatever the number of rows. Column and table names are identifiers, never
  * input of a user: they are quoted, and refused when they are not plain names.
+ *
+ * Two values are one key when the column says so, by its type and its collation.
+ * Rows count one by one, in their order. `key-conformance.ts` holds both.
  */
 export type SqlValue = string | number | bigint | boolean | null | Uint8Array | Date
 

@@ -30,10 +30,12 @@ export interface TableUnderTest {
   readonly create: string
 }
 
+type Opened = Pick<Participant, 'begin' | 'close'>
+
 export interface KeysUnderTest {
   readonly columns: readonly ColumnUnderTest[]
   /** A participant that has these tables, empty. It is closed after the tests. */
-  open(tables: readonly TableUnderTest[]): Promise<Participant>
+  open(tables: readonly TableUnderTest[]): Promise<Opened>
   /** Whether a unique key takes any number of nulls. Default: true. */
   readonly nullKeys?: boolean
 }
@@ -43,7 +45,7 @@ const again = `The same again: HEADRACE_SEED=${seed}`
 
 export function keyConformance(engine: string, { columns, open, nullKeys = true }: KeysUnderTest): void {
   describe(`keys and values (${engine})`, () => {
-    let participant: Participant
+    let participant: Opened
     let branches = 0
     /** Nothing is kept, so the tables are empty again afterwards. */
     const undone = async <T>(run: (database: Database) => Promise<T>): Promise<T> => {

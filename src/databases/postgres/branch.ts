@@ -28,6 +28,7 @@ import { type Catalog, mayBeOutdated } from './catalog.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres-flight.ts'
 import { decisionPart, durably, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
+import { forTransaction, forTransactionAtOnce } from './settings.ts'
 import type { Statement, Verbs } from './verbs.ts'
 
 /** How long ROLLBACK may take, in milliseconds; then the connection is closed, which undoes as well. */
@@ -46,8 +47,12 @@ export interface BranchContext {
   readonly idleTimeoutMs: number
   /** The times are set for the session, once, and not for each transaction. */
   readonly settle: boolean
+  /** Others use the session, too, so it lacks the settings that values rely on. */
+  readonly isShared: boolean
   readonly beforePrepare: () => void
 }
+
+const settings: Part = { text: forTransactionAtOnce, values: [], keep: true, rows: true }
 
 const noop = (): void => {}
 
@@ -74,7 +79,8 @@ export class PostgresBranch implements Branch {
   #client: object | null = null
   readonly #running = new Set<Promise<unknown>>()
 
-  private constructor({ name, connection, catalog, verbs, start, isolation, idleTimeoutMs, settle, beforePrepare }: BranchContext) {
+  private constructor(context: BranchContext) {
+    const { name, connection, catalog, verbs, start, isolation, idleTimeoutMs, settle, isShared, beforePrepare } = context
     this.participant = name
     this.gid = start.gid
     this.#connection = connection
@@ -88,6 +94,7 @@ export class PostgresBranch implements Branch {
       // Never by a name that the server may have forgotten: what is sent behind it would run without it.
       once(`begin isolation level ${isolation}`),
       ...times.map((time) => plain(`set local ${time}`)),
+      ...(isShared ? [settings] : []),
     ]
     this.database = databaseOf((verb) => this.#run(verb))
   }
@@ -124,8 +131,8 @@ export class PostgresBranch implements Branch {
     if (this.#state !== 'open') throw this.#closed()
     this.#wrote = true
     this.#connection.unsettle()
-    // What its owner sends comes after BEGIN, also when nothing was sent before.
-    const ahead = this.#takeAhead()
+    // What its owner sends comes after BEGIN, also when nothing was sent before, and may begin with SET TRANSACTION.
+    const ahead = this.#takeAhead().flatMap((part) => (part === settings ? forTransaction.map(once) : [part]))
     if (ahead.length > 0) {
       const begun = this.#connection.flight(ahead, 'statement', this.#deadlineMs)
       this.#keep(

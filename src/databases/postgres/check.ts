@@ -25,6 +25,12 @@ from unnest($1::text[], $2::text[]) as wanted (name, rights)`
 export const checkOrphans = `select count(*)::int as number, min(gid) as gid, min(owner) as owner from pg_prepared_xacts
 where database = current_database() and prepared < now() - make_interval(mins => $1::int)`
 
+/** A column that other programs fill with local time. `reset_val`: the zone that the session had before Headrace set it. */
+const localTimeQuery = `select zone.reset_val as zone, a.attrelid::regclass || '.' || a.attname as name
+from pg_settings zone, pg_attribute a join pg_class c on c.oid = a.attrelid
+where zone.name = 'TimeZone' and zone.reset_val !~* '^(Etc/)?(UTC|UCT|GMT|Universal|Zulu|Greenwich)[+-]?0?$'
+  and a.atttypid = 'timestamp'::regtype and c.relkind in ('r', 'p') and pg_table_is_visible(c.oid) limit 1`
+
 export async function checkPostgres(name: string, connection: PostgresConnection, deadlineMs: number, asHome: boolean): Promise<Finding[]> {
   const findings: Finding[] = []
   const say = (finding: string, level: Finding['level'], message: string, remedy?: string): void => {
@@ -62,6 +68,15 @@ export async function checkPostgres(name: string, connection: PostgresConnection
     say('pooler', 'ok', 'is behind a pooler: Headrace leaves nothing in its sessions, and each statement is parsed when it is sent.')
 
   if (no_fsync === true) say('durability', 'warning', 'has fsync = off: a power cut loses or damages data.', 'Set fsync = on.')
+
+  const [local] = await query(localTimeQuery)
+  if (local !== undefined)
+    say(
+      'time zone',
+      'warning',
+      `is in the time zone ${local['zone']}, and has timestamp columns without a zone, such as ${local['name']}. Headrace reads and writes them as UTC, while now() in other programs writes local time.`,
+      `Make the columns timestamptz, or let all programs work in UTC: ALTER DATABASE "${database}" SET timezone = 'UTC'.`,
+    )
 
   if (is_first !== true) await checkTables(query, say, asHome ? { ...tableRights, ...homeTableRights } : tableRights, String(account))
   else if (may_create !== true) say('tables', 'error', upgradeProblem, upgradeRemedy)

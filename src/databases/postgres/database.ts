@@ -5,6 +5,7 @@ import type { ConnectOptions, Participant, ParticipantHandle } from '../particip
 import { Connections } from './connections.ts'
 import { type KnownOptions, knownOptions, type PostgresOptions, shownOptions } from './options.ts'
 import { PostgresParticipant } from './participant.ts'
+import { forSession } from './settings.ts'
 import { columnTypes } from './values.ts'
 
 /** Connections beside those of branches, for what is asked about transactions. */
@@ -34,10 +35,13 @@ async function connect(name: string, known: KnownOptions, { branchesMax, idleMsM
     pipeline,
     max,
   })
-  const branches = ConnectionPool.open(config('transactions', branchesMax === undefined ? poolMax : branchesMax + callsMax), alike)
+  const branches = ConnectionPool.open(config('transactions', branchesMax === undefined ? poolMax : branchesMax + callsMax), {
+    ...alike,
+    sessionSettings: forSession,
+  })
   const readers = ConnectionPool.open(config('reads', readersMax), {
     ...alike,
-    sessionSettings: `set default_transaction_read_only = on; set statement_timeout = ${statementTimeoutMs}`,
+    sessionSettings: `${forSession}; set default_transaction_read_only = on; set statement_timeout = ${statementTimeoutMs}`,
   })
   return new PostgresParticipant(name, options, new Connections(branches), new Connections(readers))
 }

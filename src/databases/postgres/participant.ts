@@ -25,6 +25,7 @@ import { noResult, type Part, type Result } from '../../connections/postgres-fli
 import type { KnownOptions } from './options.ts'
 import { decideFirst, migrationSql, once, plain, raisedEpochs, upgradeScript } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
+import { forTransaction } from './settings.ts'
 import { isFirstLayout, namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 import { Verbs } from './verbs.ts'
 
@@ -105,11 +106,9 @@ export class PostgresParticipant implements Participant {
       throw error
     }
     const { isolation, idleTimeoutMs, lockTimeoutMs } = this.#options
+    const isShared = !this.#branches.pool.isOwn || connection.greeting.pooled
     // Calls about transactions share the connections, so what is set for good must leave them their time.
-    const settle =
-      this.#branches.pool.isOwn &&
-      !connection.greeting.pooled &&
-      start.statementTimeoutMs >= Math.max(settledTimeoutMsMin, 2 * lockTimeoutMs)
+    const settle = !isShared && start.statementTimeoutMs >= Math.max(settledTimeoutMsMin, 2 * lockTimeoutMs)
     return PostgresBranch.begin({
       name: this.name,
       connection,
@@ -119,6 +118,7 @@ export class PostgresParticipant implements Participant {
       isolation,
       idleTimeoutMs: Math.min(idleTimeoutMs, start.idleMsMax ?? idleTimeoutMs),
       settle,
+      isShared,
       beforePrepare: () => this.#branches.reserve(),
     })
   }
@@ -358,7 +358,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
       if (this.#readers !== null && !connection.greeting.pooled) return await run()
       // Sessions that others use, too, may write.
       await connection.script(
-        `begin read only; set local statement_timeout = ${this.#options.statementTimeoutMs}`,
+        `begin read only; set local statement_timeout = ${this.#options.statementTimeoutMs}; ${forTransaction.join('; ')}`,
         'read',
         this.#callDeadlineMs,
       )

@@ -1,5 +1,6 @@
 /**
- * Values on their way to PostgreSQL and back, in its text format.
+ * Values on their way to PostgreSQL and back, in its text format, as
+ * `settings.ts` makes it.
  *
  * Integers beyond 2^53 come as bigint, bytes as Uint8Array, points in time as
  * Date (`timestamp` without a zone is read as UTC, as it is written). Numbers of
@@ -96,7 +97,7 @@ export function arrayOf(values: Iterable<SqlValue | undefined>, column: string):
 
 const plainLiteral = /^[A-Za-z0-9_.:/@ -]*$/
 
-/** A text inside a statement that takes no parameters. */
+/** A text inside a statement that takes no parameters. Without a backslash, which means what `standard_conforming_strings` says. */
 export function literal(value: string): string {
-  return plainLiteral.test(value) ? `'${value}'` : `convert_from('\\x${Buffer.from(value, 'utf8').toString('hex')}'::bytea, 'UTF8')`
+  return plainLiteral.test(value) ? `'${value}'` : `convert_from(decode('${Buffer.from(value, 'utf8').toString('hex')}', 'hex'), 'UTF8')`
 }

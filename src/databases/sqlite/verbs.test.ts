@@ -282,6 +282,10 @@ describe('values', () => {
     expect(await db.sql`select 1 as n`).toEqual([{ n: 1 }])
   })
 
+  it('stay numbers in a statement, however small, and whole ones stay whole', async () => {
+    expect(await db.sql`select ${1e-20} as tiny, ${4915112345678} || '' as whole`).toEqual([{ tiny: 1e-20, whole: '4915112345678' }])
+  })
+
   it('survive a round trip whatever they are', async () => {
     const value: fc.Arbitrary<SqlValue> = fc.oneof(
       fc.string({ unit: 'grapheme' }).filter((text) => !text.includes('\0')),

@@ -96,12 +96,14 @@ export class Verbs {
     )
   }
 
-  #selectIn(table: string, column: string, values: readonly SqlValue[], options: SelectOptions): RowSet {
+  #selectIn(table: string, column: string, given: readonly SqlValue[], options: SelectOptions): RowSet {
+    const values = [...new Set(given)]
+    const head = `select ${this.#wanted(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
+    if (values.length === 1) return this.#attempt(`${head} = ?`, (statement) => rowsOf(statement, [bound(values[0], column)]))
     const json = asJson(values, column)
     if (json === null) return this.#selectEach(table, { columns: [column], values, even: true }, options)
     // The plus takes the affinity of json_each from the values, so that they get that of the column.
-    const text = `select ${this.#wanted(options)} from ${this.#names.table(table)} where ${this.#names.column(column)} in (select +value from json_each(?))`
-    return this.#attempt(text, (statement) => rowsOf(statement, [json]))
+    return this.#attempt(`${head} in (select +value from json_each(?))`, (statement) => rowsOf(statement, [json]))
   }
 
   /** Key by key. Two keys find the same rows or no common one, so the first row that a key finds tells whether its rows are new. */

@@ -150,7 +150,7 @@ export const deadIn = (table: number, after: number, limit: number): Part => ({
   ...ask(
     `select dead.position, known.id from (select * from headrace_dead_letter where position > $1 order by position limit $2) as dead
 left join lateral (select id from ${outcomeTables[table]}
-  where id = substring(dead.letter from '"id":("(?:[^"\\\\]|\\\\.)*")')::json #>> '{}' and position = dead.position limit 1) as known on true
+  where id = substring(dead.letter from E'"id":("(?:[^"\\\\\\\\]|\\\\\\\\.)*")')::json #>> '{}' and position = dead.position limit 1) as known on true
 order by dead.position`,
     after,
     limit,

@@ -40,6 +40,8 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
       return rowsOf('set_config:text', [{ set_config: '0' }])
     },
   ],
+  [/^select zone.reset_val/, () => rowsOf('zone:text name:text', [])],
+  [/^select set_config\('timezone'/, () => done('SELECT', 1)],
   [/^select 1$/, () => rowsOf('?column?:int', [{ '?column?': 1 }])],
   [
     /^\nselect a.attname as name/,

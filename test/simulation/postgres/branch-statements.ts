@@ -89,7 +89,7 @@ const decided = (rows: readonly (Row | undefined)[]): Result =>
   )
 
 knowOnce(
-  /^insert into headrace_decision .* values \('(.*)', '(.*)', convert_from\('\\x(.*)'::bytea, 'UTF8'\), (\d+)\) on conflict/,
+  /^insert into headrace_decision .* values \('(.*)', '(.*)', convert_from\(decode\('(.*)', 'hex'\), 'UTF8'\), (\d+)\) on conflict/,
   (gid, verdict, participants, at) =>
     function* (session) {
       const row = { gid, verdict, participants: Buffer.from(participants, 'hex').toString(), decided_at: whole(at) }
