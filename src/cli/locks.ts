@@ -143,7 +143,7 @@ async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise
     return await run(engine)
   } catch (error) {
     // The driver says how to make its functions; who only looks is to know that there is nothing to see.
-    if (!HeadraceError.is(error) || !error.message.includes('postgresLocksSql')) throw error
+    if (!HeadraceError.is(error) || error.code === 'tables-outdated' || !error.message.includes('postgresLocksSql')) throw error
     const schema = flags.schema ?? 'public'
     throw new CliError(
       exitCodes.failed,

@@ -8,6 +8,7 @@
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage, textFieldOf } from '../std/thrown.ts'
+import { stepsRefused } from './postgres-steps.ts'
 import { tlsFailure } from './tls.ts'
 
 /** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
@@ -171,6 +172,8 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
     case '42P01':
       if (ownTable(said)) return make('tables-missing', `lacks a table of Headrace: ${said}. Run headrace migrate.`)
       break
+    case stepsRefused:
+      return make('tables-outdated', `refuses the migration. ${errorMessage(error)}`)
     case '42703':
       if (ownTable(said)) return make('tables-outdated', `has tables of Headrace of another version: ${said}. Run headrace migrate.`)
       break

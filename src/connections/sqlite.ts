@@ -32,11 +32,11 @@ export interface OpenOptions {
   readonly busyTimeoutMs?: number
   /** Runs at once. A file that it refuses keeps its journal mode. */
   readonly setUp?: SetUp
-  /** SQL of the user, run at once and in no transaction: it may have pragmas, and transactions of its own. */
-  readonly schema?: string
+  /** Makes the tables of the user, at once and in no transaction: their SQL may have pragmas, and transactions of its own. */
+  readonly define?: (database: DatabaseSyncInstance) => void
 }
 
-/** How long `setUp` and `schema` wait for others, with the thread, in milliseconds: several processes may begin together. */
+/** How long `setUp` and `define` wait for others, with the thread, in milliseconds: several processes may begin together. */
 const setUpBusyMs = 5_000
 /** SQLITE_READONLY_ROLLBACK. */
 const readOnlyRollback = 776
@@ -75,11 +75,11 @@ function failureOfRead(path: string, readOnly: boolean): unknown {
 }
 
 export function openDatabase(name: string, path: string, options: OpenOptions): DatabaseSyncInstance {
-  const { busyTimeoutMs = 250, cacheKiB = 2_000, setUp, schema } = options
+  const { busyTimeoutMs = 250, cacheKiB = 2_000, setUp, define } = options
   let database: DatabaseSyncInstance | null = null
   try {
     database = options.readOnly === true ? openToRead(path) : openToWrite(path)
-    database.exec(`pragma busy_timeout = ${(setUp ?? schema) === undefined ? busyTimeoutMs : setUpBusyMs}`)
+    database.exec(`pragma busy_timeout = ${(setUp ?? define) === undefined ? busyTimeoutMs : setUpBusyMs}`)
     if (options.readOnly !== true) {
       warnOfOpenFiles([path])
       const isDue = setUp?.isDue(database) === true
@@ -87,7 +87,7 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
       database.exec(`pragma synchronous = ${options.synchronous}`)
       database.exec('pragma foreign_keys = on')
       if (isDue) setUpFile(database, setUp)
-      if (schema !== undefined) database.exec(schema)
+      define?.(database)
     }
     database.exec(`pragma busy_timeout = ${busyTimeoutMs}; pragma cache_size = -${cacheKiB}`)
     return database

@@ -31,6 +31,8 @@ import { FencedError } from '../lock/contract.ts'
 import { sharedPartition } from './contract.ts'
 import { Handed } from './handler-call.ts'
 import type { Delivery } from './message.ts'
+import { scriptsOf } from '../connections/step-scripts.ts'
+import { inboxTables } from './tables-contract.ts'
 
 /** Runs `run` in one transaction of the database, and commits it; rolls back and rejects when it throws. */
 export type Transact = <T>(run: (database: Database) => Promise<T>) => Promise<T>
@@ -73,16 +75,7 @@ const sharedLock: Readonly<Record<InboxEngine, string>> = {
 }
 
 /** The tables of the inbox, for a migration; running it again changes nothing. */
-export const inboxSchema: Readonly<Record<InboxEngine, string>> = {
-  sqlite: `create table if not exists ${ownerTable} (scope text primary key not null, epoch integer not null) strict;
-create table if not exists ${table} (mark text primary key not null, at integer not null) strict, without rowid;
-create index if not exists ${table}_at on ${table} (at);`,
-  postgres: `create table if not exists ${ownerTable} (scope text collate "C" primary key, epoch bigint not null);
-create table if not exists ${table} (mark text collate "C" primary key, at bigint not null);
-create index if not exists ${table}_at on ${table} (at);`,
-  mysql: `create table if not exists ${ownerTable} (scope varchar(160) character set ascii collate ascii_bin primary key, epoch bigint not null);
-create table if not exists ${table} (mark varchar(320) character set ascii collate ascii_bin primary key, at bigint not null, key ${table}_at (at));`,
-}
+export const inboxSchema: Readonly<Record<InboxEngine, string>> = scriptsOf(inboxTables)
 
 /** An inbox in a database. Throws 'option-invalid' and 'option-unknown'. */
 export function createInbox(options: InboxOptions): Inbox {

@@ -36,7 +36,9 @@ import { type InboxEngine, template, type Transact } from './inbox.ts'
 import { newMessage, type PublishOptions } from './message.ts'
 import { queueLimitTable } from './options.ts'
 import { placeOf } from './partition.ts'
-import { ownerTable, RelayLease } from './relay-lease.ts'
+import { RelayLease } from './relay-lease.ts'
+import { scriptsOf } from '../connections/step-scripts.ts'
+import { outboxTables } from './tables-contract.ts'
 
 export interface OutboxMessage extends Omit<PublishOptions, 'signal' | 'transaction'> {
   readonly topic: string
@@ -72,17 +74,7 @@ const refusedMs = 60_000
 const refusedMax = 200
 
 /** The tables of the outbox, for a migration; running it again changes nothing. */
-export const outboxSchema: Readonly<Record<InboxEngine, string>> = {
-  sqlite: `create table if not exists ${table} (n integer primary key autoincrement, topic text not null, id text not null, key_text text not null, headers text not null,
-  body text not null, published_at integer not null, available_at integer, refused text) strict;
-create table if not exists ${ownerTable} (scope text primary key not null, owner text not null, until_ms integer not null) strict;`,
-  postgres: `create table if not exists ${table} (n bigint generated always as identity primary key, topic text not null, id text not null, key_text text not null, headers text not null,
-  body text not null, published_at bigint not null, available_at bigint, refused text);
-create table if not exists ${ownerTable} (scope text collate "C" primary key, owner text not null, until_ms bigint not null);`,
-  mysql: `create table if not exists ${table} (n bigint auto_increment primary key, topic varchar(64) not null, id varchar(128) not null, key_text varchar(512) not null, headers text not null,
-  body longtext not null, published_at bigint not null, available_at bigint, refused text) character set utf8mb4 collate utf8mb4_bin;
-create table if not exists ${ownerTable} (scope varchar(64) primary key, owner varchar(160) not null, until_ms bigint not null) character set ascii collate ascii_bin;`,
-}
+export const outboxSchema: Readonly<Record<InboxEngine, string>> = scriptsOf(outboxTables)
 
 /** Writes messages into the outbox, in the transaction of `database`. Answers their ids. Throws 'message-invalid' and 'message-too-large'. */
 export async function addToOutbox(

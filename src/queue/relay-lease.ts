@@ -11,7 +11,7 @@ import type { Database, Row, SqlValue } from '../databases/contract.ts'
 import { clientName } from '../std/client-name.ts'
 import { Silence } from '../std/silence.ts'
 
-export const ownerTable = 'message_outbox_owner'
+const ownerTable = 'message_outbox_owner'
 
 interface OwnerRow extends Row {
   readonly owner: string

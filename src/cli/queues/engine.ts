@@ -43,7 +43,7 @@ export async function queueEngineFromUrl(given: string | undefined, options: Que
     return rabbitmqQueue({ url, ...(prefetch === undefined ? {} : { prefetch }), ...bounds })
   }
   if (!make) await requireTables(file, ['topic', 'place', 'message'], 'queues', 'sqliteQueue({ file })')
-  if (!make && (await import('../../queue/sqlite/file.ts')).isOfFirstFormat(file))
+  if (!make && (await import('../../queue/sqlite/file.ts')).needsUpgrade(file))
     throw new HeadraceError(
       'tables-outdated',
       `The queue in ${file} was made by an earlier release, whose processes could not go on after an upgrade. Stop them, and open it once with your program.`,

@@ -6,8 +6,11 @@ import { preparedOn } from './prepared-branches.ts'
 import { xidOf } from './own-tables.ts'
 import { rowsOf } from '../../connections/mysql-results.ts'
 import { type Layout, layoutColumn, layoutOf } from './layout.ts'
-import { type OwnTable, ownTables, tableRights, tablesVersion, versionProblem } from '../sql/own-tables.ts'
+import { type OwnTable, ownTableNames, tableRights } from '../sql/own-tables.ts'
 import type { Connection } from '../../connections/mysql-connection.ts'
+import { ownTables } from './tables.ts'
+import { selectVersion } from '../../connections/mysql-steps.ts'
+import { versionRefusal } from '../../connections/steps.ts'
 
 const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']
 /** Names of tables or branches that a finding lists. */
@@ -82,7 +85,7 @@ async function branches(ask: Ask, name: string): Promise<Finding[]> {
 const tableIn = (layout: Layout, table: OwnTable): string => (table === 'headrace_epoch' ? layout.epochs : table)
 
 async function tables(ask: Ask, name: string, layout: Layout): Promise<Finding[]> {
-  const wanted = ownTables.map((table) => tableIn(layout, table))
+  const wanted = ownTableNames.map((table) => tableIn(layout, table))
   const list = wanted.map((table) => `'${table}'`).join(', ')
   const rows = await ask(
     `select table_name as name, engine as engine from information_schema.tables where table_schema = database() and table_name in (${list})`,
@@ -109,22 +112,16 @@ async function tables(ask: Ask, name: string, layout: Layout): Promise<Finding[]
         remedy: 'alter table … engine=InnoDB.',
       },
     ]
-  const [row] = await ask(`select value from headrace_meta where name = '${layout.version}'`)
-  const found = Number(row?.['value'] ?? 0)
-  if (found === tablesVersion) return [{ name: 'tables', level: 'ok', message: `The tables of Headrace have version ${found}.` }]
-  return [
-    {
-      name: 'tables',
-      level: 'error',
-      message: `MySQL '${name}' ${versionProblem(found)}`,
-    },
-  ]
+  const found = Number((await ask(selectVersion(ownTables)))[0]?.['version'])
+  const refusal = versionRefusal(ownTables, `MySQL '${name}'`, found)
+  if (refusal !== null) return [{ name: 'tables', level: 'error', message: refusal.message }]
+  return [{ name: 'tables', level: 'ok', message: `The tables of Headrace have version ${found}.` }]
 }
 
 /** Statements that change nothing, and need the rights all the same. */
 async function rights(ask: Ask, name: string, layout: Layout): Promise<Finding[]> {
   const refused: string[] = []
-  for (const own of ownTables) {
+  for (const own of ownTableNames) {
     const table = tableIn(layout, own)
     const column = { headrace_meta: 'name', headrace_epoch: 'epoch', headrace_branch: 'gid', headrace_decision: 'gid' }[own]
     const harmless = {

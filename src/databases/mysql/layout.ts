@@ -8,8 +8,6 @@
 import type { BranchEnd } from '../participant-contract.ts'
 
 export interface Layout {
-  /** The row of headrace_meta that has the version. */
-  readonly version: string
   /** The table of epochs, and its column with the number of the partition. */
   readonly epochs: string
   readonly part: string
@@ -19,7 +17,6 @@ export interface Layout {
 }
 
 export const currentLayout: Layout = {
-  version: 'tables',
   epochs: 'headrace_epoch',
   part: 'part',
   end: 'committed',
@@ -27,7 +24,6 @@ export const currentLayout: Layout = {
 }
 
 const firstLayout: Layout = {
-  version: 'version',
   epochs: 'headrace_partition',
   part: '`partition`',
   end: 'ending',

@@ -4,12 +4,13 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
 import { coreOf, cutOff, type MysqlDriver } from '../../connections/mysql-driver.ts'
-import { type ErrorContext, errno, type MysqlClientError, mysqlError } from '../../connections/mysql-errors.ts'
+import { type ErrorContext, mysqlError } from '../../connections/mysql-errors.ts'
 import { connectBeside } from '../../connections/mysql-pool.ts'
 import { migrationMsMax, whenUnlocked } from '../sql/migration.ts'
-import { tablesOutdated, tablesVersion, withSchema } from '../sql/own-tables.ts'
-import { currentLayout, type Layout, layoutColumn, layoutOf } from './layout.ts'
-import { tablesSql } from './own-tables.ts'
+import { withSchema } from '../sql/own-tables.ts'
+import { currentLayout, layoutColumn, layoutOf } from './layout.ts'
+import { ownTables } from './tables.ts'
+import { mysqlScript, takeMysqlSteps } from '../../connections/mysql-steps.ts'
 
 /** How long one try waits for a table, in seconds: the shortest wait that MySQL has. */
 const schemaWaitS = 1
@@ -24,7 +25,7 @@ export interface MigrateOptions {
 }
 
 export function migrationText(schema: string | null): string {
-  return withSchema(tablesSql, schema)
+  return withSchema(mysqlScript(ownTables), schema)
 }
 
 export function migrateDatabase(options: MigrateOptions, context: ErrorContext, life: Lifetime): Promise<void> {
@@ -50,22 +51,10 @@ export function migrateDatabase(options: MigrateOptions, context: ErrorContext, 
 }
 
 async function changeTables(connection: Connection, database: string, schema: string | null): Promise<void> {
-  await connection.query(`set session lock_wait_timeout = ${schemaWaitS}`)
-  const [rows] = await connection.query(`select ${layoutColumn}`)
-  const layout = layoutOf((rows as Record<string, unknown>[])[0])
-  const version = await versionOf(connection, layout)
-  if (version !== null && version > tablesVersion) throw tablesOutdated(database, version)
-  if (layout === currentLayout) await connection.query(migrationText(schema))
-  else if (schema !== null) await connection.query(withSchema('', schema))
-}
-
-async function versionOf(connection: Connection, layout: Layout): Promise<number | null> {
-  try {
-    const [rows] = await connection.query(`select value from headrace_meta where name = '${layout.version}'`)
-    const [row] = rows as { value: number }[]
-    return row === undefined ? null : Number(row.value)
-  } catch (error) {
-    if ((error as MysqlClientError).errno === errno.noSuchTable) return null
-    throw error
-  }
+  const ask = async (text: string) => (await connection.query(text))[0] as Record<string, unknown>[]
+  await ask(`set session lock_wait_timeout = ${schemaWaitS}`)
+  // Step 1 would add a table that the first layout does not use.
+  const isCurrent = layoutOf((await ask(`select ${layoutColumn}`))[0]) === currentLayout
+  await takeMysqlSteps(ask, isCurrent ? ownTables : { ...ownTables, steps: ownTables.steps.slice(1) }, database, schemaWaitS)
+  if (schema !== null) await ask(withSchema('', schema))
 }

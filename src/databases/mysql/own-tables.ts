@@ -1,25 +1,11 @@
-/** Headrace's own tables in MySQL and MariaDB: how they are made, and the statements on them. */
+/** The statements on Headrace's own tables in MySQL and MariaDB (`tables.ts`). */
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
 import type { Row } from '../contract.ts'
-import { checkGid, decisionColumns, epochOutdated, ownTablesSql } from '../sql/own-tables.ts'
+import { checkGid, decisionColumns, epochOutdated } from '../sql/own-tables.ts'
 import type { Layout } from './layout.ts'
 import type { Quote } from './values.ts'
-
-export const tablesSql = ownTablesSql({
-  name: (lengthMax) => `varchar(${lengthMax}) character set ascii collate ascii_bin`,
-  text: 'text character set utf8mb4',
-  whole: 'bigint',
-  flag: 'boolean',
-  now: 'timestamp(3) not null default current_timestamp(3)',
-  // Whatever the default of the server is: a marker that is not in the transaction proves nothing.
-  options: ' engine=InnoDB',
-  marker: `
-  -- The connection that wrote it, while the branch is not committed; 0: nobody's branch.
-  session bigint unsigned not null,`,
-  raise: 'on duplicate key update value = greatest(value, values(value))',
-})
 
 /** Epochs that one statement takes. */
 const epochsMax = 10_000

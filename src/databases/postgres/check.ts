@@ -1,9 +1,11 @@
 /** What would go wrong later with a PostgreSQL database, said now. */
 import type { Finding } from '../participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres.ts'
-import { tableRights, tablesVersion, versionProblem } from '../sql/own-tables.ts'
+import { tableRights } from '../sql/own-tables.ts'
 import { homeTableRights } from './home-tables.ts'
 import { isFirstLayout, upgradeProblem, upgradeRemedy } from './upgrade.ts'
+import { ownTables } from './tables.ts'
+import { versionRefusal } from '../../connections/steps.ts'
 
 /** The oldest server that the statements here are written for. */
 const versionMin = 120_000
@@ -123,7 +125,8 @@ async function checkTables(
   }
   const [meta] = await query(`select value from headrace_meta where name = 'tables'`)
   const found = Number(meta?.['value'] ?? 0)
-  if (found !== tablesVersion) say('tables', 'error', versionProblem(found))
+  const refusal = versionRefusal(ownTables, 'this database', found)
+  if (refusal !== null) say('tables', 'error', `cannot be used as it is. ${refusal.message}`)
   else if (refused.length === 0) say('tables', 'ok', `has Headrace's tables, version ${found}, and its user may use them.`)
 }
 

@@ -36,6 +36,7 @@ const outcomeTable = (name: string): string => `create table if not exists ${nam
   at bigint not null
 );`
 
+/** A part of step 1: changes are further steps in `tables.ts`. */
 export const homeTablesSql = `
 -- Who owns a home in this database, and how far it is.
 create table if not exists headrace_home (

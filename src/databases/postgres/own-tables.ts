@@ -1,34 +1,9 @@
-/** Headrace's own tables in PostgreSQL: how they are made, and the statements of a branch on them. */
-import { decisionColumns, ownTablesSql, withSchema } from '../sql/own-tables.ts'
+/** The statements of a branch on Headrace's own tables in PostgreSQL (`tables.ts`). */
+import { decisionColumns } from '../sql/own-tables.ts'
 import type { Decision, PartitionEpoch } from '../participant-contract.ts'
 import { lockOf, lockValues } from './epoch-locks.ts'
 import type { Part } from '../../connections/postgres-flight.ts'
-import { homeTablesSql } from './home-tables.ts'
-import { upgradeSql } from './upgrade.ts'
 import { arrayOf, literal } from './values.ts'
-
-const tables = ownTablesSql({
-  name: () => 'text collate "C"',
-  text: 'text',
-  whole: 'bigint',
-  flag: 'boolean',
-  now: 'timestamptz not null default now()',
-  // Room for the next version of a row on its page.
-  options: ' with (fillfactor = 50)',
-  raise: 'on conflict (name) do update set value = excluded.value where headrace_meta.value < excluded.value',
-})
-
-/** Two that migrate at once wait for each other under this number. */
-const migrationLock = '4712061871090716'
-
-/** One transaction: all of it, or nothing. `lockWaitMs`: how long it waits for a table; nobody is queued behind its wait for another migration. */
-export function migrationSql(schema: string | undefined, lockWaitMs?: number): string {
-  const impatient = lockWaitMs === undefined ? '' : `set local lock_timeout = ${lockWaitMs};\n`
-  return `begin;\nselect pg_advisory_xact_lock(${migrationLock});\n${impatient}${withSchema(homeTablesSql + upgradeSql() + tables, schema)}commit;\n`
-}
-
-/** What a migration adds to the first layout. It needs no more than the right to create tables. */
-export const upgradeScript = `set transaction isolation level read committed; select pg_advisory_xact_lock(${migrationLock}); ${upgradeSql(homeTablesSql)}`
 
 /** A statement without values, whose text comes again. */
 export const plain = (text: string): Part => ({ text, values: [], keep: true, rows: false })

@@ -13,7 +13,7 @@ import { checkWhole } from '../../std/bounds.ts'
 import { readerOf, type Verb } from '../sql/calls.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { migrationMsMax, whenUnlocked } from '../sql/migration.ts'
-import { checkGid, decisionColumns, decisionOf, epochOutdated, tablesOutdated, tablesVersion } from '../sql/own-tables.ts'
+import { checkGid, decisionColumns, decisionOf, epochOutdated } from '../sql/own-tables.ts'
 import { PostgresBranch } from './branch.ts'
 import { Catalog, mayBeOutdated } from './catalog.ts'
 import { checkPostgres } from './check.ts'
@@ -23,11 +23,13 @@ import { endOlder, lockOf } from './epoch-locks.ts'
 import { sqlState } from '../../connections/postgres-errors.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres-flight.ts'
 import type { KnownOptions } from './options.ts'
-import { decideFirst, migrationSql, once, plain, raisedEpochs, upgradeScript } from './own-tables.ts'
+import { decideFirst, once, plain, raisedEpochs } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { forTransaction } from './settings.ts'
 import { isFirstLayout, namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 import { Verbs } from './verbs.ts'
+import { migrationSql, ownTables, upgradeScript } from './tables.ts'
+import { versionRefusal } from '../../connections/steps.ts'
 
 const timeoutMsMax = 3_600_000
 /** A shorter time for statements is set for one transaction, and not for its session, in milliseconds. */
@@ -288,8 +290,8 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   /** That the tables are of the version that is worked with here. Each branch asks for itself until one knows: the connection of another may be silent. */
   async #verify(connection: PostgresConnection): Promise<void> {
     const { rows } = await connection.query(selectVersion, [], 'call', this.#callDeadlineMs)
-    const version = Number(rows[0]?.['value'] ?? 0)
-    if (version !== tablesVersion) throw tablesOutdated(`PostgreSQL '${this.name}'`, version)
+    const refusal = versionRefusal(ownTables, `PostgreSQL '${this.name}'`, Number(rows[0]?.['value'] ?? 0))
+    if (refusal !== null) throw refusal
     this.#isFirstLayout = rows[0]?.['is_first'] === true
     this.#isVerified = true
   }

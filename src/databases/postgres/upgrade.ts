@@ -1,13 +1,13 @@
 /**
- * The first layout of Headrace's tables in PostgreSQL has version 1, too. It keeps
- * the epochs in headrace_partition, and lacks the tables of home.
+ * The step from the first layout of Headrace's tables in PostgreSQL, which has version 1
+ * on record, too. It keeps the epochs in headrace_partition, and lacks the tables of home.
  *
  * The upgrade only adds. headrace_epoch becomes a view of headrace_partition:
  * - a prepared branch holds locks on that table, so a rename would wait for recovery;
  * - a process of the earlier Headrace reads that table, so a copy would not refuse it.
  */
 import { tableRights } from '../sql/own-tables.ts'
-import { homeTableRights } from './home-tables.ts'
+import { homeTableRights, homeTablesSql } from './home-tables.ts'
 
 const hasTable = (name: string): string => `exists (select from pg_class where relname = '${name}' and pg_table_is_visible(oid))`
 
@@ -20,29 +20,21 @@ const addedRights: Readonly<Record<string, readonly string[]>> = { headrace_epoc
 /** Whether the message of an error names one of them. */
 export const namesAddedTable = (message: string): boolean => message.split(/[^\w.]+/).some((word) => Object.hasOwn(addedRights, word))
 
-const grants = Object.entries(addedRights).map(
-  ([table, rights]) => `      execute 'grant ${rights.join(', ')} on ${table} to ' || account;`,
-)
+const grants = Object.entries(addedRights).map(([table, rights]) => `    execute 'grant ${rights.join(', ')} on ${table} to ' || account;`)
 
-/** Does nothing on other layouts. `homeTables`: the statements that make the tables of home, unless they have run. */
-export const upgradeSql = (homeTables = ''): string => `
--- Where the epochs are in headrace_partition, they stay there. Accounts that may raise them get the new tables.
-do $upgrade$
+export const upgradeSql = `${homeTablesSql}
+-- The epochs stay in headrace_partition. Accounts that may raise them get the new tables.
+create view headrace_epoch as select deployment, partition as part, epoch from headrace_partition;
 declare account text;
 begin
-  if ${isFirstLayout} then${homeTables}
-    create view headrace_epoch as select deployment, partition as part, epoch from headrace_partition;
-    for account in
-      select case grantee when 0 then 'public' else grantee::regrole::text end
-      from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
-      where oid = 'headrace_partition'::regclass and privilege_type = 'UPDATE'
-    loop
+  for account in
+    select case grantee when 0 then 'public' else grantee::regrole::text end
+    from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
+    where oid = 'headrace_partition'::regclass and privilege_type = 'UPDATE'
+  loop
 ${grants.join('\n')}
-    end loop;
-  end if;
-end $upgrade$;
-
-`
+  end loop;
+end;`
 
 export const upgradeProblem = 'has the tables of an earlier Headrace, and its user may not upgrade them.'
 export const upgradeRemedy =

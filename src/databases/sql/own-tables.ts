@@ -9,12 +9,10 @@
  *   refused.
  * - headrace_meta: the version of these tables.
  */
+import type { VersionRecord } from '../../connections/steps.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row } from '../contract.ts'
 import { type BranchEnd, type Decision, gidPattern, type PartitionEpoch } from '../participant-contract.ts'
-
-/** Goes up with every change of the tables. */
-export const tablesVersion = 1
 
 /** What the account of the app needs on each table; `headrace migrate` needs the right to create tables. */
 export const tableRights = {
@@ -25,7 +23,7 @@ export const tableRights = {
 } as const
 
 export type OwnTable = keyof typeof tableRights
-export const ownTables = Object.keys(tableRights) as OwnTable[]
+export const ownTableNames = Object.keys(tableRights) as OwnTable[]
 
 /** How an engine writes the types of these tables. */
 export interface TableTypes {
@@ -41,12 +39,10 @@ export interface TableTypes {
   readonly options: string
   /** More columns of the marker. */
   readonly marker?: string
-  /** Sets `value` of a row of headrace_meta that is there, but never lowers it. */
-  readonly raise: string
 }
 
-/** Makes the tables where they are missing; safe to run again. */
-export function ownTablesSql({ name, text, whole, flag, now, options, marker = '', raise }: TableTypes): string {
+/** Step 1 on every engine (`connections/steps.ts`). Further steps are in `tables.ts` of each. */
+export function ownTablesSql({ name, text, whole, flag, now, options, marker = '' }: TableTypes): string {
   return `create table if not exists headrace_meta (
   name ${name(32)} not null,
   value ${whole} not null,
@@ -78,10 +74,15 @@ create table if not exists headrace_epoch (
   epoch ${whole} not null,
   constraint headrace_epoch_key primary key (deployment, part)
 )${options};
-
-insert into headrace_meta (name, value) values ('tables', ${tablesVersion})
-  ${raise};
 `
+}
+
+/** Where PostgreSQL and SQLite keep the version. */
+export const versionInMeta: VersionRecord = {
+  table: 'headrace_meta',
+  read: "(select value from headrace_meta where name = 'tables')",
+  write: (version) =>
+    `insert into headrace_meta (name, value) values ('tables', ${version}) on conflict (name) do update set value = excluded.value;`,
 }
 
 /** The schema of the app as it follows Headrace's own tables. */
@@ -115,16 +116,6 @@ export function decisionOf(row: Row): Decision {
     participants: names.startsWith('[') ? (JSON.parse(names) as string[]) : names.split(',').filter((name) => name !== ''),
     decidedAt: Number(row['decided_at']),
   }
-}
-
-/** `database`: how it is called in messages, such as PostgreSQL 'stock'. */
-export function tablesOutdated(database: string, version: number): HeadraceError {
-  return new HeadraceError('tables-outdated', `${database} ${versionProblem(version)}`, { details: { version, needed: tablesVersion } })
-}
-
-export function versionProblem(version: number): string {
-  const remedy = version < tablesVersion ? 'Run headrace migrate: it upgrades them in place.' : 'Use the newer Headrace that made them.'
-  return `has Headrace's tables of version ${version}; this Headrace needs version ${tablesVersion}. ${remedy}`
 }
 
 /** `highest`: what the database has seen, if it is known. */

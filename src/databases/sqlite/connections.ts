@@ -23,8 +23,9 @@ import { givenUp } from '../sql/given-up.ts'
 import { openDatabase, setUpFile } from '../../connections/sqlite.ts'
 import type { TurnOptions } from '../../connections/sqlite-turn.ts'
 import { SqliteWriter } from '../../connections/sqlite-writer.ts'
-import { isFirstLayout, OwnTables, refuseApps, tablesSql, upgradeSql, versionOf } from './own-tables.ts'
-import { tablesOutdated, tablesVersion } from '../sql/own-tables.ts'
+import { OwnTables, refuseApps } from './own-tables.ts'
+import { ownTables } from './tables.ts'
+import { stepsSetUp } from '../../connections/sqlite-steps.ts'
 import { makeTables, type Schema } from './schema.ts'
 import { Verbs } from './verbs.ts'
 
@@ -210,19 +211,15 @@ export class Connections {
     const { name, path, schema } = this.#options
     const { database } = writer
     return writer.inTurn(openWaitMs, () => {
+      const steps = stepsSetUp(ownTables, `SQLite '${name}'`)
       setUpFile(database, {
+        ...steps,
         isDue() {
           refuseApps(name, database.location() ?? path, database)
-          return versionOf(database) < tablesVersion || isFirstLayout(database)
-        },
-        run() {
-          if (isFirstLayout(database)) database.exec(upgradeSql)
-          database.exec(tablesSql)
+          return steps.isDue(database)
         },
       })
-      const version = versionOf(database)
-      if (version !== tablesVersion) throw tablesOutdated(`SQLite '${name}'`, version)
-      if (schema !== null) makeTables(name, database, schema)
+      makeTables(name, database, schema)
       // While others use the file a part may be left: then what is in the log is theirs, and known to be on disk.
       writer.checkpoint('passive')
     })

@@ -8,18 +8,8 @@ import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructur
 import type { Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
-import { endOf, epochOutdated, ownTablesSql } from '../sql/own-tables.ts'
+import { endOf, epochOutdated } from '../sql/own-tables.ts'
 import { DecisionTable, type Statements } from './decision-table.ts'
-
-export const tablesSql = ownTablesSql({
-  name: () => 'text',
-  text: 'text',
-  whole: 'integer',
-  flag: 'integer',
-  now: 'integer not null default (unixepoch())',
-  options: ' without rowid',
-  raise: 'on conflict (name) do update set value = excluded.value where headrace_meta.value < excluded.value',
-})
 
 /** Statements of a connection, by text. The texts here are few. */
 class StatementCache implements Statements {
@@ -108,19 +98,6 @@ export class OwnTables {
 
 const has = (database: DatabaseSyncInstance, table: string): boolean =>
   database.prepare("select 1 from sqlite_master where type = 'table' and name = ?").get(table) !== undefined
-
-/** The version of the tables; 0 when there are none. */
-export function versionOf(database: DatabaseSyncInstance): number {
-  if (!has(database, 'headrace_meta')) return 0
-  const row = database.prepare("select value from headrace_meta where name = 'tables'").get() as { readonly value: number } | undefined
-  return row?.value ?? 0
-}
-
-/** The first layout has version 1, too, and another name for one column. */
-export const isFirstLayout = (database: DatabaseSyncInstance): boolean =>
-  database.prepare("select 1 from pragma_table_info('headrace_epoch') where name = 'partition'").get() !== undefined
-
-export const upgradeSql = 'alter table headrace_epoch rename column partition to part'
 
 /** Throws 'database-claimed' when the file belongs to an app. */
 export function refuseApps(name: string, path: string, database: DatabaseSyncInstance): void {

@@ -25,8 +25,10 @@ import { SqliteBranch } from './branch.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { readHandle } from './handle.ts'
-import { tablesSql } from './own-tables.ts'
-import { checkGid, tablesVersion, withSchema } from '../sql/own-tables.ts'
+import { ownTables } from './tables.ts'
+import { sqliteScript } from '../../connections/sqlite-steps.ts'
+import { lastVersion } from '../../connections/steps.ts'
+import { checkGid, withSchema } from '../sql/own-tables.ts'
 import { Connections, type ConnectionsOptions } from './connections.ts'
 
 /** How long a call outside of a branch waits for a writer, in milliseconds; then it is 'sql-busy', and worth another call. */
@@ -152,7 +154,7 @@ export class SqliteParticipant implements Participant {
   migration(): string {
     const { schema } = this.#options
     // Steps are applied when the file is opened, each with its number.
-    return withSchema(tablesSql, typeof schema === 'string' ? schema : null)
+    return withSchema(sqliteScript(ownTables), typeof schema === 'string' ? schema : null)
   }
 
   migrate(): Promise<void> {
@@ -175,7 +177,7 @@ export class SqliteParticipant implements Participant {
           level: 'ok',
           message: `${about} cannot prepare: it is home of what writes to it, one such file for each transaction.`,
         },
-        { name: 'tables', level: 'ok', message: `${about} has Headrace's tables, version ${tablesVersion}.` },
+        { name: 'tables', level: 'ok', message: `${about} has Headrace's tables, version ${lastVersion(ownTables)}.` },
       ]
     } catch (error) {
       const { message } = sqliteError(this.name, error)

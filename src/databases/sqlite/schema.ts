@@ -7,22 +7,24 @@ import { type SetUp, setUpFile } from '../../connections/sqlite.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { digestOf } from '../../std/hash.ts'
+import { upgradeScriptedTables } from './scripted-tables.ts'
 
 export type Schema = string | readonly string[]
 
 const stepTable = 'create table if not exists headrace_schema (step integer primary key, digest text not null)'
 
-/** Leaves no transaction open, whatever happens. Throws 'sql-busy' while others write, 'sql-failed', 'schema-differs'. */
-export function makeTables(name: string, database: DatabaseSyncInstance, schema: Schema): void {
-  let text = ''
+/** Leaves no transaction open, whatever happens. Throws 'sql-busy' while others write, 'sql-failed', 'schema-differs', 'tables-outdated'. */
+export function makeTables(name: string, database: DatabaseSyncInstance, schema: Schema | null): void {
+  let text: string | undefined
   try {
-    if (typeof schema !== 'string') applySteps(name, database, schema, (step) => (text = step))
-    else {
+    if (typeof schema === 'string') {
       text = schema
       database.exec(schema)
       if (database.isTransaction)
         throw new HeadraceError('sql-failed', `The schema of SQLite '${name}' leaves a transaction open: end it with commit.`)
-    }
+    } else if (schema !== null) applySteps(name, database, schema, (step) => (text = step))
+    text = undefined
+    upgradeScriptedTables(name, database)
   } catch (error) {
     throw sqliteError(name, error, text)
   } finally {

@@ -4,6 +4,7 @@
  *
  * Not for a database of an app: there home decides (`src/home`).
  */
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { checkWhole } from '../../std/bounds.ts'
 import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -12,6 +13,7 @@ import { Mutex } from '../../std/mutex.ts'
 import { SqliteWriter } from '../../connections/sqlite-writer.ts'
 import { writeHandle } from './handle.ts'
 import { Verbs } from './verbs.ts'
+import { upgradeScriptedTables } from './scripted-tables.ts'
 
 export interface SqliteTransactionsOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */
@@ -33,7 +35,11 @@ export interface SqliteTransactions {
 export function sqliteTransactions({ file, schema, timeoutMs = 5_000 }: SqliteTransactionsOptions): SqliteTransactions {
   checkWhole('timeoutMs', timeoutMs, 10, 600_000)
   const life = new Lifetime(() => new HeadraceError('sql-failed', `SQLite '${file}' is closed: do not use it after close().`))
-  const writer = new SqliteWriter(file, file, { synchronous: 'full', schema: schema ?? '', life })
+  const define = (database: DatabaseSyncInstance): void => {
+    database.exec(schema ?? '')
+    upgradeScriptedTables(file, database)
+  }
+  const writer = new SqliteWriter(file, file, { synchronous: 'full', define, life })
   const verbs = new Verbs(file, writer.database)
   // `timeoutMs` is not for the wait behind its own transactions: handlers may take long.
   const own = new Mutex()

@@ -15,14 +15,16 @@ import { refuseOtherQueue } from '../queue-kept.ts'
 import { examine } from '../sqlite/examine.ts'
 import { AppFile } from '../sqlite/file.ts'
 import { lockHomeSoon } from '../sqlite/lock.ts'
-import { insertMark, type Mark, markSchema, moveMark } from '../sqlite/mark.ts'
+import { insertMark, type Mark, moveMark } from '../sqlite/mark.ts'
 import { writeClaim, writePlaces } from '../sqlite/places.ts'
-import { Records, recordSchema } from '../sqlite/records.ts'
+import { Records } from '../sqlite/records.ts'
 import { finishReplacement } from '../sqlite/replacement.ts'
 import { journalNoteOf, noteOf, outcomesMaxNote } from '../take-over.ts'
 import type { Handover, Into } from './handover-contract.ts'
 import { warn } from './open.ts'
 import { filesBehind, redoFiles } from './redo.ts'
+import { homeTables } from '../sqlite/tables.ts'
+import { takeSqliteSteps } from '../../connections/sqlite-steps.ts'
 
 export const intoSqlite: Into = async (handover) => {
   const { home, others } = appFilesOf(handover.options)
@@ -58,9 +60,9 @@ async function begin(handover: Handover, home: AppFile, others: readonly AppFile
   // A home that never took a command gives way: a start that was tried has left it.
   for (const { database } of others) database.exec('drop table if exists headrace_home')
   await inTransaction(handover, home, async () => {
-    const schema = markSchema + recordSchema
-    for (const [, table] of home.mark === null ? [] : schema.matchAll(/create table (\w+)/g)) home.database.exec(`drop table ${table}`)
-    home.database.exec(schema)
+    const made = home.mark === null ? [] : homeTables.steps.flatMap(({ sql }) => [...sql.matchAll(/create table (\w+)/g)])
+    for (const [, table] of made) home.database.exec(`drop table if exists ${table}`)
+    takeSqliteSteps(home.database, homeTables, home.path)
     const mark = { home: identity, name: home.name, epoch: epoch + 1, batch: 1, moved: 0, position, openMs: 0, open: 0, tried: null, queue }
     insertMark(home, mark)
     writePlaces(home, others, serverNamesOf(options))

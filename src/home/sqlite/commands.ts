@@ -10,17 +10,6 @@ import { damaged, sealed, unsealed } from './checked.ts'
 import type { AppFile } from './file.ts'
 import { IdIndex } from './id-index.ts'
 
-export const commandSchema = `
-create table headrace_command (
-  position integer primary key,
-  key text not null,
-  parked integer not null,
-  entry text not null,
-  crc integer not null
-);
-create index headrace_command_parked on headrace_command (key, position) where parked = 1;
-create table headrace_blocked_key (key text primary key not null, retry_at integer) without rowid;`
-
 interface CommandRow {
   readonly position: number
   readonly key: string
@@ -114,13 +103,13 @@ export class Commands {
 
   block(key: string, retryAt: number | null): void {
     this.#file
-      .run('insert into headrace_blocked_key values (?, ?) on conflict (key) do update set retry_at = excluded.retry_at')
+      .run('insert into headrace_blocked_key (key, retry_at) values (?, ?) on conflict (key) do update set retry_at = excluded.retry_at')
       .run(key, retryAt)
   }
 
   /** Blocks a key for the commands that were parked now, unless it waits already. */
   blockFor(key: string): void {
-    this.#file.run('insert into headrace_blocked_key values (?, 0) on conflict (key) do nothing').run(key)
+    this.#file.run('insert into headrace_blocked_key (key, retry_at) values (?, 0) on conflict (key) do nothing').run(key)
   }
 
   /** A key whose last parked command is gone is free, unless a dead letter blocks it. */

@@ -3,15 +3,6 @@ import type { DeadLetter } from '../contract.ts'
 import { sealed, unsealed } from './checked.ts'
 import type { AppFile } from './file.ts'
 
-export const deadLetterSchema = `
-create table headrace_dead_letter (
-  position integer primary key,
-  key text not null,
-  blocks integer not null,
-  letter text not null,
-  crc integer not null
-);`
-
 interface LetterRow {
   readonly position: number
   readonly letter: string

@@ -3,9 +3,6 @@ import type { QueuedEvent, StoredEvent } from '../contract.ts'
 import { sealed, unsealed } from './checked.ts'
 import type { AppFile } from './file.ts'
 
-export const eventSchema = `
-create table headrace_event (n integer primary key, event text not null, crc integer not null);`
-
 export class Events {
   readonly #file: AppFile
   size: number

@@ -10,7 +10,8 @@ import { sqliteError } from '../../connections/sqlite-errors.ts'
 import { refuseCoordinators } from '../../databases/sqlite/own-tables.ts'
 import { checkSteps, type Schema } from '../../databases/sqlite/schema.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { batchWithoutLog, type Mark, markSign, readMark } from './mark.ts'
+import { batchWithoutLog, type Mark, readMark } from './mark.ts'
+import { markSign } from './tables.ts'
 import { examineWal, isDamaged } from './wal.ts'
 
 /** A database of the app, as it is opened. */

@@ -142,7 +142,7 @@ export class AppFile {
   }
 
   /** Makes the tables of the app. Waits for other programs as `begin` does. */
-  define(schema: Schema): Promise<void> {
+  define(schema: Schema | null): Promise<void> {
     return whenFree(this.name, () => makeTables(this.name, this.database, schema))
   }
 

@@ -12,11 +12,8 @@ import { pathToFileURL } from 'node:url'
 import { crc32 } from 'node:zlib'
 import { DatabaseSync, type DatabaseSyncInstance, type StatementSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors.ts'
-
-/** Stands in the page of the mark, so that a commit of Headrace can be told in a log (wal.ts). The format of all that home keeps follows it. */
-export const markSign = 'headrace-mark-'
-/** Changes with every change of what home keeps. A start upgrades an older format: test/compatibility has the files of each release. */
-const formatVersion = 1
+import { lastVersion, refuseNewer, type Tables } from '../../connections/steps.ts'
+import { homeTables, markSign, sideTables } from './tables.ts'
 
 /** What the mark needs of the file that it stands in. */
 interface MarkedFile {
@@ -27,22 +24,6 @@ interface MarkedFile {
   run(text: string): StatementSyncInstance
   afterCommit(action: () => void): void
 }
-
-export const markSchema = `create table headrace_home (
-  one integer primary key check (one = 1),
-  format text not null,
-  home text not null,
-  name text not null,
-  epoch integer not null,
-  batch integer not null,
-  moved integer not null,
-  position integer,
-  open_ms integer,
-  open integer,
-  tried integer,
-  queue text,
-  crc integer not null
-);`
 
 export interface Mark {
   /** The identity of home: made with it, and never again. */
@@ -67,6 +48,8 @@ export interface Mark {
 
 type MarkRow = Omit<Mark, 'openMs'> & { readonly format: string; readonly open_ms: number | null; readonly crc: number }
 
+const tablesOf = ({ position }: Pick<Mark, 'position'>): Tables => (position === null ? sideTables : homeTables)
+
 function crcOf({ home, name, epoch, batch, moved, position, openMs, open, tried, queue }: Mark): number {
   return crc32(`${home} ${name} ${epoch} ${batch} ${moved} ${position} ${openMs} ${open} ${tried} ${queue}`)
 }
@@ -77,12 +60,7 @@ export function readMark(database: DatabaseSyncInstance, path: string): Mark | n
   const row = database.prepare('select * from headrace_home').get() as MarkRow | undefined
   if (row === undefined) return null
   const { format, home, name, epoch, batch, moved, position, open_ms: openMs, open, tried, queue, crc } = row
-  if (format !== markSign + formatVersion)
-    throw new HeadraceError(
-      'data-version',
-      `A newer version of Headrace has written the file ${path}: its format is ${format.slice(markSign.length)}, and this version reads ${formatVersion}. Install the newer version again; nothing was changed.`,
-      { details: { path } },
-    )
+  refuseNewer(tablesOf({ position }), path, Number(format.slice(markSign.length)), { details: { path } })
   const mark = { home, name, epoch, batch, moved, position, openMs, open, tried, queue }
   if (crcOf(mark) !== crc)
     throw new HeadraceError(
@@ -129,8 +107,10 @@ export function batchWithoutLog(path: string): number | null {
 export function insertMark(file: MarkedFile, mark: Mark): void {
   const { home, name, epoch, batch, moved, position, openMs, open, tried, queue } = mark
   file
-    .run('insert into headrace_home values (1, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)')
-    .run(markSign + formatVersion, home, name, epoch, batch, moved, position, openMs, open, tried, queue, crcOf(mark))
+    .run(
+      'insert into headrace_home (one, format, home, name, epoch, batch, moved, position, open_ms, open, tried, queue, crc) values (1, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)',
+    )
+    .run(markSign + lastVersion(tablesOf(mark)), home, name, epoch, batch, moved, position, openMs, open, tried, queue, crcOf(mark))
   file.afterCommit(() => {
     file.mark = mark
   })

@@ -16,10 +16,6 @@ import { damaged, sealed, unsealed } from './checked.ts'
 import type { AppFile } from './file.ts'
 import { IdIndex } from './id-index.ts'
 
-export const outcomeSchema = `
-create table headrace_outcome (n integer primary key, outcomes text not null, crc integer not null);
-create table headrace_id_page (last integer primary key, open_ms integer not null, ids blob not null, crc integer not null);`
-
 const outcomesPerRow = 32
 /** Ids after which a page is written. */
 const idsPerPage = 4_096

@@ -9,9 +9,6 @@ import { claimOf, noteOf } from '../take-over.ts'
 import type { FileOptions } from './examine.ts'
 import type { AppFile } from './file.ts'
 
-export const placeSchema = `
-create table headrace_place (name text primary key not null, file text) without rowid;`
-
 export interface Place {
   readonly name: string
   /** The path of a SQLite file: relative to the folder of home when it lies in there, so that the folder can move. Null for a database on a server. */
@@ -21,7 +18,7 @@ export interface Place {
 /** In the transaction of a start. */
 export function writePlaces(home: AppFile, others: readonly Pick<FileOptions, 'name' | 'path'>[], servers: readonly string[]): void {
   home.run('delete from headrace_place').run()
-  const insert = home.run('insert into headrace_place values (?, ?)')
+  const insert = home.run('insert into headrace_place (name, file) values (?, ?)')
   insert.run(home.name, basename(home.path))
   for (const { name, path } of others) insert.run(name, fromFolder(dirname(home.path), path))
   for (const name of servers) insert.run(name, null)

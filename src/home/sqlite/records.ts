@@ -7,24 +7,13 @@ import type { Decision } from '../../databases/participant-contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BatchRecord, DeadLetter, Entry, HomeCounts, KnownId, Redriven } from '../contract.ts'
 import { newerThan, redriven, sortOut } from '../entries.ts'
-import { Commands, commandSchema } from './commands.ts'
-import { DeadLetters, deadLetterSchema } from './dead-letters.ts'
-import { Events, eventSchema } from './events.ts'
+import { Commands } from './commands.ts'
+import { DeadLetters } from './dead-letters.ts'
+import { Events } from './events.ts'
 import type { AppFile } from './file.ts'
 import type { Mark } from './mark.ts'
-import { Outcomes, outcomeSchema } from './outcomes.ts'
-import { placeSchema } from './places.ts'
-import { RedoLog, redoSchema } from './redo.ts'
-
-const decisionSchema = `
-create table headrace_decision (
-  gid text primary key not null,
-  verdict text not null check (verdict in ('commit', 'abort')),
-  participants text not null,
-  decided_at integer not null
-) without rowid;`
-
-export const recordSchema = commandSchema + outcomeSchema + deadLetterSchema + eventSchema + redoSchema + decisionSchema + placeSchema
+import { Outcomes } from './outcomes.ts'
+import { RedoLog } from './redo.ts'
 
 export class Records {
   readonly commands: Commands

@@ -3,10 +3,6 @@ import { crc32 } from 'node:zlib'
 import { damaged } from './checked.ts'
 import type { AppFile } from './file.ts'
 
-export const redoSchema = `
-create table headrace_redo (n integer primary key, batch integer not null, name text not null, changes blob not null, crc integer not null);
-create table headrace_member (name text primary key not null, has integer not null) without rowid;`
-
 export interface Redo {
   readonly batch: number
   /** Of the database. */
@@ -54,7 +50,9 @@ export class RedoLog {
   /** Forgets the redo of the files of the app: each has it on disk, and is at the batch given. That of a file which is left out waits for it. */
   drop(batches: ReadonlyMap<string, number>): void {
     for (const [name, batch] of batches)
-      this.#file.run('insert into headrace_member values (?, ?) on conflict (name) do update set has = excluded.has').run(name, batch)
+      this.#file
+        .run('insert into headrace_member (name, has) values (?, ?) on conflict (name) do update set has = excluded.has')
+        .run(name, batch)
     // SQLite empties a whole table without looking at its rows.
     if (this.#found.every((name) => batches.has(name))) this.#file.run('delete from headrace_redo').run()
     else for (const name of batches.keys()) this.#file.run('delete from headrace_redo where name = ?').run(name)

@@ -23,11 +23,14 @@ import { examine, type FileOptions } from './examine.ts'
 import { AppFile, ownError } from './file.ts'
 import { type Found, SqliteHome } from './home.ts'
 import { lockHomeSoon } from './lock.ts'
-import { insertMark, journalMarks, journalTable, type Mark, markSchema, moveMark } from './mark.ts'
+import { insertMark, journalMarks, journalTable, type Mark, moveMark } from './mark.ts'
 import { SideFile } from './side-file.ts'
 import { writeClaim, writePlaces } from './places.ts'
-import { Records, recordSchema } from './records.ts'
+import { Records } from './records.ts'
 import { finishReplacement } from './replacement.ts'
+import { homeTables, sideTables } from './tables.ts'
+import { RedoLog } from './redo.ts'
+import { lacksSteps, takeSqliteSteps } from '../../connections/sqlite-steps.ts'
 
 /** Less than this, in bytes, and the index of a log may not fit. */
 const roomBytesMin = 256 * 1024
@@ -91,21 +94,24 @@ interface Other extends Pick<FileOptions, 'schema'> {
 async function start(options: SqliteHomeOptions, home: AppFile, others: readonly Other[]): Promise<Omit<Found, 'release'>> {
   const before = home.mark
   refuseOtherQueue(options.home.path, before?.queue ?? null, options.queue)
-  const kept = before === null ? null : keptIn(home, before)
-  for (const { file } of others) refuseStranger(file, before, kept)
+  const { kept, redo } = before === null ? { kept: null, redo: null } : keptIn(home, before)
+  for (const { file } of others) refuseStranger(file, before, redo)
   if (before === null) for (const file of [home, ...others.map((other) => other.file)]) refuseWithoutJournal(file, options.dataDir)
 
   const records = await take(home, options, kept)
-  if (options.home.schema !== null) await home.define(options.home.schema)
+  await home.define(options.home.schema)
   const sides = new Map<string, SideFile>()
   let redone = 0
   for (const { file, schema } of others) {
     if (sides.size > 0) crashPoint('redo.between-files')
     const side = new SideFile(file)
     await file.open()
+    // Redo moves the mark, so the mark gets its steps first.
+    if (file.mark !== null && lacksSteps(file.database, sideTables, file.path))
+      await file.write(() => takeSqliteSteps(file.database, sideTables, file.path))
     // What it lacks was written to the tables as they were, before this version of the app changes them.
     redone += await bringUp(side, records)
-    if (schema !== null) await file.define(schema)
+    await file.define(schema)
     side.checkTables()
     await claim(file, home.mark as Mark)
     file.relyOnHome()
@@ -116,24 +122,26 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
   return { file: home, sides, records, redone, interrupted: before?.open === 1, tried }
 }
 
-function keptIn(home: AppFile, mark: Mark): Records {
+/** The records of older tables are read after their steps. */
+function keptIn(home: AppFile, mark: Mark): { readonly kept: Records | null; readonly redo: RedoLog } {
   try {
-    return new Records(home, mark)
+    const kept = lacksSteps(home.database, homeTables, home.path) ? null : new Records(home, mark)
+    return { kept, redo: kept?.redo ?? new RedoLog(home) }
   } catch (error) {
     throw ownError(home.name, error)
   }
 }
 
-/** Raises the epoch, so that an older owner is refused from now on; a new home gets its tables. */
+/** Raises the epoch, so that an older owner is refused from now on; home gets the steps that it lacks. */
 async function take(home: AppFile, { app, queue, others, servers }: SqliteHomeOptions, kept: Records | null): Promise<Records> {
   await home.open()
   await home.write(() => {
-    if (kept === null) {
-      home.database.exec(markSchema + recordSchema)
+    takeSqliteSteps(home.database, homeTables, home.path)
+    if (home.mark === null) {
       const mark = { home: randomUUID(), name: home.name, epoch: 1, batch: 1, moved: 0 }
       insertMark(home, { ...mark, position: 0, openMs: 0, open: 1, tried: null, queue: queue?.name ?? null })
     } else {
-      const { epoch, batch } = home.mark as Mark
+      const { epoch, batch } = home.mark
       const next = servers === null ? firstOfHistory(batch) : batch + 1
       moveMark(home, { epoch: nextEpoch(epoch), batch: next, open: 1, ...(queue === null ? {} : { queue: queue.name }) })
     }
@@ -176,7 +184,7 @@ async function claim(file: AppFile, { home, epoch, batch }: Mark): Promise<void>
   await file.write(() => {
     if (file.mark !== null) moveMark(file, { epoch, batch })
     else {
-      file.database.exec(markSchema)
+      takeSqliteSteps(file.database, sideTables, file.path)
       const none = { position: null, openMs: null, open: null, tried: null, queue: null }
       insertMark(file, { home, name: file.name, epoch, batch, moved: 0, ...none })
     }
@@ -194,13 +202,13 @@ async function forgetRedo(home: AppFile, sides: ReadonlyMap<string, SideFile>, {
   })
 }
 
-function refuseStranger({ name, path, mark }: AppFile, home: Mark | null, records: Records | null): void {
+function refuseStranger({ name, path, mark }: AppFile, home: Mark | null, redo: RedoLog | null): void {
   const refuse = (why: string): never => {
     throw new HeadraceError('data-diverged', `SQLite '${name}' (${path}) ${why} Nothing was changed.`, {
       details: { database: name, path },
     })
   }
-  const has = records?.redo.has(name) ?? null
+  const has = redo?.has(name) ?? null
   if (mark === null) {
     if (has !== null)
       refuse(

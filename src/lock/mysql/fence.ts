@@ -15,6 +15,8 @@ import { lend, mysqlMethods } from '../../connections/lend.ts'
 import { errno, errnoOf, mayHaveCommitted } from '../../connections/mysql-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
+import { mysqlScript } from '../../connections/mysql-steps.ts'
+import { fenceTables } from '../tables-contract.ts'
 
 /** The part of a `mysql2/promise` connection that is used here. */
 export interface MysqlFenceConnection {
@@ -26,8 +28,7 @@ export interface MysqlFencePool<Connection extends MysqlFenceConnection> {
 }
 
 /** The table of the fence; run it once, in a migration. */
-export const mysqlFenceSql =
-  'CREATE TABLE IF NOT EXISTS headrace_fence (resource VARBINARY(512) NOT NULL PRIMARY KEY, token BIGINT NOT NULL) ENGINE=InnoDB'
+export const mysqlFenceSql = mysqlScript(fenceTables.mysql)
 
 const raise =
   'INSERT INTO headrace_fence (resource, token) VALUES (?, ?) ON DUPLICATE KEY UPDATE token = LAST_INSERT_ID(GREATEST(token, VALUES(token)))'

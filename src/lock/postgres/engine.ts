@@ -12,7 +12,9 @@ import { PostgresListener } from '../../connections/postgres-listener.ts'
 import { ConnectionPool } from '../../connections/postgres-pool.ts'
 import { preparedStatementsMax } from '../../connections/postgres-prepared.ts'
 import { postgresSettings } from '../../connections/postgres-url.ts'
+import { stepsRefused } from '../../connections/postgres-steps.ts'
 import type { PostgresConnection } from '../../connections/postgres.ts'
+import { lastVersion, versionRefusal } from '../../connections/steps.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -22,7 +24,7 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import { Batch, byHolder, byKey } from './batch.ts'
-import { lockCalls, postgresLocksSql } from './sql.ts'
+import { lockCalls, lockTables, postgresLocksSql } from './sql.ts'
 
 interface PostgresQuery {
   readonly name?: string
@@ -69,8 +71,6 @@ const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
 /** How long a renewal of the functions waits for a lock, in milliseconds: whoever holds it is renewing them. */
 const renewalWaitMs = 100
-/** Two clients that set up at once wait for each other under this number. */
-const setUpLock = '4712061871090715'
 
 /** Locks on PostgreSQL: `createLocks(postgresLocks({ url }))`. */
 export function postgresLocks(options: PostgresLocksOptions): LockEngine {
@@ -230,8 +230,10 @@ class PostgresLockEngine implements LockEngine {
   async #start(): Promise<void> {
     // Several statements in one text are one transaction.
     const script = (waitMs: number): string =>
-      `set local lock_timeout = ${waitMs}; select pg_advisory_xact_lock(${setUpLock}); ${postgresLocksSql(this.#schema)}`
+      `set transaction isolation level read committed; set local lock_timeout = ${waitMs}; ${postgresLocksSql(this.#schema)}`
     const [row] = await this.#query('looking for its functions', this.#calls.installed, [])
+    const tables = lockTables(this.#schema)
+    const version = Number(row?.['version'])
     if (row?.['installed'] !== true) {
       if (!this.#setsUp)
         throw new HeadraceError(
@@ -239,6 +241,9 @@ class PostgresLockEngine implements LockEngine {
           `PostgreSQL has no functions for locks in the schema ${this.#schema}: run postgresLocksSql('${this.#schema}') in a migration, or leave setUp on.`,
         )
       await this.#query('creating its tables', script(this.#timeoutMs))
+    } else if (version !== lastVersion(tables)) {
+      if (!this.#setsUp || version > lastVersion(tables)) throw versionRefusal(tables, 'PostgreSQL', version)
+      await this.#query('upgrading its tables', script(this.#timeoutMs))
     } else if (row['outdated'] === true && this.#setsUp) {
       // The first functions work, but may grant a lock to a waiter that is gone. Only their owner can replace them.
       await this.#query('renewing its functions', script(Math.min(renewalWaitMs, this.#timeoutMs))).catch(() => {})
@@ -341,6 +346,7 @@ const engineCodes: Partial<Record<ErrorCode, ErrorCode>> = {
 function asErrorOfLocks(error: HeadraceError): HeadraceError {
   const { code, message, details = {}, cause } = error
   const as = (other: ErrorCode, said: string): HeadraceError => new HeadraceError(other, said, { details, cause })
+  if (details['sqlState'] === stepsRefused) return error
   if (code === 'tables-missing' || code === 'tables-outdated')
     return as('engine-failed', `PostgreSQL lacks the tables of locks: ${errorMessage(cause)}. Run postgresLocksSql() in a migration.`)
   if (details['sqlState'] === '42501') return as(code, `${message} Or run postgresLocksSql() as the owner.`)

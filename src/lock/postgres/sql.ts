@@ -14,14 +14,21 @@
  * Times are the clock of the server, tokens its microseconds, or one more than
  * the last token where that is higher.
  */
+import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres-steps.ts'
+import type { Tables } from '../../connections/steps.ts'
 
 /** Quotes a name that has been checked to be plain. */
 const quoted = (name: string): string => `"${name}"`
 
-/** What must exist, as one script that changes nothing when it does. Schema names are plain: letters, digits, underscores. */
-export function postgresLocksSql(schema = 'public'): string {
+/** As steps (`connections/steps.ts`). Schema names are plain: letters, digits, underscores. */
+export function lockTables(schema: string): Tables {
   const s = quoted(schema)
-  return `
+  return {
+    name: 'the tables of locks',
+    steps: [
+      {
+        version: 1,
+        sql: `
 create table if not exists ${s}.headrace_lock (
   key text collate "C" primary key,
   token bigint not null default 0,
@@ -48,7 +55,20 @@ create table if not exists ${s}.headrace_lock_waiter (
   primary key (key, seq),
   unique (key, id)
 );
+`,
+      },
+    ],
+    functions: functions(s),
+    remedy: `Run postgresLocksSql('${schema}') in a migration, as the owner of the tables: it upgrades them in place.`,
+  }
+}
 
+/** What must exist, as one script that changes nothing when it does, and upgrades older tables. Schema names are plain: letters, digits, underscores. */
+export function postgresLocksSql(schema = 'public'): string {
+  return postgresScript(lockTables(schema), stepLocks.locks)
+}
+
+const functions = (s: string): string => `
 -- Leases that are over end, then waiters are served while the head of the queue fits. The caller holds the row of the key.
 create or replace function ${s}.headrace_lock1_serve(p_key text, p_durable boolean) returns void language plpgsql as $$
 declare
@@ -178,7 +198,6 @@ begin
   return broken;
 end $$;
 `
-}
 
 /**
  * Runs once, before the calls. A statement that waits for a row would go on when its
@@ -191,6 +210,7 @@ export function lockCalls(schema: string) {
   const s = quoted(schema)
   return {
     installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
+      ${postgresRecord(lockTables(schema)).read} as version,
       (select strpos(prosrc, 'lock_shared') = 0 from pg_proc where oid = to_regprocedure('${s}.headrace_lock1_serve(text,boolean)')) as outdated`,
     // A list for each parameter, with a place for each call; then what is the same for all.
     acquire: `

@@ -21,9 +21,11 @@ import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
 import { clientName } from '../../std/client-name.ts'
-import { checkFile, type SetUp } from '../../connections/sqlite.ts'
+import { checkFile } from '../../connections/sqlite.ts'
 import { SqliteWriter } from '../../connections/sqlite-writer.ts'
 import { SocketWake } from './wake.ts'
+import { stepsSetUp } from '../../connections/sqlite-steps.ts'
+import { lockTables } from './tables.ts'
 
 export interface SqliteLocksOptions {
   /** Path of the file; it is made when it is missing, its folder is not. Use a file of its own. */
@@ -40,24 +42,6 @@ const pruneEveryMs = 600_000
 /** Longest wait of close() for pushes under way, in milliseconds. */
 const tellMsMax = 1_000
 const pruneRowsMax = 10_000
-
-const schema = `
-create table if not exists headrace_lock (key text primary key, token integer not null, capacity integer not null, touched integer not null) strict, without rowid;
-create table if not exists headrace_lock_holder (
-  key text not null, id text not null, token integer not null, permits integer not null, from_us integer not null, ttl_us integer not null,
-  primary key (key, id)
-) strict, without rowid;
-create table if not exists headrace_lock_waiter (
-  seq integer primary key autoincrement, key text not null, id text not null, permits integer not null, ttl_us integer not null, from_us integer not null, wait_us integer not null,
-  unique (key, id)
-) strict;
-create index if not exists headrace_lock_waiter_order on headrace_lock_waiter (key, seq);
-`
-
-const setUp: SetUp = {
-  isDue: (database) => database.prepare("select 1 from sqlite_master where name = 'headrace_lock_waiter_order'").get() === undefined,
-  run: (database) => database.exec(schema),
-}
 
 /** A lease is live while it began in the past of this machine and has not run out. */
 const live = 'from_us <= ?2 and from_us + ttl_us > ?2'
@@ -130,7 +114,7 @@ class SqliteLockEngine implements LockEngine {
     this.#timeoutMs = timeoutMs
     this.#waitersMax = waitersMax
     this.#tokenMemoryMs = tokenMemoryMs
-    this.#file = new SqliteWriter(file, file, { synchronous: 'normal', setUp, life: this.#open })
+    this.#file = new SqliteWriter(file, file, { synchronous: 'normal', setUp: stepsSetUp(lockTables, file), life: this.#open })
     this.#sql = this.#file.prepare(statements)
     this.#wake = new SocketWake(this.#open, file, this.client, (line) => this.#hear(line))
     this.#life.every(pruneEveryMs, 'idle', () => this.#prune())

@@ -14,10 +14,10 @@ import { sqlState } from '../../connections/postgres-errors.ts'
 import { noResult } from '../../connections/postgres-flight.ts'
 import { ConnectionPool } from '../../connections/postgres-pool.ts'
 import type { PostgresConnection } from '../../connections/postgres.ts'
+import { lastVersion, versionRefusal } from '../../connections/steps.ts'
 import { type QueueCalls, queueCalls } from './calls.ts'
-import { leaseOver, postgresQueueSql, quoted } from './sql.ts'
-import { firstQueueTablesVersion, queueTablesVersion } from './tables.ts'
-import { queueSetUpLocks, setUpBlocked } from './upgrade.ts'
+import { leaseOver, postgresQueueSql, queueTables, quoted } from './sql.ts'
+import { firstFormatVersion, queueSetUpLocks, setUpBlocked } from './upgrade.ts'
 import { Watchers } from './watchers.ts'
 
 export interface QueueClientOptions {
@@ -121,25 +121,17 @@ export class QueueClient {
 
   async #start(): Promise<void> {
     const { schema, setUp, timeoutMs } = this.#options
-    const script = `postgresQueueSql('${schema}')`
+    const tables = queueTables(schema)
     const { rows } = await this.#within(this.calls.version, [])
     const found = rows[0]?.['found'] === null ? null : await this.#version()
-    if (found === queueTablesVersion) return
+    if (found === lastVersion(tables)) return
     if (found === null && !setUp)
       throw new HeadraceError(
         'tables-missing',
-        `PostgreSQL has no tables for queues in the schema ${schema}: run ${script} in a migration, or leave setUp on.`,
+        `PostgreSQL has no tables for queues in the schema ${schema}: run postgresQueueSql('${schema}') in a migration, or leave setUp on.`,
       )
-    const outdated = (remedy: string, cause?: unknown): HeadraceError =>
-      new HeadraceError(
-        'tables-outdated',
-        `The queue tables (headrace_queue_…) of PostgreSQL ${found === firstQueueTablesVersion ? 'were made by an earlier release' : `have version ${found}; this Headrace needs version ${queueTablesVersion}`}. ${remedy}`,
-        { details: { found, needed: queueTablesVersion }, cause },
-      )
-    if (found !== null && found > queueTablesVersion && found !== firstQueueTablesVersion)
-      throw outdated('Use the newer Headrace that made them.')
-    const migrate = `Run ${script} in a migration, as the owner of the tables: it upgrades them in place.`
-    if (!setUp) throw outdated(migrate)
+    const outdated = (cause?: unknown) => versionRefusal(tables, 'PostgreSQL', found ?? 0, { details: { found: found ?? 0 }, cause })
+    if (!setUp || (found ?? 0) > lastVersion(tables)) throw outdated()
     const workMs = found === null ? timeoutMs : upgradeTimeoutMs
     try {
       // Several statements in one text are one transaction.
@@ -150,7 +142,7 @@ export class QueueClient {
         { timeoutMs: timeoutMs + workMs, signal: found === null ? undefined : this.#upgrading.signal },
       )
     } catch (error) {
-      throw found !== null && HeadraceError.is(error) && error.code === 'engine-refused' ? outdated(migrate, error) : error
+      throw found !== null && HeadraceError.is(error) && error.code === 'engine-refused' ? outdated(error) : error
     }
     await this.#version()
   }
@@ -166,7 +158,8 @@ export class QueueClient {
     })
     const [meta] = rows
     this.#firstFormatTopics = Number(meta?.['first_format_topics'] ?? 0)
-    return Number(meta?.['version'] ?? 0)
+    const version = Number(meta?.['version'] ?? 0)
+    return version === firstFormatVersion ? 0 : version
   }
 
   async #within(text: string, values: readonly unknown[] | null, options: StatementOptions = {}): Promise<QueueAnswer> {

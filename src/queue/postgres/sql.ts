@@ -16,11 +16,13 @@
  *
  * A call under a lease that is over raises 'HR001'.
  */
+import { postgresScript, stepLocks } from '../../connections/postgres-steps.ts'
+import type { Tables } from '../../connections/steps.ts'
 import { sharedPartition } from '../contract.ts'
 import { lowestPartition as lowest } from '../partition.ts'
 import { operatorFunctions } from './operator-sql.ts'
-import { messageColumns as names, outside, queueTables } from './tables.ts'
-import { queueUpgrade } from './upgrade.ts'
+import { messageColumns as names, outside, tablesOfVersion1 } from './tables.ts'
+import { isFirstFormat, queueUpgrade } from './upgrade.ts'
 
 export const queueChannel = 'headrace_queue'
 
@@ -36,17 +38,38 @@ export const quoted = (name: string): string => `"${name}"`
 /** The clock of the server, in milliseconds since 1970. */
 const nowMs = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
 
+/** As steps (`connections/steps.ts`). */
+export function queueTables(schema: string): Tables {
+  const s = quoted(schema)
+  const meta = `${s}.headrace_queue_meta`
+  return {
+    name: 'the tables of the queue',
+    fromFirstRelease: { found: isFirstFormat(s), sql: queueUpgrade(s) },
+    // The first release has taken version 2, so the next is 3.
+    steps: [{ version: 1, sql: tablesOfVersion1(s) }],
+    record: {
+      table: meta,
+      read: `(select max(version) from ${meta})`,
+      write: (version) =>
+        `insert into ${meta} (version) select 0 where not exists (select from ${meta}); update ${meta} set version = ${version};`,
+    },
+    functions: functions(s),
+    remedy: `Run postgresQueueSql('${schema}') in a migration, as the owner of the tables: it upgrades them in place.`,
+  }
+}
+
 /** What must exist, as one script that changes nothing when it does, and upgrades older tables. The schema is a plain name: letters, digits, underscores. */
 export function postgresQueueSql(schema = 'public'): string {
-  const s = quoted(schema)
+  return postgresScript(queueTables(schema), stepLocks.queue)
+}
+
+function functions(s: string): string {
   const here = (row: string): string => `${row}.topic = p_topic and ${row}.partition = p_partition and ${row}.name = p_group`
   const among = (row: string): string => `${row}.topic = p_topic and ${row}.partition = any (p_partitions) and ${row}.name = p_group`
   const nextDue = `(select min(d.due) from unnest(p_partitions) p, lateral (
     select m.due from ${s}.headrace_queue_message m
     where m.topic = p_topic and m.partition = p and m.name = p_group and m.due is not null order by m.due limit 1) d)`
-  return `${queueUpgrade(s)}
-${queueTables(s)}
-
+  return `
 create or replace function ${s}.headrace_queue_declare(p_name text, p_partitions integer, p_max bigint, p_groups text[])
 returns table (n integer, partitions integer) language plpgsql as $$
 #variable_conflict use_column

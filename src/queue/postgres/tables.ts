@@ -1,10 +1,5 @@
 /** The tables of a queue in PostgreSQL; what they are for is told in `sql.ts`, where the functions on them are. */
 
-/** Goes up with every change of tables or functions: `setUp` then runs the script again. */
-export const queueTablesVersion = 1
-/** The first format has a higher number than this one, so the next is 3. */
-export const firstQueueTablesVersion = 2
-
 const fields = `
   id text collate "C" not null,
   key text not null,
@@ -18,12 +13,9 @@ export const messageColumns = 'id, key, headers, body, published_at, available_a
 /** Messages of transactions of others begin below this position: no lock gives them theirs, and no counter has them. */
 export const outside = -(2 ** 40)
 
-/** In the schema `s`, as SQL quotes it. */
-export const queueTables = (s: string): string => `
+/** Step 1 of `queueTables` in `sql.ts`. In the schema `s`, as SQL quotes it. */
+export const tablesOfVersion1 = (s: string): string => `
 create table if not exists ${s}.headrace_queue_meta (version integer not null);
-insert into ${s}.headrace_queue_meta select ${queueTablesVersion} where not exists (select from ${s}.headrace_queue_meta);
-update ${s}.headrace_queue_meta set version = ${queueTablesVersion} where version < ${queueTablesVersion};
-
 create table if not exists ${s}.headrace_queue_topic (
   n integer generated always as identity primary key,
   name text collate "C" not null unique,

@@ -1,5 +1,5 @@
 /**
- * From the first format of the queue tables to today's, as one statement: all of it, or nothing.
+ * From the first format of the queue tables to version 1.
  *
  * The first format has one message for all groups, and how far each group is: all up
  * to 'acked' is done, but for what is 'open'. Each group gets a copy of what it has not
@@ -7,26 +7,28 @@
  * one id the later becomes a dead letter. A topic without groups has kept its messages for
  * its first group: it gets the default one.
  */
+import { stepLocks } from '../../connections/postgres-steps.ts'
 import { standardGroup } from '../contract.ts'
 import { lowestPartition } from '../partition.ts'
 import { repeatedIdReason } from '../repeated-id.ts'
-import { messageColumns, queueTables, queueTablesVersion } from './tables.ts'
+import { messageColumns, tablesOfVersion1 } from './tables.ts'
 
 const replaced = ['part', 'place', 'message', 'delayed', 'trim']
 const made = ['part', 'place', 'message', 'member', 'schedule', 'status']
-
-/** Two clients that set up at once wait for each other under this number. */
-const setUpLock = '4712061871090717'
 
 /** What `queueSetUpLocks` raises when its time is up; the message names what it has waited for. */
 export const setUpBlocked = 'HR002'
 
 const tablesIn = (s: string, names: readonly string[]): string => names.map((name) => `${s}.headrace_queue_${name}`).join(', ')
 
-/** In PL/pgSQL: ends the block on other formats. */
-const lockFirstFormat = (s: string): string =>
-  `if not exists (select from pg_tables where '"' || schemaname || '"' = '${s}' and tablename = 'headrace_queue_trim') then return; end if;
-  lock table ${tablesIn(s, ['meta', 'topic', 'group', ...replaced, 'dead'])};`
+/** What the first format has on record. No step has this version. */
+export const firstFormatVersion = 2
+
+/** A condition in SQL. */
+export const isFirstFormat = (s: string): string =>
+  `exists (select from pg_tables where '"' || schemaname || '"' = '${s}' and tablename = 'headrace_queue_trim')`
+
+const lockFirstFormat = (s: string): string => `lock table ${tablesIn(s, ['meta', 'topic', 'group', ...replaced, 'dead'])};`
 
 /** Takes the locks of a set-up in one statement, so that `statement_timeout` bounds the waits for all of them together. */
 export const queueSetUpLocks = (s: string): string => `
@@ -34,14 +36,14 @@ do $locks$
 declare
   awaited text := 'another process that sets them up or upgrades them';
 begin
-  perform pg_advisory_xact_lock(${setUpLock});
+  perform pg_advisory_xact_lock(${stepLocks.queue});
   awaited := 'a session that has used them in an open transaction, as pg_dump does';
-  ${lockFirstFormat(s)}
+  if ${isFirstFormat(s)} then ${lockFirstFormat(s)} end if;
 exception when query_canceled or lock_not_available then
   raise exception '%', awaited using errcode = '${setUpBlocked}';
 end $locks$;`
 
-/** In the schema `s`, as SQL quotes it. Does nothing on other formats. */
+/** In the schema `s`, as SQL quotes it. */
 export function queueUpgrade(s: string): string {
   const tables = (names: readonly string[]): string => tablesIn(s, names)
   const accountsThatMay = (right: string, table: string): string =>
@@ -78,8 +80,8 @@ begin
   alter table ${s}.headrace_queue_dead drop column malformed, drop constraint if exists headrace_queue_dead_topic_name_partition_position_key;
   -- Topics up to this number place their keys as they did.
   alter table ${s}.headrace_queue_meta add column first_format_topics integer;
-  update ${s}.headrace_queue_meta set version = ${queueTablesVersion}, first_format_topics = (select max(n) from ${s}.headrace_queue_topic);
-${queueTables(s)}
+  update ${s}.headrace_queue_meta set version = 1, first_format_topics = (select max(n) from ${s}.headrace_queue_topic);
+${tablesOfVersion1(s)}
   insert into ${s}.headrace_queue_message (topic, partition, name, position, ${messageColumns}, due, redriven, origin)
     select * from headrace_first_message order by position < 0, abs(position) on conflict do nothing;
   insert into ${s}.headrace_queue_dead (topic, partition, name, position, ${messageColumns}, redriven, origin, code, reason, attempts, died_at)

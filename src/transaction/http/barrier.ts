@@ -26,6 +26,8 @@ import { errorMessage } from '../../std/thrown.ts'
 import { singleValue } from '../../std/repeated-field.ts'
 import { gidPattern } from '../../databases/participant-contract.ts'
 import { StepRefused } from '../orchestrator/records.ts'
+import { scriptsOf } from '../../connections/step-scripts.ts'
+import { barrierTables } from '../tables-contract.ts'
 
 export const callHeaders = Object.freeze({
   gid: 'headrace-gid',
@@ -67,29 +69,10 @@ const table = 'saga_barrier'
 const branchPattern = /^[a-zA-Z][a-zA-Z0-9_-]{0,39}$/
 const answerBytesMax = 65_536
 
-export const postgresBarrierSql = `
-create table if not exists saga_barrier (
-  gid varchar(60) collate "C" not null, branch varchar(40) collate "C" not null, operation varchar(16) collate "C" not null,
-  by_operation varchar(16) collate "C" not null, answer text, at bigint not null, primary key (gid, branch, operation)
-);
-create index if not exists saga_barrier_at on saga_barrier (at);
-`
-
-export const mysqlBarrierSql = `
-create table if not exists saga_barrier (
-  gid varchar(60) character set ascii collate ascii_bin not null, branch varchar(40) character set ascii collate ascii_bin not null,
-  operation varchar(16) character set ascii collate ascii_bin not null, by_operation varchar(16) character set ascii collate ascii_bin not null,
-  answer longtext character set utf8mb4, at bigint not null, primary key (gid, branch, operation), key saga_barrier_at (at)
-) engine=InnoDB;
-`
-
-export const sqliteBarrierSql = `
-create table if not exists saga_barrier (
-  gid text not null, branch text not null, operation text not null, by_operation text not null, answer text, at integer not null,
-  primary key (gid, branch, operation)
-);
-create index if not exists saga_barrier_at on saga_barrier (at);
-`
+const scripts = scriptsOf(barrierTables)
+export const postgresBarrierSql = scripts.postgres
+export const mysqlBarrierSql = scripts.mysql
+export const sqliteBarrierSql = scripts.sqlite
 
 /** Reads the headers of a call. Throws 'call-invalid'. */
 export function branchCall(headers: Readonly<Record<string, string | readonly string[] | undefined>>): BranchCall {

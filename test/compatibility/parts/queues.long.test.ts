@@ -181,7 +181,7 @@ describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
          where table_name like 'headrace_queue%' and column_name <> 'first_format_topics' order by 1`,
     )
 
-  // When this fails for a release, a table or function has changed since: raise queueTablesVersion.
+  // When this fails for a release, a table or function has changed since: add a step.
   it.each(releases)('of %s are those of a new queue once they are opened', async (release) => {
     const urls = [await storedPostgres(release), await newDatabase('postgres')]
     for (const url of urls) await closedAtEnd(postgresQueue({ url })).topics()

@@ -6,7 +6,7 @@ import { sqliteQueue } from '../../../src/entries/sqlite.ts'
 import { createLocks } from '../../../src/lock/index.ts'
 import { createQueue, type Queue, type QueueEngine } from '../../../src/queue/index.ts'
 import { queueEngineFromUrl } from '../../../src/cli/queues/engine.ts'
-import { isOfFirstFormat } from '../../../src/queue/sqlite/file.ts'
+import { needsUpgrade } from '../../../src/queue/sqlite/file.ts'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { runSql } from '../dumps.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile } from './stored.ts'
@@ -88,7 +88,7 @@ describe('the upgrade of a queue file', () => {
   it('is not made by the command line, which may look beside a process of the release', async () => {
     const file = storedFile(release, 'queues/queue.sqlite')
     await expect(queueEngineFromUrl(file, { make: false })).rejects.toMatchObject({ code: 'tables-outdated' })
-    expect(isOfFirstFormat(file)).toBe(true)
+    expect(needsUpgrade(file)).toBe(true)
   })
 
   it('waits for another program no longer than timeoutMs', async () => {

@@ -2,6 +2,8 @@
 import { atOnce, done, type Reader, read, rowsOf, whole } from './statement.ts'
 import type { AppTable, Result, Session, Statement, Values } from './contract.ts'
 import { list, type Row, type Value } from './wire.ts'
+import { lastVersion } from '../../../dist/connections/steps.js'
+import { ownTables } from '../../../dist/databases/postgres/tables.js'
 
 const server: Row = { version: 170_000, version_num: 170_000, prepared_max: 64, database: 'sim', account: 'sim' }
 const writable: Row = { standby: false, read_only: false, no_fsync: false }
@@ -30,7 +32,7 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
       ),
   ],
   [/^select count\(\*\)::int as number, min\(gid\)/, () => rowsOf('number:int gid:text owner:text', [{ number: 0 }])],
-  [/^select value.* from headrace_meta/, () => rowsOf('value:int', [{ value: 1 }])],
+  [/^select value.* from headrace_meta/, () => rowsOf('value:int', [{ value: lastVersion(ownTables) }])],
   [/^select pg_is_in_recovery\(\) or set_config/, () => rowsOf('read_only:bool', [writable])],
   [/^select set_config\('synchronous_commit', coalesce/, () => rowsOf('set_config:text', [{ set_config: 'on' }])],
   [

@@ -4,7 +4,8 @@
  */
 import { queueCalls } from '../../../dist/queue/postgres/calls.js'
 import { leaseOver, queueChannel } from '../../../dist/queue/postgres/sql.js'
-import { queueTablesVersion } from '../../../dist/queue/postgres/tables.js'
+import { lastVersion } from '../../../dist/connections/steps.js'
+import { queueTables } from '../../../dist/queue/postgres/sql.js'
 import { allPartitions } from '../../../dist/queue/partition.js'
 import { world } from '../world.ts'
 import type { Result, Session, Values, Wait } from './contract.ts'
@@ -103,7 +104,7 @@ know(
 )
 know(
   calls.tables,
-  atOnce(() => rowsOf('version:int', [{ version: queueTablesVersion }])),
+  atOnce(() => rowsOf('version:int', [{ version: lastVersion(queueTables('public')) }])),
 )
 know(
   calls.written,

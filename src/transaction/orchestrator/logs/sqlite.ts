@@ -25,9 +25,11 @@ import {
   type StoredRun,
   storedRun,
 } from '../log-contract.ts'
-import { checkFile, type SetUp } from '../../../connections/sqlite.ts'
+import { checkFile } from '../../../connections/sqlite.ts'
 import { CommitGroups } from '../../../connections/sqlite-groups.ts'
 import { SqliteWriter } from '../../../connections/sqlite-writer.ts'
+import { sqliteScript, stepsSetUp } from '../../../connections/sqlite-steps.ts'
+import { sagaTables } from '../../tables-contract.ts'
 
 export interface SqliteSagaLogOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */
@@ -43,20 +45,7 @@ const cacheKiB = 8 * 1024
 const groupCallsMax = 256
 
 /** The tables of a saga log in SQLite; safe to run again. Also for `schema` of a database whose commands start sagas. */
-export const sqliteSagaSql = `
-create table if not exists saga_run (
-  id text primary key not null, name text not null, gid text not null, input text not null, status text not null, owner text not null,
-  epoch integer not null, records integer not null, error text, started_at integer not null, changed_at integer not null
-) strict;
-create index if not exists saga_run_open on saga_run (status, owner, changed_at);
-create table if not exists saga_record (id text not null, seq integer not null, body text not null, primary key (id, seq)) strict;
-create table if not exists saga_owner (owner text primary key not null, beats integer not null) strict;
-`
-
-const setUp: SetUp = {
-  isDue: (database) => database.prepare("select 1 from sqlite_master where name = 'saga_owner'").get() === undefined,
-  run: (database) => database.exec(sqliteSagaSql),
-}
+export const sqliteSagaSql = sqliteScript(sagaTables.sqlite)
 
 const statements = {
   start: `insert into saga_run (id, name, gid, input, status, owner, epoch, records, error, started_at, changed_at)
@@ -112,7 +101,7 @@ class SqliteLog implements SagaLog {
     this.#path = file
     this.#callsMax = callsMax
     // Not under its lifetime: calls that were taken are written after close(), too.
-    this.#file = new SqliteWriter('sagas', file, { synchronous: 'full', cacheKiB, setUp })
+    this.#file = new SqliteWriter('sagas', file, { synchronous: 'full', cacheKiB, setUp: stepsSetUp(sagaTables.sqlite, file) })
     this.#groups = new CommitGroups(this.#file, { groupCallsMax, timeoutMs })
     this.#sql = this.#file.prepare(statements)
   }

@@ -1,0 +1,106 @@
+/**
+ * Runs steps in MySQL and MariaDB (`steps.ts`). The script decides on the server which steps
+ * are missing, so Headrace and a migration of the user send the same text.
+ *
+ * A statement that changes a table commits by itself, before its record. So a step is one
+ * statement, and `done` tells whether it has run:
+ *
+ *   not done ── sql ──> done, not recorded ── record ──> recorded
+ *
+ * A script that was cut off goes on from any of the three.
+ */
+import { HeadraceError } from '../std/errors.ts'
+import { errorMessage, fieldOf } from '../std/thrown.ts'
+import {
+  columnsProbe,
+  ended,
+  notedTable,
+  refuseNewer,
+  type Step,
+  sqlText,
+  type Tables,
+  unknownMessage,
+  type VersionRecord,
+  versionRefusal,
+} from './steps.ts'
+
+/** Such a lock is one of the whole server, and its name has at most 64 characters. */
+const lock = "left(concat('headrace ', database()), 64)"
+/** How long a script waits for another one, in seconds. */
+const scriptWaitS = 600
+const noSuchTable = 1146
+const unknownColumn = 1054
+
+/** For `done` of a step. */
+export const hasColumn = (table: string, column: string): string =>
+  `exists (select 1 from information_schema.columns where table_schema = database() and table_name = '${table}' and column_name = '${column}')`
+
+/** The note is the comment of the table. */
+function recordOf(tables: Tables): VersionRecord {
+  if (tables.record !== undefined) return tables.record
+  const { name } = notedTable(tables)
+  return {
+    table: name,
+    read: `(select if(table_comment like 'headrace version %', substring_index(table_comment, ' ', -1) + 0, 1)
+  from information_schema.tables where table_schema = database() and table_name = '${name}')`,
+    write: (version) => (version === 1 ? '' : `alter table ${name} comment = 'headrace version ${version}';`),
+  }
+}
+
+/** Outside of a stored program, MySQL has no IF: the statement is chosen as a text. */
+const when = (condition: string, statement: string): string =>
+  `set @headrace_step = if(${condition},\n  ${sqlText(statement.trim().replace(/;$/, ''))}, 'do 0');
+prepare headrace_step from @headrace_step; execute headrace_step; deallocate prepare headrace_step;\n`
+
+/** Makes or upgrades the tables, in one session. Safe to run again, and by several at once. It changes no table that is newer. */
+export function mysqlScript(tables: Tables): string {
+  const record = recordOf(tables)
+  const recorded = `coalesce(${record.read}, 0)`
+  // The commits are for a session without autocommit.
+  const make = ({ sql }: Step): string =>
+    record.write(1) === ''
+      ? sql
+      : `${sql}\n${when(`${recorded} < 1`, `select ${columnsProbe(tables)}`)}${when(`${recorded} < 1`, record.write(1))}commit;\n`
+  const change = ({ version, sql, done }: Step, place: number): string => {
+    if (done === undefined) throw new HeadraceError('option-invalid', `Step ${version} of ${tables.name} needs 'done' on MySQL.`)
+    const isNext = `${recorded} = ${tables.steps[place - 1]?.version ?? 1}`
+    return `${when(`${isNext} and not (${done})`, sql)}${when(`${isNext} and (${done})`, record.write(version))}commit;\n`
+  }
+  const made = tables.steps.map((step) => (step.version === 1 ? make(step) : '')).join('')
+  const changes = tables.steps.map((step, place) => (step.version === 1 ? '' : change(step, place))).join('')
+  if (changes === '') return made
+  return `${ended(made)}\ndo get_lock(${lock}, ${scriptWaitS}); commit;\n${changes}do release_lock(${lock});\n`
+}
+
+/** Sends statements, and answers the rows of a single one. */
+type Ask = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
+
+/** The statement that answers `version`. It fails when the table of the record is missing. */
+export const selectVersion = (tables: Tables): string => `select coalesce(${recordOf(tables).read}, 0) as version`
+
+/**
+ * Runs the script in a session that takes several statements at once, and throws the driver's errors.
+ * The session keeps the lock until it ends. Throws 'tables-outdated', and 'sql-busy' when another one has the lock for `waitS`.
+ */
+export async function takeMysqlSteps(ask: Ask, tables: Tables, where: string, waitS: number): Promise<void> {
+  const version = async (): Promise<number> => {
+    try {
+      return Number((await ask(selectVersion(tables)))[0]?.['version'])
+    } catch (error) {
+      if (fieldOf(error, 'errno') === noSuchTable) return 0
+      throw error
+    }
+  }
+  await ask('set autocommit = 1')
+  const [got] = await ask(`select get_lock(${lock}, ${waitS}) as locked`)
+  if (Number(got?.['locked']) !== 1) throw new HeadraceError('sql-busy', `Another migration of ${where} is under way.`)
+  refuseNewer(tables, where, await version())
+  try {
+    await ask(mysqlScript(tables) || 'do 0')
+  } catch (error) {
+    if (fieldOf(error, 'errno') !== unknownColumn) throw error
+    throw new HeadraceError('tables-outdated', unknownMessage(tables, where, errorMessage(error)), { cause: error })
+  }
+  const refusal = versionRefusal(tables, where, await version())
+  if (refusal !== null) throw refusal
+}

@@ -1,0 +1,35 @@
+/**
+ * Headrace's own tables in MySQL and MariaDB, as steps (`connections/steps.ts`).
+ * Version 1 has two layouts (`layout.ts`), and a further step must fit both.
+ */
+import type { Tables } from '../../connections/steps.ts'
+import { ownTablesSql } from '../sql/own-tables.ts'
+
+const tablesOfVersion1 = ownTablesSql({
+  name: (lengthMax) => `varchar(${lengthMax}) character set ascii collate ascii_bin`,
+  text: 'text character set utf8mb4',
+  whole: 'bigint',
+  flag: 'boolean',
+  now: 'timestamp(3) not null default current_timestamp(3)',
+  // Whatever the default of the server is: a marker that is not in the transaction proves nothing.
+  options: ' engine=InnoDB',
+  marker: `
+  -- The connection that wrote it, while the branch is not committed; 0: nobody's branch.
+  session bigint unsigned not null,`,
+})
+
+/** The first layout calls the row 'version', and has a text in it. */
+const ofVersion = "name in ('tables', 'version')"
+
+export const ownTables: Tables = {
+  name: 'the tables of Headrace',
+  steps: [{ version: 1, sql: tablesOfVersion1 }],
+  record: {
+    table: 'headrace_meta',
+    read: `(select max(value + 0) from headrace_meta where ${ofVersion})`,
+    write: (version) =>
+      version === 1
+        ? "insert into headrace_meta (name, value) values ('tables', 1) on duplicate key update value = greatest(value, 1);"
+        : `update headrace_meta set value = ${version} where ${ofVersion};`,
+  },
+}

@@ -1,0 +1,77 @@
+/**
+ * The tables of home in a SQLite file, and those of the app's other files, as steps
+ * (`connections/steps.ts`). A change of a text that home keeps is a step, too. A change
+ * of the mark is a step in both lists.
+ */
+import type { Tables, VersionRecord } from '../../connections/steps.ts'
+
+/** Stands in the page of the mark, so that a commit of Headrace can be told in a log (wal.ts). The version follows it. */
+export const markSign = 'headrace-mark-'
+
+const markOfVersion1 = `create table headrace_home (
+  one integer primary key check (one = 1),
+  format text not null,
+  home text not null,
+  name text not null,
+  epoch integer not null,
+  batch integer not null,
+  moved integer not null,
+  position integer,
+  open_ms integer,
+  open integer,
+  tried integer,
+  queue text,
+  crc integer not null
+);`
+
+const recordsOfVersion1 = `
+create table headrace_command (
+  position integer primary key,
+  key text not null,
+  parked integer not null,
+  entry text not null,
+  crc integer not null
+);
+create index headrace_command_parked on headrace_command (key, position) where parked = 1;
+create table headrace_blocked_key (key text primary key not null, retry_at integer) without rowid;
+create table headrace_outcome (n integer primary key, outcomes text not null, crc integer not null);
+create table headrace_id_page (last integer primary key, open_ms integer not null, ids blob not null, crc integer not null);
+create table headrace_dead_letter (
+  position integer primary key,
+  key text not null,
+  blocks integer not null,
+  letter text not null,
+  crc integer not null
+);
+create table headrace_event (n integer primary key, event text not null, crc integer not null);
+create table headrace_redo (n integer primary key, batch integer not null, name text not null, changes blob not null, crc integer not null);
+create table headrace_member (name text primary key not null, has integer not null) without rowid;
+create table headrace_decision (
+  gid text primary key not null,
+  verdict text not null check (verdict in ('commit', 'abort')),
+  participants text not null,
+  decided_at integer not null
+) without rowid;
+create table headrace_place (name text primary key not null, file text) without rowid;`
+
+/** A new file gets its version with its first mark. */
+const inMark: VersionRecord = {
+  table: 'headrace_home',
+  read: `(select substr(format, ${markSign.length + 1}) + 0 from headrace_home)`,
+  write: (version) => `update headrace_home set format = '${markSign}${version}';`,
+}
+
+export const homeTables: Tables = {
+  name: 'the tables of home',
+  steps: [{ version: 1, sql: markOfVersion1 + recordsOfVersion1 }],
+  record: inMark,
+  newerCode: 'data-version',
+}
+
+/** Of a file beside home. */
+export const sideTables: Tables = {
+  name: 'the tables of Headrace',
+  steps: [{ version: 1, sql: markOfVersion1 }],
+  record: inMark,
+  newerCode: 'data-version',
+}

@@ -1,0 +1,167 @@
+/** The tables of a queue file, as steps (`connections/steps.ts`). */
+import type { Tables } from '../../connections/steps.ts'
+import { standardGroup } from '../contract.ts'
+import { withoutKey } from '../partition.ts'
+import { repeatedIdReason } from '../repeated-id.ts'
+
+const tablesOfVersion1 = `
+create table if not exists topic (
+  n integer primary key,
+  name text not null unique,
+  partitions integer not null,
+  messages_max integer not null
+) strict;
+
+create table if not exists topic_group (
+  topic integer not null,
+  name text not null,
+  paused integer not null default 0,
+  primary key (topic, name)
+) strict, without rowid;
+
+-- A partition of a group: its positions, and who holds its lease. 'gone' counts the messages that have left it,
+-- 'taken' is the last position that the lease has given out. Partitions of messages without a key are below zero; their leases are members.
+create table if not exists place (
+  topic integer not null,
+  name text not null,
+  partition integer not null,
+  next integer not null default 1,
+  gone integer not null default 0,
+  delayed integer not null default 0,
+  taken integer not null default 0,
+  epoch integer not null default 0,
+  held integer not null default 0,
+  from_us integer not null default 0,
+  ttl_us integer not null default 0,
+  primary key (topic, partition, name)
+) strict, without rowid;
+
+create table if not exists member (
+  topic integer not null,
+  name text not null,
+  epoch integer not null,
+  from_us integer not null,
+  ttl_us integer not null,
+  primary key (topic, name, epoch)
+) strict, without rowid;
+
+-- What waits for a group. A delayed message has its time in 'due', and stands at a negative position until then.
+-- 'holder' is the member that has it; 'origin' is its first position, before it was redriven.
+create table if not exists message (
+  topic integer not null,
+  name text not null,
+  partition integer not null,
+  position integer not null,
+  id text not null,
+  key text not null,
+  headers text not null,
+  body text not null,
+  published_at integer not null,
+  available_at integer,
+  due integer,
+  holder integer,
+  attempts integer not null default 0,
+  crashes integer not null default 0,
+  interrupted integer not null default 0,
+  redriven integer not null default 0,
+  origin integer not null,
+  primary key (topic, partition, name, position)
+) strict, without rowid;
+create unique index if not exists message_id on message (topic, id, partition, name);
+create index if not exists message_due on message (topic, partition, name, due) where due is not null;
+
+-- When each schedule was last due, in milliseconds since 1970.
+create table if not exists schedule (name text primary key not null, at integer not null) strict;
+
+-- How messages stand that somebody follows, until a time in milliseconds since 1970.
+create table if not exists status (
+  topic integer not null,
+  name text not null,
+  id text not null,
+  status text not null,
+  until integer not null,
+  primary key (topic, name, id)
+) strict, without rowid;
+create index if not exists status_until on status (until);
+
+create table if not exists dead (
+  n integer primary key autoincrement,
+  topic integer not null,
+  name text not null,
+  partition integer not null,
+  position integer not null,
+  id text not null,
+  key text not null,
+  headers text not null,
+  body text not null,
+  published_at integer not null,
+  available_at integer,
+  redriven integer not null,
+  origin integer not null,
+  code text not null,
+  reason text not null,
+  attempts integer not null,
+  died_at integer not null,
+  unique (topic, name, partition, position)
+) strict;
+create index if not exists dead_order on dead (topic, name, n);
+`
+
+const fields = 'id, key, headers, body, published_at, available_at'
+
+/**
+ * The first format has one message for all groups, and how far each group is: all up
+ * to 'acked' is done, but for what is 'open'. Each group gets a copy of what it has not
+ * done, at the same position. Leases end, and their epochs go on. Of two messages with
+ * one id the later becomes a dead letter. A topic without groups has kept its messages for
+ * its first group: it gets the default one.
+ */
+const upgradeSql = `
+insert into place (topic, name, partition, acked, epoch, held, from_us, ttl_us)
+  select topic, '${standardGroup}', partition, 0, 0, 0, 0, 0 from part where topic not in (select topic from consumers);
+insert into consumers select n, '${standardGroup}', 0 from topic where n not in (select topic from consumers);
+drop index message_id;
+alter table message rename to first_message;
+alter table place rename to first_place;
+alter table consumers rename to first_group;
+alter table dead drop column malformed;
+alter table topic add column is_first_format integer not null default 0;
+update topic set is_first_format = 1;
+${tablesOfVersion1}
+insert into topic_group (topic, name, paused) select topic, name, paused from first_group;
+create temporary view first_copy as
+  select topic, partition, name, position, ${fields}, null as due, redriven, origin from first_message join first_place using (topic, partition)
+  where (position > acked or position in (select value from json_each(open))) and coalesce(only_for, name) = name
+  union all
+  select topic, partition, name, -n, ${fields}, available_at, 0, -n from delayed join first_place using (topic, partition);
+insert into message (topic, partition, name, position, ${fields}, due, redriven, origin)
+  select * from first_copy where true order by position < 0, abs(position) on conflict do nothing;
+-- A conflict here is a message that has its letter already.
+insert into dead (topic, partition, name, position, ${fields}, redriven, origin, code, reason, attempts, died_at)
+  select topic, partition, name, position, ${fields}, redriven, origin, ${repeatedIdReason}, unixepoch() * 1000 from first_copy c
+  where not exists (select 1 from message m where (m.topic, m.partition, m.name, m.position) = (c.topic, c.partition, c.name, c.position))
+  order by position < 0, abs(position) on conflict do nothing;
+drop view first_copy;
+insert into place (topic, name, partition, next, gone, delayed, epoch)
+  select l.topic, l.name, l.partition, next, next - 1 - count(m.position) + count(m.due), count(m.due), epoch
+  from first_place l join part using (topic, partition) left join message m using (topic, partition, name) group by 1, 2, 3;
+insert into place (topic, name, partition) select topic, name, value from topic_group, json_each('${JSON.stringify(withoutKey)}');
+drop table first_message;
+drop table first_place;
+drop table first_group;
+drop table part;
+drop table delayed;
+pragma user_version = 1;`
+
+export const queueTables: Tables = {
+  name: 'the tables of the queue',
+  fromFirstRelease: { found: '(select user_version = 2 from pragma_user_version)', sql: upgradeSql },
+  // The first release has taken version 2, so the next is 3.
+  steps: [{ version: 1, sql: tablesOfVersion1 }],
+  record: {
+    table: null,
+    read: '(select user_version from pragma_user_version)',
+    write: (version) => `pragma user_version = ${version};`,
+  },
+  newerCode: 'data-version',
+}

@@ -1,0 +1,193 @@
+/** The tables of every subject, on every engine, as each release has left them: they become today's, and take a further step once. */
+import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { basename, join } from 'node:path'
+import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { hasColumn, mysqlScript, selectVersion } from '../../../src/connections/mysql-steps.ts'
+import { postgresRecord, postgresScript } from '../../../src/connections/postgres-steps.ts'
+import { lacksSteps, sqliteScript, sqliteVersion, stepsSetUp, takeSqliteSteps } from '../../../src/connections/sqlite-steps.ts'
+import { setUpFile } from '../../../src/connections/sqlite.ts'
+import { madeTables, type Step, type Tables } from '../../../src/connections/steps.ts'
+import { sqlite } from '../../../src/entries/sqlite.ts'
+import { openSqliteHome } from '../../../src/home/sqlite/start.ts'
+import { homeTables, sideTables } from '../../../src/home/sqlite/tables.ts'
+import { outboxTables } from '../../../src/queue/tables-contract.ts'
+import { newDatabase } from '../../support/shared-servers.ts'
+import { runSql } from '../dumps.ts'
+import { closedAtEnd, describeOn } from '../parts/stored.ts'
+import { type Release, releases } from '../releases.ts'
+import { shapeInFile, shapeOnServer } from './shapes.ts'
+import { type Engine, stored, type Subjects } from './subjects.ts'
+
+/**
+ * Lines in which the upgraded tables of 81a1c7f differ from new ones, for good. Its own tables on servers stay, since
+ * prepared branches lock them, and nodes of 65c8e7d use them by their names. Headrace never uses the default of
+ * `at` in SQLite. An upgraded queue has a column that tells which topics place their keys as before.
+ */
+const ofFirstRelease: Readonly<Record<Engine, RegExp>> = {
+  postgres: /^headrace_epoch (?:deployment|part|epoch|index) |^headrace_decision verdict |^headrace_queue_meta first_format_topics /,
+  mysql: /^headrace_epoch |^headrace_branch (?:ending|committed) |^headrace_meta value /,
+  sqlite: /^headrace_branch at |^topic is_first_format /,
+}
+
+const pathOf = (release: Release, file: string): string => join(import.meta.dirname, '..', release, file)
+const bare = (name: string): string => name.replace(/^.*\./, '')
+const namesIn = ({ steps }: Tables): string[] =>
+  steps.flatMap(({ sql }) => [...sql.matchAll(/create table (?:if not exists )?(\S+)/gi)].map(([, name = '']) => name))
+
+function compared(shape: readonly string[], subjects: Subjects, engine: Engine, release: Release): string[] {
+  const names = Object.values(subjects).flatMap(namesIn).map(bare)
+  return shape.filter((line) => names.includes(line.split(' ')[0] ?? '') && !(release === '81a1c7f' && ofFirstRelease[engine].test(line)))
+}
+
+const further = 1_000
+/** In the tables of 81a1c7f, headrace_epoch is a view or has another name. */
+const lastTable = (tables: Tables): string => namesIn(tables).findLast((name) => name !== 'headrace_epoch') as string
+
+/** It fails when it runs a second time. */
+const furtherStep = (tables: Tables, then = ''): Step => ({
+  version: further,
+  sql: `alter table ${lastTable(tables)} add column further integer;${then}`,
+  done: hasColumn(lastTable(tables), 'further'),
+})
+const withStep = (tables: Tables, then = ''): Tables => ({ ...tables, steps: [...tables.steps, furtherStep(tables, then)] })
+const hasStep = (shape: readonly string[], tables: Tables): boolean =>
+  shape.some((line) => line.startsWith(`${bare(lastTable(tables))} further `))
+
+const servers = {
+  postgres: {
+    kind: 'postgres',
+    script: (tables: Tables) => postgresScript(tables),
+    selectVersion: (tables: Tables) => `select ${postgresRecord(tables).read} as version`,
+    cutOff: (tables: Tables) => postgresScript(withStep(tables, 'perform pg_terminate_backend(pg_backend_pid()); perform pg_sleep(10);')),
+  },
+  mysql: {
+    kind: 'mariadb',
+    script: (tables: Tables) => `set autocommit = 0; ${mysqlScript(tables)}`,
+    selectVersion,
+    cutOff: (tables: Tables) =>
+      mysqlScript(withStep(tables)).replace(/(add column further.*?execute headrace_step;)/s, '$1 kill connection_id();'),
+  },
+} as const
+
+for (const engine of ['postgres', 'mysql'] as const) {
+  const { kind, script, selectVersion, cutOff } = servers[engine]
+  describeOn([kind], `the tables in ${engine}`, () => {
+    let fresh: string[]
+    beforeAll(async () => {
+      const url = await newDatabase(kind)
+      for (const tables of Object.values(stored[engine]).flatMap((each) => Object.values(each))) await runSql(url, script(tables))
+      fresh = await shapeOnServer(url)
+    })
+
+    describe.each(releases)('of %s', (release) => {
+      it.each(Object.entries(stored[engine]))('in %s become those of today, and take a further step once', async (file, subjects) => {
+        const url = await newDatabase(kind)
+        const versionOf = async (tables: Tables) => Number((await runSql(url, selectVersion(tables)))[0]?.['version'])
+        const all = Object.values(subjects)
+        await runSql(url, readFileSync(pathOf(release, file), 'utf8'))
+        for (const tables of all) await runSql(url, script(tables))
+        expect(compared(await shapeOnServer(url), subjects, engine, release)).toEqual(compared(fresh, subjects, engine, release))
+
+        // Each subject is cut off in the tables of one release, and has two starts at one moment in both.
+        for (const tables of release === '81a1c7f' ? all : []) {
+          await expect(runSql(url, cutOff(tables))).rejects.toThrow(/terminat|killed|lost/i)
+          expect(await versionOf(tables)).toBe(tables.steps.at(-1)?.version)
+        }
+        for (const tables of all) {
+          await Promise.all([1, 2].map(() => runSql(url, script(withStep(tables)))))
+          expect(await versionOf(tables)).toBe(further)
+        }
+        const shape = await shapeOnServer(url)
+        expect(all.filter((tables) => !hasStep(shape, tables))).toEqual([])
+      })
+    })
+
+    it('get no version for a step that fails', async () => {
+      const url = await newDatabase(kind)
+      const tables = outboxTables[engine]
+      const failing = { ...furtherStep(tables), sql: 'alter table missing add column further integer;' }
+      await runSql(url, script(tables))
+      await expect(runSql(url, script({ ...tables, steps: [...tables.steps, failing] }))).rejects.toThrow('missing')
+      expect(Number((await runSql(url, selectVersion(tables)))[0]?.['version'])).toBe(tables.steps.at(-1)?.version)
+    })
+  })
+}
+
+function copyOf(release: Release, files: readonly string[]): string[] {
+  const folder = mkdtempSync(join(tmpdir(), 'headrace-steps-'))
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
+  for (const path of files.flatMap((file) => [pathOf(release, file), pathOf(release, `${file}-wal`)]))
+    if (existsSync(path)) copyFileSync(path, join(folder, basename(path)))
+  return files.map((file) => join(folder, basename(file)))
+}
+
+const setUpTables = (database: DatabaseSyncInstance, tables: Tables, where: string): void => setUpFile(database, stepsSetUp(tables, where))
+
+/** For the rest of the test, as if this Headrace were a later one. */
+function addStep(tables: Tables): void {
+  const steps = tables.steps as Step[]
+  steps.push(furtherStep(tables))
+  onTestFinished(() => void steps.pop())
+}
+
+describe('the tables in sqlite', () => {
+  // 81a1c7f has a journal in the place of home: `apps/journal.test.ts`.
+  const files = releases.flatMap((release) =>
+    Object.entries(stored.sqlite).flatMap(([file, subjects]) =>
+      release === '81a1c7f' && file.startsWith('apps') ? [] : [[release, file, subjects] as const],
+    ),
+  )
+
+  it.each(files)('of %s in %s become those of today, and take a further step once', (release, file, subjects) => {
+    const [path = ''] = copyOf(release, [file])
+    const [one, other, fresh] = [path, path, ':memory:'].map((each) => closedAtEnd(new DatabaseSync(each)))
+    if (one === undefined || other === undefined || fresh === undefined) throw new Error('no database')
+    for (const tables of Object.values(subjects)) for (const database of [one, fresh]) setUpTables(database, tables, file)
+    expect(compared(shapeInFile(one), subjects, 'sqlite', release)).toEqual(compared(shapeInFile(fresh), subjects, 'sqlite', release))
+
+    for (const tables of Object.values(subjects)) {
+      expect(() => setUpTables(one, withStep(tables, 'select cut_off;'), file)).toThrow('cut_off')
+      expect([lacksSteps(one, tables, file), hasStep(shapeInFile(one), tables)]).toEqual([false, false])
+      // Both have seen that the step is missing, and one gets the lock first.
+      expect(lacksSteps(other, withStep(tables), file)).toBe(true)
+      setUpTables(one, withStep(tables), file)
+      other.exec('begin immediate')
+      takeSqliteSteps(other, withStep(tables), file)
+      other.exec('commit')
+      expect([sqliteVersion(other, tables), hasStep(shapeInFile(other), tables)]).toEqual([further, true])
+      expect(() => setUpTables(one, tables, file)).toThrow(/newer version/)
+    }
+  })
+
+  it('get the rest of step 1 that a release was killed in', () => {
+    const database = closedAtEnd(new DatabaseSync(':memory:'))
+    database.exec(sqliteScript(outboxTables.sqlite).split(';')[0] ?? '')
+    setUpTables(database, outboxTables.sqlite, 'memory')
+    expect(
+      madeTables(outboxTables.sqlite).filter(({ name }) => !shapeInFile(database).some((line) => line.startsWith(`${name} `))),
+    ).toEqual([])
+  })
+
+  it('of an outbox get a further step when their database is opened, with the same schema as before', async () => {
+    const [file = ''] = copyOf('65c8e7d', ['parts/queues/shop.sqlite'])
+    const open = async () => (await sqlite('shop', { file, schema: [sqliteScript(outboxTables.sqlite)] }).connect()).close()
+    await open()
+    addStep(outboxTables.sqlite)
+    for (const _ of [1, 2]) await open()
+    expect(hasStep(shapeInFile(closedAtEnd(new DatabaseSync(file))), outboxTables.sqlite)).toBe(true)
+  })
+
+  it('of home and of the file beside it get a further step at the start', async () => {
+    const paths = copyOf('65c8e7d', ['apps/files/orders.sqlite', 'apps/files/stock.sqlite'])
+    const fileOf = (path = '') => ({ name: basename(path, '.sqlite'), path, schema: null })
+    const options = { home: fileOf(paths[0]), others: [fileOf(paths[1])], servers: [], outcomeRetentionMs: 60_000, queue: null }
+    for (const tables of [homeTables, sideTables]) addStep(tables)
+    for (const _ of [1, 2]) await (await openSqliteHome(options)).close()
+    for (const [place, tables] of [homeTables, sideTables].entries()) {
+      const database = closedAtEnd(new DatabaseSync(paths[place] ?? ''))
+      expect([sqliteVersion(database, tables), hasStep(shapeInFile(database), tables)]).toEqual([further, true])
+    }
+  })
+})

@@ -1,0 +1,42 @@
+/** All tables that Headrace owns, by engine and subject, and the file in the folder of a release that has them. */
+import type { Tables, TablesByEngine } from '../../../src/connections/steps.ts'
+import { ownTables as ownInMysql } from '../../../src/databases/mysql/tables.ts'
+import { ownTables as ownInPostgres } from '../../../src/databases/postgres/tables.ts'
+import { ownTables as ownInSqlite } from '../../../src/databases/sqlite/tables.ts'
+import { homeTables, sideTables } from '../../../src/home/sqlite/tables.ts'
+import { lockTables as locksInPostgres } from '../../../src/lock/postgres/sql.ts'
+import { lockTables as locksInSqlite } from '../../../src/lock/sqlite/tables.ts'
+import { fenceTables } from '../../../src/lock/tables-contract.ts'
+import { queueTables as queueInPostgres } from '../../../src/queue/postgres/sql.ts'
+import { queueTables as queueInSqlite } from '../../../src/queue/sqlite/tables.ts'
+import { inboxTables, outboxTables } from '../../../src/queue/tables-contract.ts'
+import { barrierTables, sagaTables } from '../../../src/transaction/tables-contract.ts'
+
+export type Engine = keyof TablesByEngine
+
+/** By the name of the subject. */
+export type Subjects = Readonly<Record<string, Tables>>
+
+const boxes = (engine: Engine): Subjects => ({ inbox: inboxTables[engine], outbox: outboxTables[engine] })
+const runs = (engine: Engine): Subjects => ({ sagas: sagaTables[engine], barrier: barrierTables[engine] })
+
+export const stored: Readonly<Record<Engine, Readonly<Record<string, Subjects>>>> = {
+  postgres: {
+    'parts/runs/postgres.sql': { own: ownInPostgres, ...runs('postgres') },
+    'parts/queues/postgres.sql': { queue: queueInPostgres('public'), ...boxes('postgres') },
+    'parts/locks/postgres.sql': { locks: locksInPostgres('public'), fence: fenceTables.postgres },
+  },
+  mysql: {
+    'parts/runs/mariadb.sql': { own: ownInMysql, ...runs('mysql') },
+    'parts/queues/mariadb.sql': boxes('mysql'),
+    'parts/locks/mariadb.sql': { fence: fenceTables.mysql },
+  },
+  sqlite: {
+    'parts/runs/runs.sqlite': { own: ownInSqlite, ...runs('sqlite') },
+    'parts/queues/shop.sqlite': boxes('sqlite'),
+    'parts/queues/queue.sqlite': { queue: queueInSqlite },
+    'parts/locks/locks.sqlite': { locks: locksInSqlite, fence: fenceTables.sqlite },
+    'apps/files/orders.sqlite': { home: homeTables },
+    'apps/files/stock.sqlite': { 'beside home': sideTables },
+  },
+}
