@@ -185,6 +185,11 @@ export class PostgresConnection {
     return this.#noteReadOnly(await this.flight([askReadOnly], 'call', deadlineMs))
   }
 
+  /** Undoes the open transaction, if need be by closing the connection. Never rejects. */
+  rollBack(deadlineMs: number): Promise<unknown> {
+    return this.lost === null ? this.script('rollback', 'call', deadlineMs).catch(() => this.destroy()) : Promise.resolve()
+  }
+
   /** Sets the session once, until another text is asked for. Settings that the app changes through its client are set again. */
   async settle(settings: string, deadlineMs: number): Promise<void> {
     if (this.#memory.settings === settings) return

@@ -251,8 +251,7 @@ export class PostgresBranch implements Branch {
       await connection.settled()
     }
     // Also when the client believes that nothing is open: after an error it knows only later.
-    if (connection.lost === null && this.#ahead.length === 0)
-      await connection.script('rollback', 'statement', rollbackTimeoutMs).catch(() => connection.destroy())
+    if (this.#ahead.length === 0) await connection.rollBack(rollbackTimeoutMs)
     const isHeard = connection.lost === null
     connection.release()
     return isHeard

@@ -1,8 +1,8 @@
 /**
  * PostgreSQL as a participant of global transactions, by PREPARE TRANSACTION.
  *
- * Transactions run in `branch.ts`, and what is left prepared is ended in
- * `prepared-branches.ts`. Here are the decisions, the epochs and the reads.
+ * Transactions run in `branch.ts`, reads in `reader.ts`, and what is left prepared is
+ * ended in `prepared-branches.ts`. Here are the decisions and the epochs.
  *
  * https://www.postgresql.org/docs/current/sql-prepare-transaction.html
  */
@@ -10,22 +10,20 @@ import type { ReadDatabase, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BranchEnd, BranchStart, Decision, Finding, Participant, PartitionEpoch, PreparedBranch } from '../participant-contract.ts'
 import { checkWhole } from '../../std/bounds.ts'
-import { readerOf, type Verb } from '../sql/calls.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { migrationMsMax, whenUnlocked } from '../sql/migration.ts'
 import { checkGid, decisionColumns, decisionOf, epochOutdated } from '../sql/own-tables.ts'
 import { PostgresBranch } from './branch.ts'
-import { Catalog, mayBeOutdated } from './catalog.ts'
+import { Catalog } from './catalog.ts'
 import { checkPostgres } from './check.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres.ts'
 import type { Connections } from './connections.ts'
 import { endOlder, lockOf } from './epoch-locks.ts'
-import { sqlState } from '../../connections/postgres-errors.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres-flight.ts'
 import type { KnownOptions } from './options.ts'
 import { decideFirst, once, plain, raisedEpochs } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
-import { forTransaction } from './settings.ts'
+import { postgresReader } from './reader.ts'
 import { isFirstLayout, namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 import { Verbs } from './verbs.ts'
 import { migrationSql, ownTables, upgradeScript } from './tables.ts'
@@ -70,15 +68,12 @@ export class PostgresParticipant implements Participant {
       rows: (text, values) => this.#rows(text, values),
       locking: (connection, text) => this.#locking(connection, text),
     })
-    this.reader = readerOf(async (verb) => {
-      try {
-        return await this.#read(verb)
-      } catch (error) {
-        if (verb.verb === 'sql' || !mayBeOutdated(error)) throw error
-        // Once more, with a fresh look at the table.
-        this.#catalog.forget(verb.table)
-        return this.#read(verb)
-      }
+    this.reader = postgresReader({
+      name,
+      connections: readers ?? branches,
+      catalog: this.#catalog,
+      verbs: this.#verbs,
+      statementTimeoutMs: options.statementTimeoutMs,
     })
   }
 
@@ -221,7 +216,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
     ]
     await this.#with(async (connection) => {
       const results = await connection.flight(parts, 'call', this.#callDeadlineMs).catch(async (error: unknown) => {
-        if (connection.lost === null) await connection.script('rollback', 'call', this.#callDeadlineMs).catch(() => connection.destroy())
+        await connection.rollBack(this.#callDeadlineMs)
         throw error
       })
       if (results.at(-2)?.rowCount !== epochs.length) throw epochOutdated(`PostgreSQL '${this.name}'`, first)
@@ -242,7 +237,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
           )
         await connection.script(migrationSql(this.#options.schema, migrationLockWaitMs), 'call', migrationMsMax)
       } catch (error) {
-        if (connection.lost === null) await connection.script('rollback', 'call', this.#callDeadlineMs).catch(() => connection.destroy())
+        await connection.rollBack(this.#callDeadlineMs)
         throw error
       }
     }
@@ -328,51 +323,6 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
       // The upgrade adds it, or another process has added it since.
       await this.#upgrade(connection)
       return await use(connection)
-    } finally {
-      connection.release()
-    }
-  }
-
-  async #read(verb: Verb): Promise<Row[] | number> {
-    return (await this.#tryToRead(verb)) ?? this.#read(verb)
-  }
-
-  /** Null as in `PostgresConnection.read`. */
-  async #tryToRead(verb: Verb): Promise<Row[] | number | null> {
-    const connection = await (this.#readers ?? this.#branches).take()
-    const run = async (): Promise<Row[] | number | null> => {
-      const { text, values, read } =
-        verb.verb === 'sql'
-          ? this.#verbs.sql(verb)
-          : this.#verbs.statement(
-              verb,
-              await this.#catalog.of(
-                this.#verbs.names.table(verb.table),
-                'column' in verb ? [verb.column] : [],
-                connection,
-                this.#callDeadlineMs,
-              ),
-            )
-      const results = await connection.read([{ text, values, keep: false, rows: true }], 'read', this.#callDeadlineMs)
-      return results === null ? null : read(results[0] ?? noResult)
-    }
-    try {
-      if (this.#readers !== null && !connection.greeting.pooled) return await run()
-      // Sessions that others use, too, may write.
-      await connection.script(
-        `begin read only; set local statement_timeout = ${this.#options.statementTimeoutMs}; ${forTransaction.join('; ')}`,
-        'read',
-        this.#callDeadlineMs,
-      )
-      try {
-        return await run()
-      } finally {
-        if (connection.lost === null) await connection.script('rollback', 'read', this.#callDeadlineMs).catch(() => connection.destroy())
-      }
-    } catch (error) {
-      if (sqlState((error as HeadraceError).cause) === '25006')
-        throw new HeadraceError('statement-refused', `A query only reads, but this statement writes to '${this.name}'.`, { cause: error })
-      throw error
     } finally {
       connection.release()
     }
