@@ -15,7 +15,7 @@ import { late, within } from '../std/within.ts'
 import { readOnlyNow } from './read-only.ts'
 import { coreOf, cutOff } from './mysql-driver.ts'
 import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './mysql-errors.ts'
-import { type Result, reading, resultsOf } from './mysql-results.ts'
+import { query, type Result, rowsOf } from './mysql-results.ts'
 
 /** How long an interrupted statement may take to end before its connection is closed, in milliseconds. */
 const interruptGraceMs = 1_000
@@ -39,6 +39,8 @@ export interface ConnectionState {
   idleS: number | null
   /** Its idle limit inside a transaction, in seconds; null: that of the server. */
   branchIdleS: number | null
+  /** The SQL mode that the session came with, by which statements of the app are meant. */
+  sqlMode: ReadonlySet<string>
   readOnly: boolean
   lockWaitS: number | null
   /** The deployment whose session it is, as others can find out. */
@@ -125,6 +127,14 @@ export class Connection {
     }
   }
 
+  /** Asks the server. If it takes none, the connection does not go back to its pool. */
+  async takesWrites(timeoutMs: number): Promise<boolean> {
+    const text = 'select @@global.read_only or @@global.innodb_read_only as read_only'
+    const takes = Number(rowsOf((await this.run(text, { timeoutMs, interruptible: false }))[0])[0]?.['read_only']) === 0
+    this.#tainted ||= !takes
+    return takes
+  }
+
   /**
    * The server does not say which statement of a call has failed. If it was XA
    * START, the next statement would commit by itself. So XA START is sent again:
@@ -174,7 +184,7 @@ export class Connection {
       }
       this.#interrupt = interrupt
       this.#drop = giveUp
-      const running = this.client.query({ sql: text, ...reading }).then(([results, fields]) => resultsOf(results, fields))
+      const running = query(coreOf(this.client), text)
       running.then(
         (results) => {
           if (why !== null) return

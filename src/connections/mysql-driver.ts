@@ -1,5 +1,5 @@
 /** The client library `mysql2`: an optional peer dependency, loaded when the first participant connects; and how its connections are closed. */
-import type { Connection, ConnectionOptions, Pool, PoolOptions } from 'mysql2/promise'
+import type { Connection, ConnectionOptions, Pool, PoolOptions, QueryOptions } from 'mysql2/promise'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage } from '../std/thrown.ts'
 
@@ -9,14 +9,33 @@ export interface MysqlDriver {
   escape(value: unknown): string
 }
 
+interface Login {
+  readonly password?: string
+  readonly ssl?: unknown
+  readonly socketPath?: string
+  readonly serverPublicKey?: unknown
+  /** Older clients do not have it, and always ask for the key. */
+  readonly allowPublicKeyRetrieval?: boolean
+}
+
 /** A connection of `mysql2` itself, which the one with promises wraps. */
 export interface CoreConnection extends NodeJS.EventEmitter {
-  readonly config: { clientFlags: number; jsonStrings: boolean; decimalNumbers: boolean }
+  readonly config: { clientFlags: number; jsonStrings: boolean; decimalNumbers: boolean; charsetNumber: number } & Login
+  clientEncoding: string
   readonly stream: { destroy(error: Error): void }
+  /** Answers nothing when the connection is closed. */
+  query(options: QueryOptions, done: (error: Error | null, results: unknown, fields: unknown) => void): NodeJS.EventEmitter | undefined
   destroy(): void
 }
 
 export const coreOf = (client: Connection): CoreConnection => (client as unknown as { connection: CoreConnection }).connection
+
+/** Whether the client sends no password when the server asks for that itself, as MySQL does after a restart. */
+export function withholdsPassword({ config }: CoreConnection): boolean {
+  return (
+    config.allowPublicKeyRetrieval === false && Boolean(config.password) && !(config.ssl || config.socketPath || config.serverPublicKey)
+  )
+}
 
 /**
  * Closes a connection, and fails the calls on it. `mysql2` only ends its own side of

@@ -31,6 +31,7 @@ export const errno = Object.freeze({
   unknownXid: 1397,
   begunAlready: 1399,
   workOutsideXa: 1400,
+  xaFailed: 1401,
   xidTaken: 1440,
   xaRolledBack: 1402,
   xaTimedOut: 1613,
@@ -92,11 +93,15 @@ export function mayHaveCommitted(error: unknown): boolean {
   return number === null || Math.trunc(number / 1_000) === 2 || endedInCommit.has(number)
 }
 
-/** Whether the server has refused a write because it is read-only. 1290 is for any option, and names it in every language. */
+/**
+ * Whether the server has refused a write because it is read-only, or makes all transactions so.
+ * 1290 is for any option, and names it in every language.
+ */
 export function isReadOnly(error: unknown): boolean {
-  if (!isError(error)) return false
-  const { errno: number } = error as MysqlClientError
-  return number === 1836 || (number === 1290 && /read.only/.test(errorMessage(error)))
+  const number = errnoOf(error)
+  return (
+    number === errno.readOnlyTransaction || number === 1836 || number === 1874 || (number === 1290 && /read.only/.test(errorMessage(error)))
+  )
 }
 
 /** Whether the connection is gone, so that nothing is known of what was under way on it. */
@@ -135,6 +140,15 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
   }
   const failure = number === 0 ? tlsFailure(`MySQL '${name}' at ${address}`, errorMessage(error), details) : null
   if (failure !== null) return failure
+  // MySQL says that it is a fatal error, and that the data must be checked.
+  if (number === errno.xaFailed && context.statement === 'xa recover')
+    return new HeadraceError(
+      'engine-refused',
+      `MySQL '${name}' at ${address} does not let the account list prepared branches. Run: grant xa_recover_admin on *.* to the account.`,
+      { details },
+    )
+  const login = number === 0 ? loginFailure(error) : null
+  if (login !== null) return new HeadraceError('engine-refused', `MySQL '${name}' at ${address} ${login}`, { details })
   if (context.own === true && number === errno.noSuchTable)
     return new HeadraceError('tables-missing', `MySQL '${name}': ${said} Run headrace migrate with an account that may create tables.`, {
       details,
@@ -162,6 +176,18 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
     )
   return new HeadraceError('engine-failed', `MySQL '${name}' at ${address}: ${said}${inStatement(context.statement)}`, { details })
 }
+
+/** The server is there, and the client will not log in as it asks: what it asks, and the remedy. */
+function loginFailure(error: unknown): string | null {
+  const said = errorMessage(error)
+  if (said.includes('allowPublicKeyRetrieval')) return `asks for the password itself, as it does after each restart. ${plainLoginRemedy}`
+  if (!/Server request(s|ed) authentication using/.test(said)) return null
+  return `asks for a way to log in that the client refuses: ${firstLine(said)} Give the account another authentication plugin, or add sslmode=require and what the message names to the url.`
+}
+
+/** For a login with a password and without TLS, which the client refuses once the server has forgotten it. */
+export const plainLoginRemedy =
+  'Encrypt the connection, by sslmode=verify-ca&sslrootcert=FILE in the url, with ca.pem of the server. On a network that you trust, allowPublicKeyRetrieval=true will do: whoever is in between could then read the password.'
 
 function inStatement(statement: string | undefined): string {
   if (statement === undefined) return ''

@@ -1,14 +1,15 @@
 /**
  * What `mysql2` returns, as the rows of the contract: integers beyond 2^53 as
  * bigint, sums of integers as integers, decimals with places as text (they have
- * no exact number in JavaScript), bytes as Uint8Array, DATE as its text, and
- * DATETIME and TIMESTAMP as Date.
+ * no exact number in JavaScript), BIT as a number, bytes as Uint8Array, DATE as its
+ * text, and DATETIME and TIMESTAMP as Date.
  */
 import type { FieldPacket, QueryOptions, ResultSetHeader } from 'mysql2/promise'
 import type { Row, SqlValue } from '../databases/contract.ts'
+import type { CoreConnection } from './mysql-driver.ts'
 
 /** How every statement is read, whatever the pool's own settings are. */
-export const reading = Object.freeze({
+const reading = Object.freeze({
   supportBigNumbers: true,
   bigNumberStrings: false,
   dateStrings: ['DATE'],
@@ -19,7 +20,9 @@ export const reading = Object.freeze({
 }) as Omit<QueryOptions, 'sql'>
 
 const decimal = 0
+const double = 5
 const longlong = 8
+const bit = 16
 const newDecimal = 246
 const json = 245
 
@@ -37,8 +40,37 @@ function bytes(value: unknown): SqlValue {
   return Buffer.isBuffer(value) ? new Uint8Array(value) : (value as SqlValue)
 }
 
+/**
+ * A BIT column comes as its bytes. An expression of that type, such as COALESCE, may come as
+ * digits, and nothing says so. What could be both is left as bytes; with up to 5 bits nothing can.
+ */
+function bitsOf({ schema, columnLength: width = 64 }: FieldPacket): Convert {
+  return (value) => {
+    if (!Buffer.isBuffer(value)) return value as SqlValue
+    const number = BigInt(`0x0${value.toString('hex')}`)
+    const digits = value.toString('latin1')
+    if (schema !== '' || !/^\d+$/.test(digits)) return whole(String(number))
+    return value.length === Math.ceil(width / 8) && number >> BigInt(width) === 0n ? bytes(value) : whole(digits)
+  }
+}
+
+/** Doubles that the client was made to read as texts. */
+const doubles = new WeakSet<FieldPacket>()
+
+/** The client reads a double digit by digit, and may miss the last bit of one with 16 digits. A decimal it leaves as it comes. */
+function leaveDoubles(fields: FieldPacket[] | undefined): void {
+  for (const field of fields ?? []) {
+    if (field.columnType !== double) continue
+    field.columnType = newDecimal
+    doubles.add(field)
+  }
+}
+
 function converterOf(field: FieldPacket): Convert | null {
+  if (doubles.has(field)) return (value) => (value === null ? null : Number(value))
   switch (field.columnType) {
+    case bit:
+      return bitsOf(field)
     case longlong:
       return whole
     case decimal:
@@ -51,8 +83,14 @@ function converterOf(field: FieldPacket): Convert | null {
   }
 }
 
-/** The results of a call: one, or one per statement when several were sent. */
-export function resultsOf(results: unknown, fields: unknown): Result[] {
+/** Sends statements, and answers a result for each. Throws the errors of the client. */
+export function query(connection: CoreConnection, sql: string): Promise<Result[]> {
+  return new Promise<[results: unknown, fields: unknown]>((resolve, reject) => {
+    connection.query({ sql, ...reading }, (error, ...answer) => (error ? reject(error) : resolve(answer)))?.on('fields', leaveDoubles)
+  }).then(([results, fields]) => resultsOf(results, fields))
+}
+
+function resultsOf(results: unknown, fields: unknown): Result[] {
   // Several statements: the fields are a list of lists, or undefined where a statement has no rows.
   const several = Array.isArray(fields) && fields.length > 0 && fields.every((each) => each === undefined || Array.isArray(each))
   if (!several) return [one(results, fields as FieldPacket[] | undefined)]

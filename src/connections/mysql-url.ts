@@ -23,6 +23,13 @@ const dialect = {
   profiles: ['Amazon RDS'],
 }
 
+/**
+ * After a restart MySQL asks for the password itself. Without TLS the client encrypts it with a
+ * key that it gets from the server, and somebody in between could hand out his own. So `mysql2`
+ * refuses that since 3.26.1, unless this option is set. On the way to this machine there is nobody in between.
+ */
+const keyRetrieval = 'allowPublicKeyRetrieval'
+
 /** `of` names the database in messages. Throws 'option-invalid' and 'option-unknown'. */
 export function mysqlTarget(of: string, given: string): MysqlTarget {
   const refuse = (why: string): HeadraceError =>
@@ -36,11 +43,16 @@ export function mysqlTarget(of: string, given: string): MysqlTarget {
   const { url, parameters, tls } = readUrl(of, given, dialect)
   const uri = url.replace(/^mariadb:/, 'mysql:')
   const [host, port] = [hostname.replace(/^\[|\]$/g, ''), Number(givenPort || 3306)]
+  const isOnThisMachine = host === 'localhost' || host === '::1' || (isIP(host) === 4 && host.startsWith('127.'))
   return {
     address: `${hostname}:${port}${pathname}`,
     options(driver) {
-      if (!tls) return { uri }
-      const authorities = tls.profile === undefined ? {} : profileOf(driver, tls.profile)
+      if (!tls)
+        return {
+          uri,
+          ...(isOnThisMachine && !parameters.has(keyRetrieval) && keyRetrieval in settingsOf(driver, {}) ? { [keyRetrieval]: true } : {}),
+        }
+      const authorities = tls.profile === undefined ? {} : (settingsOf(driver, { ssl: tls.profile }).ssl as SslOptions)
       // `mysql2` checks no name unless it is told to.
       const ssl = tlsOptions(of, tls, { ...authorities, verifyIdentity: tls.check === 'name' }) as SslOptions
       return { uri, ssl, ...(isIP(host) === 0 || parameters.has('socketPath') ? {} : { stream: () => socketTo(host, port) }) }
@@ -65,8 +77,8 @@ function socketTo(host: string, port: number): Socket {
   return Object.assign(connect({ host, port, noDelay: true, keepAlive: true }), { _host: host })
 }
 
-/** The client hands a profile out only as the settings of a pool; this one never connects. */
-function profileOf(driver: MysqlDriver, name: string): SslOptions {
-  const { pool } = driver.createPool({ ssl: name })
-  return (pool as unknown as { config: { connectionConfig: { ssl: SslOptions } } }).config.connectionConfig.ssl
+/** What the client makes of options, with its defaults. It tells that only as the settings of a pool; this one never connects. */
+function settingsOf(driver: MysqlDriver, options: ConnectionOptions): ConnectionOptions {
+  const { pool } = driver.createPool(options)
+  return (pool as unknown as { config: { connectionConfig: ConnectionOptions } }).config.connectionConfig
 }

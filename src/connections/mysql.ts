@@ -2,8 +2,8 @@
  * Connections of a pool, by number: at most so many at once, each pinned to the
  * settings that Headrace relies on before it is used.
  *
- * The settings are those of the session (strict SQL mode, UTC, READ COMMITTED,
- * bounded waits for locks), so a pool that is handed over should serve Headrace
+ * The settings are those of the session (strict SQL mode, utf8mb4, UTC, READ
+ * COMMITTED, bounded waits for locks), so a pool that is handed over should serve Headrace
  * alone. Nothing is reset on release: a reset after XA PREPARE breaks a
  * connection of MariaDB for good.
  */
@@ -27,14 +27,43 @@ const spareEveryMs = 250
 /** How long a statement waits for a change of the schema, in seconds. */
 const schemaWaitS = 10
 
-const pin = (idleS: number): string =>
-  [
-    "set session sql_mode = 'STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION'",
-    "session time_zone = '+00:00'",
-    `session wait_timeout = ${idleS}`,
-    `session lock_wait_timeout = ${schemaWaitS}`,
-    'session autocommit = 1',
-  ].join(', ')
+/** utf8mb4_unicode_ci, the default of the client. */
+const utf8mb4 = 224
+
+/**
+ * The SQL modes that change what the text of a statement means: those of the server are kept.
+ * Not NO_BACKSLASH_ESCAPES, since the client escapes values with backslashes.
+ */
+const meanings = [
+  'ANSI_QUOTES',
+  'PIPES_AS_CONCAT',
+  'HIGH_NOT_PRECEDENCE',
+  'NO_UNSIGNED_SUBTRACTION',
+  'REAL_AS_FLOAT',
+  'SIMULTANEOUS_ASSIGNMENT',
+]
+
+function pin(idleS: number, sqlMode: ReadonlySet<string>): string {
+  // The client turns IGNORE_SPACE on by itself, which makes names of functions reserved words.
+  const kept = [...meanings.filter((mode) => sqlMode.has(mode)), ...(sqlMode.has('ANSI') ? ['IGNORE_SPACE'] : [])]
+  const settings = {
+    sql_mode: `'${['STRICT_TRANS_TABLES', 'ERROR_FOR_DIVISION_BY_ZERO', 'NO_ENGINE_SUBSTITUTION', ...kept].join()}'`,
+    time_zone: "'+00:00'",
+    character_set_client: 'utf8mb4',
+    character_set_results: 'utf8mb4',
+    collation_connection: "if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_unicode_ci')",
+    wait_timeout: idleS,
+    lock_wait_timeout: schemaWaitS,
+    autocommit: 1,
+    // Else COMMIT may begin the next transaction, a select may leave rows out, and IS NULL may find the last new row.
+    completion_type: 0,
+    sql_select_limit: 2n ** 64n - 1n,
+    sql_auto_is_null: 0,
+  }
+  return `set ${Object.entries(settings)
+    .map(([name, value]) => `session ${name} = ${value}`)
+    .join(', ')}`
+}
 
 export interface Server {
   readonly mariadb: boolean
@@ -204,12 +233,15 @@ export class Connections implements ConnectionHost {
     if (known !== undefined) return known
     // A connection that breaks while nobody waits for it must not end the process.
     connection.on('error', noListener)
-    // The two settings that the client takes per connection alone: values arrive the same whatever the pool says.
+    // The settings that the client takes per connection alone: values go and come the same whatever the pool says.
     connection.config.jsonStrings = true
     connection.config.decimalNumbers = false
+    connection.config.charsetNumber = utf8mb4
+    connection.clientEncoding = 'utf8'
     const state: ConnectionState = {
       idleS: null,
       branchIdleS: null,
+      sqlMode: new Set(),
       readOnly: false,
       lockWaitS: null,
       owner: null,
@@ -237,9 +269,10 @@ export class Connections implements ConnectionHost {
           return null
         },
       )
+      state.sqlMode = new Set(String(rowsOf((await run('select @@sql_mode as modes'))[0])[0]?.['modes']).split(','))
     }
     if (state.idleS === null || state.idleS < this.#idleS) {
-      await run(pin(this.#idleS))
+      await run(pin(this.#idleS, state.sqlMode))
       await run('set session transaction isolation level read committed')
       state.idleS = this.#idleS
     }
@@ -266,12 +299,9 @@ async function isTrusted(connection: Connection, timeoutMs: number): Promise<boo
   const { state } = connection
   const askedAt = performance.now()
   if (state.idleS === null || askedAt < state.trustedUntil) return true
-  const [result] = await connection.run('select @@global.read_only or @@global.innodb_read_only as read_only', {
-    timeoutMs,
-    interruptible: false,
-  })
+  const takesWrites = await connection.takesWrites(timeoutMs)
   state.trustedUntil = askedAt + trustedMs
-  return Number(rowsOf(result)[0]?.['read_only']) === 0
+  return takesWrites
 }
 
 async function serverOf(connection: Connection, asks: string, timeoutMs: number): Promise<Server> {

@@ -127,8 +127,9 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
 
     inTransaction('keep integers beyond 2^53 to the last unit', async (left) => {
       const big = 2n ** 60n + 1n
+      await left.sql`insert into item (id, n) values ('a', ${big})`
       assert.deepEqual(
-        (await left.sql`insert into item (id, n) values ('a', ${big}) returning n`).map(({ n }) => n),
+        (await left.sql`select n from item`).map(({ n }) => n),
         [big],
       )
       await left.addMany('item', 'id', [{ id: 'a', n: 2 }])

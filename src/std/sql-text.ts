@@ -3,9 +3,15 @@
  * a select can write, by a function that it calls.
  */
 
-/** What a select may call and still be a plain read; anything else may write, also such a name in a schema, or at the end of a longer name. */
-const pureCalls =
-  /\b(?<![$\u0080-\uffff]|\.\s*)(count|sum|min|max|avg|coalesce|nullif|greatest|least|lower|upper|length|abs|round|floor|ceil|now|date_trunc|extract|in|any|all|exists|values|and|or|not|on|as|where|from|using|over|cast|by|when|then|else|having|filter|row_number|rank|array|row|substring|concat|string_agg|array_agg|distinct|union|select|to_char)\s*\(/gi
+/** Finds these words with the bracket behind them; not such a name in a schema, or at the end of a longer name. */
+export const callsOf = (words: string): RegExp =>
+  new RegExp(String.raw`\b(?<![$\u0080-\uffff]|\.\s*)(${words.split(/\s+/).join('|')})\s*\(`, 'gi')
+
+/** What a select may call and still be a plain read; anything else may write. */
+const pureCalls = callsOf(
+  `count sum min max avg coalesce nullif greatest least lower upper length abs round floor ceil now date_trunc extract in any all exists values
+  and or not on as where from using over cast by when then else having filter row_number rank array row substring concat string_agg array_agg distinct union select to_char`,
+)
 
 /** Whether a statement reads and nothing else, as far as its text tells; a doubt counts as a write. */
 export function isPlainRead(parts: readonly string[]): boolean {

@@ -247,10 +247,14 @@ export class MysqlBranch implements Branch {
       // After a deadlock the branch is marked for rollback, and XA END may fail; XA ROLLBACK works all the same.
       // Neither is sent when XA START was refused: a prepared branch of this name is somebody else's.
       await this.#connection.run(`xa end ${xid}`, options).catch(() => undefined)
-      await this.#connection.run(`xa rollback ${xid}`, options).then(
-        () => this.#connection.release(),
-        () => this.#connection.destroy(),
-      )
+      try {
+        await this.#connection.run(`xa rollback ${xid}`, options)
+        // What the server has answered to the raw client was not seen here.
+        if (this.#client !== null) await this.#connection.takesWrites(abortMs)
+        this.#connection.release()
+      } catch {
+        this.#connection.destroy()
+      }
     } else this.#connection.destroy()
     this.#host.ended(this)
   }

@@ -3,30 +3,20 @@
  *
  * - Its engine: what a transaction does to a MyISAM, Aria or MEMORY table cannot
  *   be undone, so the first write to one is refused.
- * - The type of each column: MySQL compares a text with a number as numbers, and
- *   `'abc' = 0` is true there, so values are written in the type of their column.
- * - The collation of text columns: rows that a statement brings along must be
- *   compared in it, or the index is of no use, or the comparison an error.
+ * - The type, character set and collation of each column (`columns.ts`).
  * - The unique keys: an upsert under a key that is not unique would only insert.
  *
  * Another program may change the table at any time, and the server would take a
  * statement that was made for the old one: '00123' as a number becomes 123. So the
  * definition is kept, too, and compared in each transaction (`checked-tables.ts`).
  */
-import type { Row, SqlValue } from '../contract.ts'
-import { isDate } from '../../std/date.ts'
+import type { Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { rowsOf } from '../../connections/mysql-results.ts'
-import { checkText, dateText, literal, type Quote } from './values.ts'
+import { Charsets } from './charsets.ts'
+import { type Column, kindOf } from './columns.ts'
+import type { Quote } from './values.ts'
 import type { RunOptions, Connection } from '../../connections/mysql-connection.ts'
-
-type Kind = 'text' | 'number' | 'bytes' | 'moment' | 'other'
-
-export interface Column {
-  readonly kind: Kind
-  readonly charset: string | null
-  readonly collation: string | null
-}
 
 export interface Table {
   readonly name: string
@@ -34,6 +24,8 @@ export interface Table {
   readonly engine: string | null
   /** By name in lower case. */
   readonly columns: ReadonlyMap<string, Column>
+  /** The names of the FLOAT columns that `select *` has. */
+  readonly floats: readonly string[]
   /** Each a list of column names in lower case, sorted. */
   readonly uniqueKeys: readonly string[]
   /** The table as the server describes it; null: a view, or an account that may not see it. */
@@ -43,28 +35,16 @@ export interface Table {
 /** Tables kept per participant; past it the first looked up goes. */
 const tablesMax = 1_000
 
-const kinds: Readonly<Record<string, Kind>> = {
-  ...Object.fromEntries(
-    ['char', 'varchar', 'tinytext', 'text', 'mediumtext', 'longtext', 'enum', 'set', 'json', 'uuid', 'inet4', 'inet6'].map((type) => [
-      type,
-      'text',
-    ]),
-  ),
-  ...Object.fromEntries(
-    ['tinyint', 'smallint', 'mediumint', 'int', 'bigint', 'decimal', 'float', 'double', 'year'].map((type) => [type, 'number']),
-  ),
-  ...Object.fromEntries(['binary', 'varbinary', 'tinyblob', 'blob', 'mediumblob', 'longblob'].map((type) => [type, 'bytes'])),
-  ...Object.fromEntries(['date', 'datetime', 'timestamp'].map((type) => [type, 'moment'])),
-}
-
 export class Catalog {
   readonly #database: string
   readonly #quote: Quote
+  readonly #charsets: Charsets
   readonly #known = new Map<string, Table>()
 
   constructor(database: string, quote: Quote) {
     this.#database = database
     this.#quote = quote
+    this.#charsets = new Charsets(quote)
   }
 
   /** Looked up when one of `columns` is not known: it may have been added since. */
@@ -78,15 +58,20 @@ export class Catalog {
     const [table] = await ask(`select engine as engine from information_schema.tables where ${where}`)
     if (table === undefined) throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)
     const columnRows = await ask(
-      `select column_name as name, data_type as type, character_set_name as charset, collation_name as collation from information_schema.columns where ${where}`,
+      `select column_name as name, data_type as type, character_set_name as charset, collation_name as collation, extra as extra from information_schema.columns where ${where}`,
     )
     const keys = await ask(
       `select index_name as name, column_name as col, sub_part as part from information_schema.statistics where ${where} and non_unique = 0`,
     )
+    const described = new Map<string, Column>()
+    for (const row of columnRows) described.set(String(row['name']).toLowerCase(), await this.#column(row, ask))
     const found: Table = {
       name,
       engine: table['engine'] === null ? null : String(table['engine']),
-      columns: new Map(columnRows.map((column) => [String(column['name']).toLowerCase(), columnOf(column)])),
+      columns: described,
+      floats: columnRows
+        .filter(({ type, extra }) => type === 'float' && !/invisible/i.test(String(extra)))
+        .map((row) => String(row['name'])),
       uniqueKeys: uniqueKeys(keys as unknown as KeyPart[]),
       definition,
     }
@@ -127,63 +112,33 @@ export class Catalog {
     return column
   }
 
-  /** A value in the type of its column. */
-  literal(column: Column, value: SqlValue | undefined, where: string): string {
-    switch (column.kind) {
-      case 'text':
-        if (typeof value === 'number' || typeof value === 'bigint' || typeof value === 'boolean')
-          return `'${literal(value, where, this.#quote)}'`
-        if (isDate(value)) {
-          dateText(value, where)
-          return this.#quote(value.toISOString())
-        }
-        break
-      case 'number':
-        if (typeof value === 'string') {
-          const text = checkText(value, where).trim()
-          if (/^-?\d+(\.\d+)?$/.test(text)) return text
-          throw new HeadraceError('sql-failed', `The text for '${where}' is no number, and its column takes numbers.`)
-        }
-        if (isDate(value) || value instanceof Uint8Array)
-          throw new HeadraceError(
-            'sql-failed',
-            `The value for '${where}' is ${isDate(value) ? 'a date' : 'bytes'}, and its column takes numbers.`,
-          )
-        break
-      case 'bytes':
-        if (typeof value === 'string') return literal(Buffer.from(checkText(value, where)), where, this.#quote)
-        break
-      case 'moment':
-        if (typeof value === 'number' || typeof value === 'bigint' || typeof value === 'boolean')
-          throw new HeadraceError('sql-failed', `The value for '${where}' is a number, and its column takes dates: give a Date or a text.`)
-        break
-      default:
+  async #column(row: Row, ask: (text: string) => Promise<Row[]>): Promise<Column> {
+    const type = String(row['type']).toLowerCase()
+    const charset = row['charset'] === null ? null : String(row['charset'])
+    return {
+      name: String(row['name']),
+      kind: kindOf(type),
+      type,
+      charset,
+      collation: row['collation'] === null ? null : String(row['collation']),
+      holds: charset === null ? null : await this.#charsets.holds(charset, ask),
     }
-    return literal(value, where, this.#quote)
   }
 }
 
 /** `name`: a plain one. */
 export const definitionQuery = (name: string): string => `show create table \`${name}\``
 
-/** Without the next value of a counter, which each insert changes. It stands behind the columns; their comments may speak of one. */
+/** Without the next value of a counter, which each insert changes. It stands behind the columns; their comments may speak of one. Names are quoted in one way, whatever the SQL mode of the session. */
 export function definitionOf([row]: readonly Row[]): string | null {
   const text = row?.['Create Table']
-  return typeof text === 'string' ? text.replace(/^(\)[^']*?) AUTO_INCREMENT=\d+/m, '$1') : null
+  return typeof text === 'string' ? text.replace(/^(\)[^']*?) AUTO_INCREMENT=\d+/m, '$1').replaceAll('"', '`') : null
 }
 
 /** Some accounts may write to a table and not see it. That it is missing is said by what is asked next. */
 function unseen(error: unknown): null {
   if (HeadraceError.is(error) && (error.code === 'engine-refused' || error.code === 'sql-failed')) return null
   throw error
-}
-
-function columnOf(row: Readonly<Record<string, unknown>>): Column {
-  return {
-    kind: kinds[String(row['type']).toLowerCase()] ?? 'other',
-    charset: row['charset'] === null ? null : String(row['charset']),
-    collation: row['collation'] === null ? null : String(row['collation']),
-  }
 }
 
 interface KeyPart {

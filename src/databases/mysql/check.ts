@@ -1,4 +1,6 @@
 /** What would fail later, found now: one look at each thing that the participant relies on. */
+import { coreOf, withholdsPassword } from '../../connections/mysql-driver.ts'
+import { plainLoginRemedy } from '../../connections/mysql-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
@@ -32,6 +34,7 @@ export async function checkDatabase(
       const layout = layoutOf((await ask(`select ${layoutColumn}`))[0])
       for (const look of [version, branches, tables, rights, xaRights, readOnly, durability, binlog, engines])
         findings.push(...(await look(ask, name, layout)))
+      if (withholdsPassword(coreOf(connection.client))) findings.push(...(await login(ask, name)))
     })
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
@@ -57,6 +60,14 @@ async function version(ask: Ask, name: string): Promise<Finding[]> {
           remedy: 'Use MariaDB 10.5.2 or newer, or MySQL 8.0 or newer.',
         },
   ]
+}
+
+/** Such an account gets in only while the server remembers a login of it. */
+async function login(ask: Ask, name: string): Promise<Finding[]> {
+  const rows = await ask('show create user current_user()').catch(() => [])
+  if (!JSON.stringify(rows).includes('caching_sha2_password')) return []
+  const message = `After a restart of MySQL '${name}' the account cannot log in: it has a password, and the connection is not encrypted.`
+  return [{ name: 'login', level: 'warning', message, remedy: plainLoginRemedy }]
 }
 
 /** A cluster of Galera refuses XA, and so may a proxy. */

@@ -33,26 +33,29 @@ export class CheckedTables {
     this.#checked.clear()
   }
 
-  /** Runs one statement on a table. Throws 'sql-conflict' when the table was changed. */
-  async send(table: Table, text: string, connection: Connection, options: RunOptions): Promise<Result | undefined> {
+  /** Runs statements on a table, in one call where that is possible. Throws 'sql-conflict' when the table was changed. */
+  async send(table: Table, texts: readonly string[], connection: Connection, options: RunOptions): Promise<Result[]> {
     const { name, catalog, packetBytesMax, several } = this.#its
-    const query = table.definition === null || this.#checked.has(table) ? null : definitionQuery(table.name)
-    const whole = query !== null && several ? `${text}; ${query}` : text
-    if (Buffer.byteLength(whole) >= packetBytesMax)
+    const isChecked = table.definition === null || this.#checked.has(table)
+    const all = isChecked ? texts : [...texts, definitionQuery(table.name)]
+    const fits = (text: string): boolean => Buffer.byteLength(text) < packetBytesMax
+    const whole = all.join('; ')
+    const results: Result[] = []
+    if (several && fits(whole)) results.push(...(await connection.run(whole, options)))
+    else if (all.every(fits)) for (const text of all) results.push(...(await connection.run(text, options)))
+    else
       throw new HeadraceError(
         'sql-failed',
         `A row for MySQL '${name}' is larger than its max_allowed_packet of ${packetBytesMax} bytes: raise that, or keep large values elsewhere. In ${JSON.stringify(options.shape)}.`,
       )
-    const [result, behind] = await connection.run(whole, options)
-    if (query === null) return result
-    const seen = several ? behind : (await connection.run(query, { ...options, shape: query }))[0]
-    if (definitionOf(rowsOf(seen)) !== table.definition) {
+    if (isChecked) return results
+    if (definitionOf(rowsOf(results.pop())) !== table.definition) {
       catalog.forget(table.name)
       throw new HeadraceError('sql-conflict', `The table '${table.name}' of MySQL '${name}' was changed. Try again.`, {
         details: { database: name, table: table.name },
       })
     }
     this.#checked.add(table)
-    return result
+    return results
   }
 }

@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Branch, Participant } from '../participant-contract.ts'
 import { codeOf } from '../../home/harness.ts'
-import { freePort, type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
+import { freePort, mysqld, onlyOn, type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { loadDriver } from '../../connections/mysql-driver.ts'
 import { type MysqlOptions, mysql } from './database.ts'
 import { currentLayout } from './layout.ts'
@@ -143,6 +143,7 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
       grant insert on test.headrace_branch to writer@'127.0.0.1'; grant insert (id, n) on test.item to writer@'127.0.0.1';
       create user reader@'127.0.0.1' identified by '${secret}';
       grant select on test.* to reader@'127.0.0.1'`)
+    if (mysqld() !== null) await admin.query("grant xa_recover_admin on *.* to shop@'127.0.0.1'")
   })
   afterEach(async () => {
     await Promise.all(opened.splice(0).map((participant) => participant.close()))
@@ -177,6 +178,18 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
     const branch = await begin(await open(`writer:${secret}`))
     expect(await branch.database.insertMany('item', [{ id: newGid(), n: 1 }])).toBe(1)
     await branch.commit()
+  })
+
+  it.skipIf(onlyOn('MySQL'))(`the list of prepared branches without the right, which it names${onlyOn('MySQL')}`, async () => {
+    const one = await open(`reader:${secret}`)
+    const error = await refusal(one.prepared('h_'))
+    expect([error.code, error.message]).toEqual(['engine-refused', expect.stringContaining('grant xa_recover_admin')])
+    expect(await one.check()).toContainEqual(expect.objectContaining({ name: 'prepared branches', level: 'error' }))
+  })
+
+  it('no account on this machine whose login it has forgotten, as after a restart', async () => {
+    await admin.query('flush privileges')
+    await (await begin(await open(`shop:${secret}`))).commit()
   })
 
   it('a wrong password, which is not printed', async () => {

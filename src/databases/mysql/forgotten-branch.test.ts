@@ -3,7 +3,7 @@ import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Participant } from '../participant-contract.ts'
-import { type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
+import { onlyOn, type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')
@@ -123,7 +123,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await Promise.all([other.close(), third.close(), pool.end()])
   })
 
-  it('is not taken for committed while another process has it back already', async () => {
+  it.skipIf(onlyOn('MariaDB'))(`is not taken for committed while another process has it back already${onlyOn('MariaDB')}`, async () => {
     const [one, pool] = [await open(), mysql2.createPool({ uri: server.url, connectionLimit: 4 })]
     const gid = 'recalled_1'
     await prepare(one, gid)
@@ -171,7 +171,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     for (const connection of innocents.slice(1)) connection.destroy()
   })
 
-  describe('on a server whose sessions are often listed', () => {
+  describe.skipIf(onlyOn('MariaDB'))(`on a server whose sessions are often listed${onlyOn('MariaDB')}`, () => {
     beforeAll(async () => {
       // A list of sessions that is long and often read keeps those that leave waiting.
       for (let index = 0; index < 300; index++) watchers.push(await mysql2.createConnection(server.url))

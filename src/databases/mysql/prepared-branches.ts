@@ -136,6 +136,8 @@ export class PreparedBranches {
     } catch (error) {
       const number = errnoOf(error)
       if (number === errno.xaRolledBack) return false
+      // MySQL lets a second one wait for a backup, too.
+      if (number === errno.lockWaitTimeout) throw this.#busy(gid, 'the server has locked its tables, as for a backup')
       if (number !== errno.unknownXid) throw error
       if (!(await this.#isListed(connection, gid))) return false
       if (await this.#isBeingEnded(connection, gid)) throw this.#busy(gid, 'another session is ending it')

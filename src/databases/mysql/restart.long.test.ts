@@ -6,7 +6,7 @@ import mysql2 from 'mysql2/promise'
 import { expect, it, onTestFinished } from 'vitest'
 import { codeOf } from '../../home/harness.ts'
 import { pause } from '../../std/backoff.ts'
-import { serverMissing, startMariadb } from '../../testing/servers/index.ts'
+import { mysqld, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')
@@ -51,7 +51,8 @@ it.skipIf(missing !== null)(
     await expect
       .poll(async () => (await backup.query(`select 1 from information_schema.processlist where info like 'xa commit%'`))[0])
       .toHaveLength(1)
-    for (let tries = 0; tries < 4; tries++) {
+    // MySQL lets them wait instead, for ten seconds each.
+    for (let tries = 0; tries < (mysqld() === null ? 4 : 1); tries++) {
       expect(await codeOf(other.commitPrepared('kept'))).toBe('sql-busy')
       await pause(300)
     }

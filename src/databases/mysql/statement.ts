@@ -6,6 +6,7 @@
  */
 import type { SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { callsOf, isPlainRead } from '../../std/sql-text.ts'
 import { refuseOwnTables, statementRefused } from '../sql/rules.ts'
 import { literal, type Quote } from './values.ts'
 
@@ -22,10 +23,16 @@ export interface Statement {
   readonly changes: string | null
 }
 
-/** The one statement of a tagged template, checked. */
-export function statementOf(parts: readonly string[], values: readonly SqlValue[], database: string, quote: Quote): Statement {
-  const shape = parts.join('?')
-  const words = scan(parts, database)
+/** The one statement of a tagged template, checked. It is meant in `sqlMode`, which the session had before it was pinned. */
+export function statementOf(
+  given: readonly string[],
+  values: readonly SqlValue[],
+  database: string,
+  quote: Quote,
+  sqlMode: ReadonlySet<string>,
+): Statement {
+  const shape = given.join('?')
+  const { words, parts } = scan(given, database, sqlMode)
   const first = /^[\s;(]*([a-z]+)/i.exec(words)?.[1] ?? ''
   if (refusedStatement.test(first)) throw statementRefused(first, database)
   if (first === '') throw new HeadraceError('sql-failed', `The statement for '${database}' is empty.`)
@@ -35,27 +42,34 @@ export function statementOf(parts: readonly string[], values: readonly SqlValue[
     // With spaces around, so that it grows together with nothing: not with a quote, and not with a minus into a comment.
     text += ` ${literal(value, `parameter ${index + 1}`, quote)} ${parts[index + 1] ?? ''}`
   }
-  return { text, shape, plainRead: isPlainRead(words), changes: changedTable(words) }
+  return { text, shape, plainRead: onlyReads(words), changes: changedTable(words) }
 }
 
 /**
- * The text without its comments and quoted texts, to be looked at. Throws when a
- * value would stand in one of them, when there is a second statement, and on
- * comments that the server runs.
+ * `words`: the text without its comments and quoted texts, to be looked at. `parts`:
+ * the text for a session in which a backslash escapes. Throws when a value would
+ * stand in quotes or a comment, when there is a second statement, and on comments
+ * that the server runs.
  */
-function scan(parts: readonly string[], database: string): string {
+function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<string>): { words: string; parts: string[] } {
+  const nameQuotes = sqlMode.has('ANSI_QUOTES') ? '`"' : '`'
+  const escapes = !sqlMode.has('NO_BACKSLASH_ESCAPES')
+  const sent: string[] = []
   let words = ''
   let ended = false
   for (const [index, part] of parts.entries()) {
     let at = 0
+    let text = ''
     while (at < part.length) {
       const rest = part.slice(at)
-      const skipped = quotedOrComment(rest)
+      const isName = nameQuotes.includes(rest[0] as string)
+      const skipped = quotedOrComment(rest, escapes && !isName)
       if (skipped === null) {
         const char = part[at] as string
         if (ended && !/[\s;]/.test(char)) throw new HeadraceError('statement-refused', `Give sql one statement at a time on '${database}'.`)
         if (char === ';') ended = words.trim() !== ''
         words += char
+        text += char
         at += 1
         continue
       }
@@ -71,23 +85,26 @@ function scan(parts: readonly string[], database: string): string {
             ? `A value stands inside quotes or a comment in a statement for '${database}': leave the quotes out, values need none.`
             : `A quote or a comment is not closed in a statement for '${database}'.`,
         )
-      words += rest.startsWith('`') ? rest.slice(0, skipped.length) : comment ? ' ' : "''"
+      const piece = rest.slice(0, skipped.length)
+      words += isName ? `\`${piece.slice(1, -1)}\`` : comment ? ' ' : "''"
+      text += escapes || isName || comment ? piece : piece.replaceAll('\\', '\\\\')
       at += skipped.length
     }
+    sent.push(text)
     if (index < parts.length - 1) {
       if (ended) throw new HeadraceError('statement-refused', `Give sql one statement at a time on '${database}'.`)
       words += ' ? '
     }
   }
-  return words
+  return { words, parts: sent }
 }
 
 /** What starts here and is no word: its length, and whether it is still open at the end. */
-function quotedOrComment(text: string): { readonly length: number; readonly open: boolean } | null {
+function quotedOrComment(text: string, escapes: boolean): { readonly length: number; readonly open: boolean } | null {
   const quote = text[0]
   if (quote === "'" || quote === '"' || quote === '`') {
     for (let at = 1; at < text.length; at++) {
-      if (text[at] === '\\' && quote !== '`') at += 1
+      if (text[at] === '\\' && escapes) at += 1
       else if (text[at] === quote) {
         if (text[at + 1] !== quote) return { length: at + 1, open: false }
         at += 1
@@ -106,25 +123,22 @@ function quotedOrComment(text: string): { readonly length: number; readonly open
   return null
 }
 
-/** Words before a bracket that change nothing; any other may be a function of the user's that writes. */
-const pureCalls = new Set(
-  (
-    'in values and or not exists any some all on using as when then else case where from join select having by limit offset union except intersect ' +
-    'count sum min max avg coalesce ifnull nullif if least greatest abs round floor ceil ceiling mod truncate sign sqrt power pow ' +
-    'concat concat_ws lower upper trim ltrim rtrim left right length char_length substring substr replace lpad rpad instr locate reverse repeat hex unhex md5 sha1 sha2 ' +
-    'cast convert binary char date time year month day hour minute second now curdate current_timestamp utc_timestamp unix_timestamp from_unixtime date_format date_add date_sub datediff timestampdiff interval ' +
-    'json_extract json_value json_object json_array json_arrayagg json_objectagg group_concat row_number rank dense_rank lag lead over partition bit_and bit_or bit_xor std variance stddev ' +
-    'decimal signed unsigned double float int bigint varchar distinct version database schema connection_id like regexp between is'
-  ).split(' '),
+/** Further words before a bracket that change nothing here; any other may be a function of the user's that writes. */
+const builtIns = callsOf(
+  `some case join limit offset except intersect partition like regexp between is interval if ifnull ceiling mod truncate sign sqrt power pow
+  concat_ws trim ltrim rtrim left right char_length substr replace lpad rpad instr locate reverse repeat hex unhex md5 sha1 sha2
+  convert binary char date time year month day hour minute second curdate current_timestamp utc_timestamp unix_timestamp from_unixtime
+  date_format date_add date_sub datediff timestampdiff json_extract json_value json_object json_array json_arrayagg json_objectagg
+  group_concat dense_rank lag lead bit_and bit_or bit_xor std variance stddev decimal signed unsigned double float int bigint varchar
+  version database schema connection_id`,
 )
 
-function isPlainRead(words: string): boolean {
-  if (!/^[\s(]*(select|show|explain|describe|desc|values|table)\b/i.test(words)) return false
-  if (/\b(into|for\s+update|lock\s+in|for\s+share|next\s+value|nextval|setval)\b|:=/i.test(words)) return false
-  for (const [, call = ''] of words.matchAll(/((?:\.\s*)?[A-Za-z_$`\u0080-\uffff][\w$`.\u0080-\uffff]*)\s*\(/g)) {
-    if (!pureCalls.has(call.toLowerCase())) return false
-  }
-  return true
+/** The rule of all engines, with what only these servers have. */
+function onlyReads(words: string): boolean {
+  if (/\block\s+in\b|:=/i.test(words)) return false
+  return isPlainRead([
+    words.replace(/^[\s(]*(show|explain|describe|desc)?\b/i, (_, word) => (word ? 'select' : '')).replace(builtIns, ',('),
+  ])
 }
 
 function changedTable(words: string): string | null {

@@ -5,12 +5,13 @@ import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Branch, BranchStart, Participant } from '../participant-contract.ts'
 import { codeOf } from '../../home/harness.ts'
-import { type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
+import { mysqld, onlyOn, type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { endByHand } from '../../testing/mysql-by-hand.ts'
-import { isShutOut } from '../failure-contract.ts'
+import { isShutOut, readOnlyDatabase } from '../failure-contract.ts'
 import { insist } from '../participant-conformance.ts'
 import { trustedMs } from '../../connections/read-only.ts'
+import { mysqlFenced, mysqlFenceSql } from '../../lock/mysql/fence.ts'
 import { type MysqlOptions, mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')
@@ -141,19 +142,22 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     for (let n = 0; n < 4; n++) await add(one, newId())
   })
 
-  it('while the session that prepared lives, another is told to come again, and then ends the branch', async () => {
-    const [one, other] = [await open(), await open()]
-    const [gid, id] = [newGid(), newId()]
-    const branch = await begin(one, gid)
-    await branch.database.insertMany('item', [{ id, n: 1 }])
-    await branch.prepare()
-    expect(await codeOf(other.commitPrepared(gid))).toBe('sql-busy')
-    expect(await codeOf(other.rollbackPrepared(gid))).toBe('sql-busy')
-    expect(await other.marker(gid)).toBe(null)
-    await one.close()
-    await insist(() => other.commitPrepared(gid))
-    expect(await numberOf(id)).toBe(1)
-  })
+  it.skipIf(onlyOn('MariaDB'))(
+    `while the session that prepared lives, another is told to come again, and then ends the branch${onlyOn('MariaDB')}`,
+    async () => {
+      const [one, other] = [await open(), await open()]
+      const [gid, id] = [newGid(), newId()]
+      const branch = await begin(one, gid)
+      await branch.database.insertMany('item', [{ id, n: 1 }])
+      await branch.prepare()
+      expect(await codeOf(other.commitPrepared(gid))).toBe('sql-busy')
+      expect(await codeOf(other.rollbackPrepared(gid))).toBe('sql-busy')
+      expect(await other.marker(gid)).toBe(null)
+      await one.close()
+      await insist(() => other.commitPrepared(gid))
+      expect(await numberOf(id)).toBe(1)
+    },
+  )
 
   it('a process that stands still with a prepared branch is disconnected, and the branch ended within 5 seconds', async () => {
     const [one, other] = [await open({ proxied: true }), await open()]
@@ -239,17 +243,38 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await insist(() => one.rollbackPrepared(first.gid))
   })
 
-  it('a connection to a server that is read-only is not used again: the address may lead to a new primary', async () => {
-    await admin.query(`create user if not exists plain@'%', plain@localhost; grant select, insert on test.* to plain@'%', plain@localhost`)
-    const one = await open({ url: `mysql://plain@127.0.0.1:${server.port}/test`, poolMax: 1 })
-    const refused = await begin(one)
-    const session = await sessionOf(refused)
-    await admin.query('set global read_only = on')
-    const code = await codeOf(refused.database.insertMany('item', [{ id: newId(), n: 1 }]))
-    await admin.query('set global read_only = off')
-    expect(code).toBe('engine-unavailable')
-    await refused.abort()
-    expect(await sessionOf(await begin(one))).not.toBe(session)
+  it.each<[string, (branch: Branch) => Promise<unknown>, unknown]>([
+    ['a verb', ({ database }) => database.insertMany('item', [{ id: newId(), n: 1 }]), { code: 'engine-unavailable' }],
+    ['the raw client', ({ client }) => (client as mysql2.PoolConnection).query("insert into item values ('raw', 1)"), { errno: 1290 }],
+  ])(
+    'a connection on which %s has found the server read-only is not used again: the address may lead to a new primary',
+    async (_, write, error) => {
+      await admin.query(
+        `create user if not exists plain@'%', plain@localhost; grant select, insert on test.* to plain@'%', plain@localhost`,
+      )
+      const one = await open({ url: `mysql://plain@127.0.0.1:${server.port}/test`, poolMax: 1 })
+      const refused = await begin(one)
+      const session = await sessionOf(refused)
+      await withDefaults({ read_only: 1 })
+      await expect(write(refused)).rejects.toMatchObject(error as object)
+      await refused.abort()
+      expect(await sessionOf(await begin(one))).not.toBe(session)
+    },
+  )
+
+  it('a connection on which a fence has found the server read-only does not go back to its pool', async () => {
+    await admin.query(
+      `create user if not exists plain@'%', plain@localhost; grant select, insert, update on test.* to plain@'%', plain@localhost`,
+    )
+    await admin.query(mysqlFenceSql)
+    const pool = mysql2.createPool({ uri: `mysql://plain@127.0.0.1:${server.port}/test`, connectionLimit: 1 })
+    onTestFinished(() => pool.end())
+    const session = () => mysqlFenced(pool, { tokens: new Map([['key', 1]]) }, async ({ threadId }) => threadId)
+    const before = await session()
+    await withDefaults({ read_only: 1 })
+    await expect(session()).rejects.toMatchObject({ errno: 1290 })
+    await admin.query('set global read_only = 0')
+    expect(await session()).not.toBe(before)
   })
 
   it('reads go on while a server is read-only, but over new connections', async () => {
@@ -283,7 +308,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     ['password expire', "identified by ''"],
   ])('no command is to blame after %s, and the account works again afterwards', async (shut, undo) => {
     const alter = (how: string) => admin.query(`alter user guest@'127.0.0.1' ${how}`)
-    await admin.query(`create or replace user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'`)
+    await admin.query(`drop user if exists guest@'127.0.0.1'; create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'`)
     await alter(shut)
     const one = await open({ url: `mysql://guest@127.0.0.1:${server.port}/test` })
     await expect(add(one, newId())).rejects.toSatisfy((error) => HeadraceError.is(error) && isShutOut(error))
@@ -582,7 +607,8 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const one = await open({ poolMax: 1 })
     for (const [given, seconds] of [
       [{ statementTimeoutMs: 5_000 }, 4],
-      [{ lockTimeoutMs: 50 }, 0],
+      // MySQL waits a second at least.
+      [{ lockTimeoutMs: 50 }, mysqld() === null ? 0 : 1],
       [{ statementTimeoutMs: 1_500 }, 1],
     ] as const) {
       const branch = await begin(one, newGid(), given)
@@ -591,22 +617,66 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('the defaults of the server change nothing of how a branch works', async () => {
-    await admin.query("set global sql_mode = '', global time_zone = '+05:00', global tx_isolation = 'SERIALIZABLE', global autocommit = 0")
-    try {
-      const branch = await begin(await open())
-      const [found] = await branch.database.sql`select @@sql_mode as mode, @@time_zone as zone, @@tx_isolation as isolation,
-        @@autocommit as autocommit, @@wait_timeout as idle, @@lock_wait_timeout as tables`
-      expect(found).toEqual({
-        mode: expect.stringContaining('STRICT_TRANS_TABLES'),
-        ...{ zone: '+00:00', isolation: 'READ-COMMITTED', autocommit: 1, idle: 300, tables: 10 },
-      })
-      await branch.abort()
-    } finally {
-      await admin.query(
-        'set global sql_mode = default, global time_zone = default, global tx_isolation = default, global autocommit = default',
-      )
+  /** For sessions that begin during this test. */
+  const withDefaults = async (settings: Readonly<Record<string, string | number>>): Promise<void> => {
+    for (const [name, value] of Object.entries(settings)) {
+      onTestFinished(async () => void (await admin.query(`set global ${name} = default`)))
+      await admin.query(`set global ${name} = ?`, [value])
     }
+  }
+  /** MariaDB has the old names of these settings. */
+  const transaction = mysqld() === null ? 'tx' : 'transaction'
+  const asked = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
+
+  it('the defaults of the server change nothing of how a branch works', async () => {
+    await admin.query("drop user if exists usual@'127.0.0.1'; create user usual@'127.0.0.1'; grant all on test.* to usual@'127.0.0.1'")
+    await withDefaults({
+      ...{ sql_mode: '', time_zone: '+05:00', [`${transaction}_isolation`]: 'SERIALIZABLE', autocommit: 0 },
+      ...{ completion_type: 'CHAIN', sql_select_limit: 1, init_connect: 'set names latin1' },
+    })
+    const one = await open({ url: `mysql://usual@127.0.0.1:${server.port}/test` })
+    const branch = await begin(one)
+    const [found] = await branch.database.sql(
+      asked(`select @@sql_mode as mode, @@time_zone as zone, @@${transaction}_isolation as isolation,
+        @@autocommit as autocommit, @@wait_timeout as idle, @@lock_wait_timeout as tables`),
+    )
+    expect(found).toEqual({
+      mode: expect.stringContaining('STRICT_TRANS_TABLES'),
+      ...{ zone: '+00:00', isolation: 'READ-COMMITTED', autocommit: 1, idle: 300, tables: 10 },
+    })
+    const both = ['日本', '🦜'].map((id) => ({ id, n: 1 }))
+    await branch.database.insertMany('item', both)
+    expect(await branch.database.selectIn('item', 'id', ['日本', '🦜'])).toEqual(both)
+    await branch.commit()
+    expect(await numberOf('🦜')).toBe(1)
+    // What follows a COMMIT on its connection commits by itself.
+    await one.raiseEpochs([{ deployment: 'defaults', partition: 0, epoch: 1 }])
+    const { gid } = await one.decideAbort(newGid(), ['wallet'])
+    expect(await rows(`select gid from headrace_decision where gid = '${gid}'`)).toHaveLength(1)
+  })
+
+  it('statements of the app mean what they mean in the SQL mode of the server, and values stay values', async () => {
+    await withDefaults({ sql_mode: 'ANSI,NO_BACKSLASH_ESCAPES' })
+    const branch = await begin(await open())
+    const { sql } = branch.database
+    const id = `${newId()}\\'"`
+    await branch.database.insertMany('item', [{ id, n: 1 }])
+    expect(await sql`select "id" || '!' as "a\\", 'C:\\new\\' as path from "item" where "id" = ${id}`).toEqual([
+      { 'a\\': `${id}!`, 'path': 'C:\\new\\' },
+    ])
+    expect(await codeOf(sql`select 1 as "a\\"; select 2 -- "`)).toBe('statement-refused')
+    expect(await codeOf(sql`delete from "scratch"`)).toBe('statement-refused')
+    await branch.abort()
+  })
+
+  it('a server that makes every transaction read-only is away, and its connection is not used again', async () => {
+    const one = await open({ poolMax: 1 })
+    await withDefaults({ [`${transaction}_read_only`]: 1 })
+    const refused = await begin(one)
+    expect(await refused.database.insertMany('item', [{ id: newId(), n: 1 }]).catch(readOnlyDatabase)).toBe('wallet')
+    await refused.abort()
+    await admin.query(`set global ${transaction}_read_only = 0`)
+    await add(one, newId())
   })
 
   it('a branch whose signal is given between its last call and its commit is not committed', async () => {
@@ -708,7 +778,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       })
       await other.migrate()
       const engines = await rows(
-        "select distinct engine from information_schema.tables where table_schema = 'other' and table_name like 'headrace%'",
+        "select distinct engine as engine from information_schema.tables where table_schema = 'other' and table_name like 'headrace%'",
       )
       expect(engines).toEqual([{ engine: 'InnoDB' }])
       await admin.query('alter table other.headrace_branch engine=MyISAM')

@@ -44,17 +44,23 @@ export function dateText(date: Date, where: string): string {
   return date.toISOString().slice(0, -1).replace('T', ' ')
 }
 
-/** Digits nearer to 0 than this are written with an exponent, which makes the literal a double. */
-const fractionDigitsMax = 30
+/** The digits of the longest exact number, and those of them that may stand behind its point. */
+export const digitsMax = 65
+export const placesMax = 30
 
-/** Written out without an exponent, so that it is an exact number to the server and not a double. */
+/** An exact number to the server, where it has one that long; else a double, by its exponent. */
 function numberLiteral(value: number, where: string): string {
   if (!Number.isFinite(value)) throw valueRefused(value, where)
+  return Math.abs(value) < 1e65 ? numberText(value) : String(value)
+}
+
+/** Written out, but for a number that needs more than `placesMax` places. */
+export function numberText(value: number): string {
   if (Number.isInteger(value)) return Math.abs(value) < 1e21 ? String(value) : String(BigInt(value))
   const text = String(value)
   const [, sign = '', whole = '', fraction = '', exponent] = /^(-?)(\d+)(?:\.(\d+))?(?:e(-\d+))?$/.exec(text) ?? []
   if (exponent === undefined) return text
   const zeros = -Number(exponent) - 1
-  if (zeros + fraction.length + 1 > fractionDigitsMax) return text
+  if (zeros + fraction.length + 1 > placesMax) return text
   return `${sign}0.${'0'.repeat(zeros)}${whole}${fraction}`
 }

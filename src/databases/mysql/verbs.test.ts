@@ -4,13 +4,10 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Database, Row, SqlValue } from '../contract.ts'
 import type { Branch, Participant } from '../participant-contract.ts'
 import { codeOf } from '../../home/harness.ts'
-import { type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
+import { mysqld, onlyOn, type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { mysql } from './database.ts'
-import { Names } from '../sql/rules.ts'
 import { statementOf } from './statement.ts'
 import { literal } from './values.ts'
-import { Catalog } from './catalog.ts'
-import { Verbs } from './verbs.ts'
 
 const missing = serverMissing('mariadb')
 const schema = `
@@ -18,12 +15,20 @@ const schema = `
   create table folded (id varchar(100) collate utf8mb4_general_ci primary key, n bigint not null);
   create table latin (id varchar(100) character set latin1 collate latin1_swedish_ci primary key, n bigint not null);
   create table typed (id int primary key auto_increment, big bigint, price decimal(20,4), ratio double, at datetime(3), day date, picture blob, flag tinyint(1), j json);
+  create table flags (active bit(1), mask bit(12));
   create table code (id int primary key, name varchar(20) unique, n int not null default 0);
   create table prefixed (id int primary key, name varchar(20), unique key (name(2)));
   create table \`order\` (\`group\` varchar(20) primary key, \`select\` int);`
 
 /** Values come as documented all the same. */
-const theirSettings = { decimalNumbers: true, dateStrings: true, timezone: '+05:00', supportBigNumbers: true, bigNumberStrings: true }
+const theirSettings = {
+  decimalNumbers: true,
+  dateStrings: true,
+  timezone: '+05:00',
+  supportBigNumbers: true,
+  bigNumberStrings: true,
+  charset: 'latin1',
+}
 
 let gids = 0
 
@@ -35,7 +40,9 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
     let one: Participant
 
     beforeAll(async () => {
-      server = await startMariadb({ settings: { max_allowed_packet: 1024 ** 2, version: '10.5.1-MariaDB' } })
+      server = await startMariadb({
+        settings: { max_allowed_packet: 1024 ** 2, ...(mysqld() === null ? { version: '10.5.1-MariaDB' } : {}) },
+      })
       admin = await mysql2.createConnection({ uri: server.url, multipleStatements: true })
       theirs = pool === 'its own pool' ? null : mysql2.createPool({ uri: server.url, connectionLimit: 8, ...theirSettings })
       one = await mysql('shop', theirs === null ? { url: server.url, schema } : { pool: theirs, schema }).connect()
@@ -65,7 +72,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       (await admin.query<mysql2.RowDataPacket[]>(`select * from ${table} order by ${order}`))[0]
     const asked = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
 
-    it('run on a server that is too old, and check says so', async () => {
+    it.skipIf(onlyOn('MariaDB'))(`run on a server that is too old, and check says so${onlyOn('MariaDB')}`, async () => {
       expect((await one.check())[0]).toMatchObject({ name: 'version', level: 'error', message: expect.stringContaining('10.5.1') })
     })
 
@@ -136,14 +143,12 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       expect([await all('code'), await all('typed')]).toMatchObject([[{ n: 3 }], [{ big: 3 }]])
     })
 
-    it('refuse a key that the character set of the column cannot hold, rather than take it for a question mark', async () => {
+    it('take no key that the character set of the column cannot hold for a question mark, and refuse to store it', async () => {
       await empty('latin')
-      await within((database) => database.insertMany('latin', [{ id: '??', n: 0 }]))
       const branch = await begin()
-      await branch.savepoint()
-      expect(await codeOf(branch.database.selectIn('latin', 'id', ['日本']))).toBe('sql-failed')
-      await branch.rollbackToSavepoint()
-      expect(await codeOf(branch.database.addMany('latin', 'id', [{ id: '日本', n: 1 }]))).toBe('sql-failed')
+      await branch.database.insertMany('latin', [{ id: '??', n: 0 }])
+      expect(await branch.database.addMany('latin', 'id', [{ id: '日本', n: 1 }])).toBe(0)
+      expect(await codeOf(branch.database.upsertMany('latin', 'id', [{ id: '日本', n: 1 }]))).toBe('sql-failed')
       await branch.abort()
     })
 
@@ -312,7 +317,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
         day: '2026-03-29',
         picture: new Uint8Array([0, 255, 39, 92]),
         flag: true,
-        j: '{"a":[1,"é"]}',
+        j: '{"a": [1, "é"]}',
       }
       const [found] = await within(async (database) => {
         await database.insertMany('typed', [row])
@@ -458,6 +463,10 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
         ['select my_function(1)', true],
         ['select n from item for update', true],
         ['select @a := 1', true],
+        ['select n from item lock in share mode', true],
+        ['select `f` (1)', true],
+        ["(select ifnull((n), 0), 'for f(1)' from item)", false],
+        ['show tables', false],
         ['with x as (select 1) select * from x', true],
         ['delete from item', true],
       ]
@@ -469,38 +478,61 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       }
     })
 
-    it('work in the form for servers that have no lists of rows', async () => {
-      await empty('item')
-      const branch = await begin()
-      const quote = (text: string): string => mysql2.escape(text)
-      const verbs = new Verbs({
-        name: 'shop',
-        names: new Names('shop', { quote: '`', lengthMax: 64 }),
-        quote,
-        catalog: new Catalog('shop', quote),
-        mariadb: false,
-        packetBytesMax: 1024 ** 2,
-        several: false,
-        onWrite: () => undefined,
+    it('find a row once, also when its key is given in two ways that are statements apart', async () => {
+      await empty('folded')
+      await within(async (database) => {
+        await database.insertMany('folded', [{ id: 'Ana', n: 1 }])
+        const keys = ['ana', ...Array.from({ length: 1_000 }, (_, index) => `k${index}`), 'ANA']
+        expect(await database.selectIn('folded', 'id', keys, { columns: ['n'] })).toEqual([{ n: 1 }])
       })
-      const session = {
-        foundRows: false,
-        run: async (sql: string) => [(await (branch.client as mysql2.PoolConnection).query(sql))[0]],
-      } as never
-      const options = { timeoutMs: 5_000 }
-      await branch.database.insertMany(
-        'item',
-        ['a', 'b'].map((id) => ({ id, n: 0, note: null })),
-      )
-      const rows = [
-        { id: 'a', n: 1 },
-        { id: 'b', n: 2 },
-        { id: 'a', n: 3 },
-        { id: 'none', n: 1 },
-      ]
-      expect(await verbs.run({ verb: 'addMany', table: 'item', key: ['id'], rows }, session, options)).toBe(3)
-      expect(await branch.database.selectIn('item', 'id', ['a', 'b'], { columns: ['n'] })).toEqual([{ n: 4 }, { n: 2 }])
-      await branch.abort()
+    })
+
+    it('find rows by JSON, and by bits in every form in which they are read', async () => {
+      await empty('typed', 'flags')
+      await within(async (database) => {
+        const j = '{"a": [1, 2]}'
+        await database.insertMany(
+          'typed',
+          [j, '{"a": [1, 3]}'].map((each, id) => ({ id: id + 1, j: each, big: 0 })),
+        )
+        expect(await database.selectIn('typed', 'j', [j, '[]'], { columns: ['id'] })).toEqual([{ id: 1 }])
+        expect(
+          await database.selectIn(
+            'typed',
+            ['big', 'j'],
+            [
+              [0, j],
+              [0, '[]'],
+            ],
+            { columns: ['id'] },
+          ),
+        ).toEqual([{ id: 1 }])
+        expect(await database.updateMany('typed', 'j', [{ j, big: 1 }])).toBe(1)
+        expect(
+          await database.addMany(
+            'typed',
+            'j',
+            [j, '[]', j].map((each) => ({ j: each, big: 1 })),
+          ),
+        ).toBe(2)
+        expect(
+          await database.updateMany(
+            'typed',
+            'j',
+            [j, '{"a": [1, 3]}'].map((each) => ({ j: each, flag: 1 })),
+          ),
+        ).toBe(2)
+        await database.insertMany('flags', [{ active: false, mask: Uint8Array.of(1, 49) }])
+        expect(await database.selectIn('flags', 'mask', [Uint8Array.of(1, 49)])).toEqual([{ active: 0, mask: 305 }])
+        for (const text of [
+          'select max(active) as active, min(mask) as mask from flags',
+          'select coalesce(active, active) as active, ifnull(mask, mask) as mask from flags',
+          'select (select active from flags) as active, (select mask from flags) as mask',
+          'select * from flags union select * from flags',
+          'select * from (select max(active) as active, max(mask) as mask from flags) as most',
+        ])
+          expect.soft(await database.sql(asked(text)), text).toEqual([{ active: 0, mask: 305 }])
+      })
     })
   })
 }
@@ -508,7 +540,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
 describe('a literal', () => {
   const quote = (text: string): string => `'${text}'`
 
-  it('is an exact number, without an exponent that would make a double of it', () => {
+  it('is an exact number, without an exponent that would make a double of it, where the server has one that long', () => {
     const cases: [SqlValue, string][] = [
       [1e21, '1000000000000000000000'],
       [1e-7, '0.0000001'],
@@ -516,6 +548,7 @@ describe('a literal', () => {
       [0.1, '0.1'],
       [-0, '0'],
       [1e-300, '1e-300'],
+      [1.5e100, '1.5e+100'],
       [2n ** 64n, '18446744073709551616'],
       [true, '1'],
       [null, 'null'],
@@ -525,6 +558,6 @@ describe('a literal', () => {
   })
 
   it('stands between spaces, so that it grows together with nothing', () => {
-    expect(statementOf(['select 1 -', ''], [-1], 'shop', quote).text).toBe('select 1 - -1 ')
+    expect(statementOf(['select 1 -', ''], [-1], 'shop', quote, new Set()).text).toBe('select 1 - -1 ')
   })
 })

@@ -1,23 +1,17 @@
 /**
  * The bulk verbs on one connection of MySQL or MariaDB: one statement for a set
  * of rows, or a few when the rows are more than one statement should take.
- *
- * Rows that are to be changed come along as a derived table, joined to the table
- * by its key, in the collation of the key column: compared in another one, every
- * row of the table would be read and locked.
- *
- * Where a row is given twice, the result is as if the rows had come one after
- * the other: additions are summed by the server, of assignments the last counts.
  */
 import type { InsertOptions, Row, SelectOptions, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { SqlVerb, Verb } from '../sql/calls.ts'
 import { columnsBeside, columnsOf, type Names } from '../sql/rules.ts'
-import { type Column, keyOf, type Table } from './catalog.ts'
+import { keyOf, type Table } from './catalog.ts'
 import { CheckedTables, type CheckedTablesOptions } from './checked-tables.ts'
 import type { RunOptions, Connection } from '../../connections/mysql-connection.ts'
 import { errno } from '../../connections/mysql-errors.ts'
-import { foldsKeys, type KeyColumn, wavesOf } from './folded-keys.ts'
+import { type Change, changeShape, changeStatements, type Literals } from './changes.ts'
+import { areDistinct, type Column, constant, keyFor, shortestFloat, valueFor } from './columns.ts'
 import { statementOf } from './statement.ts'
 import { changedBy, matchedBy, type Result, rowsOf } from '../../connections/mysql-results.ts'
 import type { Quote } from './values.ts'
@@ -41,9 +35,13 @@ interface Shaped {
   readonly table: Table
   /** The name of the table, quoted. */
   readonly target: string
+  /** The names of the columns of the rows, quoted. */
   readonly names: readonly string[]
-  readonly columns: readonly Column[]
+  readonly rows: readonly Literals[]
 }
+
+/** A column that is selected to tell rows apart, and not handed on. */
+const storedKey = 'headrace_key'
 
 /** On one connection: in one transaction, or for one read. */
 export class Verbs {
@@ -78,15 +76,25 @@ export class Verbs {
       case 'sql':
         return running.sql(verb)
       case 'selectIn':
-        return running.selectIn(verb.table, verb.column, verb.values, verb.options)
+        return running.select(
+          verb.table,
+          [verb.column],
+          verb.values.map((value) => [value]),
+          verb.options,
+        )
       case 'selectKeys':
-        return running.selectKeys(verb.table, verb.rows, verb.options)
+        return running.select(
+          verb.table,
+          Object.keys(verb.rows[0] ?? {}),
+          verb.rows.map((row) => Object.values(row)),
+          verb.options,
+        )
       case 'insertMany':
         return running.insertMany(verb.table, verb.rows, verb.options)
       case 'updateMany':
-        return running.updateMany(verb.table, verb.key, verb.rows)
+        return running.change('set', verb.table, verb.key, verb.rows)
       case 'addMany':
-        return running.addMany(verb.table, verb.key, verb.rows)
+        return running.change('add', verb.table, verb.key, verb.rows)
       case 'upsertMany':
         return running.upsertMany(verb.table, verb.key, verb.rows, verb.add)
       case 'deleteIn':
@@ -110,262 +118,153 @@ class Running {
   }
 
   async sql({ parts, values }: SqlVerb): Promise<Row[]> {
-    const statement = statementOf(parts, values, this.#its.name, this.#its.quote)
+    const statement = statementOf(parts, values, this.#its.name, this.#its.quote, this.#connection.state.sqlMode)
     if (statement.changes !== null) await this.#its.catalog.writable(statement.changes, [], this.#connection, this.#run)
     if (!statement.plainRead) this.#its.onWrite()
     const [result] = await this.#connection.run(statement.text, { ...this.#run, shape: statement.shape })
     return rowsOf(result)
   }
 
-  selectIn(name: string, column: string, values: readonly SqlValue[], options: SelectOptions): Promise<Row[]> {
-    const { catalog } = this.#its
-    return this.#select(name, [column], options, (table) => this.#lists(catalog.columnOf(table, column), column, values))
-  }
-
-  selectKeys(name: string, keys: readonly Row[], options: SelectOptions): Promise<Row[]> {
-    const columns = Object.keys(keys[0] ?? {})
-    const { catalog } = this.#its
-    return this.#select(name, columns, options, (table) =>
-      listsOf(
-        keys.map((key) => `(${columns.map((column) => catalog.literal(catalog.columnOf(table, column), key[column], column)).join(', ')})`),
-      ),
-    )
-  }
-
-  /** The rows in which the columns have what stands in one of the lists; each list is a statement. */
-  async #select(
-    name: string,
-    by: readonly string[],
-    { columns, lock }: SelectOptions,
-    lists: (table: Table) => string[][],
-  ): Promise<Row[]> {
+  /** The rows that have one of the keys in the columns `by`. */
+  async select(name: string, by: readonly string[], keys: readonly (readonly SqlValue[])[], options: SelectOptions): Promise<Row[]> {
     const { names, catalog } = this.#its
-    const wanted = columns === undefined ? '*' : names.columns(columns)
-    const head = `select ${wanted} from ${names.table(name)} where (${names.columns(by)}) in`
+    const wanted = options.columns === undefined ? '*' : names.columns(options.columns)
+    const from = `from ${names.table(name)} where (${names.columns(by)}) in`
     const table = await catalog.get(name, by, this.#connection, this.#run)
+    const columns = by.map((each) => catalog.columnOf(table, each))
+    const literals = this.#keys(columns, keys)
+    const lists = listsOf(columns, literals)
+    // Two lists find the same row when a key of each is one key to the server.
+    const mayRepeat = lists.length > 1 && !areDistinct(columns, literals)
+    const floats = floatsOf(table, options.columns)
+    // Of two columns of one name, a row has the later.
+    const more = floats.map((float) => `, ${quoted(float)} + 0e0 as ${quoted(float)}`)
+    if (mayRepeat) more.push(`, concat_ws(',', ${columns.map(storedText).join(', ')}) as ${storedKey}`)
     const rows: Row[] = []
-    for (const list of lists(table)) {
-      const result = await this.#send(table, `${head} (${list.join(', ')})${lock === true ? ' for update' : ''}`, head)
-      for (const row of rowsOf(result)) rows.push(row)
+    const foundBy = new Map<SqlValue | undefined, string>()
+    for (const list of lists) {
+      const text = `select ${wanted}${more.join('')} ${from} (${list})${options.lock === true ? ' for update' : ''}`
+      const [result] = await this.#send(table, [text], `select ${wanted} ${from}`)
+      for (const row of rowsOf(result) as Record<string, SqlValue>[]) {
+        for (const float of floats) if (typeof row[float] === 'number') row[float] = shortestFloat(row[float])
+        if (mayRepeat) {
+          const { [storedKey]: key, ...own } = row
+          if (!foundBy.has(key)) foundBy.set(key, list)
+          if (foundBy.get(key) === list) rows.push(own)
+        } else rows.push(row)
+      }
     }
     return rows
   }
 
   async deleteIn(name: string, column: string, values: readonly SqlValue[]): Promise<number> {
-    const head = `delete from ${this.#its.names.table(name)} where ${this.#its.names.column(column)} in`
-    const table = await this.#its.catalog.writable(name, [column], this.#connection, this.#run)
+    const { names, catalog } = this.#its
+    const head = `delete from ${names.table(name)} where ${names.column(column)} in`
+    const table = await catalog.writable(name, [column], this.#connection, this.#run)
+    const columns = [catalog.columnOf(table, column)]
+    const keys = values.map((value) => [value])
     this.#its.onWrite()
     let changed = 0
-    for (const list of this.#lists(this.#its.catalog.columnOf(table, column), column, values)) {
-      const result = await this.#send(table, `${head} (${list.join(', ')})`, head)
-      changed += changedBy(result)
-    }
+    for (const list of listsOf(columns, this.#keys(columns, keys)))
+      changed += changedBy((await this.#send(table, [`${head} (${list})`], head))[0])
     return changed
   }
 
   async insertMany(name: string, rows: readonly Row[], options: InsertOptions): Promise<number> {
-    const shaped = await this.#shape(name, rows)
-    return options.onConflict === 'ignore' ? this.#insertNew(shaped, rows) : this.#insert(shaped, rows, '')
+    const shaped = await this.#shape(name, rows, [])
+    return options.onConflict === 'ignore' ? this.#insertNew(shaped) : this.#insert(shaped, '')
   }
 
   async upsertMany(name: string, key: readonly string[], rows: readonly Row[], add: readonly string[]): Promise<number> {
     const others = columnsBeside(key, Object.keys(rows[0] ?? {}), this.#its.name)
-    const shaped = await this.#shape(name, rows)
+    const shaped = await this.#shape(name, rows, [])
     if (!shaped.table.uniqueKeys.includes(keyOf(key)) && shaped.table.engine !== null) {
       throw new HeadraceError(
         'sql-failed',
         `The columns ${key.join(', ')} are no unique key of the table '${name}' of MySQL '${this.#its.name}': an upsert under them would insert every row again.`,
       )
     }
-    if (others.length === 0) return this.#insertNew(shaped, rows)
+    if (others.length === 0) return this.#insertNew(shaped)
     const changes = others.map((each) => {
       const column = this.#its.names.column(each)
       return add.includes(each) ? `${column} = ${shaped.target}.${column} + values(${column})` : `${column} = values(${column})`
     })
-    await this.#insert(shaped, rows, ` on duplicate key update ${changes.join(', ')}`)
+    await this.#insert(shaped, ` on duplicate key update ${changes.join(', ')}`)
     // The server counts 1 for an insert, and 2, 1 or 0 for an update: what is asked for is one for each row.
     return rows.length
   }
 
-  async updateMany(name: string, key: readonly string[], rows: readonly Row[]): Promise<number> {
-    const others = columnsBeside(key, Object.keys(rows[0] ?? {}), this.#its.name)
-    const shaped = await this.#shape(name, rows)
+  /** Answers, for each row, how many rows of the table it finds, in all. */
+  async change(how: Change['how'], name: string, by: readonly string[], given: readonly Row[]): Promise<number> {
+    const { catalog, mariadb } = this.#its
+    const others = columnsBeside(by, Object.keys(given[0] ?? {}), this.#its.name)
+    const once = [...new Set(by)]
+    const { table, target, names, rows } = await this.#shape(name, given, once)
     if (others.length === 0) return 0
-    let changed = 0
-    const folds = foldsKeys(this.#keyColumns(shaped, key), rows)
-    for (const wave of folds ? wavesOf(rows, (row) => this.#keyText(shaped, key, row)) : [rows]) {
-      const last = new Map<string, Row>()
-      for (const row of wave) last.set(this.#keyText(shaped, key, row), row)
-      const matched = await this.#change(shaped, key, [...last.values()], 'set', null)
-      changed += last.size === wave.length ? matched : await this.#countFound(shaped, key, wave)
+    const change: Change = { how, target, names, mariadb, key: once.map((each) => catalog.columnOf(table, each)) }
+    this.#its.onWrite()
+    let found = 0
+    for (const chunk of this.#chunks(rows)) {
+      const [updated, counted] = await this.#send(table, changeStatements(change, chunk), changeShape(change))
+      found += counted === undefined ? matchedBy(updated) : Number(rowsOf(counted)[0]?.['found'])
     }
-    return changed
-  }
-
-  async addMany(name: string, key: readonly string[], rows: readonly Row[]): Promise<number> {
-    const others = columnsBeside(key, Object.keys(rows[0] ?? {}), this.#its.name)
-    const shaped = await this.#shape(name, rows)
-    if (others.length === 0) return 0
-    const once = new Set(rows.map((row) => this.#keyText(shaped, key, row))).size === rows.length
-    // Texts that differ may be one key to the server (`a` and `A`), and it would add only one of them: it sums them itself.
-    const sums = once && !foldsKeys(this.#keyColumns(shaped, key), rows) ? null : others
-    let changed = 0
-    for (const chunk of this.#chunks(shaped, rows)) changed += await this.#change(shaped, key, chunk, 'add', sums)
-    return once ? changed : this.#countFound(shaped, key, rows)
+    return found
   }
 
   /** Leaves rows whose key is there as they are; any other error is one. */
-  async #insertNew(shaped: Shaped, rows: readonly Row[]): Promise<number> {
-    const first = this.#its.names.column(shaped.names[0] as string)
+  async #insertNew(shaped: Shaped): Promise<number> {
+    const [first] = shaped.names
+    const same = `${shaped.target}.${first}`
     // Where the client counts rows that are found, an update to the same value counts like an insert: then it is counted by hand.
-    if (!this.#connection.foundRows) return this.#insert(shaped, rows, ` on duplicate key update ${first} = ${shaped.target}.${first}`)
+    if (!this.#connection.foundRows) return this.#insert(shaped, ` on duplicate key update ${first} = ${same}`)
     const ask = async (text: string): Promise<Result | undefined> => (await this.#connection.run(text, { ...this.#run, shape: text }))[0]
     await ask('set @headrace_kept = 0')
-    const same = `${shaped.target}.${first}`
-    await this.#insert(shaped, rows, ` on duplicate key update ${first} = if((@headrace_kept := @headrace_kept + 1) > 0, ${same}, ${same})`)
+    await this.#insert(shaped, ` on duplicate key update ${first} = if((@headrace_kept := @headrace_kept + 1) > 0, ${same}, ${same})`)
     const [kept] = rowsOf(await ask('select @headrace_kept as kept'))
-    return rows.length - Number(kept?.['kept'] ?? 0)
+    return shaped.rows.length - Number(kept?.['kept'] ?? 0)
   }
 
-  async #insert(shaped: Shaped, rows: readonly Row[], onConflict: string): Promise<number> {
-    const head = `insert into ${shaped.target} (${this.#its.names.columns(shaped.names)}) values`
+  async #insert({ table, target, names, rows }: Shaped, onConflict: string): Promise<number> {
+    const head = `insert into ${target} (${names.join(', ')}) values`
     this.#its.onWrite()
     let changed = 0
-    for (const chunk of this.#chunks(shaped, rows)) {
-      const result = await this.#send(
-        shaped.table,
-        `${head} ${chunk.map((row) => `(${this.#values(shaped, row).join(', ')})`).join(', ')}${onConflict}`,
-        head,
-      )
+    for (const chunk of this.#chunks(rows)) {
+      const [result] = await this.#send(table, [`${head} ${chunk.map((row) => `(${row.join(', ')})`).join(', ')}${onConflict}`], head)
       changed += changedBy(result)
     }
     return changed
   }
 
-  async #change(
-    shaped: Shaped,
-    key: readonly string[],
-    rows: readonly Row[],
-    how: 'set' | 'add',
-    sums: readonly string[] | null,
-  ): Promise<number> {
-    this.#its.onWrite()
-    const changes = (value: (name: string) => string): string =>
-      shaped.names
-        .flatMap((name) => {
-          const column = `${shaped.target}.${this.#its.names.column(name)}`
-          return key.includes(name) ? [] : [`${column} = ${how === 'add' ? `${column} + ` : ''}${value(name)}`]
-        })
-        .join(', ')
-    let matched = 0
-    for (const chunk of this.#chunks(shaped, rows)) {
-      const alone = chunk.length === 1 && this.#comparesAsLiteral(shaped, key) ? chunk[0] : undefined
-      let text: string
-      if (alone === undefined) {
-        const given = sums === null ? this.#given(shaped, chunk) : this.#summed(shaped, key, sums, chunk)
-        const set = changes((name) => `given.${this.#its.names.column(name)}`)
-        text = `update (${given}) as given straight_join ${shaped.target} on ${this.#joined(shaped, key, sums === null)} set ${set}`
-      } else {
-        const value = (name: string): string => this.#literal(shaped, alone, name)
-        const where = key.map((name) => `${shaped.target}.${this.#its.names.column(name)} = ${value(name)}`)
-        text = `update ${shaped.target} set ${changes(value)} where ${where.join(' and ')}`
-      }
-      const result = await this.#send(shaped.table, text, `update ${shaped.target} set ${changes(() => '?')}`)
-      matched += matchedBy(result)
+  /** The table, and the rows as literals. They all have the same columns: those that rows are looked for `by` come first. */
+  async #shape(name: string, rows: readonly Row[], by: readonly string[]): Promise<Shaped> {
+    const { names, catalog, quote } = this.#its
+    const target = names.table(name)
+    const all = [...by, ...columnsOf(rows, name, this.#its.name).filter((each) => !by.includes(each))]
+    const quotedNames = all.map((each) => names.column(each))
+    const table = await catalog.writable(name, all, this.#connection, this.#run)
+    const columns = all.map((each) => catalog.columnOf(table, each))
+    const literalsOf = (row: Row): Literals =>
+      all.map((each, place) => (place < by.length ? keyFor : valueFor)(columns[place] as Column, row[each], quote))
+    return { table, target, names: quotedNames, rows: rows.map(literalsOf) }
+  }
+
+  /** As literals: each spelling once, and none with a null, which is equal to nothing. */
+  #keys(columns: readonly Column[], keys: readonly (readonly SqlValue[])[]): Literals[] {
+    const once = new Map<string, Literals>()
+    for (const key of keys) {
+      const literals = columns.map((column, place) => keyFor(column, key[place], this.#its.quote))
+      if (!literals.includes('null')) once.set(literals.join(), literals)
     }
-    return matched
+    return [...once.values()]
   }
 
-  /** Whether a key that stands as a literal in the statement is compared as one that comes along in a row. */
-  #comparesAsLiteral(shaped: Shaped, key: readonly string[]): boolean {
-    return key.every((name) => {
-      const { kind, charset } = this.#its.catalog.columnOf(shaped.table, name)
-      return kind === 'number' || kind === 'bytes' || (kind === 'text' && charset === 'utf8mb4')
-    })
-  }
-
-  /** For each row, how many rows of the table it finds, in all. */
-  async #countFound(shaped: Shaped, key: readonly string[], rows: readonly Row[]): Promise<number> {
-    let found = 0
-    for (const chunk of this.#chunks(shaped, rows)) {
-      const text = `select count(*) as found from (${this.#given(shaped, chunk)}) as given straight_join ${shaped.target} on ${this.#joined(shaped, key)}`
-      const result = await this.#send(shaped.table, text, `select count(*) from ${shaped.target}`)
-      found += Number(rowsOf(result)[0]?.['found'] ?? 0)
-    }
-    return found
-  }
-
-  /** Rows as a derived table. MySQL has no list of rows that both old and new versions take, so there it is a union. */
-  #given(shaped: Shaped, rows: readonly Row[]): string {
-    const [first, ...others] = rows.map((row) => this.#values(shaped, row)) as [string[], ...string[][]]
-    const head = `select ${first.map((value, index) => `${value} as ${this.#its.names.column(shaped.names[index] as string)}`).join(', ')}`
-    if (others.length === 0) return head
-    if (!this.#its.mariadb) return [head, ...others.map((values) => `select ${values.join(', ')}`)].join(' union all ')
-    return `${head} union all values ${others.map((values) => `(${values.join(', ')})`).join(', ')}`
-  }
-
-  #summed(shaped: Shaped, key: readonly string[], others: readonly string[], rows: readonly Row[]): string {
-    const keys = key.map((name) => `${this.#inCollation(shaped, name, 'each_row')} as ${this.#its.names.column(name)}`)
-    const sums = others.map((name) => `sum(each_row.${this.#its.names.column(name)}) as ${this.#its.names.column(name)}`)
-    const held = key.map((name) => this.#held(shaped, name, 'each_row')).join(' and ')
-    return `select ${[...keys, ...sums].join(', ')} from (${this.#given(shaped, rows)}) as each_row where ${held} group by ${key.map((_, index) => index + 1).join(', ')}`
-  }
-
-  #joined(shaped: Shaped, key: readonly string[], keysAsGiven = true): string {
-    return key
-      .map((name) => {
-        const held = keysAsGiven ? ` and ${this.#held(shaped, name, 'given')}` : ''
-        return `${shaped.target}.${this.#its.names.column(name)} = ${this.#inCollation(shaped, name, 'given')}${held}`
-      })
-      .join(' and ')
-  }
-
-  /** What the character set of a column cannot hold becomes a question mark there, which may be somebody's key. */
-  #held(shaped: Shaped, name: string, from: string): string {
-    const { kind, charset } = this.#its.catalog.columnOf(shaped.table, name)
-    if (kind !== 'text' || charset === null || charset === 'utf8mb4') return 'true'
-    return `convert(${this.#inCollation(shaped, name, from)} using utf8mb4) collate utf8mb4_bin = ${from}.${this.#its.names.column(name)}`
-  }
-
-  #inCollation(shaped: Shaped, name: string, from: string): string {
-    const { kind, charset, collation } = this.#its.catalog.columnOf(shaped.table, name)
-    const column = `${from}.${this.#its.names.column(name)}`
-    if (kind === 'moment') return `cast(${column} as datetime(6))`
-    return kind === 'text' && charset !== null && collation !== null ? `convert(${column} using ${charset}) collate ${collation}` : column
-  }
-
-  #keyColumns(shaped: Shaped, key: readonly string[]): KeyColumn[] {
-    return key.map((name) => ({ name, column: this.#its.catalog.columnOf(shaped.table, name) }))
-  }
-
-  #keyText(shaped: Shaped, key: readonly string[], row: Row): string {
-    return key.map((name) => this.#literal(shaped, row, name)).join(', ')
-  }
-
-  #literal(shaped: Shaped, row: Row, name: string): string {
-    return this.#its.catalog.literal(this.#its.catalog.columnOf(shaped.table, name), row[name], name)
-  }
-
-  #values(shaped: Shaped, row: Row): string[] {
-    return shaped.names.map((name, index) => this.#its.catalog.literal(shaped.columns[index] as Column, row[name], name))
-  }
-
-  /** The table and the columns of the rows, which all have the same. */
-  async #shape(name: string, rows: readonly Row[]): Promise<Shaped> {
-    const target = this.#its.names.table(name)
-    const names = columnsOf(rows, name, this.#its.name)
-    for (const each of names) this.#its.names.column(each)
-    const table = await this.#its.catalog.writable(name, names, this.#connection, this.#run)
-    return { table, target, names, columns: names.map((each) => this.#its.catalog.columnOf(table, each)) }
-  }
-
-  #chunks(shaped: Shaped, rows: readonly Row[]): Row[][] {
+  #chunks(rows: readonly Literals[]): Literals[][] {
     const charactersMax = Math.min(statementCharactersMax, Math.floor((this.#its.packetBytesMax - headBytesMax) / 3))
-    const chunks: Row[][] = []
-    let chunk: Row[] = []
+    const chunks: Literals[][] = []
+    let chunk: Literals[] = []
     let characters = 0
     for (const row of rows) {
-      const length = this.#values(shaped, row).reduce((sum, value) => sum + value.length + 2, 4)
+      const length = row.reduce((sum, value) => sum + value.length + 2, 4)
       if (chunk.length > 0 && (chunk.length >= rowsPerStatementMax || characters + length > charactersMax)) {
         chunks.push(chunk)
         chunk = []
@@ -378,24 +277,29 @@ class Running {
     return chunks
   }
 
-  /** Each value once, but null, which is equal to nothing. */
-  #lists(column: Column, name: string, values: readonly SqlValue[]): string[][] {
-    const texts = new Set<string>()
-    for (const value of values) {
-      const text = this.#its.catalog.literal(column, value, name)
-      if (value !== null) texts.add(text)
-    }
-    return listsOf([...texts])
-  }
-
-  #send(table: Table, text: string, shape: string): Promise<Result | undefined> {
-    return this.#tables.send(table, text, this.#connection, { ...this.#run, shape })
+  #send(table: Table, texts: readonly string[], shape: string): Promise<Result[]> {
+    return this.#tables.send(table, texts, this.#connection, { ...this.#run, shape })
   }
 }
 
-/** In pieces of which each fits into a statement. */
-function listsOf(texts: readonly string[]): string[][] {
-  const lists: string[][] = []
-  for (let at = 0; at < texts.length; at += rowsPerStatementMax) lists.push(texts.slice(at, at + rowsPerStatementMax))
+/** Keys as lists for IN, of which each fits into a statement. */
+function listsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
+  const texts = keys.map((key) => {
+    const text = columns.map((column, place) => constant(column, key[place] as string)).join(', ')
+    return columns.length > 1 ? `(${text})` : text
+  })
+  const lists: string[] = []
+  for (let at = 0; at < texts.length; at += rowsPerStatementMax) lists.push(texts.slice(at, at + rowsPerStatementMax).join(', '))
   return lists
 }
+
+/** The FLOAT columns among those that are wanted. The server prints six digits of them, and all of a double. */
+function floatsOf({ columns, floats }: Table, wanted: readonly string[] | undefined): readonly string[] {
+  return wanted === undefined ? floats : wanted.filter((name) => columns.get(name.toLowerCase())?.kind === 'float')
+}
+
+/** What a row has in a column, as a text that differs for values that differ. */
+const storedText = ({ name, kind }: Column): string => `hex(cast(${quoted(name)}${kind === 'float' ? ' + 0e0' : ''} as binary))`
+
+/** A name that the server has given. */
+const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``

@@ -12,7 +12,7 @@
  * `é`, for one key under most collations.
  */
 import { lend, mysqlMethods } from '../../connections/lend.ts'
-import { errno, errnoOf, mayHaveCommitted } from '../../connections/mysql-errors.ts'
+import { errno, errnoOf, isReadOnly, mayHaveCommitted } from '../../connections/mysql-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
 import { mysqlScript } from '../../connections/mysql-steps.ts'
@@ -94,7 +94,10 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
     return result
   } catch (error) {
     await control('ROLLBACK').catch(noop)
-    throw committing && (broken || mayHaveCommitted(error)) ? commitUnknown('MySQL', error) : error
+    const isUnknown = committing && (broken || mayHaveCommitted(error))
+    // After a failover the address may lead to another server, and only a new connection gets there.
+    broken ||= isReadOnly(error)
+    throw isUnknown ? commitUnknown('MySQL', error) : error
   } finally {
     if (alone && !broken) await control(letGo).catch(noop)
     if (broken) connection.destroy()

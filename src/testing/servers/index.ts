@@ -3,7 +3,7 @@ export { programMissing, type ServerKind, serverMissing, skipped } from './binar
 export { startMariadb } from './mariadb.ts'
 export { startBalancerProgram } from './balancers.ts'
 export { startMemcached } from './memcached.ts'
-export { mysqld } from './mysql.ts'
+export { mysqld, onlyOn } from './mysql.ts'
 export { startPgbouncer } from './pgbouncer.ts'
 export { startPostgres } from './postgres.ts'
 export { type RabbitmqServer, startRabbitmq } from './rabbitmq.ts'

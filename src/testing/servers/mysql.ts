@@ -14,6 +14,10 @@ import { promisify } from 'node:util'
 /** The program that is started for "mariadb"; null: MariaDB. */
 export const mysqld = (): string | null => process.env['HEADRACE_MYSQLD'] || null
 
+/** For the name of a test of what only one of the two servers has: empty on that server, else why it is skipped. */
+export const onlyOn = (server: 'MariaDB' | 'MySQL'): string =>
+  (server === 'MySQL') === (mysqld() !== null) ? '' : ` (skipped: only on ${server})`
+
 /** Small, quick to start, and like MariaDB without a binary log and without TLS, unless a test asks for them. */
 export const mysqldArgs: readonly string[] = [
   '--skip-log-bin',

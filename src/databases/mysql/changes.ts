@@ -1,0 +1,100 @@
+/**
+ * The statements of `updateMany` and `addMany`, for rows that fit into one.
+ *
+ * The rows come along as a derived table, joined to the table by its key, in the
+ * collation of the key column: compared in another one, every row of the table
+ * would be read and locked.
+ *
+ * The server changes a row once in a statement, however many rows find it. The
+ * result must be as if they had come one after the other. So unless all keys are
+ * distinct for certain, the server groups the rows by key first: additions are
+ * summed, and of assignments the last counts.
+ */
+import { areDistinct, type Column, compared, constant } from './columns.ts'
+
+/** A literal for each column: first those of the key. */
+export type Literals = readonly string[]
+
+export interface Change {
+  readonly how: 'set' | 'add'
+  /** The name of the table, quoted. */
+  readonly target: string
+  readonly key: readonly Column[]
+  /** The names of all columns, quoted: first those of the key. */
+  readonly names: readonly string[]
+  readonly mariadb: boolean
+}
+
+/** `count` tells how many rows the rows find in all, where that is not what `update` says: keys may be given twice. */
+export function changeStatements(change: Change, rows: readonly Literals[]): [update: string] | [update: string, count: string] {
+  const { how, target, key, names } = change
+  const keyOf = (row: Literals): Literals => row.slice(0, key.length)
+  const last = new Map<string, Literals>()
+  for (const row of rows) {
+    const text = keyOf(row).join()
+    // In the order of the last ones.
+    last.delete(text)
+    last.set(text, row)
+  }
+  const distinct = areDistinct(key, [...last.values()])
+  if (distinct && last.size === rows.length) return [update(change, rows)]
+  const keys = given(change, names.slice(0, key.length), rows.map(keyOf))
+  const count = `select count(*) as found from (${keys}) as given straight_join ${target} on ${joined(change)}`
+  if (how === 'add') return [updateFrom(change, sums(change, rows)), count]
+  return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastOnes(change, [...last.values()])), count]
+}
+
+/** For messages. */
+export const changeShape = (change: Change): string => `update ${change.target} set ${assignments(change, () => '?')}`
+
+/** Of rows whose keys are distinct. */
+function update(change: Change, rows: readonly Literals[]): string {
+  const { target, key, names } = change
+  const [row] = rows
+  if (row === undefined || rows.length > 1) return updateFrom(change, given(change, names, rows))
+  const where = key.map((column, place) => `${target}.${names[place]} = ${constant(column, row[place] as string)}`)
+  return `update ${target} set ${assignments(change, (place) => row[place] as string)} where ${where.join(' and ')}`
+}
+
+function updateFrom(change: Change, rows: string): string {
+  const set = assignments(change, (place) => `given.${change.names[place]}`)
+  return `update (${rows}) as given straight_join ${change.target} on ${joined(change)} set ${set}`
+}
+
+function assignments({ how, target, key, names }: Change, value: (place: number) => string): string {
+  return names
+    .map((name, place) => `${target}.${name} = ${how === 'add' ? `${target}.${name} + ` : ''}${value(place)}`)
+    .slice(key.length)
+    .join(', ')
+}
+
+const keysOf = ({ key, names }: Change, from: string): string[] => key.map((column, place) => compared(column, `${from}.${names[place]}`))
+
+function joined(change: Change): string {
+  return keysOf(change, 'given')
+    .map((key, place) => `${change.target}.${change.names[place]} = ${key}`)
+    .join(' and ')
+}
+
+/** Rows as a select. MySQL has no list of rows that both old and new versions take, so there it is a union. */
+function given({ mariadb }: Change, names: readonly string[], [first = [], ...others]: readonly Literals[]): string {
+  const head = `select ${first.map((value, place) => `${value} as ${names[place]}`).join(', ')}`
+  if (others.length === 0) return head
+  if (!mariadb) return [head, ...others.map((values) => `select ${values.join(', ')}`)].join(' union all ')
+  return `${head} union all values ${others.map((values) => `(${values.join(', ')})`).join(', ')}`
+}
+
+function sums(change: Change, rows: readonly Literals[]): string {
+  const keys = keysOf(change, 'each_row')
+  // To add null gives null, and SUM passes it over.
+  const sum = (name: string): string => `if(count(each_row.${name}) = count(*), sum(each_row.${name}), null)`
+  const columns = change.names.map((name, place) => `${keys[place] ?? sum(name)} as ${name}`)
+  return `select ${columns.join(', ')} from (${given(change, change.names, rows)}) as each_row group by ${keys.map((_, place) => place + 1).join(', ')}`
+}
+
+function lastOnes(change: Change, rows: readonly Literals[]): string {
+  const numbered = rows.map((row, place) => [...row, String(place)])
+  const last = `select max(headrace_place) as headrace_last from each_row group by ${keysOf(change, 'each_row').join(', ')}`
+  const all = given(change, [...change.names, 'headrace_place'], numbered)
+  return `with each_row as (${all}) select each_row.* from each_row join (${last}) as last_rows on headrace_last = headrace_place`
+}
