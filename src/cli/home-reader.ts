@@ -4,11 +4,13 @@ import { type LetterDocument, letterDocument } from '../edge/admin.ts'
 import type { DeadLetter, StoredOutcome } from '../home/contract.ts'
 import type { SeenHome } from '../home/sqlite/look.ts'
 import { scopedId } from '../owner/outcome.ts'
+import type { DeadItem } from '../queue/feed-contract.ts'
 import { CliError, exitCodes } from './exit.ts'
 import { requireReadable, requireReadableData } from './rights.ts'
 
 interface Kept {
   deadLetters(after: number, limit: number): DeadLetter[]
+  deadEvents(after: number, limit: number): DeadItem[]
   outcome(id: string): StoredOutcome | null
   /** The position of the command that waits under an id. */
   waiting(id: string): number | null
@@ -21,6 +23,14 @@ export async function localDeadLetters(
 ): Promise<{ deadLetters: LetterDocument[]; more: boolean }> {
   const letters = await read(dataDir, (kept) => kept.deadLetters(after, limit))
   return { deadLetters: letters.map(letterDocument), more: letters.length === limit }
+}
+
+export async function localDeadEvents(
+  dataDir: string,
+  { after, limit }: { readonly after: number; readonly limit: number },
+): Promise<{ deadEvents: DeadItem[]; more: boolean }> {
+  const deadEvents = await read(dataDir, (kept) => kept.deadEvents(after, limit))
+  return { deadEvents, more: deadEvents.length === limit }
 }
 
 /** The stored outcome document, or that the command waits; null when neither is known. */
@@ -81,6 +91,7 @@ async function homeIn(data: string): Promise<Kept> {
   const { records, close } = lookAtHome(path) as SeenHome
   return {
     deadLetters: (after, limit) => records.dead.list(after, limit),
+    deadEvents: (after, limit) => records.events.dead(after, limit),
     outcome: (id) => records.outcomes.find([id]).get(id) ?? null,
     waiting: (id) => records.commands.find(id)?.position ?? null,
     close,
@@ -97,6 +108,7 @@ async function journalAlone(data: string): Promise<Kept | null> {
   if (journal === null) return null
   return {
     deadLetters: (after, limit) => [...journal.deadLetters(after, limit)].flat(),
+    deadEvents: () => [],
     outcome: (id) => journal.outcome(id),
     waiting: (id) => journal.waiting(id),
     close: () => journal.close(),

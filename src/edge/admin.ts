@@ -8,6 +8,9 @@
  *   GET  /admin/dead-letters/:position
  *   POST /admin/dead-letters/:position/redrive      drops it, and says so, when its id was used again
  *   POST /admin/dead-letters/:position/drop
+ *   GET  /admin/dead-events?after=0&limit=100       events that were set aside
+ *   POST /admin/dead-events/:position/redrive
+ *   POST /admin/dead-events/:position/drop
  *   GET  /admin/blocked-keys
  *   GET  /admin/nodes
  *   POST /admin/nodes/:name/drain
@@ -46,10 +49,9 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     return { app: name, pid: process.pid, node: process.version, dataDir, ...status, counts }
   })
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-letters', async ({ query }) => {
-    const after = wholeNumber('after', query['after'] ?? '0', Number.MAX_SAFE_INTEGER)
-    const limit = wholeNumber('limit', query['limit'] ?? '100', listMax)
-    const found = await link.operations.deadLetters({ after, limit })
-    return { deadLetters: found.map(letterDocument), more: found.length === limit }
+    const page = pageOf(query)
+    const found = await link.operations.deadLetters(page)
+    return { deadLetters: found.map(letterDocument), more: found.length === page.limit }
   })
   fastify.get<{ Params: { position: string } }>('/dead-letters/:position', async ({ params }) =>
     letterDocument(await link.operations.deadLetter(positionOf(params))),
@@ -64,6 +66,18 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     await link.operations.drop(position)
     return { position, done: 'drop' }
   })
+  fastify.get<{ Querystring: Record<string, unknown> }>('/dead-events', async ({ query }) => {
+    const page = pageOf(query)
+    const deadEvents = await link.operations.deadEvents(page)
+    return { deadEvents, more: deadEvents.length === page.limit }
+  })
+  for (const done of ['redrive', 'drop'] as const) {
+    fastify.post<{ Params: { position: string } }>(`/dead-events/:position/${done}`, async ({ params }) => {
+      const position = positionOf(params)
+      await link.operations[`${done}Event`](position)
+      return { position, done }
+    })
+  }
   fastify.get('/blocked-keys', async () => ({ blockedKeys: await link.operations.blockedKeys() }))
   fastify.get('/nodes', async () => ({ nodes: await link.operations.nodes(), pluginPrefix }))
   for (const done of ['drain', 'resume'] as const) {
@@ -92,6 +106,13 @@ export function letterDocument(letter: DeadLetter): LetterDocument {
   const id = letter.id.slice(letter.command.length + letter.tenant.length + 2)
   const caller: unknown = letter.caller === '' ? null : JSON.parse(letter.caller)
   return { ...letter, id, caller, input: JSON.parse(letter.input) as unknown }
+}
+
+function pageOf(query: Readonly<Record<string, unknown>>): { readonly after: number; readonly limit: number } {
+  return {
+    after: wholeNumber('after', query['after'] ?? '0', Number.MAX_SAFE_INTEGER),
+    limit: wholeNumber('limit', query['limit'] ?? '100', listMax),
+  }
 }
 
 function positionOf({ position }: { readonly position: string }): number {

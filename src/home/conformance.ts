@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict'
 import type { TestRunner } from '../lock/conformance.ts'
 import { HeadraceError } from '../std/errors.ts'
-import type { Batch, Home } from './contract.ts'
+import type { Batch, Home, QueuedEvent } from './contract.ts'
 import {
   allOf,
   codeOf,
@@ -73,6 +73,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
         dead: 0,
         blockedKeys: 0,
         events: 0,
+        deadEvents: 0,
         oldestAcceptedAt: entries[0]?.acceptedAt,
       })
     })
@@ -300,6 +301,33 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
         (await second.events(10, last)).map(({ id }) => id),
         ['four'],
       )
+    })
+
+    onStore('keeps events that are set aside in their places, over a restart too, until they wait again or are dropped', async (open) => {
+      const event = (id: string) => ({ topic: 'placed', key: ',"headers":', id, headers: '{}', body: '{"refusal":1}', at: 1 })
+      const refusal = { code: 'message-too-large', message: 'It is "too" large.', diedAt: 2 }
+      const counted = async (home: Home) => {
+        const { events, deadEvents } = await home.counts()
+        return [events, deadEvents]
+      }
+      const first = await open()
+      await commitOf(first, { events: ['one', 'two', 'three'].map(event) })
+      const [one, two, three] = (await first.events(10)) as [QueuedEvent, QueuedEvent, QueuedEvent]
+      const dead = [two, three].map((each) => ({ ...each, refusal }))
+      assert.deepEqual([await first.markEvents(dead), await first.markEvents(dead), await first.dropEvent(one.n)], [2, 0, false])
+      assert.deepEqual(await counted(first), [1, 2])
+      await first.forgetEvents([one.n])
+      await first.close()
+      const second = await open()
+      assert.deepEqual(await counted(second), [0, 2])
+      assert.deepEqual(await second.events(10), dead)
+      const listed = dead.map(({ n, topic, key, id }) => ({ position: n, topic, key, id, ...refusal }))
+      assert.deepEqual(await second.deadEvents({ after: 0, limit: 1 }), listed.slice(0, 1))
+      assert.deepEqual(await second.deadEvents({ after: two.n, limit: 10 }), listed.slice(1))
+      assert.deepEqual([await second.dropEvent(three.n), await second.dropEvent(three.n)], [true, false])
+      assert.equal(await second.markEvents([one, two, three]), 1)
+      assert.deepEqual(await second.events(10), [two])
+      assert.deepEqual(await counted(second), [1, 0])
     })
   })
 

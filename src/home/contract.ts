@@ -13,6 +13,7 @@
  */
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
+import type { DeadItem, Refusal } from '../queue/feed-contract.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {
@@ -103,6 +104,8 @@ export interface StoredEvent {
 export interface QueuedEvent extends StoredEvent {
   /** Grows in the order of the commits. */
   readonly n: number
+  /** Of an event that is set aside: why it can never go out. */
+  readonly refusal?: Refusal | undefined
 }
 
 /** A key whose commands are parked: they wait in home until the first of them may be tried again. */
@@ -192,6 +195,8 @@ export interface HomeCounts {
   readonly blockedKeys: number
   /** Events that wait to be published. */
   readonly events: number
+  /** Events that are set aside. */
+  readonly deadEvents: number
   /** When the oldest waiting command was accepted; null when none waits. */
   readonly oldestAcceptedAt: number | null
 }
@@ -205,6 +210,7 @@ export const noCounts: HomeCounts = Object.freeze({
   dead: 0,
   blockedKeys: 0,
   events: 0,
+  deadEvents: 0,
   oldestAcceptedAt: null,
 })
 
@@ -253,10 +259,19 @@ export interface Home {
   /** Gives a dead letter up: its outcome stays 'failed', and its key goes on (retryAt 0) if it was blocked by it. Null when there is none. */
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null>
 
-  /** The first events that wait to be published, in order; those after a number, which no later one has again while home is open. */
+  /** The first events, in order, also those that are set aside; those after a number, which no later one has again while home is open. */
   events(limit: number, after?: number): Promise<QueuedEvent[]>
-  /** Drops the events with these numbers: their queue has them. */
+  /** Drops the waiting events with these numbers: their queue has them. */
   forgetEvents(numbers: readonly number[]): Promise<void>
+  /**
+   * Sets those of the events aside that are given with a refusal, and lets the others wait again, each under its number.
+   * Leaves out those that are so already, or gone, and returns how many it has changed.
+   */
+  markEvents(events: readonly QueuedEvent[]): Promise<number>
+  /** The events that are set aside, in order. Their position is their number. */
+  deadEvents(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
+  /** Gives up an event that is set aside. False when there is none. */
+  dropEvent(n: number): Promise<boolean>
 
   /** Commits a small write of its own, to see whether home takes writes again after a failure that passes. */
   probe(): Promise<void>

@@ -42,6 +42,7 @@ class Model {
       dead: this.dead.size,
       blockedKeys: this.blocked.size,
       events: 0,
+      deadEvents: 0,
       oldestAcceptedAt: oldest?.acceptedAt ?? null,
     }
   }

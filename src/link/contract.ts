@@ -16,6 +16,7 @@
 import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors.ts'
 import type { DeadLetter, BlockedKey, HomeCounts, KnownId, OutcomeStatus } from '../home/contract.ts'
+import type { DeadItem } from '../queue/feed-contract.ts'
 
 /** Longest time without an owner for which edges and nodes keep what they sent to the last one, in milliseconds. */
 export const awayMsMax = 30_000
@@ -167,6 +168,12 @@ export interface Operations {
   /** Gives a dead letter up and lets its key go on. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
   blockedKeys(): Promise<BlockedKey[]>
+  /** The events that are set aside. */
+  deadEvents(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
+  /** Lets an event that is set aside be published again. Throws 'dead-letter-unknown'. */
+  redriveEvent(position: number): Promise<void>
+  /** Gives up an event that is set aside. Throws 'dead-letter-unknown'. */
+  dropEvent(position: number): Promise<void>
   /** The nodes on this home. */
   nodes(): Promise<readonly NodeStatus[]>
   /** Lets a node drain, or take requests again. Throws 'node-unknown', and 'node-alone' where nobody could take over. */
@@ -220,6 +227,9 @@ const operationTable = {
   redrive: { by: 'owner', once: true },
   drop: { by: 'owner', once: true },
   blockedKeys: { by: 'owner' },
+  deadEvents: { by: 'owner' },
+  redriveEvent: { by: 'owner', once: true },
+  dropEvent: { by: 'owner', once: true },
   nodes: { by: 'node' },
   drain: { by: 'node' },
   reached: { by: 'node' },

@@ -74,6 +74,9 @@ function testOwner(changes: Partial<Link> = {}) {
       drain: async () => {},
       reached: async () => {},
       blockedKeys: nothing,
+      deadEvents: nothing,
+      redriveEvent: nothing,
+      dropEvent: nothing,
     },
     ...changes,
   }

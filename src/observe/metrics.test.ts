@@ -27,7 +27,17 @@ function metricsOf(app: string): Metrics {
   return metrics
 }
 
-const counts = { waiting: 7, waitingBytes: 700, parked: 1, outcomes: 5, dead: 2, blockedKeys: 1, events: 4, oldestAcceptedAt: null }
+const counts = {
+  waiting: 7,
+  waitingBytes: 700,
+  parked: 1,
+  outcomes: 5,
+  dead: 2,
+  blockedKeys: 1,
+  events: 4,
+  deadEvents: 3,
+  oldestAcceptedAt: null,
+}
 const status: OwnerStatus = { state: 'ready', reason: null, inFlight: 3, expectedWaitMs: 250, counts, cache: null }
 
 async function sampleOf(metrics: Metrics, series: string): Promise<number | undefined> {
@@ -38,6 +48,7 @@ async function sampleOf(metrics: Metrics, series: string): Promise<number | unde
 describe('what the node holds now is a gauge', () => {
   test('events that wait to be published among it', async () => {
     expect(await sampleOf(metricsOf('a'), 'headrace_waiting_events')).toBe(4)
+    expect(await sampleOf(metricsOf('a'), 'headrace_dead_events')).toBe(3)
   })
 })
 

@@ -2,7 +2,17 @@ import { describe, expect, it } from 'vitest'
 import { Load } from './admission.ts'
 import { type AppOptions, resolveOptions } from '../app/options.ts'
 
-const nothing = { waiting: 0, waitingBytes: 0, parked: 0, outcomes: 0, dead: 0, blockedKeys: 0, events: 0, oldestAcceptedAt: null }
+const nothing = {
+  waiting: 0,
+  waitingBytes: 0,
+  parked: 0,
+  outcomes: 0,
+  dead: 0,
+  blockedKeys: 0,
+  events: 0,
+  deadEvents: 0,
+  oldestAcceptedAt: null,
+}
 const loadOf = (given: AppOptions = {}): Load => new Load(resolveOptions({ batchCommandsMax: 100, ...given }, {}), nothing)
 
 describe('the expected wait', () => {

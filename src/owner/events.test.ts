@@ -173,12 +173,12 @@ describe('what a command emits', () => {
     for (const n of [1, 2, 3]) {
       await second.submit(emitting, ['news'])
       // What is acknowledged would be taken again if it came again.
-      await expect.poll(async () => (await second.status()).counts.events).toBe(1)
+      await expect.poll(async () => (await second.status()).counts).toMatchObject({ events: 0, deadEvents: 1 })
       const messages = (await lease?.take({ messagesMax: 10, bytesMax: 1_000_000, waitMs: 0 })) ?? []
       expect(messages).toHaveLength(n === 1 ? 2 : 1)
       await lease?.acknowledge(messages.at(-1)?.position ?? 0)
     }
-    expect(published).toHaveLength(3)
+    expect(published.filter(({ event }) => event === 'kept')).toHaveLength(3)
   })
 
   it('keeps new commands out past eventsMax, until there is room in its topic', async () => {

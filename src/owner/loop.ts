@@ -181,7 +181,7 @@ export class Loop {
     waiting.callers.committing = []
     const answers = waiting.committed(result, ms)
     await dropped
-    if (result.events > 0) queues.relay?.wake()
+    if (result.events > 0) queues.relay.wake()
     reportBatch(definition.name, result, ms)
     this.#tell(answers)
     if (shown === null) return

@@ -283,6 +283,7 @@ class World {
       dead,
       blockedKeys: 0,
       events: 0,
+      deadEvents: 0,
       oldestAcceptedAt: null,
       inFlight: 0,
     })

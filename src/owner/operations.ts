@@ -3,6 +3,7 @@ import type { Home } from '../home/contract.ts'
 import type { Operations, OwnerOperationName } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { KnownIds } from './known-ids.ts'
+import type { EventRelay } from './queue/event-relay.ts'
 import type { Waiting } from './waiting.ts'
 
 /** What only the node around an owner can tell. */
@@ -21,11 +22,15 @@ interface Operated {
   readonly home: Home
   readonly waiting: Waiting
   readonly ids: KnownIds
+  readonly relay: EventRelay
 }
 
-export function ownerOperations({ home, waiting, ids }: Operated): Pick<Operations, OwnerOperationName> {
+export function ownerOperations({ home, waiting, ids, relay }: Operated): Pick<Operations, OwnerOperationName> {
   const unknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
+  }
+  const unknownEvent = (position: number): never => {
+    throw new HeadraceError('dead-letter-unknown', `No event is set aside at position ${position}. List them: headrace dlq ls --events.`)
   }
   return {
     deadLetters: (options) => home.deadLetters(options),
@@ -42,5 +47,12 @@ export function ownerOperations({ home, waiting, ids }: Operated): Pick<Operatio
       if (blocked) waiting.dropped(key)
     },
     blockedKeys: () => home.blockedKeys(),
+    deadEvents: (options) => home.deadEvents(options),
+    redriveEvent: async (position) => {
+      if (!(await relay.redrive(position))) unknownEvent(position)
+    },
+    dropEvent: async (position) => {
+      if (!(await home.dropEvent(position))) unknownEvent(position)
+    },
   }
 }

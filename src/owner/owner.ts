@@ -127,7 +127,12 @@ export class Owner implements Link {
       lookForNext: parts.lookForNext,
     })
     this.#recovered = { waiting: waiting.load.inHome, redone: home.redone }
-    this.operations = { ...noServices, ...services, status: () => this.status(), ...ownerOperations({ home, waiting, ids: this.#ids }) }
+    this.operations = {
+      ...noServices,
+      ...services,
+      status: () => this.status(),
+      ...ownerOperations({ home, waiting, ids: this.#ids, relay: parts.queues.relay }),
+    }
     this.#life.every(tickMs, 'idle', () => this.#tick())
   }
 

@@ -348,9 +348,11 @@ export function checkTopic({ name, partitions, groups, messagesMax }: TopicOptio
   for (const group of groups) checkQueueName('group', group)
 }
 
+/** Whether an append was refused for what one of its messages is. */
+export const isOfOneMessage = ({ code }: HeadraceError): boolean => code === 'message-too-large' || code === 'message-invalid'
+
 /** Whether an append was refused for what this message is: the others may be appended without it. */
-export const isBlamed = ({ id }: Pick<NewMessage, 'id'>, { code, details }: HeadraceError): boolean =>
-  (code === 'message-too-large' || code === 'message-invalid') && details?.['id'] === id
+export const isBlamed = ({ id }: Pick<NewMessage, 'id'>, why: HeadraceError): boolean => isOfOneMessage(why) && why.details?.['id'] === id
 
 export const queueClosed = (): HeadraceError => new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')
 

@@ -326,6 +326,29 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await transact((database) => database.deleteIn('message_outbox', 'topic', [missing]))
       }))
 
+    it('sets aside what can never go out, until it is redriven or dropped', () =>
+      stage(async (topic, queueEngine, transact) => {
+        const ids = await transact((database) =>
+          addToOutbox(
+            database,
+            [1, 2].map((message) => ({ topic: 'Not Valid', message, key: 'k' })),
+          ),
+        )
+        const told = deferred<string>()
+        await using relay = startOutboxRelay({ engine: queueEngine, transact, onError: (error) => told.resolve(error.code) })
+        assert.equal(await told.promise, 'topic-invalid')
+        const dead = await relay.deadLetters()
+        assert.deepEqual(
+          dead.map(({ id, key, code }) => [id, key, code]),
+          ids.map((id) => [id, 'k', 'topic-invalid']),
+        )
+        const [wanted = 0, unwanted = 0] = dead.map(({ position }) => position)
+        await transact((database) => database.updateMany('message_outbox', 'n', [{ n: wanted, topic }]))
+        assert.deepEqual([await relay.drop(unwanted), await relay.drop(unwanted), await relay.redrive(wanted)], [true, false, true])
+        while (relay.published < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+        assert.deepEqual([await depth(queueEngine, topic), await relay.deadLetters()], [1, []])
+      }))
+
     it('publishes again under the same id what was durable but not dropped when a relay died', () =>
       stage(async (topic, queueEngine, transact) => {
         const [id] = await transact((database) => addToOutbox(database, [{ topic, message: 1, key: 'k' }]))

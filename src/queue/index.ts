@@ -10,6 +10,7 @@ export type {
   QueueMessage,
 } from './contract.ts'
 export type { Consumption, ConsumptionStats } from './consumption.ts'
+export type { DeadItem } from './feed-contract.ts'
 export { createInbox, type Inbox, type InboxEngine, type InboxOptions, inboxSchema, type Transact } from './inbox.ts'
 export type { Delivery, PublishOptions } from './message.ts'
 export { addToOutbox, type OutboxMessage, type OutboxRelay, outboxSchema, type RelayOptions, startOutboxRelay } from './outbox.ts'

@@ -2,61 +2,98 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
+import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
 import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Appended, NewMessage, QueueEngine } from './contract.ts'
 import type { Transact } from './inbox.ts'
-import { addToOutbox, outboxSchema, startOutboxRelay } from './outbox.ts'
+import { addToOutbox, type OutboxRelay, outboxSchema, startOutboxRelay } from './outbox.ts'
 
-it('goes on without a message that the engine refuses, and keeps the order of its key for when it does not', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'headrace-test-refused-'))
-  const { transact, close } = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
-  const published: unknown[] = []
-  let refuses = true
-  const engine = {
-    open: async () => ({
-      partitions: 4,
-      async append(messages: readonly NewMessage[]): Promise<Appended[]> {
-        const id = refuses ? messages.find(({ body }) => body.includes('large'))?.id : undefined
-        if (id !== undefined) throw new HeadraceError('message-too-large', 'It is too large.', { details: { id } })
-        published.push(...messages.map(({ body }) => JSON.parse(body) as unknown))
-        return messages.map(() => 'kept')
-      },
-    }),
-  } as unknown as QueueEngine
-  const told: string[] = []
-  const relayed = async (count: number): Promise<void> => {
-    const relay = startOutboxRelay({ engine, transact, onError: ({ code }) => told.push(code) })
-    await expect.poll(() => relay.published).toBe(count)
-    await relay.close()
-  }
-  try {
-    const messages = [
-      ['a 1', 'a'],
-      ['large a 2', 'a'],
-      ['a 3', 'a'],
-      ['b 1', 'b'],
-      ['large', ''],
-      ['any', ''],
-    ] as const
-    await transact((database) =>
-      addToOutbox(
-        database,
-        messages.map(([message, key]) => ({ topic: 't', message, key })),
+/** An outbox with a message for each of these topics. */
+async function outboxOf(topics: readonly string[]): Promise<Transact> {
+  const { transact, close } = sqliteTransactions({ file: join(temporaryFolder(), 'shop.sqlite'), schema: outboxSchema.sqlite })
+  afterTest(close)
+  await transact((database) =>
+    addToOutbox(
+      database,
+      topics.map((topic, message) => ({ topic, message })),
+    ),
+  )
+  return transact
+}
+
+function relayOf(transact: Transact, append: (topic: string, bodies: string[]) => Promise<Appended[]>, batch = 500): OutboxRelay {
+  const open = async (name: string): Promise<unknown> => ({
+    partitions: 1,
+    append: (messages: readonly NewMessage[]) =>
+      append(
+        name,
+        messages.map(({ body }) => body),
       ),
-    )
-    await relayed(3)
-    expect(published.splice(0)).toEqual(['a 1', 'b 1', 'any'])
-    expect(told).toEqual(['message-too-large', 'message-too-large'])
-    refuses = false
-    await relayed(3)
-    expect(published).toEqual(['large a 2', 'a 3', 'large'])
-  } finally {
-    close()
-    rmSync(directory, { recursive: true })
+  })
+  const relay = startOutboxRelay({ engine: { open } as QueueEngine, transact, batch, onError: () => {} })
+  afterTest(() => relay.close())
+  return relay
+}
+
+const quickly = { interval: 5, timeout: 20_000 }
+
+it('sets aside what no engine can take: a name that no topic can have, and headers that are none', async () => {
+  const transact = await outboxOf(['Not Valid', 't', 't', 't'])
+  await transact((database) =>
+    database.updateMany(
+      'message_outbox',
+      'n',
+      ['{', 'null'].map((headers, index) => ({ n: index + 2, headers })),
+    ),
+  )
+  const relay = relayOf(transact, async () => ['kept'])
+  await expect
+    .poll(async () => (await relay.deadLetters()).map(({ code }) => code), quickly)
+    .toEqual(['topic-invalid', 'message-invalid', 'message-invalid'])
+  expect(relay.published).toBe(1)
+  expect(await relay.deadLetters({ after: 1, limit: 1 })).toMatchObject([{ position: 2 }])
+  await expect(relay.deadLetters({ limit: 0 })).rejects.toMatchObject({ code: 'option-invalid' })
+})
+
+it('publishes nothing again when its rows cannot be deleted at first', async () => {
+  const transact = await outboxOf(['t'])
+  let [appends, failures] = [0, 0]
+  const failing: Transact = (run) => (appends > 0 && failures++ < 2 ? Promise.reject(new Error('away')) : transact(run))
+  const relay = relayOf(failing, async () => {
+    appends += 1
+    return ['kept']
+  })
+  await expect.poll(() => relay.published, quickly).toBe(1)
+  expect(appends).toBe(1)
+})
+
+it('repeats no neighbours without end beside a message that makes each append fail', async () => {
+  const calls: string[][] = []
+  relayOf(await outboxOf(['t', 't', 't']), async (_topic, bodies) => {
+    calls.push(bodies)
+    if (bodies.includes('1')) throw new HeadraceError('topic-unknown')
+    return bodies.map(() => 'kept')
+  })
+  await expect.poll(() => calls.slice(0, 4), quickly).toEqual([['0', '1', '2'], ['0'], ['1', '2'], ['1']])
+})
+
+it('reaches a topic behind so many full ones that the pause of one is always over', async () => {
+  const transact = await outboxOf([...Array.from({ length: 20 }, (_, n) => `full${n}`), 'free'])
+  // Each append lasts longer than any pause.
+  let aheadMs = 0
+  const now = performance.now.bind(performance)
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
+  afterTest(() => clock.mockRestore())
+  const append = async (topic: string): Promise<Appended[]> => {
+    aheadMs += 2_000
+    await pause(1)
+    return [topic === 'free' ? 'kept' : 'full']
   }
+  const relay = relayOf(transact, append, 1)
+  await expect.poll(() => relay.published, quickly).toBe(1)
 })
 
 it('tries a topic again whose pause ends while the relay reads', async () => {

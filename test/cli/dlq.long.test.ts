@@ -4,11 +4,13 @@ import { join } from 'node:path'
 import { fastify } from 'fastify'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { headrace as plugin } from '../../src/edge/index.ts'
+import { headrace as plugin, serve } from '../../src/edge/index.ts'
+import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { commitOf, deadOf, entryOf } from '../../src/home/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 import { accept, command, defineApp } from '../../src/index.ts'
 import { freePort } from '../../src/testing/servers/index.ts'
+import { afterTest } from '../support/apps.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { breakingApp, type Letter, lettersAt } from './breaking-app.ts'
 import { get, headrace, type Node, onlyDocument, post, startNode, temporaryFolder } from './headrace.ts'
@@ -77,6 +79,35 @@ describe('headrace dlq', () => {
     expect((await headrace(['dlq', 'drop', String(second.position), '--url', node.url])).code).toBe(0)
     expect(await post(node.url, 'log.write', 'good-3', { key: 'b' })).toMatchObject({ status: 200 })
     expect(await letters()).toEqual([])
+  })
+
+  it('lists, redrives and drops events that were set aside', async () => {
+    const dataDir = join(folder.path, 'events')
+    const file = join(folder.path, 'events.queue')
+    const emit = ['a', 'b', 'c'].map((key) => ({ topic: 'old', key, message: 1 }))
+    const commands = [command('emit', { input: z.null(), key: () => 'a', run: () => accept(null, { emit }) })] as const
+    const topics = { old: { partitions: 1, messagesMax: 1 } }
+    const before = defineApp({ name: 'shop', commands, dataDir, events: { queue: sqliteQueue({ file }), topics } })
+    await before.start()
+    await before.submit(commands[0], null)
+    await expect.poll(async () => (await before.status()).counts.events).toBe(2)
+    await before.stop()
+
+    const app = defineApp({ name: 'shop', commands, dataDir })
+    const adminToken = 'a-token-that-is-long-enough'
+    const server = await serve(app, { port: 0, logLevel: 'silent', operations: { port: 0, token: adminToken } })
+    afterTest(() => server.close())
+    const dlq = (...words: string[]) => headrace(['dlq', ...words, '--url', server.operationsUrl ?? '', '--admin-token', adminToken])
+    await expect.poll(async () => (await app.status()).counts.deadEvents).toBe(2)
+    expect((await dlq('ls')).stdout).toContain('headrace dlq ls --events')
+    expect((await dlq('ls', '--events')).stdout).toMatch(/2 +old +b +\S+ +topic-unknown.*does not declare the topic 'old'/s)
+    expect(onlyDocument(await dlq('redrive', '--events', '2', '--json'))).toEqual({ position: 2, done: 'redrive' })
+    expect(await dlq('drop', '--events', '3', '3')).toMatchObject({
+      code: 1,
+      stdout: expect.stringMatching(/dropped.*No event is set aside/s),
+    })
+    await server.close()
+    expect(await letters('--events', '--data', dataDir)).toMatchObject([{ position: 2, key: 'b', code: 'topic-unknown' }])
   })
 
   it('ends with 1 for a dead letter that is not there, and goes on with the others', async () => {

@@ -92,9 +92,9 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // An event is forgotten before it is on its way to the queue.
   'told+events': [
     [
-      'owner/queue/event-relay.js',
-      'publishing.push(this.#publish(event, topic));',
-      'this.#published.push(event.n);\n        setTimeout(() => void this.#publish(event, topic), 500);',
+      'queue/relay.js',
+      'this.#outlet.send(topic, items)',
+      '(setTimeout(() => void this.#outlet.send(topic, items), 500), Promise.resolve({ published: items, refused: [], obstacle: null }))',
     ],
   ],
   // A step whose answer was lost is not undone.

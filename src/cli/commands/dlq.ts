@@ -1,8 +1,9 @@
-/** `headrace dlq`: commands that failed for good, and what becomes of them. */
+/** `headrace dlq`: commands that failed for good, events that were set aside, and what becomes of them. */
 import { type Command, Option } from 'commander'
 import { act } from '../action.ts'
 import type { LetterDocument } from '../../edge/admin.ts'
-import { localDeadLetters } from '../home-reader.ts'
+import type { DeadItem } from '../../queue/feed-contract.ts'
+import { localDeadEvents, localDeadLetters } from '../home-reader.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { address, wholeNumber } from '../flags.ts'
 import { askNodeJson, defaultUrl } from '../remote.ts'
@@ -14,12 +15,16 @@ interface Options {
   readonly data?: string
   readonly after?: number
   readonly limit?: number
+  readonly events?: boolean
 }
 
 const help = `
 A command is dead-lettered when its code fails again and again while it runs
 alone. Its outcome is 'failed'. Redrive queues it again, ahead of what waits
 behind it; drop gives it up and lets its key go on.
+
+An event that can never be published is set aside. With --events, ls, redrive
+and drop are about those.
 
 Examples:
   headrace dlq ls
@@ -28,6 +33,8 @@ Examples:
   headrace dlq drop 1042
   headrace dlq ls --json | jq -r .position | xargs -n1 headrace dlq redrive
   headrace dlq ls --data ./data          while no node runs there
+  headrace dlq ls --events
+  headrace dlq redrive --events 17       after the queue takes it
 ${exitCodesHelp}`
 
 export function addDlq(program: Command): void {
@@ -36,7 +43,8 @@ export function addDlq(program: Command): void {
   reading(group.command('ls').description('list dead letters, oldest first'))
     .option('--after <position>', 'only those past this position', wholeNumber(0), 0)
     .option('--limit <n>', 'at most this many', wholeNumber(1, 1_000), 100)
-    .action(act<Options>(async ({ terminal, options }) => list(terminal, options)))
+    .option('--events', 'list the events that were set aside')
+    .action(act<Options>(async ({ terminal, options }) => (options.events === true ? listEvents : list)(terminal, options)))
 
   reading(
     group.command('show').description('show one dead letter, with its input and error').argument('<position>', 'as ls shows it'),
@@ -45,6 +53,7 @@ export function addDlq(program: Command): void {
   for (const verb of ['redrive', 'drop'] as const) {
     connected(group.command(verb).description(verb === 'redrive' ? 'queue dead letters again' : 'give dead letters up'))
       .argument('<position...>', 'as ls shows them')
+      .option('--events', 'the positions are those of ls --events')
       .action(act<Options>(async ({ terminal, options, words }) => change(terminal, options, verb, words.map(position))))
   }
 }
@@ -81,7 +90,7 @@ async function list(terminal: Terminal, options: Options): Promise<number> {
   for (const letter of deadLetters) terminal.document(letter)
   if (deadLetters.length === 0) {
     terminal.print(after === 0 ? 'No dead letters.' : `No dead letters past ${after}.`)
-    return exitCodes.ok
+    return pointToEvents(terminal, options)
   }
   const rows = deadLetters.map((letter) => [
     String(letter.position),
@@ -100,6 +109,41 @@ async function list(terminal: Terminal, options: Options): Promise<number> {
       ? `The first ${count(deadLetters.length)}; go on with --after ${deadLetters.at(-1)?.position}.`
       : `${counted(deadLetters.length, 'dead letter')}. headrace dlq show <position> tells more.`,
   )
+  return pointToEvents(terminal, options)
+}
+
+/** Who looks for dead letters also hears of events that wait for a person. */
+async function pointToEvents(terminal: Terminal, options: Options): Promise<number> {
+  const found = await eventsOf(options, 0, 1).catch((error: unknown) => {
+    // An owner of an earlier version knows of none.
+    if (error instanceof CliError) return null
+    throw error
+  })
+  if (found?.deadEvents[0] !== undefined)
+    terminal.print(terminal.style('yellow', 'Events were set aside: headrace dlq ls --events lists them.'))
+  return exitCodes.ok
+}
+
+function eventsOf(options: Options, after: number, limit: number): Promise<{ deadEvents: DeadItem[]; more: boolean }> {
+  return options.data === undefined
+    ? askNodeJson(options, 'GET', `/admin/dead-events?after=${after}&limit=${limit}`)
+    : localDeadEvents(options.data, { after, limit })
+}
+
+async function listEvents(terminal: Terminal, options: Options): Promise<number> {
+  const { after = 0, limit = 100 } = options
+  const { deadEvents, more } = await eventsOf(options, after, limit)
+  for (const event of deadEvents) terminal.document(event)
+  if (deadEvents.length === 0) {
+    terminal.print(after === 0 ? 'No events are set aside.' : `No events are set aside past ${after}.`)
+    return exitCodes.ok
+  }
+  const rows = deadEvents.map((event) => [String(event.position), event.topic, event.key, event.id, event.code, age(event.diedAt)])
+  const heading = ['position', 'topic', 'key', 'id', 'code', 'age'].map((name) => terminal.style('dim', name))
+  for (const line of table([heading, ...rows], ['right'])) terminal.print(line)
+  terminal.print()
+  for (const reason of new Set(deadEvents.map(({ message }) => message))) terminal.print(reason)
+  if (more) terminal.print(`The first ${count(deadEvents.length)}; go on with --after ${deadEvents.at(-1)?.position}.`)
   return exitCodes.ok
 }
 
@@ -137,10 +181,11 @@ async function localLetter(data: string, at: number): Promise<LetterDocument> {
 }
 
 async function change(terminal: Terminal, options: Options, verb: 'redrive' | 'drop', positions: readonly number[]): Promise<number> {
+  const path = options.events === true ? '/admin/dead-events' : '/admin/dead-letters'
   let refused = 0
   for (const at of positions) {
     try {
-      const answer = await askNodeJson<{ done: string; message?: string }>(options, 'POST', `/admin/dead-letters/${at}/${verb}`)
+      const answer = await askNodeJson<{ done: string; message?: string }>(options, 'POST', `${path}/${at}/${verb}`)
       terminal.document(answer)
       terminal.print(`${at}  ${answer.message ?? (answer.done === 'redrive' ? 'queued again' : 'dropped')}`)
     } catch (error) {

@@ -1,10 +1,10 @@
 /** What one commit changes in home: its statements, and what they change in the numbers that the owner keeps. */
 import type { Part, Result } from '../../connections/postgres-flight.ts'
-import type { BatchRecord, DeadLetter, Entry, HomeCounts } from '../contract.ts'
+import type { BatchRecord, DeadLetter, Entry, HomeCounts, QueuedEvent } from '../contract.ts'
 import * as sql from './statements.ts'
 
 /** Kept in memory, since they are asked for often. */
-export type Counts = { -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'dead' | 'events']: HomeCounts[Name] } & {
+export type Counts = { -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'dead' | 'events' | 'deadEvents']: HomeCounts[Name] } & {
   lastEvent: number
 }
 
@@ -95,6 +95,23 @@ export class Changes {
   forgetEvents(numbers: readonly number[]): void {
     this.#add(sql.forgetEvents(numbers), ({ rows }) => {
       this.#counts.events -= rows.length
+    })
+  }
+
+  /** Each of them changes sides. By a delete and an insert: the account of an app needs no right to update events. */
+  markEvents(events: readonly QueuedEvent[]): void {
+    if (events.length === 0) return
+    const moreDead = events.reduce((sum, { refusal }) => sum + (refusal ? 1 : -1), 0)
+    this.#add(sql.forgetEvents(events.map(({ n }) => n)))
+    this.#add(sql.reinsertEvents(events), () => {
+      this.#counts.events -= moreDead
+      this.#counts.deadEvents += moreDead
+    })
+  }
+
+  dropEvent(n: number): void {
+    this.#add(sql.forgetEvents([n]), () => {
+      this.#counts.deadEvents -= 1
     })
   }
 

@@ -14,6 +14,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
 import { within } from '../../std/within.ts'
+import type { DeadItem } from '../../queue/feed-contract.ts'
 import {
   type Batch,
   type BlockedKey,
@@ -250,7 +251,7 @@ export class PostgresHome implements Home {
 
   async events(limit: number, after = 0): Promise<QueuedEvent[]> {
     this.#hold.mustWork()
-    if (this.#hold.counts.events === 0) return []
+    if (this.#hold.counts.events + this.#hold.counts.deadEvents === 0) return []
     const [rows] = await this.#read(sql.firstEvents(limit, after))
     return sql.eventsIn(rows)
   }
@@ -259,6 +260,30 @@ export class PostgresHome implements Home {
     return this.#write(async (changes) => {
       changes.forgetEvents(numbers)
       return { result: undefined }
+    })
+  }
+
+  markEvents(events: readonly QueuedEvent[]): Promise<number> {
+    return this.#write(async (changes) => {
+      const marked = sql.markable(events, (await this.#read(sql.eventsAt(events.map(({ n }) => n))))[0])
+      changes.markEvents(marked)
+      return { result: marked.length }
+    })
+  }
+
+  async deadEvents({ after, limit }: { readonly after: number; readonly limit: number }): Promise<DeadItem[]> {
+    this.#hold.mustWork()
+    if (this.#hold.counts.deadEvents === 0) return []
+    const [rows] = await this.#read(sql.deadEvents(after, limit))
+    return sql.deadEventsIn(rows)
+  }
+
+  dropEvent(n: number): Promise<boolean> {
+    return this.#write(async (changes) => {
+      const [rows] = await this.#read(sql.eventsAt([n]))
+      const isDead = rows[0]?.['dead'] === true
+      if (isDead) changes.dropEvent(n)
+      return { result: isDead }
     })
   }
 

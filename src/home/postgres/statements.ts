@@ -3,7 +3,9 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { Part } from '../../connections/postgres-flight.ts'
 import { outcomeTables } from '../../databases/postgres/home-tables.ts'
 import { arrayOf } from '../../databases/postgres/values.ts'
+import type { DeadItem } from '../../queue/feed-contract.ts'
 import type { BlockedKey, DeadLetter, Entry, KnownId, QueuedEvent, StoredEvent, StoredOutcome } from '../contract.ts'
+import { type DeadEvent, deadItemOf, isDeadIn, keptEvent } from '../dead-events.ts'
 import type { Turns } from './turns.ts'
 
 type Value = string | number | boolean | null
@@ -205,8 +207,10 @@ export const counts = (): Part =>
   (select coalesce(sum(units), 0)::bigint from headrace_command) as "waitingBytes",
   (select count(*) from headrace_command where parked) as "parked",
   (select count(*) from headrace_dead_letter) as "dead",
-  (select count(*) from headrace_event) as "events",
-  (select coalesce(max(n), 0) from headrace_event) as "lastEvent"`)
+  count(*) filter (where not (${isDeadIn('event')})) as "events",
+  count(*) filter (where ${isDeadIn('event')}) as "deadEvents",
+  (select coalesce(max(n), 0) from headrace_event) as "lastEvent"
+from headrace_event`)
 
 export const commandsAt = (positions: readonly number[]): Part =>
   ask('select entry from headrace_command where position = any($1::bigint[]) order by position', list(positions))
@@ -308,6 +312,34 @@ export const forgetEvents = (numbers: readonly number[]): Part =>
 
 export function eventsIn(rows: readonly Row[]): QueuedEvent[] {
   return rows.map(({ n, event }) => ({ n: Number(n), ...(JSON.parse(String(event)) as StoredEvent) }))
+}
+
+export const eventsAt = (numbers: readonly number[]): Part =>
+  ask(`select n, ${isDeadIn('event')} as dead from headrace_event where n = any($1::bigint[])`, list(numbers))
+
+/** Those of the events that home has on the other side than they are given on, by the rows of `eventsAt`. */
+export function markable(events: readonly QueuedEvent[], rows: readonly Row[]): QueuedEvent[] {
+  const isDead = new Map(rows.map(({ n, dead }) => [Number(n), dead]))
+  return events.filter(({ n, refusal }) => isDead.get(n) === (refusal === undefined))
+}
+
+export const reinsertEvents = (events: readonly QueuedEvent[]): Part =>
+  write(
+    'insert into headrace_event select * from unnest($1::bigint[], $2::text[])',
+    listOf(events, ({ n }) => n),
+    listOf(events, (event) => JSON.stringify(keptEvent(event))),
+  )
+
+/** Without their bodies, which may be large. Within a text of JSON every quote is escaped. */
+export const deadEvents = (after: number, limit: number): Part =>
+  ask(
+    `select n, split_part(event, ',"headers":', 1) || '}' as head from headrace_event where n > $1 and ${isDeadIn('event')} order by n limit $2`,
+    after,
+    limit,
+  )
+
+export function deadEventsIn(rows: readonly Row[]): DeadItem[] {
+  return rows.map(({ n, head }) => deadItemOf(Number(n), JSON.parse(String(head)) as DeadEvent))
 }
 
 // Cached answers that a batch made old, for the nodes that did not apply it.

@@ -1,21 +1,27 @@
 /** Events that commands emitted, until their queue has them; in the order of the commits. */
+import type { DeadItem } from '../../queue/feed-contract.ts'
 import type { QueuedEvent, StoredEvent } from '../contract.ts'
+import { type DeadEvent, deadItemOf, isDeadIn, keptEvent } from '../dead-events.ts'
 import { sealed, unsealed } from './checked.ts'
 import type { AppFile } from './file.ts'
 
+const isDead = isDeadIn('event')
+
 export class Events {
   readonly #file: AppFile
+  /** Those that wait, and those that are set aside. */
   size: number
+  deadSize: number
   /** The highest number that was given: SQLite itself would give it again when its event is gone. */
   #last: number
 
   constructor(file: AppFile) {
     this.#file = file
-    const { size, last } = file.run('select count(*) as size, coalesce(max(n), 0) as last from headrace_event').get() as {
-      size: number
-      last: number
-    }
-    this.size = size
+    const { size, dead, last } = file
+      .run(`select count(*) as size, count(*) filter (where ${isDead}) as dead, coalesce(max(n), 0) as last from headrace_event`)
+      .get() as { size: number; dead: number; last: number }
+    this.size = size - dead
+    this.deadSize = dead
     this.#last = last
   }
 
@@ -31,7 +37,7 @@ export class Events {
   }
 
   list(limit: number, after: number): QueuedEvent[] {
-    if (this.size === 0) return []
+    if (this.size + this.deadSize === 0) return []
     const rows = this.#file.run('select n, event, crc from headrace_event where n > ? order by n limit ?').all(after, limit) as {
       n: number
       event: string
@@ -47,5 +53,33 @@ export class Events {
     this.#file.afterCommit(() => {
       this.size -= Number(changes)
     })
+  }
+
+  mark(events: readonly QueuedEvent[]): number {
+    const update = this.#file.run(`update headrace_event set event = ?, crc = ? where n = ? and (${isDead}) = ?`)
+    const changed = events.filter((event) => Number(update.run(...sealed(keptEvent(event)), event.n, event.refusal ? 0 : 1).changes) > 0)
+    const moreDead = changed.reduce((sum, { refusal }) => sum + (refusal ? 1 : -1), 0)
+    this.#file.afterCommit(() => {
+      this.size -= moreDead
+      this.deadSize += moreDead
+    })
+    return changed.length
+  }
+
+  dead(after: number, limit: number): DeadItem[] {
+    if (this.deadSize === 0) return []
+    const rows = this.#file.run(`select n from headrace_event where n > ? and ${isDead} order by n limit ?`).all(after, limit) as {
+      n: number
+    }[]
+    // One at a time: they may be large.
+    return rows.map(({ n }) => deadItemOf(n, this.list(1, n - 1)[0] as DeadEvent))
+  }
+
+  drop(n: number): boolean {
+    const changes = Number(this.#file.run(`delete from headrace_event where n = ? and ${isDead}`).run(n).changes)
+    this.#file.afterCommit(() => {
+      this.deadSize -= changes
+    })
+    return changes > 0
   }
 }

@@ -21,6 +21,7 @@ import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
+import type { DeadItem } from '../../queue/feed-contract.ts'
 import type {
   BatchRecord,
   BlockedKey,
@@ -214,6 +215,18 @@ export class SqliteHome implements DecidingHome {
 
   forgetEvents(numbers: readonly number[]): Promise<void> {
     return this.#write(() => this.#records.events.forget(numbers))
+  }
+
+  markEvents(events: readonly QueuedEvent[]): Promise<number> {
+    return this.#write(() => this.#records.events.mark(events))
+  }
+
+  async deadEvents({ after, limit }: { readonly after: number; readonly limit: number }): Promise<DeadItem[]> {
+    return this.#read(() => this.#records.events.dead(after, limit))
+  }
+
+  dropEvent(n: number): Promise<boolean> {
+    return this.#write(() => this.#records.events.drop(n))
   }
 
   probe(): Promise<void> {

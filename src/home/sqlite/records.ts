@@ -108,6 +108,7 @@ export class Records {
       dead: this.dead.size,
       blockedKeys: blockedCount,
       events: this.events.size,
+      deadEvents: this.events.deadSize,
       oldestAcceptedAt: this.commands.oldestAcceptedAt(),
     }
   }

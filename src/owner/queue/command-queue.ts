@@ -25,7 +25,7 @@ import type { Waiting } from '../waiting.ts'
 import { Intake } from './intake.ts'
 import { commandGroup, commandTopic, messageOf } from './message.ts'
 import { CommandPartition, type Delivery } from './partition.ts'
-import { SharedFeed } from './shared-feed.ts'
+import { SharedPartition } from './shared-partition.ts'
 import { StillOwner } from './still-owner.ts'
 import { UnderWay } from './under-way.ts'
 import type { QueueWatch } from './watch.ts'
@@ -54,7 +54,7 @@ export class CommandQueue {
   readonly #producer: TopicProducer
   readonly #intake: Intake
   readonly #partitions: CommandPartition[]
-  readonly #shared: SharedFeed
+  readonly #shared: SharedPartition
   readonly #underWay: UnderWay
   /** Null where nobody else can own home. */
   readonly #still: StillOwner | null
@@ -117,7 +117,7 @@ export class CommandQueue {
           looked: () => ({ askedAt: this.#lookedAt, depth: this.#depths[partition] ?? Number.POSITIVE_INFINITY }),
         }),
     )
-    this.#shared = new SharedFeed({ ...admission, topic })
+    this.#shared = new SharedPartition({ ...admission, topic })
     this.#life.after(depthEveryMs, 'idle', () => this.#looks())
   }
 

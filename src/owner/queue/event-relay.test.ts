@@ -1,18 +1,21 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { codeOf } from '../../../test/support/apps.ts'
-import type { Home, QueuedEvent } from '../../home/contract.ts'
+import type { QueuedEvent } from '../../home/contract.ts'
 import type { NewMessage, QueueEngine } from '../../queue/contract.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { EventHome } from './event-feed.ts'
 import { EventRelay } from './event-relay.ts'
 
 const eventOf = (n: number, topic: string): QueuedEvent => ({ n, topic, key: 'a', id: `${n}`, headers: '{}', body: '1', at: 1 })
+const markEvents = async (): Promise<number> => 0
 
 it('forgets each event that is published, also one that is published while others are forgotten', async () => {
   let events = [eventOf(1, 'quick'), eventOf(2, 'slow')]
   const forgetting: Deferred<void>[] = []
-  const home: Pick<Home, 'events' | 'forgetEvents'> = {
+  const home: EventHome = {
+    markEvents,
     events: async (limit, after = 0) => events.filter(({ n }) => n > after).slice(0, limit),
     async forgetEvents(numbers) {
       const given = new Set(numbers)
@@ -34,9 +37,13 @@ it('forgets each event that is published, also one that is published while other
     }),
   } as unknown as QueueEngine
   let forgotten = 0
-  const relay = await EventRelay.open({ app: 'shop', engine, topics: { quick: {}, slow: {} }, mayRefuse: true }, home, (count) => {
-    forgotten += count
-  })
+  const relay = await EventRelay.open(
+    { app: 'shop', target: { engine, topics: { quick: {}, slow: {} } }, mayRefuse: true },
+    home,
+    (more) => {
+      forgotten -= more
+    },
+  )
   onTestFinished(() => relay.close())
   await expect.poll(() => forgetting.length).toBe(1)
   slow.resolve()
@@ -50,7 +57,8 @@ it('forgets each event that is published, also one that is published while other
 
 it('lets no event pass an earlier one of its key that has failed', async () => {
   let events = [eventOf(1, 'placed')]
-  const home: Pick<Home, 'events' | 'forgetEvents'> = {
+  const home: EventHome = {
+    markEvents,
     events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
     async forgetEvents(numbers) {
       events = events.filter(({ n }) => !numbers.includes(n))
@@ -63,8 +71,8 @@ it('lets no event pass an earlier one of its key that has failed', async () => {
     if (calls++ === 0) await first.promise
     return messages.map(({ id }) => published.push(id) && 'kept')
   }
-  const engine = { declare: async () => ({ append }) } as unknown as QueueEngine
-  const relay = await EventRelay.open({ app: 'shop', engine, topics: { placed: {} }, mayRefuse: true }, home, () => {})
+  const engine = { declare: async () => ({ partitions: 1, append }) } as unknown as QueueEngine
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: true }, home, () => {})
   onTestFinished(() => relay.close())
   await expect.poll(() => calls).toBe(1)
   const read = vi.spyOn(home, 'events')
@@ -80,7 +88,8 @@ describe('while the queue of the events cannot be opened', () => {
   async function begun(mayRefuse: boolean, ...refusals: ErrorCode[]) {
     const published: string[] = []
     let events = [eventOf(1, 'placed')]
-    const home: Pick<Home, 'events' | 'forgetEvents'> = {
+    const home: EventHome = {
+      markEvents,
       events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
       async forgetEvents() {
         events = []
@@ -93,7 +102,7 @@ describe('while the queue of the events cannot be opened', () => {
         return { append: async (messages: readonly NewMessage[]) => messages.map(({ id }) => published.push(id) && 'kept') }
       },
     } as unknown as QueueEngine
-    const relay = await EventRelay.open({ app: 'shop', engine, topics: { placed: {} }, mayRefuse }, home, () => {})
+    const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse }, home, () => {})
     onTestFinished(() => relay.close())
     return published
   }
@@ -113,10 +122,14 @@ describe('while the queue of the events cannot be opened', () => {
     const declaring = deferred<void>()
     const published = vi.fn()
     const engine = { declare: () => declaring.promise.then(() => ({ append: published })) } as unknown as QueueEngine
-    const home = { events: async (_limit: number, after = 0) => (after === 0 ? [eventOf(1, 'placed')] : []), async forgetEvents() {} }
+    const home = {
+      events: async (_limit: number, after = 0) => (after === 0 ? [eventOf(1, 'placed')] : []),
+      async forgetEvents() {},
+      markEvents,
+    }
     vi.useFakeTimers({ toFake: ['setTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
-    const opening = EventRelay.open({ app: 'shop', engine, topics: { placed: {} }, mayRefuse: false }, home, () => {})
+    const opening = EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: false }, home, () => {})
     await vi.advanceTimersByTimeAsync(10_000)
     const relay = await opening
     const closing = relay.close()

@@ -2,11 +2,11 @@
 import type { Definition } from '../../app/definition.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { CommandQueue, type CommandQueueParts } from './command-queue.ts'
-import { EventRelay } from './event-relay.ts'
+import { type EventQueue, EventRelay } from './event-relay.ts'
 
 export interface Queues {
   readonly commands: CommandQueue | null
-  readonly relay: EventRelay | null
+  readonly relay: EventRelay
   close(): Promise<void>
 }
 
@@ -19,7 +19,7 @@ export async function closeEngines({ queue, events }: Definition): Promise<void>
 /** Opens both, or neither. Throws what the queue in front refuses with, and with `isFirst` what that of events refuses for good. */
 export async function openQueues(parts: CommandQueueParts, isFirst: boolean): Promise<Queues> {
   const { definition, waiting, home } = parts
-  const { name, queue, events } = definition
+  const { name, queue } = definition
   let commands: CommandQueue | null = null
   let relay: EventRelay | null = null
   const close = async (): Promise<void> => {
@@ -28,21 +28,23 @@ export async function openQueues(parts: CommandQueueParts, isFirst: boolean): Pr
     if (!home.shared) await closeEngines(definition)
   }
   try {
-    if (events !== null) {
-      const engine = events.queue ?? queue
-      if (engine === null)
-        throw new HeadraceError(
-          'option-invalid',
-          'The app emits events, and has no queue for them: give events.queue to defineApp, or start it with a queue (--queue).',
-        )
-      relay = await EventRelay.open({ app: name, engine, topics: events.topics, mayRefuse: isFirst }, home, (count) => {
-        waiting.load.events -= count
-      })
-    }
+    relay = await EventRelay.open({ app: name, target: targetOf(definition), mayRefuse: isFirst }, home, (more) => {
+      waiting.load.events += more
+    })
     if (queue !== null) commands = await CommandQueue.open(queue, parts)
     return { commands, relay, close }
   } catch (error) {
     await close().catch(() => undefined)
     throw error
   }
+}
+
+function targetOf({ queue, events }: Definition): EventQueue['target'] {
+  if (events === null) return null
+  const engine = events.queue ?? queue
+  if (engine !== null) return { engine, topics: events.topics }
+  throw new HeadraceError(
+    'option-invalid',
+    'The app emits events, and has no queue for them: give events.queue to defineApp, or start it with a queue (--queue).',
+  )
 }

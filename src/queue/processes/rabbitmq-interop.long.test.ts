@@ -1,10 +1,13 @@
 /** What others do to RabbitMQ: clients of other makers, and brokers that are not as Headrace needs them. */
+import { join } from 'node:path'
 import { inspect } from 'node:util'
 import amqp, { type Channel } from 'amqplib'
 import { Connection } from 'rabbitmq-client'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
+import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
 import { rabbitmqQueue } from '../../entries/rabbitmq.ts'
-import { createQueue, partitionOf } from '../index.ts'
+import { addToOutbox, createQueue, outboxSchema, partitionOf, startOutboxRelay } from '../index.ts'
 import { freePort, type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
 import {
   closeClients,
@@ -227,6 +230,20 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       await Promise.all([topic.append(numbered(20, 10)), refusal(topic.append(large))])
       expect(engine.status().republished).toBe(republished)
       expect(firsts(await takenUpTo(await granted(topic), 30))).toEqual(upTo(30))
+    })
+
+    it('gets each message of an outbox once, of its topic and of others, beside one that is too large', async () => {
+      const { engine } = await newClient(server)
+      const topics = [await declare(engine, newTopic()), await declare(engine, newTopic())]
+      const { transact, close } = sqliteTransactions({ file: join(temporaryFolder(), 'shop.sqlite'), schema: outboxSchema.sqlite })
+      afterTest(close)
+      const small = topics.flatMap(({ name }) => upTo(50).map((message) => ({ topic: name, key: `k${message}`, message })))
+      const large = { topic: topics[1]?.name ?? '', key: 'large', message: 'x'.repeat(messageBytesMax) }
+      await transact((database) => addToOutbox(database, [...small.slice(0, 50), large, ...small.slice(50, 75), large, ...small.slice(75)]))
+      await using relay = startOutboxRelay({ engine, transact, onError: () => {} })
+      await expect.poll(async () => [relay.published, (await relay.deadLetters()).length]).toEqual([100, 2])
+      for (const topic of topics)
+        await expect.poll(async () => (await topic.counts(group)).reduce((sum, { depth }) => sum + depth, 0)).toBe(50)
     })
 
     it('tells the publisher when a message has no queue, or its exchange is gone', async () => {

@@ -7,7 +7,9 @@ import { rabbitmqQueue } from '../../../src/entries/rabbitmq.ts'
 import { sqlite, sqliteQueue } from '../../../src/entries/sqlite.ts'
 import { createCoordinator } from '../../../src/transaction/index.ts'
 import { describe, expect, it } from 'vitest'
-import { DeclaredTopic } from '../../../src/owner/queue/declared-topic.ts'
+import { z } from 'zod'
+import { accept, command, defineApp } from '../../../src/index.ts'
+import { afterTest, temporaryFolder } from '../../support/apps.ts'
 import { partitionOf } from '../../../src/queue/partition.ts'
 import { newDatabase, newVirtualHost } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
@@ -159,10 +161,16 @@ describe('a queue file of 81a1c7f', () => {
 
   it('gets the events of an app where their keys have been', async () => {
     const engine = closedAtEnd(sqliteQueue({ file: storedFile(release, 'queues/queue.sqlite') }))
-    const events = new DeclaredTopic(engine, { name: 'orders', ...orders, messagesMax: 100 }, new AbortController().signal)
-    await events.append(
-      keys.map((key) => ({ partition: partitionOf(key, 3), key, id: key, headers: {}, body: '1', publishedAt: 0, availableAt: null })),
-    )
+    const emitting = command('emit', {
+      input: z.null(),
+      key: () => 'a',
+      run: () => accept(null, { emit: keys.map((key) => ({ topic: 'orders', key, message: 1 })) }),
+    })
+    const app = defineApp({ name: 'shop', commands: [emitting], dataDir: temporaryFolder(), events: { queue: engine, topics: { orders } } })
+    afterTest(() => app.stop())
+    await app.start()
+    await app.submit(emitting, null)
+    await expect.poll(async () => (await app.status()).counts.events).toBe(0)
     const topic = await engine.open('orders')
     const found = await Promise.all(
       [0, 1, 2].map(async (partition) => new Set((await topic.peek('mail', partition, 100)).map(({ key }) => key))),

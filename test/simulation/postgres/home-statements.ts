@@ -189,13 +189,15 @@ know(
   atOnce((session) => {
     const waiting = commands(session)
     const events = session.all('headrace_event')
-    return rowsOf('waiting:int waitingBytes:int parked:int dead:int events:int lastEvent:int', [
+    return rowsOf('waiting:int waitingBytes:int parked:int dead:int events:int deadEvents:int lastEvent:int', [
       {
         waiting: waiting.length,
         waitingBytes: waiting.reduce((sum, { units }) => sum + Number(units), 0),
         parked: waiting.filter(({ parked }) => parked).length,
         dead: session.all('headrace_dead_letter').length,
         events: events.length,
+        // Every event of a simulation can go out.
+        deadEvents: 0,
         lastEvent: events.reduce((last, { n }) => Math.max(last, Number(n)), 0),
       },
     ])

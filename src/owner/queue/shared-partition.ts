@@ -16,7 +16,7 @@ import { alikeBehind } from './held-back.ts'
 import { commandGroup } from './message.ts'
 import type { CommandPartitionContext, Delivery } from './partition.ts'
 
-export interface SharedFeedContext extends Pick<CommandPartitionContext, 'ttlMs' | 'retryBaseMs' | 'retryMaxMs' | 'admit' | 'probe'> {
+export interface SharedPartitionContext extends Pick<CommandPartitionContext, 'ttlMs' | 'retryBaseMs' | 'retryMaxMs' | 'admit' | 'probe'> {
   readonly topic: QueueTopic
 }
 
@@ -24,15 +24,15 @@ const takeOptions = { messagesMax: 512, bytesMax: 1024 ** 2, waitMs: 5_000 }
 /** How long a check that fails holds up what came behind, in milliseconds. Past it, its messages go back to the queue, to be tried again later. */
 const holdMsMax = 5_000
 
-export class SharedFeed {
-  readonly #context: SharedFeedContext
+export class SharedPartition {
+  readonly #context: SharedPartitionContext
   readonly #limits: ConsumerLimits
   readonly #life = new Lifetime()
   readonly #running: Promise<void>
   /** Since when the checks of a command fail, and when one did last, by its name. */
   readonly #failing = new Map<string | undefined, { readonly since: number; readonly last: number }>()
 
-  constructor(context: SharedFeedContext) {
+  constructor(context: SharedPartitionContext) {
     this.#context = context
     const { retryBaseMs, retryMaxMs, ttlMs } = context
     this.#limits = checkConsumerLimits({ retryBaseMs, retryMaxMs, leaseTtlMs: ttlMs })
@@ -54,7 +54,7 @@ export class SharedFeed {
     for (let failures = 0; !this.#life.isOver; failures++) {
       try {
         const lease = await topic.lease({ group: commandGroup, partition: sharedPartition, ttlMs })
-        if (lease !== null) await this.#feed(lease, () => (failures = 0))
+        if (lease !== null) await this.#takeFrom(lease, () => (failures = 0))
       } catch {
         // That the queue is away is told by those who take from the other partitions.
       }
@@ -62,7 +62,7 @@ export class SharedFeed {
     }
   }
 
-  async #feed(lease: QueueLease, taken: () => void): Promise<void> {
+  async #takeFrom(lease: QueueLease, taken: () => void): Promise<void> {
     const held = new Lifetime()
     /** Keeps the messages that are on their way to their partitions. */
     const taking = new Lifetime()

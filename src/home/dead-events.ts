@@ -1,0 +1,26 @@
+/**
+ * How every home keeps an event that is set aside: in its row, as JSON that begins with its
+ * refusal. So it needs no column, and a release that knows no refusals takes it for one that waits.
+ */
+import type { DeadItem, Refusal } from '../queue/feed-contract.ts'
+import type { QueuedEvent, StoredEvent } from './contract.ts'
+
+const mark = '{"refusal":'
+
+/** SQL for whether the text in a column is that of an event that is set aside. */
+export const isDeadIn = (column: string): string => `substr(${column}, 1, ${mark.length}) = '${mark}'`
+
+/** What an event is kept as. The fields before `headers` are those that operators see. */
+export const keptEvent = ({ refusal, topic, key, id, headers, body, at }: QueuedEvent): Omit<QueuedEvent, 'n'> => ({
+  refusal,
+  topic,
+  key,
+  id,
+  headers,
+  body,
+  at,
+})
+
+export type DeadEvent = Pick<StoredEvent, 'topic' | 'key' | 'id'> & { readonly refusal: Refusal }
+
+export const deadItemOf = (position: number, { topic, key, id, refusal }: DeadEvent): DeadItem => ({ position, topic, key, id, ...refusal })

@@ -1,0 +1,151 @@
+/**
+ * The events in home as a feed.
+ *
+ * Home is read once, from the first event to the newest, since reading takes the thread
+ * that applies commands. Each topic has its first events in memory. When they are too many,
+ * the others stay in home, and are read again from where the topic stopped.
+ */
+import type { Home, QueuedEvent } from '../../home/contract.ts'
+import type { Feed, Page, Refused } from '../../queue/feed-contract.ts'
+
+/** Events in one read, and how long their bodies are together, about, in characters. */
+const readMax = 500
+const readCharactersMax = 4 * 1024 ** 2
+/** The same for what one topic has in memory. */
+const lineMax = 1_000
+const lineCharactersMax = 4 * 1024 ** 2
+
+export type EventHome = Pick<Home, 'events' | 'forgetEvents' | 'markEvents'>
+
+/** The first events of a topic. */
+interface Line {
+  events: QueuedEvent[]
+  characters: number
+  /** The event after which its own must be read again; null when it has all that were read. */
+  behind: number | null
+}
+
+export class EventFeed implements Feed<QueuedEvent> {
+  readonly #home: EventHome
+  readonly #declared: ReadonlySet<string>
+  readonly #counted: (more: number) => void
+  readonly #lines = new Map<string, Line>()
+  /** Events that wait again, and that no line knows of yet. */
+  readonly #redriven: Pick<QueuedEvent, 'n' | 'topic'>[] = []
+  /** The last event that was read. */
+  #read = 0
+  #readMax = readMax
+
+  /** `counted` hears how many more events wait, or fewer. */
+  constructor(home: EventHome, declared: ReadonlySet<string>, counted: (more: number) => void) {
+    this.#home = home
+    this.#declared = declared
+    this.#counted = counted
+  }
+
+  async page(passedOver: readonly string[]): Promise<Page<QueuedEvent>> {
+    for (const { n, topic } of this.#redriven.splice(0)) this.#rewind(this.#lineOf(topic), n)
+    let more = await this.#readOn()
+    const free = [...this.#lines].filter(([topic]) => !passedOver.includes(topic))
+    for (const [topic, line] of free) {
+      if (line.behind === null || !hasRoom(line, 2)) continue
+      await this.#catchUp(topic, line, line.behind)
+      more = true
+    }
+    return { items: free.flatMap(([, { events }]) => events), more }
+  }
+
+  async forget(events: readonly QueuedEvent[]): Promise<void> {
+    await this.#home.forgetEvents(events.map(({ n }) => n))
+    this.#left(events)
+  }
+
+  async setAside(refused: readonly Refused<QueuedEvent>[]): Promise<void> {
+    await this.#home.markEvents(refused.map(({ item, refusal }) => ({ ...item, refusal })))
+    this.#left(refused.map(({ item }) => item))
+  }
+
+  /** Lets events that are set aside wait again, in their old places. Returns how many of them were still set aside. */
+  async redrive(events: readonly QueuedEvent[]): Promise<number> {
+    const count = await this.#home.markEvents(events.map((event) => ({ ...event, refusal: undefined })))
+    this.#counted(count)
+    for (const { n, topic } of events) this.#redriven.push({ n, topic })
+    return count
+  }
+
+  /** Takes the events that nobody has read yet. False when there are none. */
+  async #readOn(): Promise<boolean> {
+    const events = await this.#after(this.#read)
+    // Before any later event of their topic is taken. The next page reads them again.
+    const declaredAgain = events.filter(({ topic, refusal }) => refusal?.code === 'topic-unknown' && this.#declared.has(topic))
+    if (declaredAgain.length > 0) await this.redrive(declaredAgain)
+    else
+      for (const event of events) {
+        this.#read = event.n
+        const line = this.#lineOf(event.topic)
+        if (line.behind === null) take(line, event)
+      }
+    return events.length > 0
+  }
+
+  async #catchUp(topic: string, line: Line, behind: number): Promise<void> {
+    const events = await this.#after(behind)
+    line.behind = null
+    // What comes after the last that was read is for `#readOn`.
+    for (const event of events) if (event.topic === topic && event.n <= this.#read && line.behind === null) take(line, event)
+    const last = events.at(-1)?.n ?? this.#read
+    if (last < this.#read) line.behind ??= last
+  }
+
+  /** The next events, fewer when they are large. */
+  async #after(n: number): Promise<QueuedEvent[]> {
+    const events = await this.#home.events(this.#readMax, n)
+    const characters = charactersOf(events)
+    if (characters > readCharactersMax) this.#readMax = Math.max(1, Math.floor(this.#readMax / 2))
+    else if (characters < readCharactersMax / 4) this.#readMax = Math.min(readMax, this.#readMax * 2)
+    return events
+  }
+
+  /** Has a line read again from this event on, or from its first. */
+  #rewind(line: Line, n: number): void {
+    if (n > this.#read) return
+    line.behind = Math.min(n - 1, (line.events[0]?.n ?? n) - 1, line.behind ?? n)
+    line.events = []
+    line.characters = 0
+  }
+
+  /** These wait no more. */
+  #left(events: readonly QueuedEvent[]): void {
+    const numbers = new Set(events.map(({ n }) => n))
+    for (const topic of new Set(events.map((event) => event.topic))) {
+      const line = this.#lineOf(topic)
+      line.events = line.events.filter(({ n }) => !numbers.has(n))
+      line.characters = charactersOf(line.events)
+    }
+    this.#counted(-events.length)
+  }
+
+  #lineOf(topic: string): Line {
+    let line = this.#lines.get(topic)
+    if (line === undefined) {
+      line = { events: [], characters: 0, behind: null }
+      this.#lines.set(topic, line)
+    }
+    return line
+  }
+}
+
+/** Puts an event that waits at the end of its line, or notes that the line stopped before it. */
+function take(line: Line, event: QueuedEvent): void {
+  if (event.refusal !== undefined) return
+  if (hasRoom(line, 1)) {
+    line.events.push(event)
+    line.characters += event.body.length
+  } else line.behind = event.n - 1
+}
+
+/** Whether a line may have more; with `parts`, that part of what it may have at most. */
+const hasRoom = ({ events, characters }: Line, parts: number): boolean =>
+  events.length < lineMax / parts && characters < lineCharactersMax / parts
+
+const charactersOf = (events: readonly QueuedEvent[]): number => events.reduce((sum, { body }) => sum + body.length, 0)

@@ -1,0 +1,57 @@
+/**
+ * What a relay (`relay.ts`) asks of a feed: the place where messages wait, durably and in
+ * order, until their queue has them. Home's events are a feed, and so is an outbox.
+ *
+ * A relay makes one call at a time. It repeats a call that failed, which may have had its effect.
+ */
+
+export interface FeedItem {
+  readonly topic: string
+  readonly key: string
+  /** The same whenever the item is published. */
+  readonly id: string
+  /** As JSON text. */
+  readonly headers: string
+  readonly body: string
+  /** When it was written, in milliseconds since 1970. */
+  readonly at: number
+}
+
+/** Why an item can never go out. */
+export interface Refusal {
+  readonly code: string
+  readonly message: string
+  /** When it was set aside, in milliseconds since 1970. */
+  readonly diedAt: number
+}
+
+export interface Refused<Item> {
+  readonly item: Item
+  readonly refusal: Refusal
+}
+
+/** An item that was set aside, as operators see it: without its body, which may be too large to list. */
+export interface DeadItem extends Pick<FeedItem, 'topic' | 'key' | 'id'>, Refusal {
+  /** Its number in its feed, by which it is redriven or dropped. */
+  readonly position: number
+}
+
+export interface Page<Item> {
+  readonly items: readonly Item[]
+  /** True when the next page may have items although this one has none. */
+  readonly more: boolean
+}
+
+export interface Feed<Item extends FeedItem> {
+  /**
+   * The first items that wait, in order within each topic, but none of the topics that are
+   * passed over. The feed bounds their number. An item comes again until it is forgotten or set aside.
+   */
+  page(passedOver: readonly string[]): Promise<Page<Item>>
+  /** Their queue has them. */
+  forget(items: readonly Item[]): Promise<void>
+  /** Keeps them durably with their reasons. No page has them any more, after a restart neither. */
+  setAside(refused: readonly Refused<Item>[]): Promise<void>
+  /** Longest time between two pages, in milliseconds; `isBusy` while items are on their way. Without it the relay waits until it is woken. */
+  pollMs?(isBusy: boolean): number
+}
