@@ -28,6 +28,8 @@ import {
 const lock = "left(concat('headrace ', database()), 64)"
 /** How long a script waits for another one, in seconds. */
 const scriptWaitS = 600
+/** The server ends the session of a migration whose process stands still or is gone, and so frees the lock, after so many seconds. */
+const idleSMax = 30
 const noSuchTable = 1146
 const unknownColumn = 1054
 
@@ -91,7 +93,7 @@ export async function takeMysqlSteps(ask: Ask, tables: Tables, where: string, wa
       throw error
     }
   }
-  await ask('set autocommit = 1')
+  await ask(`set autocommit = 1, wait_timeout = ${idleSMax}`)
   const [got] = await ask(`select get_lock(${lock}, ${waitS}) as locked`)
   if (Number(got?.['locked']) !== 1) throw new HeadraceError('sql-busy', `Another migration of ${where} is under way.`)
   refuseNewer(tables, where, await version())

@@ -4,8 +4,10 @@ import { postgresScript } from './postgres-steps.ts'
 import { sqliteScript } from './sqlite-steps.ts'
 import type { TablesByEngine } from './steps.ts'
 
-export const scriptsOf = ({ sqlite, postgres, mysql }: TablesByEngine): Record<keyof TablesByEngine, string> => ({
-  sqlite: sqliteScript(sqlite),
-  postgres: postgresScript(postgres),
-  mysql: mysqlScript(mysql),
-})
+/** The script of a single step is that step. Releases have offered its text as the type, too. */
+type Scripts<T extends TablesByEngine> = {
+  readonly [Engine in keyof TablesByEngine]: T[Engine]['steps'] extends readonly [{ readonly sql: infer Sql }] ? Sql : string
+}
+
+export const scriptsOf = <T extends TablesByEngine>({ sqlite, postgres, mysql }: T): Scripts<T> =>
+  ({ sqlite: sqliteScript(sqlite), postgres: postgresScript(postgres), mysql: mysqlScript(mysql) }) as Scripts<T>

@@ -54,8 +54,8 @@ export interface Tables {
   readonly newerCode?: 'data-version'
 }
 
-/** Of a subject that has tables on each engine. */
-export type TablesByEngine = Readonly<Record<'postgres' | 'mysql' | 'sqlite', Tables>>
+/** Of a subject whose tables users make by a script, on any engine. */
+export type TablesByEngine = Readonly<Record<'postgres' | 'mysql' | 'sqlite', Pick<Tables, 'name' | 'steps'>>>
 
 /** The version that this Headrace works with. */
 export const lastVersion = ({ steps }: Pick<Tables, 'steps'>): number => steps.at(-1)?.version ?? 1

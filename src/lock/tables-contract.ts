@@ -1,7 +1,7 @@
 /** The table that the fence asks of a database of the user, as steps (`connections/steps.ts`). */
 import type { TablesByEngine } from '../connections/steps.ts'
 
-export const fenceTables: TablesByEngine = {
+export const fenceTables = {
   postgres: {
     name: 'the tables of the fence',
     steps: [
@@ -29,4 +29,4 @@ export const fenceTables: TablesByEngine = {
       },
     ],
   },
-}
+} as const satisfies TablesByEngine

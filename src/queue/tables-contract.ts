@@ -1,7 +1,7 @@
 /** The tables that inbox and outbox ask of a database of the user, as steps (`connections/steps.ts`). */
 import type { TablesByEngine } from '../connections/steps.ts'
 
-export const inboxTables: TablesByEngine = {
+export const inboxTables = {
   postgres: {
     name: 'the tables of the inbox',
     steps: [
@@ -34,9 +34,9 @@ create index if not exists message_inbox_at on message_inbox (at);`,
       },
     ],
   },
-}
+} as const satisfies TablesByEngine
 
-export const outboxTables: TablesByEngine = {
+export const outboxTables = {
   postgres: {
     name: 'the tables of the outbox',
     steps: [
@@ -70,4 +70,4 @@ create table if not exists message_outbox_owner (scope text primary key not null
       },
     ],
   },
-}
+} as const satisfies TablesByEngine

@@ -4,7 +4,7 @@
  */
 import type { TablesByEngine } from '../connections/steps.ts'
 
-export const sagaTables: TablesByEngine = {
+export const sagaTables = {
   postgres: {
     name: 'the tables of the saga log',
     steps: [
@@ -62,9 +62,9 @@ create table if not exists saga_owner (owner text primary key not null, beats in
       },
     ],
   },
-}
+} as const satisfies TablesByEngine
 
-export const barrierTables: TablesByEngine = {
+export const barrierTables = {
   postgres: {
     name: 'the tables of the barrier',
     steps: [
@@ -110,4 +110,4 @@ create index if not exists saga_barrier_at on saga_barrier (at);
       },
     ],
   },
-}
+} as const satisfies TablesByEngine

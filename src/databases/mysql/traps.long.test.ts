@@ -769,6 +769,18 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(found).toMatchObject({ level: 'error', message: expect.stringContaining('scratch (MyISAM)') })
   })
 
+  it('a migration keeps its version and the rows of the schema when the server has autocommit off, also beside another one', async () => {
+    await admin.query('set global autocommit = 0; create database other')
+    try {
+      const schema = 'create table if not exists t (id int primary key); insert ignore into t values (1)'
+      const other = await open({ url: `mysql://root@127.0.0.1:${server.port}/other`, schema })
+      await Promise.all([other.migrate(), other.migrate()])
+      expect(await rows('select value, id from other.headrace_meta, other.t')).toEqual([{ value: 1, id: 1 }])
+    } finally {
+      await admin.query('set global autocommit = default; drop database other')
+    }
+  })
+
   it('tables of Headrace are InnoDB whatever the default of the server, and a newer version of them is left alone', async () => {
     await admin.query("set global default_storage_engine = 'MyISAM'; create database other")
     try {

@@ -15,8 +15,8 @@ import { lend, mysqlMethods } from '../../connections/lend.ts'
 import { errno, errnoOf, isReadOnly, mayHaveCommitted } from '../../connections/mysql-errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
-import { mysqlScript } from '../../connections/mysql-steps.ts'
 import { fenceTables } from '../tables-contract.ts'
+import { scriptsOf } from '../../connections/step-scripts.ts'
 
 /** The part of a `mysql2/promise` connection that is used here. */
 export interface MysqlFenceConnection {
@@ -28,7 +28,7 @@ export interface MysqlFencePool<Connection extends MysqlFenceConnection> {
 }
 
 /** The table of the fence; run it once, in a migration. */
-export const mysqlFenceSql = mysqlScript(fenceTables.mysql)
+export const mysqlFenceSql = scriptsOf(fenceTables).mysql
 
 const raise =
   'INSERT INTO headrace_fence (resource, token) VALUES (?, ?) ON DUPLICATE KEY UPDATE token = LAST_INSERT_ID(GREATEST(token, VALUES(token)))'

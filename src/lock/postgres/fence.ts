@@ -13,8 +13,8 @@ import { connectionLost, isRefusedAsReadOnly } from '../../connections/postgres-
 import { hearClient, hearClients } from '../../connections/postgres-pool.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
-import { postgresScript } from '../../connections/postgres-steps.ts'
 import { fenceTables } from '../tables-contract.ts'
+import { scriptsOf } from '../../connections/step-scripts.ts'
 
 /** The part of a `pg` client that is used here. */
 export interface PostgresFenceClient {
@@ -22,7 +22,7 @@ export interface PostgresFenceClient {
 }
 
 /** The table of the fence; run it once, in a migration. */
-export const postgresFenceSql = postgresScript(fenceTables.postgres)
+export const postgresFenceSql = scriptsOf(fenceTables).postgres
 
 const pass = `
 with asked as (select * from unnest($1::text[], $2::bigint[]) as asked (resource, token) order by resource),

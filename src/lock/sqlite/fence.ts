@@ -9,8 +9,8 @@ import { HeadraceError } from '../../std/errors.ts'
 import { isThenable } from '../../std/thenable.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { FencedError, type Fenceable } from '../contract.ts'
-import { sqliteScript } from '../../connections/sqlite-steps.ts'
 import { fenceTables } from '../tables-contract.ts'
+import { scriptsOf } from '../../connections/step-scripts.ts'
 
 /** The part of a synchronous SQLite client that is used here. */
 export interface SqliteFenceDatabase {
@@ -26,7 +26,7 @@ export interface SqliteFenceDatabase {
 }
 
 /** The table of the fence; run it once. */
-export const sqliteFenceSql = sqliteScript(fenceTables.sqlite)
+export const sqliteFenceSql = scriptsOf(fenceTables).sqlite
 
 const raise =
   'insert into headrace_fence (resource, token) values (?, ?) on conflict (resource) do update set token = excluded.token where headrace_fence.token <= excluded.token'

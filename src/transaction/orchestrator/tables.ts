@@ -1,8 +1,7 @@
 /** The tables of a saga log in PostgreSQL and MySQL: for `schema` of the database, or a migration of your own. Safe to run again. */
-import { mysqlScript } from '../../connections/mysql-steps.ts'
-import { postgresScript } from '../../connections/postgres-steps.ts'
 import { sagaTables } from '../tables-contract.ts'
+import { scriptsOf } from '../../connections/step-scripts.ts'
 
-export const postgresSagaSql = postgresScript(sagaTables.postgres)
+export const postgresSagaSql = scriptsOf(sagaTables).postgres
 
-export const mysqlSagaSql = mysqlScript(sagaTables.mysql)
+export const mysqlSagaSql = scriptsOf(sagaTables).mysql

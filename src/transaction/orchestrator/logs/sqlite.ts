@@ -28,8 +28,9 @@ import {
 import { checkFile } from '../../../connections/sqlite.ts'
 import { CommitGroups } from '../../../connections/sqlite-groups.ts'
 import { SqliteWriter } from '../../../connections/sqlite-writer.ts'
-import { sqliteScript, stepsSetUp } from '../../../connections/sqlite-steps.ts'
+import { stepsSetUp } from '../../../connections/sqlite-steps.ts'
 import { sagaTables } from '../../tables-contract.ts'
+import { scriptsOf } from '../../../connections/step-scripts.ts'
 
 export interface SqliteSagaLogOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */
@@ -45,7 +46,7 @@ const cacheKiB = 8 * 1024
 const groupCallsMax = 256
 
 /** The tables of a saga log in SQLite; safe to run again. Also for `schema` of a database whose commands start sagas. */
-export const sqliteSagaSql = sqliteScript(sagaTables.sqlite)
+export const sqliteSagaSql = scriptsOf(sagaTables).sqlite
 
 const statements = {
   start: `insert into saga_run (id, name, gid, input, status, owner, epoch, records, error, started_at, changed_at)
