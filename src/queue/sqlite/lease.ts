@@ -20,7 +20,8 @@ import {
   type Tries,
 } from '../contract.ts'
 import { takeOrder } from '../partition.ts'
-import type { LeasedPartition, QueueStore } from './store.ts'
+import type { QueueStore } from './store.ts'
+import type { LeasedPartition } from './stored-leases.ts'
 import type { TopicRow } from './rows.ts'
 
 /** Partitions whose waiting consumers a step concerns, or messages whose status does. */
@@ -108,7 +109,7 @@ export class SqliteLease implements QueueLease {
   async extend(): Promise<boolean> {
     if (this.#over) return false
     // It may free messages of a consumer that died.
-    const held = await this.#engine.step(false, () => this.#engine.store.extend(this.#held, this.#ttlMs), 'all')
+    const held = await this.#engine.step(false, () => this.#engine.store.leases.extend(this.#held, this.#ttlMs), 'all')
     if (!held) this.#end()
     return held
   }
@@ -116,7 +117,7 @@ export class SqliteLease implements QueueLease {
   async release(): Promise<void> {
     if (this.#over) return
     this.#over = true
-    await this.#engine.step(false, () => this.#engine.store.release(this.#held), 'all')
+    await this.#engine.step(false, () => this.#engine.store.leases.release(this.#held), 'all')
   }
 
   /** Looks first: who finds nothing writes nothing. */
@@ -127,7 +128,7 @@ export class SqliteLease implements QueueLease {
     const places = this.#places()
     const isDue = (place: LeasedPartition): boolean => store.nextDue(place) <= Date.now()
     const hasWork = this.#engine.read(() => {
-      if (!store.holds(this.#held)) this.#refuse()
+      if (!store.leases.holds(this.#held)) this.#refuse()
       return !store.isPaused(topic, group) && places.some((place) => isDue(place) || store.hasNext(place, this.#taken))
     })
     if (!hasWork) return []
@@ -169,7 +170,7 @@ export class SqliteLease implements QueueLease {
     const { topic, group, partition } = this.#held
     if (this.#over) throw queueLeaseLost(topic.name, group, partition)
     const held = (): T => {
-      if (!this.#engine.store.holds(this.#held)) this.#refuse()
+      if (!this.#engine.store.leases.holds(this.#held)) this.#refuse()
       return run(this.#engine.store)
     }
     return this.#engine.step(false, held, touches)

@@ -1,4 +1,4 @@
-/** The statements on a queue file: prepared once, run by `store.ts`. */
+/** The statements on a queue file: prepared once, run by `store.ts` and `stored-leases.ts`. */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { isRedrivable } from '../repeated-id.ts'
 

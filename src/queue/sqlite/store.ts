@@ -3,10 +3,6 @@
  * transaction that its caller begins and commits (`engine.ts`). A step that
  * throws one of our errors has done nothing of its call. Each group has its own copy of
  * a message until it is acknowledged.
- *
- * Leases run on the monotonic clock of the machine, which all its processes
- * share and nobody can set; one that begins in the future is from before the
- * machine was started again. Epochs go on from the wall clock, in microseconds.
  */
 import type { SqliteWriter } from '../../connections/sqlite-writer.ts'
 import {
@@ -15,30 +11,21 @@ import {
   type DeadMessage,
   type DeathReason,
   groupUnknown,
-  type LeaseOptions,
   type NewMessage,
   partitionsDiffer,
   type PartitionCounts,
   type MessagePosition,
   type QueueMessage,
   reasonCharactersMax,
-  sharedPartition,
   topicFull,
   type TopicOptions,
   type Tries,
 } from '../contract.ts'
-import { allPartitions, withoutKey } from '../partition.ts'
+import { allPartitions } from '../partition.ts'
 import { rangesOf } from '../ranges.ts'
-import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
+import { type DeadRow, messageOf, type MessageRow, type TopicRow } from './rows.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
-
-/** A lease as the file knows it, or a partition that it is for: good while nobody has taken the partition since. */
-export interface LeasedPartition {
-  readonly topic: TopicRow
-  readonly group: string
-  readonly partition: number
-  readonly epoch: number
-}
+import { isHeld, type LeasedPartition, placeOf, StoredLeases } from './stored-leases.ts'
 
 /** Where messages are put into a partition of a group. */
 interface End {
@@ -60,10 +47,12 @@ const droppedMax = 10
 const promotedMax = 1_000
 
 export class QueueStore {
+  readonly leases: StoredLeases
   readonly #sql: QueueStatements
 
   constructor(file: SqliteWriter) {
     this.#sql = file.prepare(queueStatements)
+    this.leases = new StoredLeases(this.#sql)
   }
 
   topic(name: string): TopicRow | null {
@@ -139,54 +128,15 @@ export class QueueStore {
   promote({ topic, group, partition }: Omit<LeasedPartition, 'epoch'>, now: number): boolean {
     const due = this.#sql.due.all(topic.n, partition, group, now, promotedMax) as { position: number }[]
     if (due.length === 0) return false
-    const { next } = this.#place(topic, group, partition)
+    const { next } = placeOf(this.#sql, topic, group, partition)
     for (const [index, { position }] of due.entries()) this.#sql.move.run(topic.n, partition, group, position, next + index, null)
     this.#sql.count.run(topic.n, partition, group, due.length, 0, -due.length)
     return true
   }
 
-  /** The epoch of a new lease; null while somebody else has the partition. */
-  lease(topic: TopicRow, { group, partition, ttlMs }: LeaseOptions): number | null {
-    const place = this.#place(topic, group, partition)
-    const now = nowUs()
-    const epoch = Math.max(place.epoch + 1, wallUs())
-    if (partition === sharedPartition) this.#sql.join.run(topic.n, group, epoch, now, ttlMs * 1_000)
-    else {
-      if (place.held === 1 && place.from_us <= now && place.from_us + place.ttl_us > now) return null
-      // It was not released: its holder died, or stands still.
-      if (place.held === 1) this.#sql.interrupt.run(topic.n, partition, group, place.taken)
-    }
-    this.#sql.hold.run(topic.n, partition, group, epoch, now, ttlMs * 1_000)
-    return epoch
-  }
-
-  holds({ topic, group, partition, epoch }: LeasedPartition): boolean {
-    if (partition < 0) return this.#sql.isMember.get(topic.n, group, epoch) !== undefined
-    const place = this.#place(topic, group, partition)
-    return place.epoch === epoch && place.held === 1
-  }
-
-  /** A lease that has run out is good until somebody else asks; one of the shared partition, until another of its holders looks. */
-  extend({ topic, group, partition, epoch }: LeasedPartition, ttlMs: number): boolean {
-    if (partition !== sharedPartition)
-      return Number(this.#sql.extend.run(topic.n, partition, group, epoch, nowUs(), ttlMs * 1_000).changes) === 1
-    const stays = Number(this.#sql.stay.run(topic.n, group, epoch, nowUs(), ttlMs * 1_000).changes) === 1
-    for (const { epoch: dead } of this.#sql.dying.all(topic.n, group, nowUs()) as { epoch: number }[]) {
-      for (const each of withoutKey) this.#sql.giveBack.run(topic.n, each, group, dead, 1)
-      this.#sql.leave.run(topic.n, group, dead)
-    }
-    return stays
-  }
-
-  release({ topic, group, partition, epoch }: LeasedPartition): void {
-    if (partition !== sharedPartition) return void this.#sql.letGo.run(topic.n, partition, group, epoch)
-    for (const each of withoutKey) this.#sql.giveBack.run(topic.n, each, group, epoch, 0)
-    this.#sql.leave.run(topic.n, group, epoch)
-  }
-
   consumers(topic: TopicRow, group: string): number {
     this.isPaused(topic, group)
-    return (this.#sql.members.get(topic.n, group, nowUs()) as { n: number }).n
+    return this.leases.shared(topic, group)
   }
 
   /** Whether a lease that has taken all up to `after` would get something. */
@@ -266,7 +216,7 @@ export class QueueStore {
         name: string
         holder: number | null
       })[]) {
-        const { held, taken } = this.#place(topic, name, partition)
+        const { held, taken } = placeOf(this.#sql, topic, name, partition)
         if (holder !== null || (partition >= 0 && held === 1 && position > 0 && position <= taken)) continue
         this.#sql.drop.run(topic.n, partition, name, position)
         this.#sql.count.run(topic.n, partition, name, 0, position > 0 ? 1 : 0, position > 0 ? 0 : -1)
@@ -331,9 +281,9 @@ export class QueueStore {
   counts(topic: TopicRow, group: string): PartitionCounts[] {
     this.isPaused(topic, group)
     return allPartitions(topic.partitions).map((partition) => {
-      const { next, gone, delayed, epoch, held, from_us, ttl_us } = this.#place(topic, group, partition)
+      const place = placeOf(this.#sql, topic, group, partition)
+      const { next, gone, delayed, epoch } = place
       const oldest = this.#sql.next.get(topic.n, partition, group, 0, 1) as MessageRow | undefined
-      const now = nowUs()
       return {
         partition,
         depth: next - 1 - gone,
@@ -342,16 +292,16 @@ export class QueueStore {
         oldestPublishedAt: oldest?.published_at ?? null,
         acknowledged: gone,
         epoch,
-        leases: partition < 0 ? this.consumers(topic, group) : held === 1 && from_us <= now && from_us + ttl_us > now ? 1 : 0,
+        leases: partition < 0 ? this.consumers(topic, group) : Number(isHeld(place)),
       }
     })
   }
 
   /** With `now`, behind all that is due by then. */
   #end(topic: TopicRow, group: string, partition: number, now?: number): End {
-    let place = this.#place(topic, group, partition)
+    let place = placeOf(this.#sql, topic, group, partition)
     while (now !== undefined && place.delayed > 0 && this.promote({ topic, group, partition }, now))
-      place = this.#place(topic, group, partition)
+      place = placeOf(this.#sql, topic, group, partition)
     const { next, gone, delayed } = place
     const { position } = this.#sql.lowest.get(topic.n, partition, group) as { position: number | null }
     return { topic, group, partition, held: next - 1 - gone + delayed, next, first: Math.min(position ?? 0, 0), added: 0, delayed: 0 }
@@ -376,13 +326,4 @@ export class QueueStore {
   #count({ topic, group, partition, added, delayed }: End): void {
     if (added + delayed > 0) this.#sql.count.run(topic.n, partition, group, added, 0, delayed)
   }
-
-  #place(topic: TopicRow, group: string, partition: number): PlaceRow {
-    const place = this.#sql.place.get(topic.n, partition, group) as PlaceRow | undefined
-    if (place === undefined) throw groupUnknown(topic.name, group)
-    return place
-  }
 }
-
-const nowUs = (): number => Number(process.hrtime.bigint() / 1_000n)
-const wallUs = (): number => Math.floor((performance.timeOrigin + performance.now()) * 1_000)

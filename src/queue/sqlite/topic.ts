@@ -45,7 +45,7 @@ export class SqliteTopic implements QueueTopic {
     checkQueueName('group', options.group)
     checkWhole('partition', options.partition, sharedPartition, this.partitions - 1)
     checkWhole('ttlMs', options.ttlMs, leaseTtlMsMin, leaseTtlMsMax)
-    const epoch = await this.#engine.step(false, () => this.#engine.store.lease(this.#row, options), 'all')
+    const epoch = await this.#engine.step(false, () => this.#engine.store.leases.grant(this.#row, options), 'all')
     return epoch === null ? null : new SqliteLease(this.#engine, this.#row, options, epoch)
   }
 
