@@ -70,7 +70,7 @@ const faults: readonly Fault[] = [
     fault: 'the other files are committed before home has decided',
     replacements: [
       {
-        file: 'home/sqlite/home.js',
+        file: 'home/sqlite/commits.js',
         from: "crashPoint('commit.before-decision');",
         to: "sides.commit(); crashPoint('commit.before-decision');",
       },
@@ -91,14 +91,14 @@ const faults: readonly Fault[] = [
     fault: 'outcomes are stored in a commit of their own',
     replacements: [
       {
-        file: 'home/sqlite/home.js',
-        from: 'this.#records.commit(record, this.#openMs);',
-        to: 'this.#records.commit({ ...record, outcomes: [] }, this.#openMs);',
+        file: 'home/sqlite/commits.js',
+        from: 'this.#records.commit(record, this.openMs);',
+        to: 'this.#records.commit({ ...record, outcomes: [] }, this.openMs);',
       },
       {
-        file: 'home/sqlite/home.js',
+        file: 'home/sqlite/commits.js',
         from: "crashPoint('commit.after-files');",
-        to: "crashPoint('commit.after-files'); setTimeout(() => this.#write(() => this.#records.outcomes.insert(record.outcomes, this.#openMs)), 0);",
+        to: "crashPoint('commit.after-files'); setTimeout(() => this.write(() => this.#records.outcomes.insert(record.outcomes, this.openMs)), 0);",
       },
     ],
     shape: direct,

@@ -122,9 +122,9 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // Home does not wait for the disk.
   'sync@two-files': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
   // Home keeps nothing of what a batch changes in the other file.
-  'redo@two-files': [['home/sqlite/home.js', 'for (const each of redo)', 'for (const each of [])']],
+  'redo@two-files': [['home/sqlite/commits.js', 'for (const each of redo)', 'for (const each of [])']],
   // Ids are not looked up before a batch is applied.
-  'ids@two-files': [['home/sqlite/home.js', 'outcomes: outcomes.find(ids)', 'outcomes: new Map()']],
+  'ids@two-files': [['home/sqlite/commits.js', 'outcomes: outcomes.find(ids)', 'outcomes: new Map()']],
   // What is prepared is undone after a crash, whatever home has decided.
   'decision@two-servers': [['transaction/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"]],
   // A database that could not prepare is no reason to undo the others.
