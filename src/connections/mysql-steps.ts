@@ -10,7 +10,8 @@
  * A script that was cut off goes on from any of the three.
  */
 import { HeadraceError } from '../std/errors.ts'
-import { errorMessage, fieldOf } from '../std/thrown.ts'
+import { errorMessage } from '../std/thrown.ts'
+import { errno, errnoOf } from './mysql-errors.ts'
 import {
   columnsProbe,
   ended,
@@ -30,8 +31,6 @@ const lock = "left(concat('headrace ', database()), 64)"
 const scriptWaitS = 600
 /** The server ends the session of a migration whose process stands still or is gone, and so frees the lock, after so many seconds. */
 const idleSMax = 30
-const noSuchTable = 1146
-const unknownColumn = 1054
 
 /** For `done` of a step. */
 export const hasColumn = (table: string, column: string): string =>
@@ -89,7 +88,7 @@ export async function takeMysqlSteps(ask: Ask, tables: Tables, where: string, wa
     try {
       return Number((await ask(selectVersion(tables)))[0]?.['version'])
     } catch (error) {
-      if (fieldOf(error, 'errno') === noSuchTable) return 0
+      if (errnoOf(error) === errno.noSuchTable) return 0
       throw error
     }
   }
@@ -100,7 +99,7 @@ export async function takeMysqlSteps(ask: Ask, tables: Tables, where: string, wa
   try {
     await ask(mysqlScript(tables) || 'do 0')
   } catch (error) {
-    if (fieldOf(error, 'errno') !== unknownColumn) throw error
+    if (errnoOf(error) !== errno.unknownColumn) throw error
     throw new HeadraceError('tables-outdated', unknownMessage(tables, where, errorMessage(error)), { cause: error })
   }
   const refusal = versionRefusal(tables, where, await version())

@@ -43,15 +43,16 @@ const meanings = [
   'SIMULTANEOUS_ASSIGNMENT',
 ]
 
+/** For SET. A server may pass over the character set that the client has asked for. */
+export const inUtf8mb4 = `session character_set_client = utf8mb4, session character_set_results = utf8mb4,
+  session collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_unicode_ci')`
+
 function pin(idleS: number, sqlMode: ReadonlySet<string>): string {
   // The client turns IGNORE_SPACE on by itself, which makes names of functions reserved words.
   const kept = [...meanings.filter((mode) => sqlMode.has(mode)), ...(sqlMode.has('ANSI') ? ['IGNORE_SPACE'] : [])]
   const settings = {
     sql_mode: `'${['STRICT_TRANS_TABLES', 'ERROR_FOR_DIVISION_BY_ZERO', 'NO_ENGINE_SUBSTITUTION', ...kept].join()}'`,
     time_zone: "'+00:00'",
-    character_set_client: 'utf8mb4',
-    character_set_results: 'utf8mb4',
-    collation_connection: "if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_unicode_ci')",
     wait_timeout: idleS,
     lock_wait_timeout: schemaWaitS,
     autocommit: 1,
@@ -60,9 +61,7 @@ function pin(idleS: number, sqlMode: ReadonlySet<string>): string {
     sql_select_limit: 2n ** 64n - 1n,
     sql_auto_is_null: 0,
   }
-  return `set ${Object.entries(settings)
-    .map(([name, value]) => `session ${name} = ${value}`)
-    .join(', ')}`
+  return `set ${[inUtf8mb4, ...Object.entries(settings).map(([name, value]) => `session ${name} = ${value}`)].join(', ')}`
 }
 
 export interface Server {

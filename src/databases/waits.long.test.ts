@@ -77,7 +77,7 @@ for (const engine of ownPools)
       const participant = await place.open({ limitMs })
       const reader = await begin(participant)
       await reader.database.sql`select id from item`
-      const migrated = codeOf((await place.open({ change: 'alter table item add column if not exists note text' })).migrate())
+      const migrated = codeOf((await place.open({ change: 'alter table item add column note text' })).migrate())
       await pause(300)
       const writer = await begin(participant)
       expect(await within(codeOf(writer.database.sql`insert into item (id) values ('a')`), 8_000)).toBe('nothing')
@@ -89,7 +89,7 @@ for (const engine of ownPools)
     it('ends a migration that waits when it is closed', async () => {
       const place = await engine.place()
       await (await begin(await place.open())).database.sql`select id from item`
-      const participant = await place.open({ change: 'alter table item add column if not exists note text' })
+      const participant = await place.open({ change: 'alter table item add column note text' })
       const told = soon(participant.migrate())
       await pause(100)
       await participant.close()

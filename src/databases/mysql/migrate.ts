@@ -3,6 +3,7 @@ import type { Connection, Pool } from 'mysql2/promise'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
+import { inUtf8mb4 } from '../../connections/mysql.ts'
 import { coreOf, cutOff, type MysqlDriver } from '../../connections/mysql-driver.ts'
 import { type ErrorContext, mysqlError } from '../../connections/mysql-errors.ts'
 import { connectBeside } from '../../connections/mysql-pool.ts'
@@ -52,7 +53,8 @@ export function migrateDatabase(options: MigrateOptions, context: ErrorContext, 
 
 async function changeTables(connection: Connection, database: string, schema: string | null): Promise<void> {
   const ask = async (text: string) => (await connection.query(text))[0] as Record<string, unknown>[]
-  await ask(`set session lock_wait_timeout = ${schemaWaitS}`)
+  // A COMMIT that began the next transaction would leave the rows of the schema uncommitted.
+  await ask(`set session lock_wait_timeout = ${schemaWaitS}, session completion_type = 0, ${inUtf8mb4}`)
   // Step 1 would add a table that the first layout does not use.
   const isCurrent = layoutOf((await ask(`select ${layoutColumn}`))[0]) === currentLayout
   await takeMysqlSteps(ask, isCurrent ? ownTables : { ...ownTables, steps: ownTables.steps.slice(1) }, database, schemaWaitS)

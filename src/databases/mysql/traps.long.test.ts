@@ -634,7 +634,11 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       ...{ sql_mode: '', time_zone: '+05:00', [`${transaction}_isolation`]: 'SERIALIZABLE', autocommit: 0 },
       ...{ completion_type: 'CHAIN', sql_select_limit: 1, init_connect: 'set names latin1' },
     })
-    const one = await open({ url: `mysql://usual@127.0.0.1:${server.port}/test` })
+    const one = await open({
+      url: `mysql://usual@127.0.0.1:${server.port}/test`,
+      schema: "insert into item values ('日本', 1)",
+    })
+    await one.migrate()
     const branch = await begin(one)
     const [found] = await branch.database.sql(
       asked(`select @@sql_mode as mode, @@time_zone as zone, @@${transaction}_isolation as isolation,
@@ -645,7 +649,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       ...{ zone: '+00:00', isolation: 'READ-COMMITTED', autocommit: 1, idle: 300, tables: 10 },
     })
     const both = ['日本', '🦜'].map((id) => ({ id, n: 1 }))
-    await branch.database.insertMany('item', both)
+    await branch.database.insertMany('item', both.slice(1))
     expect(await branch.database.selectIn('item', 'id', ['日本', '🦜'])).toEqual(both)
     await branch.commit()
     expect(await numberOf('🦜')).toBe(1)
@@ -657,7 +661,9 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
 
   it('statements of the app mean what they mean in the SQL mode of the server, and values stay values', async () => {
     await withDefaults({ sql_mode: 'ANSI,NO_BACKSLASH_ESCAPES' })
-    const branch = await begin(await open())
+    const one = await open()
+    await one.migrate()
+    const branch = await begin(one)
     const { sql } = branch.database
     const id = `${newId()}\\'"`
     await branch.database.insertMany('item', [{ id, n: 1 }])

@@ -152,6 +152,14 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       await branch.abort()
     })
 
+    it('find a key that the column could not hold, once its character set was changed', async () => {
+      await admin.query('create table town (name varchar(9) primary key) character set latin1')
+      const find = () => one.reader.selectIn('town', 'name', ['日本'])
+      expect(await find()).toEqual([])
+      await admin.query("alter table town convert to character set utf8mb4; insert into town values ('日本')")
+      expect(await find()).toEqual([{ name: '日本' }])
+    })
+
     it('count the rows that they find, whatever language the server speaks', async () => {
       await empty('item')
       await within((database) => database.insertMany('item', [{ id: 'a', n: 1 }]))

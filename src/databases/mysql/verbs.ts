@@ -253,7 +253,8 @@ class Running {
     const once = new Map<string, Literals>()
     for (const key of keys) {
       const literals = columns.map((column, place) => keyFor(column, key[place], this.#its.quote))
-      if (!literals.includes('null')) once.set(literals.join(), literals)
+      // One that the column cannot hold stays: the column may have changed, and only a statement finds that out.
+      if (!key.includes(null)) once.set(literals.join(), literals)
     }
     return [...once.values()]
   }
