@@ -30,6 +30,8 @@ export interface Part {
   readonly keep: boolean
   /** Whether it may return rows. */
   readonly rows: boolean
+  /** It only goes along: an error names the statement before it. */
+  readonly isAside?: true
 }
 
 /** The part of the connection of `pg` that is used here. */

@@ -162,7 +162,7 @@ export class PostgresConnection {
   async flight(parts: readonly Part[], doing: Doing, deadlineMs: number): Promise<Result[]> {
     const { client } = this
     const Flight = flightClassOf(client)
-    const said = parts.at(-1)?.text ?? ''
+    const said = parts.at(parts.at(-1)?.isAside ? -2 : -1)?.text ?? ''
     const send = (): Promise<Result[]> =>
       Flight === null ? this.#oneByOne(parts) : fly(client, Flight, parts, this.#memory.prepared, this.#statementsMax, this.#types)
     return (await this.#within(said, doing, deadlineMs, send)) as Result[]

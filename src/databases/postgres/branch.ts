@@ -321,8 +321,15 @@ export class PostgresBranch implements Branch {
       const statement = await make()
       this.#mustGoOn('a statement')
       const { text, values, rows } = statement
-      const parts = [...this.#takeAhead(), ...before.map(plain), { text, values, keep: true, rows }]
-      const answer = this.#connection.flight(parts, 'statement', this.#deadlineMs).then((results) => results[parts.length - 1] ?? noResult)
+      const { parameters } = this.#catalog
+      // The statement of a verb checks the types of its columns itself.
+      const hold = table !== undefined || parameters.hold(text, values)
+      const parts = [...this.#takeAhead(), ...before.map(plain), { text, values, keep: hold !== false, rows }]
+      const all = hold === null ? [...parts, parameters.question(text)] : parts
+      const answer = this.#connection.flight(all, 'statement', this.#deadlineMs).then((results) => {
+        if (hold === null) parameters.learn(text, results[parts.length] ?? noResult)
+        return results[parts.length - 1] ?? noResult
+      })
       answer.catch(() => undefined)
       return { answer, statement }
     })

@@ -2,6 +2,7 @@
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row } from '../contract.ts'
 import type { PostgresConnection } from '../../connections/postgres.ts'
+import { ParameterTypes } from './parameter-types.ts'
 
 export interface ColumnType {
   /** As it is written in a cast. */
@@ -39,6 +40,7 @@ export function mayBeOutdated(error: unknown): boolean {
 }
 
 export class Catalog {
+  readonly parameters = new ParameterTypes()
   readonly #known = new Map<string, TableTypes>()
 
   /**

@@ -7,6 +7,7 @@ import { codeOf } from '../../home/harness.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import type { SqlValue } from '../contract.ts'
 import { postgres } from './database.ts'
 import type { Part } from '../../connections/postgres-flight.ts'
 import type { PostgresOptions } from './options.ts'
@@ -87,6 +88,29 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     expect([await read(second), await read(second)]).toEqual(['sql-conflict', 'nothing'])
     await pool.end()
   })
+
+  it.each([
+    ['date', '2026-01-01', 'timestamptz', new Date('2026-06-01T15:45:00Z')],
+    ['real', 1.5, 'double precision', 1234567.89],
+    ['double precision', 1.5, 'numeric', '12345678901234567.01'],
+    ['integer', 1, 'bigint', 3_000_000_000],
+    ['integer', 1, 'text', '007'],
+  ])(
+    "a value in the app's own statement does not pass through the type that its column had: %s, %s, %s",
+    async (old, first, type, value) => {
+      const one = await open({ url, poolMax: 1 })
+      await admin.query(`drop table if exists shape; create table shape (id int, v ${old})`)
+      const write = async (id: number, v: SqlValue): Promise<void> => {
+        const branch = await begin(one)
+        await branch.database.sql`insert into shape values (${id}, ${v})`
+        await branch.commit()
+      }
+      await write(1, first)
+      await admin.query(`alter table shape alter v type ${type}`)
+      await write(2, value)
+      expect(await one.reader.sql`select v from shape where id = 2`).toEqual([{ v: value }])
+    },
+  )
 
   it('a connection keeps as many as the option says, and the one used last longest', async () => {
     const one = await open({ url, poolMax: 1, preparedStatementsMax: 4 })
