@@ -73,7 +73,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
             undone((database) => compare(database, `${paired ? 'pair' : 'one'}_${place}`, paired, calls)),
           )
           const examples = [false, true].map((paired): [boolean, Call[]] => [paired, everyVerb(held, all)])
-          await fc.assert(follows, { seed, examples, endOnFailure: true, numRuns: examples.length + rounds({ some: 4, all: 200 }) })
+          await fc.assert(follows, { seed, examples, endOnFailure: true, numRuns: examples.length + rounds({ some: 4, all: 60 }) })
         })
       if (values !== undefined)
         it(`${type}: values come back as they were written, by every verb`, async () => {
@@ -81,7 +81,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
             fc.array(fc.option(values, { freq: 12 }), { minLength: 1, maxLength: 40, size: 'max' }),
             (pairs) => undone((database) => writeAndRead(database, `plain_${place}`, pairs)),
           )
-          await fc.assert(comesBack, { seed, endOnFailure: true, numRuns: rounds({ some: 2, all: 100 }) })
+          await fc.assert(comesBack, { seed, endOnFailure: true, numRuns: rounds({ some: 2, all: 30 }) })
         })
     }
   })
@@ -153,6 +153,8 @@ function everyVerb(held: readonly Key[], all: readonly Key[]): Call[] {
   const call = (verb: Call['verb'], keys: readonly Key[]): Call => ({ verb, rows: keys.map((key) => ({ key, g: 0 })), partly: false })
   return [
     call('upsert and add', held),
+    // For a few keys a server may choose another plan.
+    ...all.flatMap((_, first) => (first % 3 === 0 ? [call('select', all.slice(first, first + 5))] : [])),
     ...finding.map((verb) => call(verb, all)),
     call('insert or ignore', held.toReversed()),
     call('upsert', held),

@@ -188,11 +188,11 @@ function seen(store: MemoryStore, session: Session, table: string): Row[] {
 function added(old: Row, row: Row, key: readonly string[], columns: readonly string[] | null): Row {
   const sums = Object.entries(row)
     .filter(([column]) => (columns === null ? !key.includes(column) : columns.includes(column)))
-    .map(([column, value]) => [column, sum(old[column], value)])
+    .map(([column, value]) => [column, sum(old[column] ?? 0, value)])
   return { ...old, ...Object.fromEntries(sums) }
 }
 
-function sum(left: SqlValue | undefined, right: SqlValue): SqlValue {
+function sum(left: SqlValue, right: SqlValue): SqlValue {
   if (typeof left === 'bigint' || typeof right === 'bigint') return BigInt(left as number) + BigInt(right as number)
   return (left as number) + (right as number)
 }

@@ -52,7 +52,11 @@ const columns: readonly ColumnUnderTest[] = [
 async function byHand(url: string, text: string): Promise<void> {
   const client = new pg.Client({ connectionString: url })
   await client.connect()
-  await client.query(text).finally(() => client.end())
+  try {
+    await client.query(text)
+  } finally {
+    await client.end()
+  }
 }
 
 async function migrated(options: PostgresOptions): Promise<Participant> {
@@ -159,7 +163,11 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
         if (way === 'PgBouncer') pooler = await startPgbouncer({ postgresUrl: url })
         if (way === 'a pool of the user') pool = new pg.Pool({ connectionString: url, max: 1 }).on('error', () => {})
         const visit = 'create table visit (id int primary key, at timestamp default now(), data bytea, share float8, note text)'
-        const schema = [visit, ...tables.map(({ create }) => create)].join(';')
+        const schema = [
+          visit,
+          "create table began as select current_setting('timezone') as zone",
+          ...tables.map(({ create }) => create),
+        ].join(';')
         participant = await migrated({ ...(pool === undefined ? { url: pooler?.url ?? url } : { pool }), schema })
         // Only so does it get past what the client asks for when it connects.
         await pool?.query('set client_encoding = latin1')
@@ -176,6 +184,10 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
       })
       expect(now?.['at']).toBeInstanceOf(Date)
       expect(await participant.reader.selectIn('visit', 'data', [row.data, null])).toEqual([{ ...row, ...now }])
+    })
+
+    it('migrates in UTC, so that a timestamp that becomes a timestamptz stays the same moment', async () => {
+      expect(await participant.reader.sql`select zone from began`).toEqual([{ zone: 'UTC' }])
     })
 
     it('keeps a decision with its participants', async () => {

@@ -71,12 +71,15 @@ export function groupsOf(given: GivenRows, use: 'found' | 'stored'): Groups {
   return { by: by.join(', '), keys }
 }
 
+/** A value in the collation of its column, where that may matter. An expression has the collation of its part that has one. */
+export function collated(value: string, table: string, column: string, { collation, isExact }: ColumnType): string {
+  return collation === null || isExact ? value : `coalesce(${value}, (select "${column}" from ${table} where false))`
+}
+
 function asInColumn({ table, place }: GivenRows, column: string, known: ColumnType, use: 'found' | 'stored'): string {
   const value = known.viaText ? `${place(column)}::${known.type}` : place(column)
-  // An expression has the collation of its part that has one.
-  if (known.collation !== null && !known.isExact) return `coalesce(${value}, (select "${column}" from ${table} where false))`
   const round = rounding.get(known.type)
-  if (use === 'found' || round === undefined) return value
+  if (use === 'found' || round === undefined) return collated(value, table, column, known)
   return `pg_catalog.${round}(${value}, (select atttypmod from pg_attribute where attrelid = '${table}'::regclass and attname = '${column}'))`
 }
 

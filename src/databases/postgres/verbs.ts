@@ -22,7 +22,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { SqlVerb, TableVerb } from '../sql/calls.ts'
 import { columnsBeside, columnsOf, Names } from '../sql/rules.ts'
 import type { ColumnType, TableTypes } from './catalog.ts'
-import { type Groups, groupsOf, mayRepeat } from './same-keys.ts'
+import { collated, type Groups, groupsOf, mayRepeat } from './same-keys.ts'
 import { statementText } from './statement.ts'
 import { sameType, typesCheck } from '../../connections/postgres-errors.ts'
 import { arrayOf, asText, bound } from './values.ts'
@@ -100,10 +100,12 @@ export class Verbs {
     const set = this.#rows(types, table, keys)
     const by = set.columns.map((column) => `t.${this.names.column(column)}`)
     const wanted = columns === undefined ? 't.*' : columns.map((column) => `t.${this.names.column(column)}`).join(', ')
-    const match = set.columns.map((column, place) => `${by[place]} = ${set.value(column)}`).join(' and ')
+    // The server may make the keys distinct, in their own collation, and then join them: a row would come once for each spelling.
+    const value = (column: string): string => collated(set.value(column), this.names.table(table), column, this.#type(types, table, column))
+    const match = set.columns.map((column, place) => `${by[place]} = ${value(column)}`).join(' and ')
     const where = set.source === null ? match : `exists (select 1 from ${set.source} where ${match})`
     return {
-      text: `select ${wanted} from ${this.names.table(table)} as t${this.#same(types, table, set.columns)}and ${where}${lock === true ? ` order by ${by.join(', ')} for update of t` : ''}`,
+      text: `select ${wanted} from ${this.names.table(table)} as t${this.#same(types, table, set.columns, set.columns)}and ${where}${lock === true ? ` order by ${by.join(', ')} for update of t` : ''}`,
       values: set.values,
       rows: true,
       read: readRows,
