@@ -7,8 +7,9 @@ select concat_ws(' ', table_name, column_name, data_type, character_maximum_leng
   from information_schema.columns where table_schema = 'public'
 union all select concat_ws(' ', tablename, 'index', indexdef) from pg_indexes where schemaname = 'public'`
 
+/** The dumps are of MariaDB, and MySQL has another default collation: only its kind counts. */
 const inMysql = `
-select concat_ws(' ', table_name, column_name, column_type, collation_name, concat('null:', is_nullable), column_default, nullif(extra, '')) as line
+select concat_ws(' ', table_name, column_name, column_type, character_set_name, right(collation_name, 3), concat('null:', is_nullable), column_default, nullif(extra, '')) as line
   from information_schema.columns where table_schema = database()
 union all select concat_ws(' ', table_name, 'index', index_name, if(non_unique, null, 'unique'), group_concat(column_name order by seq_in_index))
   from information_schema.statistics where table_schema = database() group by table_name, index_name, non_unique`

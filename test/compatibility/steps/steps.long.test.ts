@@ -92,7 +92,7 @@ for (const engine of ['postgres', 'mysql'] as const) {
 
         // Each subject is cut off in the tables of one release, and has two starts at one moment in both.
         for (const tables of release === '81a1c7f' ? all : []) {
-          await expect(runSql(url, cutOff(tables))).rejects.toThrow(/terminat|killed|lost/i)
+          await expect(runSql(url, cutOff(tables))).rejects.toThrow(/terminat|killed|lost|interrupted/i)
           expect(await versionOf(tables)).toBe(tables.steps.at(-1)?.version)
         }
         for (const tables of all) {
