@@ -103,7 +103,11 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
   /** Sessions that begin meanwhile stay read-only, as those of the old primary do after a switchover. */
   async function whileReadOnly(run: () => Promise<unknown>): Promise<void> {
     await admin.query(`alter database ${admin.database} set default_transaction_read_only = on`)
-    await run().finally(() => admin.query(`alter database ${admin.database} reset default_transaction_read_only`))
+    try {
+      await run()
+    } finally {
+      await admin.query(`alter database ${admin.database} reset default_transaction_read_only`)
+    }
   }
 
   describe.each(Object.entries(users))('of %s', (_, open) => {
@@ -154,10 +158,12 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
   it('keep their statements apart when a pool wraps each client anew', async () => {
     const pool = poolOfApp(url)
     const user = locks({ pool: { ...lookAlike(pool), connect: async () => new Proxy(await pool.connect(), {}) } })
-    await user
-      .write()
-      .then(user.write)
-      .finally(() => user.close())
+    try {
+      await user.write()
+      await user.write()
+    } finally {
+      await user.close()
+    }
     expect((await pool.query('select from pg_prepared_statements')).rowCount).toBe(1)
   })
 
