@@ -10,6 +10,7 @@
 import { HeadraceError } from '../../std/errors.ts'
 import { type Catalog, definitionOf, definitionQuery, type Table } from './catalog.ts'
 import type { Connection, RunOptions } from '../../connections/mysql-connection.ts'
+import { errno, errnoOf } from '../../connections/mysql-errors.ts'
 import { type Result, rowsOf } from '../../connections/mysql-results.ts'
 
 export interface CheckedTablesOptions {
@@ -35,27 +36,38 @@ export class CheckedTables {
 
   /** Runs statements on a table, in one call where that is possible. Throws 'sql-conflict' when the table was changed. */
   async send(table: Table, texts: readonly string[], connection: Connection, options: RunOptions): Promise<Result[]> {
-    const { name, catalog, packetBytesMax, several } = this.#its
+    const { name, packetBytesMax, several } = this.#its
     const isChecked = table.definition === null || this.#checked.has(table)
     const all = isChecked ? texts : [...texts, definitionQuery(table.name)]
     const fits = (text: string): boolean => Buffer.byteLength(text) < packetBytesMax
     const whole = all.join('; ')
-    const results: Result[] = []
-    if (several && fits(whole)) results.push(...(await connection.run(whole, options)))
-    else if (all.every(fits)) for (const text of all) results.push(...(await connection.run(text, options)))
-    else
+    const calls = several && fits(whole) ? [whole] : all
+    if (calls === all && !all.every(fits))
       throw new HeadraceError(
         'sql-failed',
         `A row for MySQL '${name}' is larger than its max_allowed_packet of ${packetBytesMax} bytes: raise that, or keep large values elsewhere. In ${JSON.stringify(options.shape)}.`,
       )
-    if (isChecked) return results
-    if (definitionOf(rowsOf(results.pop())) !== table.definition) {
-      catalog.forget(table.name)
-      throw new HeadraceError('sql-conflict', `The table '${table.name}' of MySQL '${name}' was changed. Try again.`, {
-        details: { database: name, table: table.name },
-      })
+    const results: Result[] = []
+    try {
+      for (const text of calls) results.push(...(await connection.run(text, options)))
+    } catch (error) {
+      // MySQL 9 refuses to compare a text with a number in a write: the column may have had numbers before.
+      if (!isChecked && errnoOf(error) === errno.wrongValue)
+        this.#compare(table, (await connection.run(definitionQuery(table.name), options))[0])
+      throw error
     }
+    if (isChecked) return results
+    this.#compare(table, results.pop())
     this.#checked.add(table)
     return results
+  }
+
+  #compare(table: Table, seen: Result | undefined): void {
+    if (definitionOf(rowsOf(seen)) === table.definition) return
+    const { name, catalog } = this.#its
+    catalog.forget(table.name)
+    throw new HeadraceError('sql-conflict', `The table '${table.name}' of MySQL '${name}' was changed. Try again.`, {
+      details: { database: name, table: table.name },
+    })
   }
 }
