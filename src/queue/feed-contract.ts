@@ -2,7 +2,8 @@
  * What a relay (`relay.ts`) asks of a feed: the place where messages wait, durably and in
  * order, until their queue has them. Home's events are a feed, and so is an outbox.
  *
- * A relay makes one call at a time. It repeats a call that failed, which may have had its effect.
+ * A relay asks for one page at a time. Beside that it makes one call at a time for each topic
+ * that the page passes over. It repeats a call that failed, which may have had its effect.
  */
 
 export interface FeedItem {
@@ -38,8 +39,10 @@ export interface DeadItem extends Pick<FeedItem, 'topic' | 'key' | 'id'>, Refusa
 
 export interface Page<Item> {
   readonly items: readonly Item[]
-  /** True when the next page may have items although this one has none. */
+  /** True when the feed has not come to its end: the next page may have items, even if this one has none. */
   readonly more: boolean
+  /** From when another relay may get these items, in milliseconds of `performance.now()`. Without it: never. */
+  readonly until?: number
 }
 
 export interface Feed<Item extends FeedItem> {

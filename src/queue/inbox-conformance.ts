@@ -367,6 +367,16 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         assert.ok(both.length >= 1 && both.every((one) => one.id === id))
       }))
 
+    it('takes over at once from a relay whose lease has ended by the clock of the database', () =>
+      stage(async (topic, queueEngine, transact) => {
+        await transact(async (database) => {
+          await database.upsertMany('message_outbox_owner', 'scope', [{ scope: 'relay', owner: 'killed', until_ms: Date.now() - 600_000 }])
+          await addToOutbox(database, [{ topic, message: 1 }])
+        })
+        await using relay = startOutboxRelay({ engine: queueEngine, transact, leaseTtlMs: 3_600_000 })
+        while (relay.published < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+      }))
+
     it('lets one relay work at a time, and the next one go on when it ends', () =>
       stage(async (topic, queueEngine, transact) => {
         const first = startOutboxRelay({ engine: queueEngine, transact })

@@ -42,8 +42,8 @@ export class LeaseCalls {
   /** Done, and not acknowledged yet. */
   #done: MessagePosition[] = []
   readonly #acknowledgements = new Rounds(() => this.#acknowledge())
-  /** Acknowledgements that have failed in a row. */
-  #failures = 0
+  /** What is done has had its tries: a round that was asked for meanwhile makes no more. */
+  #hasGivenUp = false
   /** Failed, and not written down yet. */
   #failed: Tried[] = []
   #recording: Promise<boolean> = Promise.resolve(true)
@@ -118,6 +118,7 @@ export class LeaseCalls {
 
   acknowledge(messages: readonly MessagePosition[]): void {
     this.#done.push(...messages)
+    this.#hasGivenUp = false
     this.#acknowledgements.ask()
   }
 
@@ -128,18 +129,18 @@ export class LeaseCalls {
 
   async #acknowledge(): Promise<void> {
     const { lease, stop, lost } = this.#options
-    while (this.#done.length > 0 && !lost.aborted) {
+    for (let failures = 0; this.#done.length > 0 && !lost.aborted && !this.#hasGivenUp; failures++) {
       const done = this.#done
       this.#done = []
       try {
         await lease.acknowledge(done)
-        this.#failures = 0
         this.#toldCode = null
         return
       } catch (error) {
         this.#done = [...done, ...this.#done]
-        if (!this.goesOn(error) || (stop.aborted && this.#failures >= lastTriesMax)) return
-        await this.rest(this.#failures++)
+        this.#hasGivenUp = !this.goesOn(error) || (stop.aborted && failures >= lastTriesMax)
+        if (this.#hasGivenUp) return
+        await this.rest(failures)
       }
     }
   }

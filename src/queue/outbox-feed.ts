@@ -55,10 +55,11 @@ export class OutboxFeed implements Feed<OutboxItem> {
   async page(passedOver: readonly string[]): Promise<Page<OutboxItem>> {
     const between = passedOver.map((_, index) => (index === 0 ? ') and topic not in (' : ', '))
     const statement = template(selectDue, ...between, `) order by n limit ${this.#limits.batch}`)
+    const until = performance.now() + this.#lease.heldMsMin
     const rows = await this.#transact(async (database) =>
       (await this.#lease.hold(database)) ? database.sql<OutboxRow>(statement, Date.now(), ...passedOver) : [],
     )
-    return { items: rows.map(itemOf), more: false }
+    return { items: rows.map(itemOf), more: rows.length === this.#limits.batch, until }
   }
 
   async forget(items: readonly OutboxItem[]): Promise<void> {

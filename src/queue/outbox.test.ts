@@ -6,10 +6,12 @@ import { expect, it, vi } from 'vitest'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
 import { pause } from '../std/backoff.ts'
+import { deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Appended, NewMessage, QueueEngine } from './contract.ts'
 import type { Transact } from './inbox.ts'
 import { addToOutbox, type OutboxRelay, outboxSchema, startOutboxRelay } from './outbox.ts'
+import { partitionOf } from './partition.ts'
 
 /** An outbox with a message for each of these topics. */
 async function outboxOf(topics: readonly string[]): Promise<Transact> {
@@ -68,6 +70,95 @@ it('publishes nothing again when its rows cannot be deleted at first', async () 
   })
   await expect.poll(() => relay.published, quickly).toBe(1)
   expect(appends).toBe(1)
+})
+
+it('goes on with other topics while the rows of one cannot be deleted', async () => {
+  const transact = await outboxOf(['locked', 'free'])
+  const unlocked = deferred<void>()
+  let isLocked = false
+  const locking: Transact = (run) => {
+    if (!isLocked) return transact(run)
+    isLocked = false
+    return unlocked.promise.then(() => transact(run))
+  }
+  const append = async (topic: string): Promise<Appended[]> => {
+    isLocked = topic === 'locked'
+    return ['kept']
+  }
+  const relay = relayOf(locking, append, 1)
+  await expect
+    .poll(() => relay.published, quickly)
+    .toBe(1)
+    .finally(() => unlocked.resolve())
+  await expect.poll(() => relay.published, quickly).toBe(2)
+})
+
+it('appends messages together of which each is larger than the last', async () => {
+  const transact = await outboxOf([])
+  const messages = [2_000, 3_000, 9_000].map((length) => ({ topic: 't', message: 'x'.repeat(length) }))
+  await transact((database) => addToOutbox(database, messages))
+  const calls: number[] = []
+  relayOf(transact, async (_topic, bodies) => {
+    calls.push(bodies.length)
+    return bodies.map(() => 'kept')
+  })
+  await expect.poll(() => calls, quickly).toEqual([3])
+})
+
+it('goes on with the other partitions behind an append that found one full, and with no later message of that one', async () => {
+  const transact = await outboxOf([])
+  const [full, free] = [0, 1].map((partition) => [...'abcdefgh'].find((key) => partitionOf(key, 2) === partition) ?? '')
+  const messages = [...Array.from({ length: 1_001 }, () => full), free].map((key = '', message) => ({ topic: 't', key, message }))
+  await transact((database) => addToOutbox(database, messages))
+  const tried = new Set<string>()
+  const append = async (call: readonly NewMessage[]): Promise<Appended[]> => {
+    for (const { body } of call) tried.add(body)
+    return call.map(({ partition }) => (partition === 0 ? 'full' : 'kept'))
+  }
+  const engine = { open: async () => ({ partitions: 2, append }) } as unknown as QueueEngine
+  await using relay = startOutboxRelay({ engine, transact, batch: 2_000 })
+  await expect.poll(() => relay.published, quickly).toBe(1)
+  expect(tried.has('1000')).toBe(false)
+})
+
+it('begins no further append of a page when its lease may be over', async () => {
+  const transact = await outboxOf(['t', 't'])
+  let aheadMs = 0
+  const now = performance.now.bind(performance)
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
+  afterTest(() => clock.mockRestore())
+  const calls: string[][] = []
+  const relay = relayOf(transact, async (_topic, bodies) => {
+    if (calls.push(bodies) > 1) return ['kept']
+    aheadMs = 10_000
+    await transact((database) => database.updateMany('message_outbox_owner', 'scope', [{ scope: 'relay', owner: 'another' }]))
+    const [row] = await transact((database) => database.selectIn('message_outbox', 'n', [1]))
+    throw new HeadraceError('message-too-large', 'It is too large.', { details: { id: String(row?.['id']) } })
+  })
+  await expect.poll(() => relay.deadLetters(), quickly).toHaveLength(1)
+  expect(calls).toEqual([['0', '1']])
+})
+
+it('rests after each read past a topic that waits, also while other messages trickle in', async () => {
+  const transact = await outboxOf(['full', 'free'])
+  let [aheadMs, appendedAt] = [0, 0]
+  const now = performance.now.bind(performance)
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
+  afterTest(() => clock.mockRestore())
+  // By this clock each transaction is slow.
+  const slow: Transact = (run) => {
+    aheadMs += 25
+    return transact(run)
+  }
+  let hasRested = false
+  relayOf(slow, async (topic) => {
+    if (topic === 'full') return ['full']
+    hasRested ||= appendedAt > 0 && now() - appendedAt > 90
+    appendedAt = now()
+    await transact((database) => addToOutbox(database, [{ topic, message: 1 }]))
+    return ['kept']
+  })
+  await expect.poll(() => hasRested, quickly).toBe(true)
 })
 
 it('repeats no neighbours without end beside a message that makes each append fail', async () => {

@@ -2,14 +2,14 @@
  * Appends the items of a relay to their topic, in order, and tells what may pass from what never will.
  *
  * An append that fails may have kept any of its messages, and on some engines those
- * arrive twice. So an append that is likely to fail has few messages to repeat:
- * - a message that is larger than any that the topic has taken is the first of its append;
- * - after a failure an append has one message, and each further one twice as many.
+ * arrive twice. So that this has an end, a message that is refused is left out from then on,
+ * and after any other failure an append has one message, and each further one twice as many.
  */
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { errorMessage } from '../std/thrown.ts'
 import {
+  type Appended,
   isBlamed,
   isOfOneMessage,
   type MessageHeaders,
@@ -36,14 +36,12 @@ export interface Topics {
 export interface Sent<Item> {
   readonly published: Item[]
   readonly refused: Refused<Item>[]
-  /** Why the others wait; null when there are none, or the relay was closed. */
+  /** Why the others wait; null when nothing keeps them from the next page. */
   obstacle: HeadraceError | null
 }
 
 const appendMessagesMax = queueLimitTable.appendMessagesMax.default
 const appendBytesMax = queueLimitTable.appendBytesMax.default
-/** No engine refuses a body of so many bytes. */
-const smallBytes = 1_024
 
 /** What is known of a topic that was opened. */
 interface Way {
@@ -51,8 +49,6 @@ interface Way {
   topic: OpenTopic | null
   /** Messages of the next append. */
   messagesMax: number
-  /** Of the largest body that it has taken. */
-  takenBytes: number
 }
 
 interface Letter<Item> {
@@ -71,16 +67,16 @@ export class Outlet {
     this.#closed = closed
   }
 
-  /** One call for a topic at a time. Never rejects. */
-  async send<Item extends FeedItem>(name: string, items: readonly Item[]): Promise<Sent<Item>> {
+  /** One call for a topic at a time. Only the first append begins after `until` of the items' page. Never rejects. */
+  async send<Item extends FeedItem>(name: string, items: readonly Item[], until = Number.POSITIVE_INFINITY): Promise<Sent<Item>> {
     const sent: Sent<Item> = { published: [], refused: [], obstacle: null }
     const refusal = this.#topics.refusal(name)
     if (refusal !== null) return { ...sent, refused: items.map((item) => refusedFor(item, refusal)) }
-    const way = this.#ways.get(name) ?? { topic: null, messagesMax: appendMessagesMax, takenBytes: smallBytes }
+    const way = this.#ways.get(name) ?? { topic: null, messagesMax: appendMessagesMax }
     try {
       way.topic ??= await this.#topics.open(name)
       this.#ways.set(name, way)
-      await this.#append(name, way.topic, way, lettersOf(items, way.topic, sent), sent)
+      await this.#append(name, way.topic, way, lettersOf(items, way.topic, sent), sent, until)
     } catch (error) {
       sent.obstacle = headraceErrorOf(error, 'engine-failed')
       way.messagesMax = 1
@@ -89,20 +85,23 @@ export class Outlet {
     return sent
   }
 
-  async #append<Item>(name: string, topic: OpenTopic, way: Way, letters: Letter<Item>[], sent: Sent<Item>): Promise<void> {
-    // After the close another relay may publish them: here they would come again, behind newer ones.
-    while (letters.length > 0 && sent.obstacle === null && !this.#closed.aborted) {
+  async #append<Item>(name: string, topic: OpenTopic, way: Way, all: Letter<Item>[], sent: Sent<Item>, until: number): Promise<void> {
+    let letters = all
+    // After the close, or after `until`, another relay may publish them: here they would come again, behind newer ones.
+    while (letters.length > 0 && !this.#closed.aborted) {
       const call = nextCall(letters, way)
       const start = performance.now()
       try {
         const answers = await topic.append(call.map(({ message }) => message))
-        const kept = call.filter((_, index) => answers[index] === 'kept' || answers[index] === 'duplicate')
-        for (const { item, bytes } of kept) {
-          sent.published.push(item)
-          way.takenBytes = Math.max(way.takenBytes, bytes)
+        const kept = call.filter((_, index) => isKept(answers[index]))
+        for (const { item } of kept) sent.published.push(item)
+        letters = letters.slice(call.length)
+        if (kept.length < call.length) {
+          sent.obstacle = topicFull(name)
+          // Later letters of a full partition must not pass those that wait.
+          const full = new Set(call.filter((_, index) => !isKept(answers[index])).map(({ message }) => message.partition))
+          letters = letters.filter(({ message }) => !full.has(message.partition))
         }
-        if (kept.length < call.length) sent.obstacle = topicFull(name)
-        letters.splice(0, call.length)
         way.messagesMax = Math.min(appendMessagesMax, way.messagesMax * 2)
         tell('headrace:queue-publish', () => {
           const duplicates = answers.filter((answer) => answer === 'duplicate').length
@@ -116,9 +115,12 @@ export class Outlet {
         sent.refused.push(refusedFor(culprit.item, why))
         letters.splice(letters.indexOf(culprit), 1)
       }
+      if (performance.now() > until) return
     }
   }
 }
+
+const isKept = (answer: Appended | undefined): boolean => answer === 'kept' || answer === 'duplicate'
 
 /** The items as messages, but for those that can be none: these are refused. */
 function lettersOf<Item extends FeedItem>(items: readonly Item[], topic: OpenTopic, { refused }: Sent<Item>): Letter<Item>[] {
@@ -138,12 +140,11 @@ function lettersOf<Item extends FeedItem>(items: readonly Item[], topic: OpenTop
 }
 
 /** The first letters that go in one append: one at least. */
-function nextCall<Item>(letters: readonly Letter<Item>[], { messagesMax, takenBytes }: Way): Letter<Item>[] {
-  const largest = Math.max(takenBytes, letters[0]?.bytes ?? 0)
+function nextCall<Item>(letters: readonly Letter<Item>[], { messagesMax }: Way): Letter<Item>[] {
   let sum = 0
   const end = letters.findIndex(({ bytes }, index) => {
     sum += bytes
-    return index > 0 && (index >= messagesMax || bytes > largest || sum > appendBytesMax)
+    return index > 0 && (index >= messagesMax || sum > appendBytesMax)
   })
   return letters.slice(0, end === -1 ? letters.length : end)
 }

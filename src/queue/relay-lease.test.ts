@@ -68,3 +68,9 @@ it('takes a lease at once that was given back', async () => {
   await first.release()
   expect(await second.holds()).toBe(true)
 })
+
+it('takes a lease at its first look that ended long ago', async () => {
+  const ended = { scope: 'relay', owner: 'killed', until_ms: Date.now() - 60_000 }
+  await shop.transact((database) => database.insertMany('message_outbox_owner', [ended]))
+  expect(await relay().holds()).toBe(true)
+})

@@ -11,15 +11,15 @@
  * An item that can never go out is set aside, and the later items of its key go on.
  */
 import { backoffMs, pause } from '../std/backoff.ts'
-import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { insist } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { endOfTurn } from '../std/rounds.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import { within } from '../std/within.ts'
 import type { Feed, FeedItem, Refused } from './feed-contract.ts'
-import { Outlet, type Sent, type Topics } from './outlet.ts'
+import { Outlet, type Topics } from './outlet.ts'
 
 /** What a relay tells. None of these throws. */
 export interface RelayReports {
@@ -35,7 +35,7 @@ const retryBaseMs = 20
 const retryMaxMs = 1_000
 /** How long the topics of one page are waited for, in milliseconds; then the others go on. */
 const patienceMs = 100
-/** After a page that passed topics over and had nothing, the relay rests this many times as long as that took, and no longer than so many milliseconds. */
+/** After a page that passed topics over, which may cost a look at each of their items, the relay rests this many times as long as that took, and no longer than so many milliseconds. */
 const restsPerPage = 4
 const restMsMax = 100
 /** How long after its pause a held topic is remembered that no page has had since, in milliseconds. */
@@ -57,8 +57,6 @@ export class Relay<Item extends FeedItem> {
   readonly #life = new Lifetime()
   readonly #running: Promise<void>
   readonly #busy = new Set<string>()
-  /** Of busy topics: what became of their items, until the feed knows it. */
-  readonly #sent = new Map<string, Sent<Item>>()
   readonly #holds = new Map<string, Hold>()
   /** Whether a topic was held since the last page was asked for. */
   #hasHeld = false
@@ -86,34 +84,34 @@ export class Relay<Item extends FeedItem> {
 
   async #run(): Promise<void> {
     let failures = 0
-    const failed = (error: unknown): void => this.#reports.failed(headraceErrorOf(error, 'engine-failed'), ++failures)
     while (!this.#life.isOver) {
       try {
         await this.#round()
         failures = 0
       } catch (error) {
-        failed(error)
+        this.#failed(error, ++failures)
         await pause(backoffMs(failures - 1, retryBaseMs, retryMaxMs), this.#life.signal)
       }
     }
     await this.#life.settled()
-    await this.#settle().catch(failed)
   }
 
   async #round(): Promise<void> {
     this.#wakeup = new Wakeup()
     this.#freed = new Wakeup()
-    if (this.#sent.size > 0) await this.#settle()
-    if (this.#life.isOver) return
     const start = performance.now()
-    const passedOver = [...new Set([...this.#busy, ...this.#stillHeld(start)])]
-    const { items, more } = await this.#feed.page(passedOver)
+    const held = this.#stillHeld(start)
+    const passedOver = [...new Set([...this.#busy, ...held])]
+    const { items, more, until } = await this.#feed.page(passedOver)
     if (this.#life.isOver) return
+    const restMs = passedOver.length > 0 ? Math.min(restsPerPage * (performance.now() - start), restMsMax) : 0
     // A database may compare names in its own way.
-    const sending = [...byTopic(items)].filter(([topic]) => !passedOver.includes(topic)).map(([topic, own]) => this.#send(topic, own))
+    const topics = [...byTopic(items)].filter(([topic]) => !passedOver.includes(topic))
+    if (topics.length === 0 && !more) return this.#rest(restMs)
+    const sending = topics.map(([topic, own]) => this.#life.keep(this.#send(topic, own, until)))
     if (sending.length > 0) await within(Promise.all(sending), patienceMs)
-    else if (more) await endOfTurn()
-    else await this.#rest(passedOver.length > 0 ? performance.now() - start : 0)
+    // A feed and a queue may answer without a turn of the event loop.
+    await (held.length > 0 && !more ? pause(restMs, this.#life.signal) : endOfTurn())
   }
 
   /** Holds end only after a round that began none: else enough held topics would fill every page in turn, and no other would be in one. */
@@ -126,39 +124,52 @@ export class Relay<Item extends FeedItem> {
     return [...this.#holds].filter(([, { isOver }]) => !isOver).map(([topic]) => topic)
   }
 
-  /** Until there may be something to do. `passedMs` is how long a page took that passed topics over, which may cost a look at each of their items. */
-  async #rest(passedMs: number): Promise<void> {
+  /** Until there may be something to do. During the first `restMs` only a topic that becomes free is that. */
+  async #rest(restMs: number): Promise<void> {
     const { signal } = this.#life
-    if (passedMs > 0) await this.#freed.wait({ signal, ms: Math.min(restsPerPage * passedMs, restMsMax) })
+    if (restMs > 0) await this.#freed.wait({ signal, ms: restMs })
     const now = performance.now()
     let ms = this.#feed.pollMs?.(this.#busy.size > 0)
     for (const { until, isOver } of this.#holds.values()) if (!isOver) ms = Math.min(ms ?? retryMaxMs, Math.max(0, until - now))
     await this.#wakeup.wait({ signal, ms })
   }
 
-  #send(topic: string, items: readonly Item[]): Promise<void> {
+  /** Publishes items, and tells the feed what became of them. Never rejects. */
+  async #send(topic: string, items: readonly Item[], until: number | undefined): Promise<void> {
     this.#busy.add(topic)
-    const sending = this.#outlet.send(topic, items).then((sent) => {
-      this.#sent.set(topic, sent)
-      if (sent.published.length > 0) this.#holds.delete(topic)
-      if (sent.obstacle !== null) this.#hold(topic, sent.obstacle)
-      this.#freed.wake()
-      this.wake()
-    })
-    detach(this.#life.keep(sending))
-    return sending
+    const { published, refused, obstacle } = await this.#outlet.send(topic, items, until)
+    if (published.length > 0) {
+      await this.#forget(published)
+      this.#holds.delete(topic)
+    }
+    if (refused.length > 0) await this.#setAside(topic, refused)
+    if (obstacle !== null) this.#hold(topic, obstacle)
+    this.#busy.delete(topic)
+    this.#freed.wake()
+    this.wake()
   }
 
-  /** Tells the feed what became of items, and frees their topics. Those stay busy when it throws, so that nothing is published again. */
-  async #settle(): Promise<void> {
-    const all = [...this.#sent]
-    const published = all.flatMap(([, sent]) => sent.published)
-    if (published.length > 0) await this.#feed.forget(published)
-    for (const [topic, { refused }] of all) {
-      if (refused.length > 0) await this.#setAside(topic, refused)
-      this.#sent.delete(topic)
-      this.#busy.delete(topic)
+  /** Their topic stays busy until this has succeeded, so that nothing is published again. */
+  async #forget(items: readonly Item[]): Promise<void> {
+    try {
+      await insist(() => this.#feed.forget(items), {
+        passes: (error, tries) => {
+          this.#failed(error, tries)
+          return !this.#life.isOver
+        },
+        signal: undefined,
+        baseMs: retryBaseMs,
+        maxMs: retryMaxMs,
+        // The close ends the pause, and leaves one more try.
+        pause: (ms) => pause(ms, this.#life.signal),
+      })
+    } catch {
+      // The next relay publishes them again.
     }
+  }
+
+  #failed(error: unknown, failures: number): void {
+    this.#reports.failed(headraceErrorOf(error, 'engine-failed'), failures)
   }
 
   async #setAside(topic: string, refused: readonly Refused<Item>[]): Promise<void> {

@@ -93,7 +93,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   'told+events': [
     [
       'queue/relay.js',
-      'this.#outlet.send(topic, items)',
+      'this.#outlet.send(topic, items, until)',
       '(setTimeout(() => void this.#outlet.send(topic, items), 500), Promise.resolve({ published: items, refused: [], obstacle: null }))',
     ],
   ],

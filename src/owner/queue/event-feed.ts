@@ -67,10 +67,14 @@ export class EventFeed implements Feed<QueuedEvent> {
 
   /** Lets events that are set aside wait again, in their old places. Returns how many of them were still set aside. */
   async redrive(events: readonly QueuedEvent[]): Promise<number> {
-    const count = await this.#home.markEvents(events.map((event) => ({ ...event, refusal: undefined })))
-    this.#counted(count)
-    for (const { n, topic } of events) this.#redriven.push({ n, topic })
-    return count
+    try {
+      const count = await this.#home.markEvents(events.map((event) => ({ ...event, refusal: undefined })))
+      this.#counted(count)
+      return count
+    } finally {
+      // A call that failed may have had its effect.
+      for (const { n, topic } of events) this.#redriven.push({ n, topic })
+    }
   }
 
   /** Takes the events that nobody has read yet. False when there are none. */

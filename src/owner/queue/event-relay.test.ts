@@ -83,6 +83,38 @@ it('lets no event pass an earlier one of its key that has failed', async () => {
   await expect.poll(() => published).toEqual(['1', '2'])
 })
 
+it('lets the event loop turn while it sets a backlog aside', async () => {
+  const events = Array.from({ length: 1_500 }, (_, n) => eventOf(n + 1, 'removed'))
+  let waiting = events.length
+  const home: EventHome = { events: async (limit, after = 0) => events.slice(after, after + limit), async forgetEvents() {}, markEvents }
+  const turned = new Promise((resolve) => setImmediate(() => resolve(waiting)))
+  const relay = await EventRelay.open({ app: 'shop', target: null, mayRefuse: true }, home, (more) => {
+    waiting += more
+  })
+  onTestFinished(() => relay.close())
+  expect(await turned).toBeGreaterThan(0)
+  await expect.poll(() => waiting, { interval: 5 }).toBe(0)
+})
+
+it('publishes an event whose redrive had its effect, and failed', async () => {
+  let events: QueuedEvent[] = [{ ...eventOf(1, 'placed'), refusal: { code: 'message-too-large', message: '', diedAt: 1 } }]
+  const home: EventHome = {
+    events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
+    async forgetEvents() {
+      events = []
+    },
+    async markEvents(marked) {
+      events = [...marked]
+      throw new HeadraceError('engine-failed')
+    },
+  }
+  const engine = { declare: async () => ({ partitions: 1, append: async () => ['kept'] }) } as unknown as QueueEngine
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, mayRefuse: true }, home, () => {})
+  onTestFinished(() => relay.close())
+  expect(await codeOf(relay.redrive(1))).toBe('engine-failed')
+  await expect.poll(() => events, { interval: 5 }).toEqual([])
+})
+
 describe('while the queue of the events cannot be opened', () => {
   /** A relay with one event, whose topic is refused with these errors, and then declared. */
   async function begun(mayRefuse: boolean, ...refusals: ErrorCode[]) {

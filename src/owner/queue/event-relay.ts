@@ -98,9 +98,7 @@ export class EventRelay {
   /** Lets an event that is set aside wait again. False when there is none at this position. */
   async redrive(position: number): Promise<boolean> {
     const [event] = await this.#home.events(1, position - 1)
-    if (event?.n !== position || (await this.#feed.redrive([event])) === 0) return false
-    this.wake()
-    return true
+    return event?.n === position && (await this.#feed.redrive([event]).finally(() => this.wake())) > 0
   }
 
   /** Publishes nothing more. What is not forgotten is published by the next start, under the same ids. */

@@ -109,11 +109,11 @@ describe.each([
   ['the events of an app', startApp],
   ['an outbox', startOutbox],
 ] as const)('the relay of %s', (_name, start: (broker: Broker, topics: Topics) => Promise<Running>) => {
-  it('publishes all others once beside a message that is too large, also the later ones of its key', async () => {
+  it('publishes all others beside a message that is too large, also the later ones of its key, and repeats those before it once', async () => {
     const broker = new Broker()
     const running = await start(broker, { news: one })
     await running.add([news('a 1', 'a'), news('b 1', 'b'), large('a 2', 'a'), news('a 3', 'a'), news('b 2', 'b')])
-    await expect.poll(() => broker.arrived, quickly).toEqual(['a 1', 'b 1', 'a 3', 'b 2'])
+    await expect.poll(() => broker.arrived, quickly).toEqual(['a 1', 'b 1', 'a 1', 'b 1', 'a 3', 'b 2'])
   })
 
   it('holds up nobody for more than a page of such messages', async () => {

@@ -232,7 +232,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       expect(firsts(await takenUpTo(await granted(topic), 30))).toEqual(upTo(30))
     })
 
-    it('gets each message of an outbox once, of its topic and of others, beside one that is too large', async () => {
+    it('gets each message of an outbox, of its topic and of others, twice at most beside some that are too large', async () => {
       const { engine } = await newClient(server)
       const topics = [await declare(engine, newTopic()), await declare(engine, newTopic())]
       const { transact, close } = sqliteTransactions({ file: join(temporaryFolder(), 'shop.sqlite'), schema: outboxSchema.sqlite })
@@ -242,8 +242,27 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       await transact((database) => addToOutbox(database, [...small.slice(0, 50), large, ...small.slice(50, 75), large, ...small.slice(75)]))
       await using relay = startOutboxRelay({ engine, transact, onError: () => {} })
       await expect.poll(async () => [relay.published, (await relay.deadLetters()).length]).toEqual([100, 2])
-      for (const topic of topics)
-        await expect.poll(async () => (await topic.counts(group)).reduce((sum, { depth }) => sum + depth, 0)).toBe(50)
+      expect(engine.status().republished).toBeLessThanOrEqual(100)
+      for (const topic of topics) {
+        const depth = async (): Promise<number> => (await topic.counts(group)).reduce((sum, { depth }) => sum + depth, 0)
+        await expect.poll(depth).toBeGreaterThanOrEqual(50)
+        expect(await depth()).toBeLessThanOrEqual(100)
+      }
+    })
+
+    it('confirms a message of a new size while another queue confirms nothing', async () => {
+      const { engine } = await newClient(server)
+      const [stuck, fine] = [await declare(engine, newTopic()), await declare(engine, newTopic())]
+      const process = `whereis('%2F_headrace:${stuck.name}:${group}:0')`
+      await stuck.append(numbered(0, 1))
+      await server.ctl('eval', `sys:suspend(${process}).`)
+      const waiting = stuck.append(numbered(1, 1))
+      try {
+        await expect.poll(() => engine.status().unconfirmed).toBe(1)
+        expect(await fine.append(numbered(0, 1, { body: 'x'.repeat(2_000) }))).toEqual(['kept'])
+      } finally {
+        await Promise.all([server.ctl('eval', `sys:resume(${process}).`), waiting.catch(() => {})])
+      }
     })
 
     it('tells the publisher when a message has no queue, or its exchange is gone', async () => {

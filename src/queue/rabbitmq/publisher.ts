@@ -68,8 +68,6 @@ interface Answer {
 const nowhere = 'headrace:'
 /** Bytes of a message beside its body, about. */
 const overheadBytes = 300
-/** No broker refuses a message of so many bytes. */
-const smallBytes = 1_024 + overheadBytes
 /** How much of the window is free before it is filled again. */
 const refillShare = 0.25
 const reopenBaseMs = 20
@@ -95,8 +93,6 @@ export class Publisher {
   /** The largest message that the broker takes, as it said when it refused one. */
   #bytesMax = Number.POSITIVE_INFINITY
   #bytesMaxUntil = 0
-  /** The largest message that was published on this channel. */
-  #largestBytes = smallBytes
 
   constructor(connection: RabbitConnection, options: KnownOptions) {
     this.#connection = connection
@@ -192,8 +188,6 @@ export class Publisher {
       }
       if (this.#inFlight >= this.#window.size) return
       if (this.#inFlight > 0 && this.#inFlightBytes + item.bytes > this.#options.confirmWindowBytes) return
-      // The broker refuses a message by closing the channel: all that it has not confirmed by then would arrive twice.
-      if (this.#inFlight > 0 && item.bytes > this.#largestBytes) return
       this.#waiting.shift()
       if (!this.#publish(channel, item)) return
     }
@@ -222,7 +216,6 @@ export class Publisher {
       return false
     }
     this.#sent.push(item)
-    this.#largestBytes = Math.max(this.#largestBytes, item.bytes)
     this.#inFlight += 1
     this.#inFlightBytes += item.bytes
     return true
@@ -315,7 +308,6 @@ export class Publisher {
   #lost(channel: ConfirmChannel, why: unknown): void {
     if (this.#channel !== channel) return
     this.#channel = null
-    this.#largestBytes = smallBytes
     this.#failures += 1
     if (why !== null) this.#blame(why)
     const unanswered = [...this.#unanswered()]
