@@ -39,13 +39,16 @@ describe('the set-up of a SQLite file', () => {
 })
 
 describe('a writer of a SQLite file', () => {
-  it('keeps the log short', async () => {
-    const writer = open('log')
+  it.each(['main', 'attached'])('keeps the log of the %s file short', async (which) => {
+    const writer = open(`${which}-main`)
+    if (which === 'attached')
+      writer.database.exec(`drop table item; attach '${join(folder, 'attached-attached')}' as other;
+        pragma other.journal_mode = wal; pragma other.synchronous = normal; create table other.item (n, body)`)
     for (let n = 0; n < 16; n++) {
       writer.transaction(() => add(writer, n, 1024 ** 2))
       await pause(10)
     }
-    expect(statSync(join(folder, 'log-wal')).size).toBeLessThan(8 * 1024 ** 2)
+    expect(statSync(join(folder, `${which}-${which}-wal`)).size).toBeLessThan(8 * 1024 ** 2)
   })
 
   it('ends its turn also when its commit is refused, or it is closed', async () => {

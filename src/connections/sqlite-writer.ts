@@ -231,12 +231,22 @@ export class SqliteWriter {
   /** A long log is tried before each transaction, until one begins it anew. */
   #boundLog(): void {
     try {
-      if (this.checkpoint('noop').log >= logPagesMax) this.checkpoint('passive')
+      if (this.#hasLongLog()) this.checkpoint('passive')
       else this.#lookAtLogAt = performance.now() + logLookMs
     } catch {
       // A full disk, or a file that is busy: everything stays in the log for now.
       this.check()
     }
+  }
+
+  /** The schema of a user may attach further files, and a checkpoint tells of the first one alone. */
+  #hasLongLog(): boolean {
+    if (this.checkpoint('noop').log >= logPagesMax) return true
+    const files = this.#statement('pragma database_list').all() as { readonly name: string; readonly file: string }[]
+    return files.slice(1).some(({ name, file }) => {
+      const look = `pragma "${name.replaceAll('"', '""')}".wal_checkpoint(noop)`
+      return file !== '' && (this.#statement(look).get() as LogPages).log >= logPagesMax
+    })
   }
 
   #statement(text: string): StatementSyncInstance {

@@ -91,7 +91,7 @@ export class Connections {
   /** Sets the tables up again, as a first opening does. */
   async migrate(): Promise<void> {
     const { writer } = await this.open()
-    await this.life.call(() => this.#setUp(writer))
+    await this.life.call(() => writer.inTurn(openWaitMs, () => this.#setUp(writer)))
   }
 
   /** Takes the turn and the lock. Throws 'sql-busy' when either takes longer than `waitMs`, and what the signal says. */
@@ -191,7 +191,7 @@ export class Connections {
     const writer = await whenFree(() => new SqliteWriter(name, path, { ...settings, life: this.life }))
     try {
       this.#mustBeWal(writer.database)
-      await this.#setUp(writer)
+      await this.#setUpNew(writer)
       const reader = await whenFree(() => openDatabase(name, path, { ...settings, readOnly: true }))
       return {
         writer,
@@ -207,22 +207,31 @@ export class Connections {
     }
   }
 
-  #setUp(writer: SqliteWriter): Promise<void> {
+  /** A file that is up to date waits for no transaction: whoever opens it may be inside of one. */
+  async #setUpNew(writer: SqliteWriter): Promise<void> {
+    try {
+      writer.check()
+      this.#setUp(writer)
+    } catch (error) {
+      if (writer.failed(error).code !== 'sql-busy') throw error
+      await writer.inTurn(openWaitMs, () => this.#setUp(writer))
+    }
+  }
+
+  #setUp(writer: SqliteWriter): void {
     const { name, path, schema } = this.#options
     const { database } = writer
-    return writer.inTurn(openWaitMs, () => {
-      const steps = stepsSetUp(ownTables, `SQLite '${name}'`)
-      setUpFile(database, {
-        ...steps,
-        isDue() {
-          refuseApps(name, database.location() ?? path, database)
-          return steps.isDue(database)
-        },
-      })
-      makeTables(name, database, schema)
-      // While others use the file a part may be left: then what is in the log is theirs, and known to be on disk.
-      writer.checkpoint('passive')
+    const steps = stepsSetUp(ownTables, `SQLite '${name}'`)
+    setUpFile(database, {
+      ...steps,
+      isDue() {
+        refuseApps(name, database.location() ?? path, database)
+        return steps.isDue(database)
+      },
     })
+    makeTables(name, database, schema)
+    // While others use the file a part may be left: then what is in the log is theirs, and known to be on disk.
+    writer.checkpoint('passive')
   }
 
   #mustBeWal(writer: DatabaseSyncInstance): void {

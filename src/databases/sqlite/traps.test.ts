@@ -504,3 +504,15 @@ describe('transactions on a file of the user', () => {
     expect(await told[0]).toBe('sql-failed')
   })
 })
+
+it('a file that is up to date is opened and read from inside a transaction on it', async () => {
+  const file = join(folder, 'inside.sqlite')
+  await (await sqlite('shop', { file, schema }).connect()).close()
+  const transactions = sqliteTransactions({ file })
+  const read = transactions.transact(async () => {
+    const participant = await sqlite('shop', { file, schema }).connect()
+    opened.push(participant)
+    return participant.reader.sql`select count(*) as n from item`
+  })
+  expect(await read.finally(() => transactions.close())).toEqual([{ n: 0 }])
+})

@@ -480,3 +480,17 @@ it.each([
   const keys = values.map((value) => [1, value])
   expect(await db.selectIn('item', ['remaining', column], keys)).toHaveLength(2)
 })
+
+it('keeps a tiny number a number in a column without a type', async () => {
+  const v = 0.1 + 0.2 - 0.3
+  file.exec('create table loose (id integer primary key, v)')
+  await db.insertMany(
+    'loose',
+    [v, 0].map((each, id) => ({ id, v: each })),
+  )
+  await db.updateMany('loose', 'id', [{ id: 1, v }])
+  await db.upsertMany('loose', 'id', [{ id: 2, v }])
+  const all = [0, 1, 2].map((id) => ({ id, v }))
+  expect([await db.selectIn('loose', 'v', [v]), await db.selectIn('loose', 'v', [v, 1])]).toEqual([all, all])
+  expect(await db.deleteIn('loose', 'v', [v])).toBe(3)
+})

@@ -21,6 +21,7 @@ import { errorMessage } from '../../std/thrown.ts'
 import { sqliteError } from '../../connections/sqlite-errors.ts'
 import type { SqlVerb, Verb as VerbOf } from '../sql/calls.ts'
 import { columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../sql/rules.ts'
+import { isLarge, OldKeys, operandsOf } from './large-numbers.ts'
 import { type RowSet, rowSetOf } from './rows.ts'
 
 /** A call with its arguments, as it crosses from one thread to the other. */
@@ -46,7 +47,9 @@ export class Verbs {
   readonly #names: Names
   readonly #database: DatabaseSyncInstance
   readonly #statements = new Map<string, StatementSyncInstance>()
-
+  /** Of the app's statements that have had a large number. */
+  readonly #operands = new WeakMap<StatementSyncInstance, readonly boolean[]>()
+  readonly #oldKeys: OldKeys
   readonly #readOnly: boolean
 
   constructor(name: string, database: DatabaseSyncInstance, { readOnly = false } = {}) {
@@ -54,6 +57,9 @@ export class Verbs {
     this.#names = new Names(name, { quote: '"', lengthMax: 128 })
     this.#database = database
     this.#readOnly = readOnly
+    this.#oldKeys = new OldKeys(name, this.#names, (text, values) =>
+      this.#attempt(text, (statement) => statement.all(...values.map((value) => bound(value, 'a key'))) as Row[]),
+    )
   }
 
   /** Rows for reads, the number of rows changed for writes. */
@@ -64,15 +70,15 @@ export class Verbs {
       case 'selectIn':
         return this.#selectIn(verb.table, verb.column, verb.values, verb.options)
       case 'selectKeys':
-        return this.#selectEach(verb.table, verb.rows, verb.options)
+        return this.#selectEach(verb.table, this.#oldKeys.toFind(verb.table, verb.rows.columns, verb.rows), verb.options)
       case 'insertMany':
-        return this.#insertMany(verb.table, verb.rows, verb.options)
+        return this.#insertMany(verb.table, this.#oldKeys.toStore(verb.table, verb.rows), verb.options)
       case 'updateMany':
         return this.#changeMany(verb.table, verb.key, verb.rows, (column) => `${column} = ?`)
       case 'addMany':
         return this.#changeMany(verb.table, verb.key, verb.rows, (column) => `${column} = ${column} + ?`)
       case 'upsertMany':
-        return this.#upsertMany(verb.table, verb.key, verb.rows, verb.add)
+        return this.#upsertMany(verb.table, verb.key, this.#oldKeys.toStore(verb.table, verb.rows), verb.add)
       case 'deleteIn':
         return this.#deleteIn(verb.table, verb.column, verb.values)
     }
@@ -91,17 +97,33 @@ export class Verbs {
     return this.#attempt(text, (statement) =>
       rowsOf(
         statement,
-        values.map((value, index) => bound(value, `parameter ${index + 1}`)),
+        values.map((value, index) =>
+          isLarge(value) && this.#operandsOf(statement, parts)[index] ? value : bound(value, `parameter ${index + 1}`),
+        ),
       ),
     )
   }
 
+  #operandsOf(statement: StatementSyncInstance, parts: readonly string[]): readonly boolean[] {
+    const operands = this.#operands.get(statement) ?? operandsOf(parts)
+    this.#operands.set(statement, operands)
+    return operands
+  }
+
+  /** The values that a verb looks for in one column, each once. */
+  #keysIn(table: string, column: string, values: readonly SqlValue[]): RowSet {
+    const columns = [column]
+    return this.#oldKeys.toFind(table, columns, { columns, values: [...new Set(values)], even: true })
+  }
+
   #selectIn(table: string, column: string, given: readonly SqlValue[], options: SelectOptions): RowSet {
-    const values = [...new Set(given)]
+    const keys = this.#keysIn(table, column, given)
+    const { values } = keys
     const head = `select ${this.#wanted(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
-    if (values.length === 1) return this.#attempt(`${head} = ?`, (statement) => rowsOf(statement, [bound(values[0], column)]))
+    if (values.length === 1 && !isTiny(values[0]))
+      return this.#attempt(`${head} = ?`, (statement) => rowsOf(statement, [bound(values[0], column)]))
     const json = asJson(values, column)
-    if (json === null) return this.#selectEach(table, { columns: [column], values, even: true }, options)
+    if (json === null) return this.#selectEach(table, keys, options)
     // The plus takes the affinity of json_each from the values, so that they get that of the column.
     return this.#attempt(`${head} in (select +value from json_each(?))`, (statement) => rowsOf(statement, [json]))
   }
@@ -116,9 +138,10 @@ export class Verbs {
       const values: (SqlValue | undefined)[] = []
       let columns: readonly string[] = []
       for (let start = 0; start < keys.values.length; start += by.length) {
+        const key = keys.values.slice(start, start + by.length)
         const found = rowsOf(
-          statement,
-          keys.columns.map((column, place) => bound(keys.values[start + place], column)),
+          key.some(isTiny) ? this.#prepared(withTinyNumbers(text.split('?'), key)) : statement,
+          keys.columns.map((column, place) => bound(key[place], column)),
         )
         const keyAt = found.columns.length - 1
         if (keyAt < 0 || seen.has(found.values[keyAt])) continue
@@ -143,7 +166,7 @@ export class Verbs {
     const others = columnsBeside(key, rows.columns, this.#name)
     if (others.length === 0) return 0
     const text = `update ${this.#names.table(table)} set ${others.map((column) => assignment(this.#names.column(column))).join(', ')} where ${key.map((column) => `${this.#names.column(column)} = ?`).join(' and ')}`
-    return this.#eachRow(text, [...others, ...key], rows)
+    return this.#eachRow(text, [...others, ...key], this.#oldKeys.toFind(table, key, rows))
   }
 
   /** Rows in the order given; one that meets an earlier one of the same statement sees it. */
@@ -165,6 +188,7 @@ export class Verbs {
     const one = `(${columns.map(() => '?').join(', ')})`
     const textOf = (count: number): string => `${head}${Array(count).fill(one).join(', ')}${tail}`
     if (!rows.even) throw this.#unevenRows(textOf(1))
+    if (values.some(isTiny)) return this.#eachRow(textOf(1), columns, rows)
     let changed = 0
     let next = 0
     for (const count of insertSizes) {
@@ -185,13 +209,22 @@ export class Verbs {
   #eachRow(text: string, columns: readonly string[], { columns: given, values, even }: RowSet): number {
     if (!even) throw this.#unevenRows(text)
     const places = columns.map((column) => given.indexOf(column))
+    const hasTiny = values.some(isTiny)
     return this.#attempt(text, (statement) => {
       let changed = 0
       const parameters: Bound[] = []
       for (let start = 0; start < values.length; start += given.length) {
         for (let index = 0; index < places.length; index++)
           parameters[index] = bound(values[start + (places[index] as number)], columns[index] as string)
-        changed += Number(statement.run(...parameters).changes)
+        const fitting = hasTiny
+          ? this.#prepared(
+              withTinyNumbers(
+                text.split('?'),
+                places.map((place) => values[start + place]),
+              ),
+            )
+          : statement
+        changed += Number(fitting.run(...parameters).changes)
       }
       return changed
     })
@@ -199,7 +232,7 @@ export class Verbs {
 
   #deleteIn(table: string, column: string, values: readonly SqlValue[]): number {
     const text = `delete from ${this.#names.table(table)} where ${this.#names.column(column)} = ?`
-    return this.#eachRow(text, [column], { columns: [column], values: [...new Set(values)], even: true })
+    return this.#eachRow(text, [column], this.#keysIn(table, column, values))
   }
 
   #attempt<T>(text: string, use: (statement: StatementSyncInstance) => T): T {
@@ -272,21 +305,21 @@ function bound(value: SqlValue | undefined, column: string): Bound {
   }
 }
 
-/** The driver takes it for a whole number, and binds 0. So it goes as text, of which a column of numbers makes a number again. */
-const isTiny = (value: SqlValue): boolean => typeof value === 'number' && value > 0 && value < Number.EPSILON
+/** The driver takes it for a whole number, and binds 0. So it goes as text, of which its statement makes a number again. */
+const isTiny = (value: SqlValue | undefined): boolean => typeof value === 'number' && value > 0 && value < Number.EPSILON
 
-/** In a statement of the app there may be no column that does so. */
-const withTinyNumbers = (parts: readonly string[], values: readonly SqlValue[]): string =>
-  parts.reduce((text, part, index) => `${text}${isTiny(values[index - 1] ?? null) ? '(0.0 + ?)' : '?'}${part}`)
+const withTinyNumbers = (parts: readonly string[], values: RowSet['values']): string =>
+  parts.reduce((text, part, index) => `${text}${isTiny(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
 
 function isSafe(value: bigint): boolean {
   return value <= BigInt(Number.MAX_SAFE_INTEGER) && value >= BigInt(Number.MIN_SAFE_INTEGER)
 }
 
 /** The values as a JSON list, or null when it would not say the same: of bytes, and of doubles, whose digits it rounds. */
-function asJson(values: readonly SqlValue[], column: string): string | null {
+function asJson(values: RowSet['values'], column: string): string | null {
   const plain: Bound[] = []
   for (const each of values) {
+    if (isTiny(each)) return null
     const value = Number.isSafeInteger(each) ? (each as number) : bound(each, column)
     if (typeof value === 'string' || Number.isSafeInteger(value)) plain.push(value)
     else if (typeof value === 'bigint' && isSafe(value)) plain.push(Number(value))
