@@ -63,10 +63,22 @@ const planRoutines: Readonly<Record<string, RegExp>> = {
   XX000: /^getType(Binary)?InputInfo$/,
 }
 
+/** What the server does not report: a statement that is kept has other types of parameters than it would get now. */
+export class OutdatedParameters extends Error {
+  /** As for other types of its result. */
+  readonly code = '0A000'
+
+  constructor() {
+    super('a parameter has another type than before')
+  }
+}
+
 /** A statement that was planned before cannot be used any more, or it was closed (26000). */
 export function isPlanTrouble(error: unknown): boolean {
   const code = sqlState(error)
-  return code === '26000' || planRoutines[code]?.test((error as PostgresError).routine ?? '') === true
+  return (
+    error instanceof OutdatedParameters || code === '26000' || planRoutines[code]?.test((error as PostgresError).routine ?? '') === true
+  )
 }
 
 /** How the line begins in which a statement names the types it was made for: see `databases/postgres/verbs.ts`. */

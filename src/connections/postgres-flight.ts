@@ -12,6 +12,7 @@
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
 import type { Row } from '../databases/contract.ts'
+import { connectionLost, OutdatedParameters } from './postgres-errors.ts'
 import type { PreparedStatements, Use } from './postgres-prepared.ts'
 
 export interface Result {
@@ -30,6 +31,11 @@ export interface Part {
   readonly keep: boolean
   /** Whether it may return rows. */
   readonly rows: boolean
+  /**
+   * For a statement whose parameters get their types from columns, of which a message has
+   * one at most: the same object for as long as its transaction lets go of no lock.
+   */
+  readonly locks?: object | undefined
   /** It only goes along: an error names the statement before it. */
   readonly isAside?: true
 }
@@ -39,10 +45,30 @@ interface Wire {
   readonly stream: { cork(): void; uncork(): void }
   parse(message: { readonly name: string; readonly text: string }): void
   bind(message: { readonly statement: string; readonly values: readonly (string | Buffer | null)[] }): void
-  describe(message: { readonly type: 'P'; readonly name: string }): void
+  describe(message: { readonly type: 'P' | 'S'; readonly name: string }): void
   execute(message: undefined): void
   close(message: { readonly type: 'S'; readonly name: string }): void
   sync(): void
+  on(event: 'parameterDescription', hear: (message: { readonly dataTypeIDs: readonly number[] }) => void): void
+}
+
+/** By wire, the types of parameters in the answer that is being read. The client of `pg` tells them to no query. */
+const described = new WeakMap<object, string | null>()
+
+function askForTypes(wire: Wire, name: string): void {
+  if (!described.has(wire)) {
+    described.set(wire, null)
+    wire.on('parameterDescription', ({ dataTypeIDs }) => described.set(wire, dataTypeIDs.join()))
+  }
+  wire.describe({ type: 'S', name })
+}
+
+/** At the very end of an answer: the next one may be read in the same turn. */
+function takeTypes(client: PoolClient): string | null {
+  const { connection } = client as unknown as { readonly connection: Wire }
+  const types = described.get(connection) ?? null
+  if (types !== null) described.set(connection, null)
+  return types
 }
 
 type Done = (error: Error | null, results?: Result | Result[]) => void
@@ -85,9 +111,13 @@ function extend(Query: QueryClass): FlightClass {
     override submit(wire: Wire): null {
       wire.stream.cork()
       try {
-        for (const [index, { text, values, rows }] of this.#parts.entries()) {
-          const { name, parse } = this.#uses[index] as Use
+        for (const [index, { text, values, rows, locks }] of this.#parts.entries()) {
+          const { name, parse, kept, expected } = this.#uses[index] as Use
           if (parse) wire.parse({ name, text })
+          if (expected !== undefined) {
+            wire.parse({ name: '', text })
+            askForTypes(wire, '')
+          } else if (kept !== null && locks !== undefined) askForTypes(wire, name)
           wire.bind({ statement: name, values })
           if (rows) wire.describe({ type: 'P', name: '' })
           wire.execute(undefined)
@@ -113,14 +143,22 @@ export async function fly(
   types: CustomTypesConfig | undefined,
 ): Promise<Result[]> {
   const unused = prepared.unused
-  const uses = parts.map(({ text, keep }) => prepared.use(text, keep ? statementsMax : 0))
+  const uses = parts.map(({ text, keep, locks }) => prepared.use(text, keep ? statementsMax : 0, locks))
   const closing = [...new Set([...unused, ...prepared.unused])]
+  let told: string | null = null
   try {
     const results = await new Promise<Result | Result[]>((resolve, reject) => {
-      const done: Done = (error, given) => (error === null ? resolve(given ?? []) : reject(error))
+      const done: Done = (error, given) => {
+        told = takeTypes(client)
+        const isOutdated = told !== null && uses.some(({ expected = told }) => expected !== told)
+        // The old types may also be why it has failed.
+        if (isOutdated && (error === null || !connectionLost(error))) reject(new OutdatedParameters())
+        else if (error === null) resolve(given ?? [])
+        else reject(error)
+      }
       client.query(new Flight(parts, uses, closing, types, done) as never)
     })
-    prepared.confirm(uses)
+    prepared.confirm(uses, told)
     prepared.closed(closing)
     return Array.isArray(results) ? results : [results]
   } catch (error) {

@@ -41,7 +41,7 @@ const wireOf = (client: object): object => (client as { readonly connection?: ob
 const greetingQuery = {
   text: `select current_setting('server_version_num')::int as version,
   current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
-  ${serverIsReadOnly} as read_only, pg_backend_pid() as process`,
+  ${serverIsReadOnly} as read_only, pg_backend_pid() as process, current_setting('timezone') as zone`,
   // As text, whatever the app has set for its own queries.
   types: { getTypeParser: () => String },
 }
@@ -165,7 +165,7 @@ export class ConnectionPool {
     const { name, connectTimeoutMs, sessionSettings } = this.options
     const ask = async (): Promise<Memory> => {
       const { rows } = await client.query(greetingQuery)
-      const { version, prepared_max, standby, read_only, process } = rows[0] as Record<string, unknown>
+      const { version, prepared_max, standby, read_only, process, zone = 'UTC' } = rows[0] as Record<string, unknown>
       // A pooler answers the start of a connection itself, with a number of its own.
       const { processID = Number(process) } = client as { readonly processID?: number }
       const pooled = processID !== Number(process)
@@ -177,9 +177,11 @@ export class ConnectionPool {
           pooled,
           standby: isTrue(standby),
           readOnly: isTrue(read_only),
+          zone: String(zone),
         },
         prepared: new PreparedStatements(this.#plans),
         settings: null,
+        wasLent: false,
         trustedUntil: performance.now() + trustedMs,
         broke: null,
       }

@@ -10,7 +10,12 @@
  * - a plan does not outlive the table that it was made for: after a change of a
  *   table that the server reports (SQLSTATE 0A000), all plans of all connections
  *   are made anew; and every plan after a while, since what was right for an
- *   empty table is not for a full one.
+ *   empty table is not for a full one;
+ * - no value passes through a type that its column no longer has. A statement keeps
+ *   the types that the server once inferred for its parameters, and the server does
+ *   not say when they are outdated. So the first use in a transaction has the text
+ *   parsed again, but not planned, and fails when that gives other types. From
+ *   then on the locks of the transaction keep the columns as they are.
  */
 
 /** How long a plan is used, in milliseconds. */
@@ -39,6 +44,10 @@ interface Kept {
   state: 'sent' | 'ready' | 'doubtful'
   generation: number
   usedUntil: number
+  /** Of its parameters, where the server has told them. */
+  types: string | null
+  /** The locks under which it was parsed last. */
+  parsedUnder: object | undefined
 }
 
 /** How a statement goes into a message. */
@@ -48,6 +57,8 @@ export interface Use {
   readonly parse: boolean
   /** Told to `confirm` or `doubt` when the message is answered; null: nothing is. */
   readonly kept: Kept | null
+  /** It is parsed again beside, and its parameters must get these types. */
+  readonly expected?: string
 }
 
 const unkept: Use = { name: '', parse: true, kept: null }
@@ -64,8 +75,8 @@ export class PreparedStatements {
     this.#plans = plans
   }
 
-  /** `statementsMax` is the caller's: those who share a pool of the user share its connections. 0: it is not kept. */
-  use(text: string, statementsMax: number): Use {
+  /** `statementsMax` is the caller's: those who share a pool of the user share its connections. 0: it is not kept. `locks`: see `Part`. */
+  use(text: string, statementsMax: number, locks?: object): Use {
     if (statementsMax === 0) return unkept
     const { generation } = this.#plans
     const now = performance.now()
@@ -75,13 +86,23 @@ export class PreparedStatements {
     if (known?.state === 'ready' && known.generation === generation && now < known.usedUntil) {
       this.#byText.delete(text)
       this.#byText.set(text, known)
-      return { name: known.name, parse: false, kept: null }
+      const { name, types, parsedUnder } = known
+      if (locks === undefined || locks === parsedUnder || types === null) return { name, parse: false, kept: null }
+      known.parsedUnder = locks
+      return { name, parse: false, kept: null, expected: types }
     }
     if (known !== undefined) {
       this.#byText.delete(text)
       this.#unused.push(known.name)
     } else if (this.#byText.size >= statementsMax && !this.#dropOldest()) return unkept
-    const kept: Kept = { name: `headrace_${this.#numbers++}`, state: 'sent', generation, usedUntil: now + planAgeMaxMs }
+    const kept: Kept = {
+      name: `headrace_${this.#numbers++}`,
+      state: 'sent',
+      generation,
+      usedUntil: now + planAgeMaxMs,
+      types: null,
+      parsedUnder: locks,
+    }
     this.#byText.set(text, kept)
     return { name: kept.name, parse: true, kept }
   }
@@ -95,8 +116,13 @@ export class PreparedStatements {
     if (names.length > 0) this.#unused = this.#unused.filter((name) => !names.includes(name))
   }
 
-  confirm(uses: readonly Use[]): void {
-    for (const { kept } of uses) if (kept !== null) kept.state = 'ready'
+  /** `types`: what the server has told of the parameters of the one that was described. */
+  confirm(uses: readonly Use[], types: string | null): void {
+    for (const { kept } of uses) {
+      if (kept === null) continue
+      kept.state = 'ready'
+      if (kept.parsedUnder !== undefined) kept.types = types
+    }
   }
 
   doubt(uses: readonly Use[]): void {

@@ -41,6 +41,8 @@ export interface Greeting {
   readonly standby: boolean
   /** It takes no writes: a standby, or by a setting. */
   readonly readOnly: boolean
+  /** The time zone of the session, before Headrace has set any. */
+  readonly zone: string
 }
 
 /** What is known of a client from one use to the next. */
@@ -49,6 +51,8 @@ export interface Memory {
   readonly prepared: PreparedStatements
   /** The statement that set its session as it is; null: as the server starts it; empty: not known. */
   settings: string | null
+  /** Code of the app has had the client. */
+  wasLent: boolean
   /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
   trustedUntil: number
   /** Tells the connection that has the client now that it has broken. */
@@ -201,6 +205,12 @@ export class PostgresConnection {
   unsettle(): void {
     // Not null: what a branch has set is there still.
     this.#memory.settings &&= ''
+    this.#memory.wasLent = true
+  }
+
+  /** Its session may have lost what it was given when it was opened. */
+  get wasLent(): boolean {
+    return this.#memory.wasLent
   }
 
   #noteReadOnly([answer]: readonly Result[]): boolean {

@@ -23,12 +23,12 @@ import { databaseOf, type Verb } from '../sql/calls.ts'
 import { lentClient, postgresMethods } from '../../connections/lend.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { epochOutdated } from '../sql/own-tables.ts'
-import { lostInCommit } from '../../connections/postgres-errors.ts'
+import { lostInCommit, sqlState } from '../../connections/postgres-errors.ts'
 import { type Catalog, mayBeOutdated } from './catalog.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres-flight.ts'
 import { decisionPart, durably, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
-import { forTransaction, forTransactionAtOnce } from './settings.ts'
+import { backTo, forSession, forTransaction, forTransactionAtOnce, inUtc } from './settings.ts'
 import type { Statement, Verbs } from './verbs.ts'
 
 /** How long ROLLBACK may take, in milliseconds; then the connection is closed, which undoes as well. */
@@ -53,6 +53,7 @@ export interface BranchContext {
 }
 
 const settings: Part = { text: forTransactionAtOnce, values: [], keep: true, rows: true }
+const settingsOneByOne = forTransaction.map(once)
 
 const noop = (): void => {}
 
@@ -77,6 +78,10 @@ export class PostgresBranch implements Branch {
   #gate: Promise<unknown> = Promise.resolve()
   #undone: Promise<boolean> | null = null
   #client: object | null = null
+  /** Once the client is lent: what gives the session the zone that it came with. Null: it stays in UTC. */
+  #clientZone: Part | null = null
+  /** Stands for the locks that it holds. */
+  #locks = {}
   readonly #running = new Set<Promise<unknown>>()
 
   private constructor(context: BranchContext) {
@@ -90,11 +95,14 @@ export class PostgresBranch implements Branch {
     this.#signal = start.signal
     this.#beforePrepare = beforePrepare
     const times = settle ? [] : timesOf(start, idleTimeoutMs)
+    const lacksSettings = isShared || (!settle && connection.wasLent)
+    // Where one snapshot serves all statements, the first of the app takes it: that may be a LOCK TABLE.
+    const set = isolation === 'read committed' ? [settings] : settingsOneByOne
     this.#ahead = [
       // Never by a name that the server may have forgotten: what is sent behind it would run without it.
       once(`begin isolation level ${isolation}`),
       ...times.map((time) => plain(`set local ${time}`)),
-      ...(isShared ? [settings] : []),
+      ...(lacksSettings ? set : []),
     ]
     this.database = databaseOf((verb) => this.#run(verb))
   }
@@ -108,7 +116,7 @@ export class PostgresBranch implements Branch {
       signal?.addEventListener('abort', branch.#stop)
       if (settle) {
         const times = timesOf(start, idleTimeoutMs).map((time) => `set ${time}`)
-        await connection.settle(times.join('; '), branch.#deadlineMs)
+        await connection.settle([...times, ...(connection.wasLent ? [forSession] : [])].join('; '), branch.#deadlineMs)
       }
       if (epochs.length > 0) {
         const parts = heldEpochs(epochs)
@@ -131,13 +139,13 @@ export class PostgresBranch implements Branch {
     if (this.#state !== 'open') throw this.#closed()
     this.#wrote = true
     this.#connection.unsettle()
-    // What its owner sends comes after BEGIN, also when nothing was sent before, and may begin with SET TRANSACTION.
-    const ahead = this.#takeAhead().flatMap((part) => (part === settings ? forTransaction.map(once) : [part]))
+    const ahead = this.#client === null ? this.#aheadOfClient() : []
     if (ahead.length > 0) {
       const begun = this.#connection.flight(ahead, 'statement', this.#deadlineMs)
       this.#keep(
         begun.then(noop, (error: unknown) => {
-          this.#fail(error, undefined)
+          // A statement before it has failed, and says why.
+          if (sqlState((error as Error).cause) !== '25P02') this.#fail(error, undefined)
         }),
       )
     }
@@ -145,6 +153,15 @@ export class PostgresBranch implements Branch {
       if (this.#isOver()) throw this.#closed()
     })
     return this.#client
+  }
+
+  /** What the owner of the client sends comes after BEGIN, may begin with SET TRANSACTION, and runs in the zone that the session came with. */
+  #aheadOfClient(): readonly Part[] {
+    const ahead = this.#takeAhead().flatMap((part) => (part === settings ? settingsOneByOne : [part]))
+    const back = backTo(this.#connection.greeting.zone)
+    if (back === null) return ahead
+    this.#clientZone = { ...once(back), isAside: true }
+    return [...ahead.filter(({ text }) => text !== inUtc), this.#clientZone]
   }
 
   get wrote(): boolean {
@@ -180,6 +197,7 @@ export class PostgresBranch implements Branch {
     // Who has waited once for a row that others hold has waited for all: a batch is delayed once, however many need such a row.
     const impatient = this.#failed?.code === 'row-locked' ? ['set local lock_timeout = 1'] : []
     this.#failed = this.#stopped
+    this.#locks = {}
     await this.#control('rollback to savepoint headrace', ...impatient)
   }
 
@@ -313,7 +331,7 @@ export class PostgresBranch implements Branch {
    * Sends in the order of the calls; answers are awaited in between only where
    * the client does not pipeline. Any failure is a vote to abort.
    */
-  #send(writes: boolean, make: () => Promise<Statement>, table?: string, before: readonly string[] = []): Promise<Row[] | number> {
+  #send(writes: boolean, make: () => Promise<Statement>, table?: string, before?: readonly string[]): Promise<Row[] | number> {
     if (this.#state !== 'open') return Promise.reject(this.#closed())
     const sent = this.#gate.then(async () => {
       this.#mustGoOn('a statement')
@@ -321,15 +339,15 @@ export class PostgresBranch implements Branch {
       const statement = await make()
       this.#mustGoOn('a statement')
       const { text, values, rows } = statement
-      const { parameters } = this.#catalog
       // The statement of a verb checks the types of its columns itself.
-      const hold = table !== undefined || parameters.hold(text, values)
-      const parts = [...this.#takeAhead(), ...before.map(plain), { text, values, keep: hold !== false, rows }]
-      const all = hold === null ? [...parts, parameters.question(text)] : parts
-      const answer = this.#connection.flight(all, 'statement', this.#deadlineMs).then((results) => {
-        if (hold === null) parameters.learn(text, results[parts.length] ?? noResult)
-        return results[parts.length - 1] ?? noResult
-      })
+      const locks = table === undefined && values.length > 0 ? this.#locks : undefined
+      const zone = this.#clientZone
+      // Not ahead of what controls savepoints: a transaction that has failed would refuse it.
+      const first = before ?? (zone === null ? [] : [inUtc])
+      const parts = [...this.#takeAhead(), ...first.map(plain), { text, values, keep: true, rows, locks }]
+      const answer = this.#connection
+        .flight(zone === null ? parts : [...parts, zone], 'statement', this.#deadlineMs)
+        .then((results) => results[parts.length - 1] ?? noResult)
       answer.catch(() => undefined)
       return { answer, statement }
     })

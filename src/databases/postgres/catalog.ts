@@ -2,27 +2,29 @@
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row } from '../contract.ts'
 import type { PostgresConnection } from '../../connections/postgres.ts'
-import { ParameterTypes } from './parameter-types.ts'
 
 export interface ColumnType {
   /** As it is written in a cast. */
   readonly type: string
-  /** Its values travel as an array of texts: an array of arrays is another thing, and one of boxes is written without commas. */
+  /** Its values travel as an array of texts: an array of arrays is another thing, one of boxes is written without commas, and UNNEST spreads a composite. */
   readonly viaText: boolean
   /** Two values are equal exactly when they are the same text. */
   readonly isExact: boolean
   /** As it is written after COLLATE, with "C" for that of the database; null: the type has none. */
   readonly collation: string | null
+  /** Its type brings another collation than the column has. */
+  readonly overrides: boolean
 }
 
 export type TableTypes = ReadonlyMap<string, ColumnType>
 
 /** The columns of one table, by name, with their types. `$1`: the quoted name. */
 const typesQuery = `
-select a.attname as name, format_type(a.atttypid, -1) as type, t.typcategory = 'A' or t.typdelim <> ',' as is_array,
+select a.attname as name, format_type(a.atttypid, -1) as type, t.typcategory in ('A', 'C') or t.typdelim <> ',' as is_array,
   coalesce(c.collisdeterministic, true)
     and a.atttypid in ('text'::regtype, 'varchar'::regtype, 'int2'::regtype, 'int4'::regtype, 'int8'::regtype) as is_exact,
-  case when c.collprovider = 'd' then '"C"' else c.collnamespace::regnamespace || '.' || quote_ident(c.collname) end as collation
+  case when c.collprovider = 'd' then '"C"' else c.collnamespace::regnamespace || '.' || quote_ident(c.collname) end as collation,
+  t.typcollation not in (a.attcollation, 100) as overrides
 from pg_attribute a join pg_type t on t.oid = a.atttypid left join pg_collation c on c.oid = a.attcollation
 where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 
@@ -40,7 +42,6 @@ export function mayBeOutdated(error: unknown): boolean {
 }
 
 export class Catalog {
-  readonly parameters = new ParameterTypes()
   readonly #known = new Map<string, TableTypes>()
 
   /**
@@ -65,11 +66,12 @@ export class Catalog {
   }
 }
 
-function typeOf({ type, is_array, is_exact, collation }: Row): ColumnType {
+function typeOf({ type, is_array, is_exact, collation, overrides }: Row): ColumnType {
   return {
     type: String(type),
     viaText: is_array === true,
     isExact: is_exact === true,
     collation: typeof collation === 'string' ? collation : null,
+    overrides: overrides === true,
   }
 }

@@ -113,6 +113,56 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     expect(await participant.reader.sql`select n from price order by amount`).toEqual([{ n: 2 }, { n: 1 }, { n: 1 }])
   })
 
+  it('takes several rows with composite keys, and with keys whose column overrides the collation of its type', async () => {
+    const schema = `${types}; create domain mail as text collate "C"; create type pair as (a int, b text);
+      create table mails (k mail collate folded primary key, n int); create table pairs (k pair primary key, n int)`
+    const participant = await migrated({ url: await newDatabase('postgres'), schema })
+    onTestFinished(() => participant.close())
+    for (const [table, ...given] of [
+      ['mails', 'a', 'b', 'B'],
+      ['pairs', '(1,a)', '(2,b)', '(02,b)'],
+    ] as const) {
+      const rows = given.map((k) => ({ k, n: 1 }))
+      await committed(participant, (database) => database.upsertMany(table, 'k', rows, { add: ['n'] }))
+      expect(await committed(participant, (database) => database.addMany(table, 'k', rows))).toBe(3)
+      expect(await participant.reader.selectIn(table, 'k', [given[2]])).toEqual([{ k: given[1], n: 4 }])
+      expect(await committed(participant, (database) => database.deleteIn(table, 'k', given))).toBe(2)
+    }
+  })
+
+  it('finds by several columns what a number beyond 2^53 and its bigint have stored', async () => {
+    const participant = await migrated({ url: await newDatabase('postgres'), schema: 'create table big (k bigint primary key, g int)' })
+    onTestFinished(() => participant.close())
+    const large = [2 ** 60, 2n ** 60n]
+    await committed(participant, (database) =>
+      database.insertMany(
+        'big',
+        large.map((k) => ({ k, g: 1 })),
+      ),
+    )
+    expect(
+      await participant.reader.selectIn(
+        'big',
+        ['k', 'g'],
+        large.map((k) => [k, 1]),
+      ),
+    ).toHaveLength(2)
+  })
+
+  it('leaves the snapshot to the first statement of the app, on a pool of the user', async () => {
+    const url = await newDatabase('postgres')
+    const pool = new pg.Pool({ connectionString: url }).on('error', () => {})
+    onTestFinished(() => pool.end())
+    const participant = await migrated({ pool, isolation: 'repeatable read', schema: 'create table seat (n int)' })
+    onTestFinished(() => participant.close())
+    const seen = await committed(participant, async (database) => {
+      await database.sql`lock table seat in access share mode`
+      await byHand(url, 'insert into seat values (1)')
+      return database.sql`select n from seat`
+    })
+    expect(seen).toEqual([{ n: 1 }])
+  })
+
   it('takes nulls for one key where the unique key says so', async ({ skip }) => {
     const url = await newDatabase('postgres')
     const participant = await migrated({ url })
@@ -188,6 +238,28 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
 
     it('migrates in UTC, so that a timestamp that becomes a timestamptz stays the same moment', async () => {
       expect(await participant.reader.sql`select zone from began`).toEqual([{ zone: 'UTC' }])
+    })
+
+    it.each([true, false])('lends its client in the zone of the session, and stays in UTC itself (client first: %s)', async (isFirst) => {
+      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
+      onTestFinished(() => branch.abort())
+      const ours = async () => (await branch.database.sql`select current_setting('timezone') as zone`)[0]?.['zone']
+      const theirs = async () => (await (branch.client as pg.PoolClient).query('show timezone')).rows[0].TimeZone
+      if (isFirst) await theirs()
+      await branch.savepoint()
+      expect([await ours(), await theirs(), await ours(), await theirs()]).toEqual(['UTC', 'Europe/Berlin', 'UTC', 'Europe/Berlin'])
+      await expect(branch.database.sql`select 1 / 0`).rejects.toThrow('division by zero')
+      await branch.rollbackToSavepoint()
+      expect([await theirs(), await ours()]).toEqual(['Europe/Berlin', 'UTC'])
+    })
+
+    it.each([300, 20_000])('sets again what was reset through its client (statementTimeoutMs: %i)', async (statementTimeoutMs) => {
+      const first = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
+      await (first.client as pg.PoolClient).query('reset all')
+      await first.commit()
+      const next = await participant.begin({ gid: newGid(), statementTimeoutMs })
+      onTestFinished(() => next.abort())
+      expect(await next.database.sql`select 'a'::bytea as data`).toEqual([{ data: Uint8Array.of(97) }])
     })
 
     it('keeps a decision with its participants', async () => {

@@ -95,6 +95,10 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     ['double precision', 1.5, 'numeric', '12345678901234567.01'],
     ['integer', 1, 'bigint', 3_000_000_000],
     ['integer', 1, 'text', '007'],
+    ['real', 1.5, 'numeric(12, 2)', '12345.75'],
+    ['numeric', 1, 'text', '007'],
+    ['real[]', '{1}', 'float8[]', '{0.123456789012}'],
+    ['text', null, 'uuid using null', '00000000-0000-0000-0000-000000000001'],
   ])(
     "a value in the app's own statement does not pass through the type that its column had: %s, %s, %s",
     async (old, first, type, value) => {
@@ -102,15 +106,35 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
       await admin.query(`drop table if exists shape; create table shape (id int, v ${old})`)
       const write = async (id: number, v: SqlValue): Promise<void> => {
         const branch = await begin(one)
-        await branch.database.sql`insert into shape values (${id}, ${v})`
-        await branch.commit()
+        try {
+          await branch.database.sql`insert into shape values (${id}, ${v})`
+          await branch.commit()
+        } finally {
+          await branch.abort()
+        }
       }
+      await write(0, first)
+      await admin.query('alter table shape add column more int')
       await write(1, first)
       await admin.query(`alter table shape alter v type ${type}`)
+      expect(await codeOf(write(2, value))).toBe('sql-conflict')
       await write(2, value)
       expect(await one.reader.sql`select v from shape where id = 2`).toEqual([{ v: value }])
     },
   )
+
+  it('a type that changes after a rollback has freed its table is a conflict, and the branch cannot commit', async () => {
+    const one = await open({ url, poolMax: 1 })
+    await admin.query('drop table if exists shape; create table shape (v numeric); insert into shape values (7)')
+    const branch = await begin(one)
+    const write = (): Promise<unknown> => branch.database.sql`update shape set v = ${'007'}`
+    await branch.savepoint()
+    await write()
+    await branch.rollbackToSavepoint()
+    await admin.query('alter table shape alter v type text')
+    expect([await codeOf(write()), await codeOf(branch.commit())]).toEqual(['sql-conflict', 'sql-conflict'])
+    expect((await admin.query('select v from shape')).rows).toEqual([{ v: '7' }])
+  })
 
   it('a connection keeps as many as the option says, and the one used last longest', async () => {
     const one = await open({ url, poolMax: 1, preparedStatementsMax: 4 })

@@ -71,9 +71,13 @@ export function groupsOf(given: GivenRows, use: 'found' | 'stored'): Groups {
   return { by: by.join(', '), keys }
 }
 
+/** Follows a value whose type brings another collation than its column has: the server would not choose between them. */
+export const overriding = ({ overrides, collation }: ColumnType): string => (overrides ? ` collate ${collation}` : '')
+
 /** A value in the collation of its column, where that may matter. An expression has the collation of its part that has one. */
-export function collated(value: string, table: string, column: string, { collation, isExact }: ColumnType): string {
-  return collation === null || isExact ? value : `coalesce(${value}, (select "${column}" from ${table} where false))`
+export function collated(value: string, table: string, column: string, known: ColumnType): string {
+  if (known.overrides) return `${value}${overriding(known)}`
+  return known.collation === null || known.isExact ? value : `coalesce(${value}, (select "${column}" from ${table} where false))`
 }
 
 function asInColumn({ table, place }: GivenRows, column: string, known: ColumnType, use: 'found' | 'stored'): string {

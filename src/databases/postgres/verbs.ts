@@ -22,7 +22,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { SqlVerb, TableVerb } from '../sql/calls.ts'
 import { columnsBeside, columnsOf, Names } from '../sql/rules.ts'
 import type { ColumnType, TableTypes } from './catalog.ts'
-import { collated, type Groups, groupsOf, mayRepeat } from './same-keys.ts'
+import { collated, type Groups, groupsOf, mayRepeat, overriding } from './same-keys.ts'
 import { statementText } from './statement.ts'
 import { sameType, typesCheck } from '../../connections/postgres-errors.ts'
 import { arrayOf, asText, bound } from './values.ts'
@@ -128,7 +128,9 @@ export class Verbs {
     const others = columnsBeside(key, set.columns, this.#name)
     if (others.length === 0) return { text: 'select 1 where false', values: [], rows: false, read: () => 0 }
     const target = this.names.table(table)
-    const match = key.map((column) => `t.${this.names.column(column)} = ${set.value(column)}`).join(' and ')
+    const match = key
+      .map((column) => `t.${this.names.column(column)} = ${set.value(column)}${overriding(this.#type(types, table, column))}`)
+      .join(' and ')
     const where = `${this.#same(types, table, set.columns, key)}and ${match}`
     const assignments = others.map((column) => {
       const name = this.names.column(column)
@@ -241,9 +243,11 @@ export class Verbs {
 
   /** Compares a column with the values of parameter 1: a list, or one. */
   #isOneOf(types: TableTypes, table: string, column: string, values: readonly SqlValue[]): string {
-    const { type, viaText } = this.#type(types, table, column)
-    if (values.length === 1) return `= $1::${type}`
-    return viaText ? `in (select unnest($1::text[])::${type})` : `= any($1::${type}[])`
+    const known = this.#type(types, table, column)
+    const { type, viaText } = known
+    const collate = overriding(known)
+    if (values.length === 1) return `= $1::${type}${collate}`
+    return viaText ? `in (select unnest($1::text[])::${type}${collate})` : `= any($1::${type}[]${collate})`
   }
 
   /** The cast of a parameter that holds one column of many rows. */

@@ -71,8 +71,11 @@ function mayBeLeft<T>(call: Promise<T>): Promise<T> {
   return call
 }
 
+/** An engine may get other digits of it than of the bigint that it equals. */
+const isInexact = (value: SqlValue): boolean => typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER
+
 /** Keys of several columns as rows that have no other columns, each once. */
 function keysOf(columns: readonly string[], keys: readonly (readonly SqlValue[])[]): readonly Row[] {
-  const distinct = new Map(keys.map((key) => [keyText(key), key]))
+  const distinct = new Map(keys.map((key) => [key.some(isInexact) ? key : keyText(key), key]))
   return [...distinct.values()].map((key) => Object.fromEntries(columns.map((column, place) => [column, key[place] as SqlValue])))
 }

@@ -44,7 +44,6 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
   ],
   [/^select zone.reset_val/, () => rowsOf('zone:text name:text', [])],
   [/^select set_config\('timezone'/, () => done('SELECT', 1)],
-  [/^select array_to_string\(parameter_types/, () => rowsOf('types:text', [])],
   [/^select 1$/, () => rowsOf('?column?:int', [{ '?column?': 1 }])],
   [
     /^\nselect a.attname as name/,
