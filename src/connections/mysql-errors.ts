@@ -27,7 +27,6 @@ export const errno = Object.freeze({
   deadlock: 1213,
   interrupted: 1317,
   packetTooLarge: 1153,
-  wrongValue: 1292,
   savepointMissing: 1305,
   unknownXid: 1397,
   begunAlready: 1399,

@@ -99,9 +99,10 @@ function resultsOf(results: unknown, fields: unknown): Result[] {
 
 function one(result: unknown, fields: FieldPacket[] | undefined): Result {
   if (!Array.isArray(result)) return result as ResultSetHeader
-  const converted = (fields ?? []).flatMap((field) => {
+  const converted = (fields ?? []).flatMap((field, place, all) => {
     const convert = converterOf(field)
-    return convert === null ? [] : [[field.name, convert] as const]
+    // Of two columns of one name, a row has the later.
+    return convert === null || all.findLastIndex(({ name }) => name === field.name) > place ? [] : [[field.name, convert] as const]
   })
   if (converted.length > 0) {
     for (const row of result as Record<string, unknown>[]) {

@@ -14,7 +14,7 @@ import type { Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { rowsOf } from '../../connections/mysql-results.ts'
 import { Charsets } from './charsets.ts'
-import { type Column, kindOf } from './columns.ts'
+import { type Column, isPrintedShort, kindOf } from './columns.ts'
 import type { Quote } from './values.ts'
 import type { RunOptions, Connection } from '../../connections/mysql-connection.ts'
 
@@ -24,7 +24,7 @@ export interface Table {
   readonly engine: string | null
   /** By name in lower case. */
   readonly columns: ReadonlyMap<string, Column>
-  /** The names of the FLOAT columns that `select *` has. */
+  /** The names of the columns of `select *` that are printed short. */
   readonly floats: readonly string[]
   /** Each a list of column names in lower case, sorted. */
   readonly uniqueKeys: readonly string[]
@@ -58,7 +58,7 @@ export class Catalog {
     const [table] = await ask(`select engine as engine from information_schema.tables where ${where}`)
     if (table === undefined) throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)
     const columnRows = await ask(
-      `select column_name as name, data_type as type, character_set_name as charset, collation_name as collation, extra as extra from information_schema.columns where ${where}`,
+      `select column_name as name, data_type as type, coalesce(numeric_scale, datetime_precision) as places, character_set_name as charset, collation_name as collation, extra as extra from information_schema.columns where ${where}`,
     )
     const keys = await ask(
       `select index_name as name, column_name as col, sub_part as part from information_schema.statistics where ${where} and non_unique = 0`,
@@ -70,7 +70,7 @@ export class Catalog {
       engine: table['engine'] === null ? null : String(table['engine']),
       columns: described,
       floats: columnRows
-        .filter(({ type, extra }) => type === 'float' && !/invisible/i.test(String(extra)))
+        .filter((row) => isPrintedShort(described.get(String(row['name']).toLowerCase())) && !/invisible/i.test(String(row['extra'])))
         .map((row) => String(row['name'])),
       uniqueKeys: uniqueKeys(keys as unknown as KeyPart[]),
       definition,
@@ -119,6 +119,7 @@ export class Catalog {
       name: String(row['name']),
       kind: kindOf(type),
       type,
+      places: row['places'] === null ? null : Number(row['places']),
       charset,
       collation: row['collation'] === null ? null : String(row['collation']),
       holds: charset === null ? null : await this.#charsets.holds(charset, ask),
@@ -136,7 +137,7 @@ export function definitionOf([row]: readonly Row[]): string | null {
 }
 
 /** Some accounts may write to a table and not see it. That it is missing is said by what is asked next. */
-function unseen(error: unknown): null {
+export function unseen(error: unknown): null {
   if (HeadraceError.is(error) && (error.code === 'engine-refused' || error.code === 'sql-failed')) return null
   throw error
 }

@@ -8,9 +8,10 @@
  * The server changes a row once in a statement, however many rows find it. The
  * result must be as if they had come one after the other. So unless all keys are
  * distinct for certain, the server groups the rows by key first: additions are
- * summed, and of assignments the last counts.
+ * summed, and of assignments the last counts. The groups keep the order of the rows,
+ * which is the order of the locks.
  */
-import { areDistinct, type Column, compared, constant } from './columns.ts'
+import { areDistinct, type Column, compared, constant, isOddMoment } from './columns.ts'
 
 /** A literal for each column: first those of the key. */
 export type Literals = readonly string[]
@@ -25,7 +26,7 @@ export interface Change {
   readonly mariadb: boolean
 }
 
-/** `count` tells how many rows the rows find in all, where that is not what `update` says: keys may be given twice. */
+/** `count`, where keys may be given twice: how many rows of the table are `reached`, and how often one is found `again`. */
 export function changeStatements(change: Change, rows: readonly Literals[]): [update: string] | [update: string, count: string] {
   const { how, target, key, names } = change
   const keyOf = (row: Literals): Literals => row.slice(0, key.length)
@@ -38,8 +39,8 @@ export function changeStatements(change: Change, rows: readonly Literals[]): [up
   }
   const distinct = areDistinct(key, [...last.values()])
   if (distinct && last.size === rows.length) return [update(change, rows)]
-  const keys = given(change, names.slice(0, key.length), rows.map(keyOf))
-  const count = `select count(*) as found from (${keys}) as given straight_join ${target} on ${joined(change)}`
+  const keys = grouped(change, ['count(*) - 1 as headrace_again'], given(change, names.slice(0, key.length), rows.map(keyOf)))
+  const count = `select count(*) as reached, sum(given.headrace_again) as again from (${keys}) as given straight_join ${target} on ${joined(change)}`
   if (how === 'add') return [updateFrom(change, sums(change, rows)), count]
   return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastOnes(change, [...last.values()])), count]
 }
@@ -51,7 +52,8 @@ export const changeShape = (change: Change): string => `update ${change.target} 
 function update(change: Change, rows: readonly Literals[]): string {
   const { target, key, names } = change
   const [row] = rows
-  if (row === undefined || rows.length > 1) return updateFrom(change, given(change, names, rows))
+  if (row === undefined || rows.length > 1 || key.some((column, place) => isOddMoment(column, row[place] as string)))
+    return updateFrom(change, given(change, names, rows))
   const where = key.map((column, place) => `${target}.${names[place]} = ${constant(column, row[place] as string)}`)
   return `update ${target} set ${assignments(change, (place) => row[place] as string)} where ${where.join(' and ')}`
 }
@@ -84,17 +86,26 @@ function given({ mariadb }: Change, names: readonly string[], [first = [], ...ot
   return `${head} union all values ${others.map((values) => `(${values.join(', ')})`).join(', ')}`
 }
 
+function numbered(change: Change, rows: readonly Literals[]): string {
+  const withPlaces = rows.map((row, place) => [...row, String(place)])
+  return given(change, [...change.names, 'headrace_place'], withPlaces)
+}
+
+/** A row for each key of the select `rows`, with the columns `more`. */
+function grouped(change: Change, more: readonly string[], rows: string): string {
+  const keys = keysOf(change, 'each_row').map((key, place) => `${key} as ${change.names[place]}`)
+  return `select ${[...keys, ...more].join(', ')} from (${rows}) as each_row group by ${keys.map((_, place) => place + 1).join(', ')}`
+}
+
 function sums(change: Change, rows: readonly Literals[]): string {
-  const keys = keysOf(change, 'each_row')
   // To add null gives null, and SUM passes it over.
-  const sum = (name: string): string => `if(count(each_row.${name}) = count(*), sum(each_row.${name}), null)`
-  const columns = change.names.map((name, place) => `${keys[place] ?? sum(name)} as ${name}`)
-  return `select ${columns.join(', ')} from (${given(change, change.names, rows)}) as each_row group by ${keys.map((_, place) => place + 1).join(', ')}`
+  const sum = (name: string): string => `if(count(each_row.${name}) = count(*), sum(each_row.${name}), null) as ${name}`
+  const groups = grouped(change, change.names.slice(change.key.length).map(sum), numbered(change, rows))
+  // A derived table keeps its order only with a limit.
+  return `${groups} order by min(headrace_place) limit ${rows.length}`
 }
 
 function lastOnes(change: Change, rows: readonly Literals[]): string {
-  const numbered = rows.map((row, place) => [...row, String(place)])
   const last = `select max(headrace_place) as headrace_last from each_row group by ${keysOf(change, 'each_row').join(', ')}`
-  const all = given(change, [...change.names, 'headrace_place'], numbered)
-  return `with each_row as (${all}) select each_row.* from each_row join (${last}) as last_rows on headrace_last = headrace_place`
+  return `with each_row as (${numbered(change, rows)}) select each_row.* from each_row straight_join (${last}) as last_rows on headrace_last = headrace_place`
 }

@@ -8,9 +8,8 @@
  * statement was made for the old one, and its transaction must be undone.
  */
 import { HeadraceError } from '../../std/errors.ts'
-import { type Catalog, definitionOf, definitionQuery, type Table } from './catalog.ts'
+import { type Catalog, definitionOf, definitionQuery, type Table, unseen } from './catalog.ts'
 import type { Connection, RunOptions } from '../../connections/mysql-connection.ts'
-import { errno, errnoOf } from '../../connections/mysql-errors.ts'
 import { type Result, rowsOf } from '../../connections/mysql-results.ts'
 
 export interface CheckedTablesOptions {
@@ -51,9 +50,11 @@ export class CheckedTables {
     try {
       for (const text of calls) results.push(...(await connection.run(text, options)))
     } catch (error) {
-      // MySQL 9 refuses to compare a text with a number in a write: the column may have had numbers before.
-      if (!isChecked && errnoOf(error) === errno.wrongValue)
-        this.#compare(table, (await connection.run(definitionQuery(table.name), options))[0])
+      // It may have failed by a column, a type or a collation that the table has no more.
+      if (!isChecked && HeadraceError.is(error) && error.code === 'sql-failed') {
+        const seen = await connection.run(definitionQuery(table.name), options).catch(unseen)
+        if (seen !== null) this.#compare(table, seen[0])
+      }
       throw error
     }
     if (isChecked) return results

@@ -11,7 +11,7 @@ import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { SqlValue } from '../contract.ts'
 import type { Holds } from './charsets.ts'
-import { checkText, dateText, digitsMax, literal, numberText, placesMax, type Quote } from './values.ts'
+import { bytesLiteral, checkText, dateText, digitsMax, literal, numberText, placesMax, type Quote } from './values.ts'
 
 type Kind = 'text' | 'exact' | 'bit' | 'double' | 'float' | 'bytes' | 'moment' | 'uuid' | 'other'
 
@@ -20,6 +20,8 @@ export interface Column {
   readonly kind: Kind
   /** As `information_schema` names it: 'varchar'. */
   readonly type: string
+  /** Its digits behind the point, where its type has a number of them. */
+  readonly places: number | null
   readonly charset: string | null
   readonly collation: string | null
   /** Whether its character set has all letters of a text; null: it has every letter. */
@@ -51,7 +53,8 @@ export function valueFor(column: Column, value: SqlValue | undefined, quote: Quo
       return literal(textOf(value, name), name, quote)
     case 'bytes': {
       const text = isDate(value) ? dateText(value, name) : textOf(value, name)
-      return literal(typeof text === 'string' ? Buffer.from(checkText(text, name)) : text, name, quote)
+      const bytes = typeof text === 'string' ? Buffer.from(checkText(text, name)) : text
+      return bytes instanceof Uint8Array ? bytesLiteral(bytes) : literal(bytes, name, quote)
     }
     case 'exact':
     case 'bit': {
@@ -84,6 +87,8 @@ export function keyFor(column: Column, value: SqlValue | undefined, quote: Quote
   }
   const text = valueFor(column, value, quote)
   if (column.kind === 'uuid' && !(value instanceof Uint8Array)) return /^'(-*[\da-f]){32}'$/i.test(text) ? text : 'null'
+  // MySQL would round it, and find the row of another time.
+  if (column.type === 'time' && (/\.(\d*[1-9])/.exec(text)?.[1]?.length ?? 0) > (column.places ?? 0)) return 'null'
   return typeof value === 'string' && column.holds?.(value) === false ? 'null' : text
 }
 
@@ -159,6 +164,9 @@ function folded({ kind, collation }: Column, key: string): string | null {
   }
 }
 
+/** A moment that the server may be unable to read. As a constant, MariaDB would pass it over; in a derived table it is refused. */
+export const isOddMoment = (column: Column, key: string): boolean => column.kind === 'moment' && folded(column, key) === null
+
 /** Whether keys that are written differently are different keys, for certain. Each has a literal for each column. */
 export function areDistinct(columns: readonly Column[], keys: readonly (readonly string[])[]): boolean {
   if (keys.length < 2 || columns.every(({ kind }) => kind === 'exact' || kind === 'bytes')) return true
@@ -170,6 +178,9 @@ export function areDistinct(columns: readonly Column[], keys: readonly (readonly
   }
   return seen.size === keys.length
 }
+
+/** Of a FLOAT without places of its own, the server prints six digits. */
+export const isPrintedShort = (column: Column | undefined): boolean => column?.kind === 'float' && column.places === null
 
 /** The number with the fewest digits that is the same FLOAT: 0.1, and not 0.10000000149011612. */
 export function shortestFloat(value: number): number {

@@ -3,6 +3,7 @@ import mysql2 from 'mysql2/promise'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Row } from '../contract.ts'
 import type { Branch, BranchStart, Participant } from '../participant-contract.ts'
 import { codeOf } from '../../home/harness.ts'
 import { mysqld, onlyOn, type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
@@ -526,6 +527,95 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       await branch.commit()
     }
     expect(await rows('select id from counted')).toEqual([{ id: 1000 }, { id: 1001 }, { id: 1002 }])
+  })
+
+  it('a statement that fails since it was made for the table as it was is a conflict, and its repetition works', async () => {
+    const one = await open()
+    await admin.query("create table town (id varchar(9) primary key, w float) character set latin1; insert into town values ('Köln', 1)")
+    const find = async () => {
+      const branch = await begin(one)
+      return branch.database.selectIn('town', 'id', ['Köln']).finally(() => branch.abort())
+    }
+    await find()
+    for (const change of ['drop column w', 'convert to character set utf8mb4']) {
+      await admin.query(`alter table town ${change}`)
+      expect.soft(await codeOf(find()), change).toBe('sql-conflict')
+      expect(await find()).toEqual([{ id: 'Köln' }])
+    }
+    await admin.query('drop table town')
+    expect(await codeOf(find())).toBe('sql-failed')
+  })
+
+  describe.each(['addMany', 'updateMany'] as const)('%s with keys that the server must group, while it waits for a row', (verb) => {
+    /** Stops at `Zoë`, runs `meanwhile`, and goes on. */
+    const waiting = async (ids: string[], meanwhile: () => Promise<unknown>): Promise<number> => {
+      const one = await open()
+      const [holder, branch] = [await begin(one), await begin(one)]
+      await holder.database.selectIn('person', 'id', ['Zoë'])
+      const given = ids.map((id) => ({ id, n: 1 }))
+      const changing = branch.database[verb]('person', 'id', given).finally(() => branch.abort())
+      const isLocked = () => rows("select n from person where id = 'Bob' for update skip locked").then(({ length }) => length === 0)
+      await expect.poll(isLocked, { timeout: 15_000, interval: 10 }).toBe(true)
+      await meanwhile().finally(() => holder.abort())
+      return changing
+    }
+    const insert = (id: string) => () => admin.query(`insert into person values ('${id}', 0)`)
+
+    beforeAll(async () => {
+      const ids = ['Bob', 'Zoë', 'ann', ...Array.from({ length: 300 }, (_, index) => `k${index}`)]
+      await admin.query(`create table person (id varchar(9) collate utf8mb4_unicode_ci primary key, n int);
+        insert into person values ${ids.map((id) => `('${id}', 0)`).join()}; analyze table person`)
+      return () => admin.query('drop table person')
+    })
+
+    it('counts no row that came after it had passed the key', async () => {
+      expect.soft(await waiting(['Abe', 'Bob', 'Zoë'], insert('Abe'))).toBe(2)
+      expect(await codeOf(waiting(['Ada', 'ADA', 'Bob', 'Zoë'], insert('Ada')))).toBe('sql-conflict')
+    })
+
+    it('has locked in the order of the rows, not in that of the collation', async () => {
+      expect(await waiting(['Bob', 'Zoë', 'ann'], () => rows("select n from person where id = 'ann' for update nowait"))).toBe(3)
+    })
+  })
+
+  it('long bytes, texts and JSON are stored whole by every verb, in one row and among others', async () => {
+    await admin.query('create table document (id varchar(9) collate utf8mb4_unicode_ci primary key, b longblob, t longtext, j json)')
+    const branch = await begin(await open())
+    const { database } = branch
+    let length = 65_535
+    const rowOf = (id: string, size: number) => ({
+      id,
+      b: new Uint8Array(size).fill(255),
+      t: size % 2 === 0 ? 'ä'.repeat(size) : new Uint8Array(size).fill(65),
+      j: JSON.stringify('a'.repeat(size)),
+    })
+    for (const ids of [['a'], ['a', 'b'], ['ö', 'ü']]) {
+      for (const write of [
+        (given: Row[]) => database.insertMany('document', given),
+        (given: Row[]) => database.upsertMany('document', 'id', given),
+        (given: Row[]) => database.updateMany('document', 'id', given),
+        (given: Row[]) => database.updateMany('document', 'id', given.toReversed()),
+      ]) {
+        length += 1
+        await write(ids.map((id, place) => rowOf(id, place === 0 ? length : 1)))
+        expect
+          .soft(await database.sql`select length(b) b, char_length(t) t, char_length(j) - 2 j from document where id = ${ids[0] as string}`)
+          .toEqual([{ b: length, t: length, j: length }])
+      }
+      const { b } = rowOf('', length)
+      expect
+        .soft(
+          await database.updateMany(
+            'document',
+            'b',
+            [b, Uint8Array.of(7)].map((b) => ({ b, t: '' })),
+          ),
+        )
+        .toBe(1)
+      expect.soft(await database.sql`select max(length(b)) n from (select ${b} b union all select ${null}) given`).toEqual([{ n: length }])
+      expect(await database.deleteIn('document', 'b', [b, Uint8Array.of(255)])).toBe(ids.length)
+    }
+    await branch.abort()
   })
 
   it('a table that others changed after a savepoint was rolled back is looked at again', async () => {

@@ -26,11 +26,20 @@ export function literal(value: SqlValue | undefined, where: string, quote: Quote
       return value ? '1' : '0'
     default:
       if (value === null) return 'null'
-      if (value instanceof Uint8Array) return `x'${Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('hex')}'`
+      if (value instanceof Uint8Array) return value.byteLength > bitBytesMax ? bytesLiteral(value) : hexLiteral(value)
       if (isDate(value)) return quote(dateText(value, where))
       throw valueRefused(value, where)
   }
 }
+
+/** The bytes of the widest BIT column. So many may be meant as a number. */
+const bitBytesMax = 8
+
+/** Beside a number it may be taken for one, and in a union MariaDB keeps its length modulo 65,536, without a warning. */
+const hexLiteral = (bytes: Uint8Array): string => `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`
+
+/** Bytes that are nothing but bytes, of any length. */
+export const bytesLiteral = (bytes: Uint8Array): string => `_binary ${hexLiteral(bytes)}`
 
 export function checkText(text: string, where: string): string {
   if (!(text as string & { isWellFormed(): boolean }).isWellFormed())

@@ -15,6 +15,7 @@ const schema = `
   create table folded (id varchar(100) collate utf8mb4_general_ci primary key, n bigint not null);
   create table latin (id varchar(100) character set latin1 collate latin1_swedish_ci primary key, n bigint not null);
   create table typed (id int primary key auto_increment, big bigint, price decimal(20,4), ratio double, at datetime(3), day date, picture blob, flag tinyint(1), j json);
+  create table odd (id int primary key, lng float(10,6), digits varbinary(9), tm time unique, at datetime unique);
   create table flags (active bit(1), mask bit(12));
   create table code (id int primary key, name varchar(20) unique, n int not null default 0);
   create table prefixed (id int primary key, name varchar(20), unique key (name(2)));
@@ -343,6 +344,42 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
         await one.reader
           .sql`select id from typed where big = ${big} and at = ${at} and picture = ${row.picture} and big - ${1} = ${big - 1n}`,
       ).toEqual([{ id: 1 }])
+    })
+
+    it('read a FLOAT with the places of its column, and of two columns of one name the later', async () => {
+      await within((database) => database.insertMany('odd', [{ id: 1, lng: -122.085823 }]))
+      for (const options of [{}, { columns: ['LNG'] }])
+        expect.soft(Object.values((await one.reader.selectIn('odd', 'id', [1], options))[0] ?? {})).toContain(-122.085823)
+      expect(await one.reader.sql`select 1e0 as v, 'high' as v, 'low' as w, 2e0 as w`).toEqual([{ v: 'high', w: 2 }])
+    })
+
+    it('add to digits in a column of bytes as to a number', async () => {
+      await within(async (database) => {
+        await database.insertMany('odd', [{ id: 2, digits: '10' }])
+        await database.addMany('odd', 'id', [{ id: 2, digits: 5 }])
+        expect(await database.selectIn('odd', 'digits', [15], { columns: ['id'] })).toEqual([{ id: 2 }])
+      })
+    })
+
+    it('find the same by a time or a moment, alone and among others', async () => {
+      await within((database) => database.insertMany('odd', [{ id: 3, tm: '10:00:01', at: '2024-01-01 10:00:00' }]))
+      for (const [by, key, other] of [
+        ['tm', '10:00:00.6', '12:00:00'],
+        ['at', '2024-01-01T10:00:00.000Z', '2020-01-01'],
+      ] as const) {
+        const tried = (run: (database: Database) => Promise<number>) => within(run).catch(({ code }) => code)
+        const update = (...keys: string[]) =>
+          tried((database) =>
+            database.updateMany(
+              'odd',
+              by,
+              keys.map((each) => ({ [by]: each, lng: 1 })),
+            ),
+          )
+        const amongOthers = await update(key, other)
+        expect.soft(await update(key), key).toBe(amongOthers)
+      }
+      expect(await within((database) => database.deleteIn('odd', 'tm', ['10:00:00.6']))).toBe(0)
     })
 
     it('refuse values that would be stored as something else', async () => {

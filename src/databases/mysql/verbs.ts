@@ -11,7 +11,7 @@ import { CheckedTables, type CheckedTablesOptions } from './checked-tables.ts'
 import type { RunOptions, Connection } from '../../connections/mysql-connection.ts'
 import { errno } from '../../connections/mysql-errors.ts'
 import { type Change, changeShape, changeStatements, type Literals } from './changes.ts'
-import { areDistinct, type Column, constant, keyFor, shortestFloat, valueFor } from './columns.ts'
+import { areDistinct, type Column, constant, isPrintedShort, keyFor, shortestFloat, valueFor } from './columns.ts'
 import { statementOf } from './statement.ts'
 import { changedBy, matchedBy, type Result, rowsOf } from '../../connections/mysql-results.ts'
 import type { Quote } from './values.ts'
@@ -206,9 +206,26 @@ class Running {
     let found = 0
     for (const chunk of this.#chunks(rows)) {
       const [updated, counted] = await this.#send(table, changeStatements(change, chunk), changeShape(change))
-      found += counted === undefined ? matchedBy(updated) : Number(rowsOf(counted)[0]?.['found'])
+      found += this.#found(table, matchedBy(updated), rowsOf(counted)[0])
     }
     return found
+  }
+
+  /** The count comes after the update: it sees all rows that were `matched`, and those that others have inserted since. */
+  #found(table: Table, matched: number, count: Row | undefined): number {
+    const again = Number(count?.['again'] ?? 0)
+    if (again === 0) return matched
+    const reached = Number(count?.['reached'])
+    // Many rows of a view may be one row that is matched.
+    if (reached === matched || table.engine === null) return reached + again
+    const { name } = this.#its
+    throw new HeadraceError(
+      'sql-conflict',
+      `A row came into the table '${table.name}' of MySQL '${name}' while its key was updated. Try again.`,
+      {
+        details: { database: name, table: table.name },
+      },
+    )
   }
 
   /** Leaves rows whose key is there as they are; any other error is one. */
@@ -294,9 +311,9 @@ function listsOf(columns: readonly Column[], keys: readonly Literals[]): string[
   return lists
 }
 
-/** The FLOAT columns among those that are wanted. The server prints six digits of them, and all of a double. */
+/** Those of the wanted columns that are printed short. Of a double the server prints all digits. */
 function floatsOf({ columns, floats }: Table, wanted: readonly string[] | undefined): readonly string[] {
-  return wanted === undefined ? floats : wanted.filter((name) => columns.get(name.toLowerCase())?.kind === 'float')
+  return wanted === undefined ? floats : wanted.filter((name) => isPrintedShort(columns.get(name.toLowerCase())))
 }
 
 /** What a row has in a column, as a text that differs for values that differ. */
