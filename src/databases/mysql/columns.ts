@@ -83,14 +83,16 @@ export function keyFor(column: Column, value: SqlValue | undefined, quote: Quote
   if (value === null || value === undefined) return literal(value, column.name, quote)
   if (column.kind === 'exact' || column.kind === 'bit') {
     const text = numberOf(column, value, quote)
-    return isTooLarge(text) || text.includes('e') ? 'null' : text
+    return isTooLarge(text) || text.includes('e') || hasMorePlaces(column, text) ? 'null' : text
   }
   const text = valueFor(column, value, quote)
   if (column.kind === 'uuid' && !(value instanceof Uint8Array)) return /^'(-*[\da-f]){32}'$/i.test(text) ? text : 'null'
-  // MySQL would round it, and find the row of another time.
-  if (column.type === 'time' && (/\.(\d*[1-9])/.exec(text)?.[1]?.length ?? 0) > (column.places ?? 0)) return 'null'
+  if (column.type === 'time' && hasMorePlaces(column, text)) return 'null'
   return typeof value === 'string' && column.holds?.(value) === false ? 'null' : text
 }
+
+/** MySQL may round such a key, and find the row of another one. */
+const hasMorePlaces = ({ places }: Column, key: string): boolean => (/\.(\d*[1-9])/.exec(key)?.[1]?.length ?? 0) > (places ?? 0)
 
 /** Numbers and dates as texts; anything else as it is. */
 function textOf(value: SqlValue, name: string): SqlValue {

@@ -382,6 +382,14 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       expect(await within((database) => database.deleteIn('odd', 'tm', ['10:00:00.6']))).toBe(0)
     })
 
+    it('take no key with more places than its column for the rounded one', async () => {
+      await admin.query('create table cell (g int, k int, n int, primary key (g, k)); insert into cell values (0, 7, 0), (0, 9, 0)')
+      for (const others of [[], [2_147_483_647], [2_147_483_647, 1e-40]]) {
+        const keys = [7.25, ...others].map((k) => [0, k])
+        expect.soft(await one.reader.selectIn('cell', ['g', 'k'], keys), String(others)).toEqual([])
+      }
+    })
+
     it('refuse values that would be stored as something else', async () => {
       const bad: [string, SqlValue][] = [
         ['big', 'abc'],
