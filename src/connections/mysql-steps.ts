@@ -1,6 +1,6 @@
 /**
- * Runs steps in MySQL and MariaDB (`steps.ts`). The script decides on the server which steps
- * are missing, so Headrace and a migration of the user send the same text.
+ * Runs steps in MySQL and MariaDB (`steps.ts`). Each statement has a condition in SQL that tells
+ * whether it is missing, so Headrace and the script for a migration of the user decide alike.
  *
  * A statement that changes a table commits by itself, before its record. So a step is one
  * statement, and `done` tells whether it has run:
@@ -48,29 +48,43 @@ function recordOf(tables: Tables): VersionRecord {
   }
 }
 
-/** Outside of a stored program, MySQL has no IF: the statement is chosen as a text. */
-const when = (condition: string, statement: string): string =>
-  `set @headrace_step = if(${condition},\n  ${sqlText(statement.trim().replace(/;$/, ''))}, 'do 0');
-prepare headrace_step from @headrace_step; execute headrace_step; deallocate prepare headrace_step;\n`
+/** Statements, and the condition in SQL under which they run. With a condition, it is one statement or none. */
+interface Move {
+  readonly sql: string
+  readonly when?: string
+}
+
+function movesOf(tables: Tables, { version, sql, done }: Step, place: number): Move[] {
+  const record = recordOf(tables)
+  const recorded = `coalesce(${record.read}, 0)`
+  if (version === 1) {
+    if (record.write(1) === '') return [{ sql }]
+    const when = `${recorded} < 1`
+    return [{ sql }, { when, sql: `select ${columnsProbe(tables)}` }, { when, sql: record.write(1) }]
+  }
+  if (done === undefined) throw new HeadraceError('option-invalid', `Step ${version} of ${tables.name} needs 'done' on MySQL.`)
+  const isNext = `${recorded} = ${tables.steps[place - 1]?.version ?? 1}`
+  return [
+    { when: `${isNext} and not (${done})`, sql },
+    { when: `${isNext} and (${done})`, sql: record.write(version) },
+  ]
+}
+
+/**
+ * Outside of a stored program, MySQL has no IF: the statement is chosen as a text. The commits are for a session
+ * without autocommit: SET locks what it reads, and two that kept those locks would deadlock at the record.
+ */
+const scripted = ({ when, sql }: Move): string =>
+  when === undefined
+    ? sql
+    : `\nset @headrace_step = if(${when},\n  ${sqlText(sql.trim().replace(/;$/, ''))}, 'do 0'); commit;
+prepare headrace_step from @headrace_step; execute headrace_step; deallocate prepare headrace_step; commit;\n`
 
 /** Makes or upgrades the tables, in one session. Safe to run again, and by several at once. It changes no table that is newer. */
 export function mysqlScript(tables: Tables): string {
-  const record = recordOf(tables)
-  const recorded = `coalesce(${record.read}, 0)`
-  // The commits are for a session without autocommit.
-  const make = ({ sql }: Step): string =>
-    record.write(1) === ''
-      ? sql
-      : `${sql}\n${when(`${recorded} < 1`, `select ${columnsProbe(tables)}`)}${when(`${recorded} < 1`, record.write(1))}commit;\n`
-  const change = ({ version, sql, done }: Step, place: number): string => {
-    if (done === undefined) throw new HeadraceError('option-invalid', `Step ${version} of ${tables.name} needs 'done' on MySQL.`)
-    const isNext = `${recorded} = ${tables.steps[place - 1]?.version ?? 1}`
-    return `${when(`${isNext} and not (${done})`, sql)}${when(`${isNext} and (${done})`, record.write(version))}commit;\n`
-  }
-  const made = tables.steps.map((step) => (step.version === 1 ? make(step) : '')).join('')
-  const changes = tables.steps.map((step, place) => (step.version === 1 ? '' : change(step, place))).join('')
-  if (changes === '') return made
-  return `${ended(made)}\ndo get_lock(${lock}, ${scriptWaitS}); commit;\n${changes}do release_lock(${lock});\n`
+  const [made = '', ...changes] = tables.steps.map((step, place) => movesOf(tables, step, place).map(scripted).join(''))
+  if (changes.length === 0) return made
+  return `${ended(made)}\ndo get_lock(${lock}, ${scriptWaitS}); commit;${changes.join('')}do release_lock(${lock});\n`
 }
 
 /** Sends statements, and answers the rows of a single one. */
@@ -80,7 +94,7 @@ type Ask = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[
 export const selectVersion = (tables: Tables): string => `select coalesce(${recordOf(tables).read}, 0) as version`
 
 /**
- * Runs the script in a session that takes several statements at once, and throws the driver's errors.
+ * Does what the script does, in a session that takes several statements at once, and throws the driver's errors.
  * The session keeps the lock until it ends. Throws 'tables-outdated', and 'sql-busy' when another one has the lock for `waitS`.
  */
 export async function takeMysqlSteps(ask: Ask, tables: Tables, where: string, waitS: number): Promise<void> {
@@ -97,7 +111,9 @@ export async function takeMysqlSteps(ask: Ask, tables: Tables, where: string, wa
   if (Number(got?.['locked']) !== 1) throw new HeadraceError('sql-busy', `Another migration of ${where} is under way.`)
   refuseNewer(tables, where, await version())
   try {
-    await ask(mysqlScript(tables) || 'do 0')
+    // Not by PREPARE, which a server refuses at its max_prepared_stmt_count.
+    for (const { when, sql } of tables.steps.flatMap((step, place) => movesOf(tables, step, place)))
+      if (when === undefined || Number((await ask(`select ${when} as due`))[0]?.['due']) === 1) await ask(sql)
   } catch (error) {
     if (errnoOf(error) !== errno.unknownColumn) throw error
     throw new HeadraceError('tables-outdated', unknownMessage(tables, where, errorMessage(error)), { cause: error })

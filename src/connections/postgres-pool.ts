@@ -36,7 +36,12 @@ const poolGraceMs = 50
 
 const memories = new WeakMap<object, Memory>()
 /** A pool of the user may wrap its client anew each time. */
-const wireOf = (client: object): object => (client as { readonly connection?: object }).connection ?? client
+function wireOf(client: EventEmitter & { readonly connection?: object }): object {
+  if (client.connection !== undefined) return client.connection
+  // A wrapper that only passes `on` along returns the client behind it.
+  const behind: typeof client = client.on('end', ignored)
+  return behind instanceof EventEmitter ? (behind.off('end', ignored).connection ?? behind) : client
+}
 
 const greetingQuery = {
   text: `select current_setting('server_version_num')::int as version,

@@ -17,6 +17,10 @@
  *   parsed again, but not planned, and fails when that gives other types. From
  *   then on the locks of the transaction keep the columns as they are.
  */
+import { randomBytes } from 'node:crypto'
+
+/** Two copies of Headrace in one process may share a pool of the user, and know nothing of each other's statements. */
+const namePrefix = `headrace_${randomBytes(3).toString('hex')}_`
 
 /** How long a plan is used, in milliseconds. */
 const planAgeMaxMs = 30_000
@@ -96,7 +100,7 @@ export class PreparedStatements {
       this.#unused.push(known.name)
     } else if (this.#byText.size >= statementsMax && !this.#dropOldest()) return unkept
     const kept: Kept = {
-      name: `headrace_${this.#numbers++}`,
+      name: `${namePrefix}${this.#numbers++}`,
       state: 'sent',
       generation,
       usedUntil: now + planAgeMaxMs,

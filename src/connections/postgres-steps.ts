@@ -1,7 +1,7 @@
 /**
  * Runs steps in PostgreSQL (`steps.ts`). The script decides on the server which steps are
- * missing, so Headrace and a migration of the user send the same text. The steps and
- * their record are one statement: all of it, or nothing.
+ * missing, so Headrace and a migration of the user send the same text. The steps, their
+ * record and the functions are one statement: all of it, or nothing, also outside of a transaction.
  */
 import {
   columnsProbe,
@@ -70,6 +70,7 @@ perform pg_advisory_xact_lock(${lock});
 ${upgrade}if ${record.table === null ? 'true' : `${found(record.table)} is not null`} then headrace_version := coalesce(${record.read}, 0); end if;
 if headrace_version > ${lastVersion(tables)} then ${raise(newerMessage(tables, 'PostgreSQL', '%'), 'headrace_version')} end if;
 ${steps.map((step) => (step.version === 1 ? make(step) : change(step))).join('\n')}
+${functions}
 end $steps$;
-${functions}`
+`
 }

@@ -7,10 +7,12 @@ import { type PostgresPool, postgresLocks } from '../lock/postgres/engine.ts'
 import { postgresFenced, postgresFenceSql } from '../lock/postgres/fence.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
 import { meddled } from '../queue/processes/meddler.ts'
+import { pause } from '../std/backoff.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 import { PostgresListener } from './postgres-listener.ts'
 import { ConnectionPool } from './postgres-pool.ts'
+import { trustedMs } from './read-only.ts'
 
 const missing = serverMissing('postgres')
 const timeoutMs = 20_000
@@ -153,6 +155,48 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
       await write()
       expect(way.connections).toBe(2)
     })
+  })
+
+  it('that only read for a queue or for locks are replaced when their server has turned read-only', async () => {
+    const asked = 'pg_is_in_recovery() or'
+    const way = { connections: 0, isOld: false }
+    const through = await meddled(url, (piece, direction) => {
+      if (direction !== 'up') return piece
+      if (piece.includes('user\0')) Object.assign(way, { connections: way.connections + 1, isOld: false })
+      return way.isOld ? Buffer.from(piece.toString('latin1').replace(asked, 'true or'.padEnd(asked.length)), 'latin1') : piece
+    })
+    const [queue, engine] = [postgresQueue({ url: through, timeoutMs }), postgresLocks({ url: through, timeoutMs })]
+    onTestFinished(() => Promise.all([queue.close(), engine.close()]).then(() => {}))
+    const reads = [() => queue.topics(), () => engine.list(0)]
+    const answers = [await queue.topics(), await engine.list(0)]
+    await pause(trustedMs + 5)
+    for (const [index, read] of reads.entries()) {
+      Object.assign(way, { connections: 0, isOld: true })
+      expect(await read()).toEqual(answers[index])
+      expect(way.connections).toBe(1)
+    }
+  })
+
+  it('are greeted and listened to once when a pool hands out bare wrappers', async () => {
+    const pool = poolOfApp(url)
+    const user = locks({ pool: lookAlike(pool) })
+    const listeners: number[] = []
+    pool.on('release', (_, client) => listeners.push(client.listenerCount('error') + client.listenerCount('end')))
+    for (let call = 0; call < 3; call++) await user.write()
+    await user.close()
+    expect(new Set(listeners).size).toBe(1)
+  })
+
+  it('keep the statements of two copies of Headrace apart', async () => {
+    const pool = poolOfApp(url)
+    const text = 'select 1'
+    for (let copy = 0; copy < 2; copy++) {
+      vi.resetModules()
+      const copied = await import('./postgres-pool.ts')
+      const connection = await copied.ConnectionPool.over(pool, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 1 }).take()
+      await connection.flight([{ text, values: [], keep: true, rows: true }], 'call', timeoutMs).finally(() => connection.release())
+    }
+    expect((await pool.query('select from pg_prepared_statements where statement = $1', [text])).rowCount).toBe(2)
   })
 
   it('keep their statements apart when a pool wraps each client anew', async () => {

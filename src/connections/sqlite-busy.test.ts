@@ -1,7 +1,10 @@
+import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Worker } from 'node:worker_threads'
 import { afterAll, describe, expect, it } from 'vitest'
+import { makeDatabaseFile } from '../std/private-files.ts'
 import { openDatabase } from './sqlite.ts'
 import { retryWhileBusy } from './sqlite-busy.ts'
 
@@ -23,6 +26,23 @@ describe('a SQLite file that another process writes to', () => {
     other.exec('commit')
     await begun
     mine.exec('commit')
+  })
+
+  it('is waited for when it is new, and has no log yet', async () => {
+    const file = join(folder, 'new.sqlite')
+    makeDatabaseFile(file)
+    const writer = new Worker(
+      `const { parentPort, workerData } = require('node:worker_threads')
+      const database = new (require('@photostructure/sqlite').DatabaseSync)(workerData)
+      database.exec('begin immediate')
+      parentPort.once('message', () => setTimeout(() => database.close(), 50)).postMessage('writing')`,
+      { eval: true, workerData: file },
+    )
+    await once(writer, 'message')
+    writer.postMessage('opening')
+    const opened = openDatabase('new', file, { synchronous: 'normal', define: () => {} })
+    expect(opened.prepare('pragma journal_mode').get()).toEqual({ journal_mode: 'wal' })
+    opened.close()
   })
 
   it('is given up at the deadline, or when the signal ends it, and other errors are not repeated', async () => {

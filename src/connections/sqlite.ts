@@ -38,6 +38,8 @@ export interface OpenOptions {
 
 /** How long `setUp` and `define` wait for others, with the thread, in milliseconds: several processes may begin together. */
 const setUpBusyMs = 5_000
+/** How long the thread sleeps between two tries of `useLog`, in milliseconds. */
+const logRetryMs = 5
 /** SQLITE_READONLY_ROLLBACK. */
 const readOnlyRollback = 776
 
@@ -79,11 +81,12 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
   let database: DatabaseSyncInstance | null = null
   try {
     database = options.readOnly === true ? openToRead(path) : openToWrite(path)
-    database.exec(`pragma busy_timeout = ${(setUp ?? define) === undefined ? busyTimeoutMs : setUpBusyMs}`)
+    const waitMs = (setUp ?? define) === undefined ? busyTimeoutMs : setUpBusyMs
+    database.exec(`pragma busy_timeout = ${waitMs}`)
     if (options.readOnly !== true) {
       warnOfOpenFiles([path])
       const isDue = setUp?.isDue(database) === true
-      database.exec('pragma journal_mode = wal')
+      useLog(name, database, waitMs)
       database.exec(`pragma synchronous = ${options.synchronous}`)
       database.exec('pragma foreign_keys = on')
       if (isDue) setUpFile(database, setUp)
@@ -94,6 +97,20 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
   } catch (error) {
     database?.close()
     throw sqliteError(name, error)
+  }
+}
+
+/** For a file that has no log yet, this turns a read lock into a write lock, and there SQLite does not heed `busy_timeout`. */
+function useLog(name: string, database: DatabaseSyncInstance, waitMs: number): void {
+  const until = performance.now() + waitMs
+  for (;;) {
+    try {
+      database.exec('pragma journal_mode = wal')
+      return
+    } catch (error) {
+      if (sqliteError(name, error).code !== 'sql-busy' || performance.now() >= until) throw error
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, logRetryMs)
+    }
   }
 }
 

@@ -877,6 +877,16 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
+  it('a migration needs no prepared statement', async () => {
+    await admin.query('set global max_prepared_stmt_count = 0; create database other')
+    try {
+      await (await open({ url: `mysql://root@127.0.0.1:${server.port}/other` })).migrate()
+      expect(await rows('select value from other.headrace_meta')).toEqual([{ value: 1 }])
+    } finally {
+      await admin.query('set global max_prepared_stmt_count = default; drop database other')
+    }
+  })
+
   it('tables of Headrace are InnoDB whatever the default of the server, and a newer version of them is left alone', async () => {
     await admin.query("set global default_storage_engine = 'MyISAM'; create database other")
     try {

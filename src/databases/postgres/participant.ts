@@ -24,7 +24,6 @@ import type { KnownOptions } from './options.ts'
 import { decideFirst, once, plain, raisedEpochs } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { postgresReader } from './reader.ts'
-import { forTransaction } from './settings.ts'
 import { isFirstLayout, namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 import { Verbs } from './verbs.ts'
 import { migrationSql, ownTables, upgradeScript } from './tables.ts'
@@ -236,8 +235,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
             'reset statement_timeout; reset lock_timeout; reset idle_in_transaction_session_timeout',
             this.#callDeadlineMs,
           )
-        const script = `${forTransaction.join('; ')};\n${migrationSql(this.#options.schema, migrationLockWaitMs)}`
-        await connection.script(script, 'call', migrationMsMax)
+        await connection.script(migrationSql(this.#options.schema, migrationLockWaitMs), 'call', migrationMsMax)
       } catch (error) {
         await connection.rollBack(this.#callDeadlineMs)
         throw error

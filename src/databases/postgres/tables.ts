@@ -3,6 +3,7 @@ import { postgresScript, stepLocks } from '../../connections/postgres-steps.ts'
 import type { Tables } from '../../connections/steps.ts'
 import { ownTablesSql, versionInMeta, withSchema } from '../sql/own-tables.ts'
 import { homeTablesSql } from './home-tables.ts'
+import { forTransaction } from './settings.ts'
 import { isFirstLayout, upgradeSql } from './upgrade.ts'
 
 const participantTablesSql = ownTablesSql({
@@ -28,7 +29,7 @@ const inTurn = `set transaction isolation level read committed; select pg_adviso
 /** One transaction: all of it, or nothing. `lockWaitMs`: how long it waits for a table; nobody is queued behind its wait for another migration. */
 export function migrationSql(schema: string | undefined, lockWaitMs?: number): string {
   const impatient = lockWaitMs === undefined ? '' : `${inTurn}\nset local lock_timeout = ${lockWaitMs};\n`
-  return `begin;\n${impatient}${withSchema(postgresScript(ownTables, stepLocks.database), schema)}commit;\n`
+  return `begin;\n${forTransaction.join(';\n')};\n${impatient}${withSchema(postgresScript(ownTables, stepLocks.database), schema)}commit;\n`
 }
 
 /** The step from the first layout alone, which the account of the app can take: it needs no more than the right to create tables. */

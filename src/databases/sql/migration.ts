@@ -37,7 +37,7 @@ export async function whenUnlocked(
     if (!isLockedOut(error)) throw error
     throw new HeadraceError(
       error.code,
-      `The migration of ${database} found a table in use for ${patienceMs / 1_000} s. End the long transaction, or the prepared one, that has the table, and run headrace migrate again.`,
+      `The migration of ${database} found a table in use for ${patienceMs / 1_000} s. End the long transaction, or the prepared one, that has the table, or let another migration finish, and run headrace migrate again.`,
       { details: { ...error.details }, cause: error },
     )
   }

@@ -194,7 +194,8 @@ class PostgresLockEngine implements LockEngine {
 
   async list(max: number): Promise<LockStatus[]> {
     await this.#ready()
-    const rows = await this.#query('listing locks', this.#calls.list, [max])
+    const part: Part = { text: this.#calls.list, values: [String(max)], keep: false, rows: true }
+    const rows = await this.#send('listing locks', (connection) => connection.read([part], 'call', this.#timeoutMs))
     return rows.map((row) => ({
       key: String(row['key']),
       limit: Number(row['capacity']),
@@ -267,17 +268,22 @@ class PostgresLockEngine implements LockEngine {
     return this.#send(what, (connection) => connection.flight([part], 'call', this.#timeoutMs))
   }
 
-  /** The wait for a connection counts: a call that has run out of time is not sent when one comes free at last. */
-  #send(what: string, send: (connection: PostgresConnection) => Promise<Result[]>): Promise<Record<string, unknown>[]> {
+  /**
+   * The wait for a connection counts: a call that has run out of time is not sent when one comes free at last.
+   * When `send` gives null, it is called again with another connection.
+   */
+  #send(what: string, send: (connection: PostgresConnection) => Promise<Result[] | null>): Promise<Record<string, unknown>[]> {
     let isLate = false
     let taken: PostgresConnection | undefined
     const ask = async (): Promise<Record<string, unknown>[]> => {
       taken = await this.#callPool.take()
       try {
-        return isLate ? [] : ((await send(taken)).at(-1)?.rows ?? [])
+        const results = isLate ? [] : await send(taken)
+        if (results !== null) return results.at(-1)?.rows ?? []
       } finally {
         taken.release()
       }
+      return ask()
     }
     return this.#within(what, ask(), () => {
       isLate = true

@@ -11,7 +11,7 @@ import { clientName } from '../../std/client-name.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { sqlState } from '../../connections/postgres-errors.ts'
-import { noResult } from '../../connections/postgres-flight.ts'
+import { noResult, type Result } from '../../connections/postgres-flight.ts'
 import { ConnectionPool } from '../../connections/postgres-pool.ts'
 import type { PostgresConnection } from '../../connections/postgres.ts'
 import { lastVersion, versionRefusal } from '../../connections/steps.ts'
@@ -38,6 +38,7 @@ interface QueueAnswer {
 
 interface StatementOptions {
   readonly next?: string | undefined
+  readonly reads?: true
   readonly timeoutMs?: number
   /** Closes the connection. */
   readonly signal?: AbortSignal | undefined
@@ -87,6 +88,12 @@ export class QueueClient {
   async query(text: string, values: readonly unknown[] = [], next?: string): Promise<QueueAnswer> {
     await this.#setUp()
     return this.#within(text, values, { next })
+  }
+
+  /** A statement that only reads. No such statement fails on the old primary of a switchover, so the server is asked what it is. */
+  async read(text: string, values: readonly (string | number)[] = []): Promise<QueueAnswer> {
+    await this.#setUp()
+    return this.#within(text, values, { reads: true })
   }
 
   /** As `Watchers.watch`. */
@@ -163,7 +170,7 @@ export class QueueClient {
   }
 
   async #within(text: string, values: readonly unknown[] | null, options: StatementOptions = {}): Promise<QueueAnswer> {
-    const { next, timeoutMs = this.#options.timeoutMs, signal } = options
+    const { next, reads, timeoutMs = this.#options.timeoutMs, signal } = options
     this.#life.check()
     this.#callPool ??= this.#open('calls', this.#options.connectionsMax)
     let connection: PostgresConnection | undefined
@@ -172,18 +179,21 @@ export class QueueClient {
     try {
       connection = await this.#callPool.take()
       if (signal?.aborted === true) throw queueClosed()
-      const { rows, rowCount } =
-        values === null
-          ? ((await connection.script(text, 'statement', timeoutMs)).at(-1) ?? noResult)
-          : await connection.query(text, values, 'statement', timeoutMs)
+      let result: Result | undefined
+      if (values === null) result = (await connection.script(text, 'statement', timeoutMs)).at(-1) ?? noResult
+      else if (reads)
+        result = (await connection.read([{ text, values: values.map(String), keep: false, rows: true }], 'statement', timeoutMs))?.[0]
+      else result = await connection.query(text, values, 'statement', timeoutMs)
       if (next !== undefined) await connection.script(next, 'statement', timeoutMs)
-      return { rows: rows as QueueRow[], changed: rowCount ?? 0 }
+      if (result !== undefined) return { rows: result.rows as QueueRow[], changed: result.rowCount ?? 0 }
     } catch (error) {
       throw this.#life.isOver || signal?.aborted === true ? queueClosed() : this.#explained(error as HeadraceError)
     } finally {
       signal?.removeEventListener('abort', abort)
       connection?.release()
     }
+    // Its server has turned read-only, and the connection is closed. A new one is trusted, so this ends.
+    return this.#within(text, values, options)
   }
 
   #open(what: string, max: number): ConnectionPool {

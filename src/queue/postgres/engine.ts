@@ -108,14 +108,14 @@ class PostgresQueueEngine implements QueueEngine {
 
   async open(name: string): Promise<QueueTopic> {
     checkQueueName('topic', name)
-    const { rows } = await this.#client.query(this.#client.calls.open, [name])
+    const { rows } = await this.#client.read(this.#client.calls.open, [name])
     if (rows[0] === undefined) throw topicUnknown(name)
     const { n, partitions, messages_max: messagesMax } = rows[0]
     return this.#topic({ n: Number(n), name, partitions: Number(partitions), messagesMax: Number(messagesMax) })
   }
 
   async topics(): Promise<string[]> {
-    const { rows } = await this.#client.query(this.#client.calls.topics)
+    const { rows } = await this.#client.read(this.#client.calls.topics)
     return rows.map((row) => String(row['name']))
   }
 
@@ -193,17 +193,17 @@ class PostgresTopic implements QueueTopic {
   }
 
   async consumers(group: string): Promise<number> {
-    const { rows } = await this.#client.query(this.#client.calls.consumers, [this.#n, group])
+    const { rows } = await this.#client.read(this.#client.calls.consumers, [this.#n, group])
     return Number(rows[0]?.['n'])
   }
 
   async groups(): Promise<string[]> {
-    const { rows } = await this.#client.query(this.#client.calls.groups, [this.#n])
+    const { rows } = await this.#client.read(this.#client.calls.groups, [this.#n])
     return rows.map((row) => String(row['name']))
   }
 
   async counts(group: string): ReturnType<QueueTopic['counts']> {
-    const { rows } = await this.#client.query(this.#client.calls.counts, [this.#n, group])
+    const { rows } = await this.#client.read(this.#client.calls.counts, [this.#n, group])
     if (rows.length === 0) throw groupUnknown(this.name, group)
     return rows.map((row) => ({
       partition: Number(row['partition']),
@@ -219,13 +219,13 @@ class PostgresTopic implements QueueTopic {
 
   async peek(group: string, partition: number, limit: number): ReturnType<QueueTopic['peek']> {
     await this.isPaused(group)
-    const { rows } = await this.#client.query(this.#client.calls.peek, [this.#n, partition, group, limit])
+    const { rows } = await this.#client.read(this.#client.calls.peek, [this.#n, partition, group, limit])
     return rows.map((row) => messageIn(row, partition))
   }
 
   async delayed(group: string, limit: number): ReturnType<QueueTopic['delayed']> {
     await this.isPaused(group)
-    const { rows } = await this.#client.query(this.#client.calls.delayed, [this.#n, group, limit])
+    const { rows } = await this.#client.read(this.#client.calls.delayed, [this.#n, group, limit])
     return rows.map((row) => messageIn(row, Number(row['partition'])))
   }
 
@@ -240,7 +240,7 @@ class PostgresTopic implements QueueTopic {
 
   async deadLetters({ group, after = '0', limit }: Parameters<QueueTopic['deadLetters']>[0]): ReturnType<QueueTopic['deadLetters']> {
     await this.isPaused(group)
-    const { rows } = await this.#client.query(this.#client.calls.dead, [this.#n, group, letterNumbers([after])[0] ?? '0', limit])
+    const { rows } = await this.#client.read(this.#client.calls.dead, [this.#n, group, letterNumbers([after])[0] ?? '0', limit])
     return rows.map((row) => ({
       letter: String(row['n']),
       message: messageIn(row, Number(row['partition'])),
@@ -279,7 +279,7 @@ class PostgresTopic implements QueueTopic {
   }
 
   async status(group: string, id: string): Promise<string | null> {
-    const { rows } = await this.#client.query(this.#client.calls.status, [this.#n, group, id])
+    const { rows } = await this.#client.read(this.#client.calls.status, [this.#n, group, id])
     return rows[0] === undefined ? null : String(rows[0]['status'])
   }
 
@@ -293,7 +293,7 @@ class PostgresTopic implements QueueTopic {
   }
 
   async isPaused(group: string): Promise<boolean> {
-    const { rows } = await this.#client.query(this.#client.calls.paused, [this.#n, group])
+    const { rows } = await this.#client.read(this.#client.calls.paused, [this.#n, group])
     if (rows[0] === undefined) throw groupUnknown(this.name, group)
     return rows[0]['paused'] === true
   }

@@ -50,8 +50,10 @@ export function queueTables(schema: string): Tables {
     record: {
       table: meta,
       read: `(select max(version) from ${meta})`,
+      // The table has no key. Without an identity, a publication of all tables forbids the update.
       write: (version) =>
-        `insert into ${meta} (version) select 0 where not exists (select from ${meta}); update ${meta} set version = ${version};`,
+        `alter table ${meta} replica identity full;
+insert into ${meta} (version) select 0 where not exists (select from ${meta}); update ${meta} set version = ${version};`,
     },
     functions: functions(s),
     remedy: `Run postgresQueueSql('${schema}') in a migration, as the owner of the tables: it upgrades them in place.`,

@@ -79,7 +79,7 @@ begin
   drop table ${tables(replaced)};
   alter table ${s}.headrace_queue_dead drop column malformed, drop constraint if exists headrace_queue_dead_topic_name_partition_position_key;
   -- Topics up to this number place their keys as they did.
-  alter table ${s}.headrace_queue_meta add column first_format_topics integer;
+  alter table ${s}.headrace_queue_meta add column first_format_topics integer, replica identity full;
   update ${s}.headrace_queue_meta set version = 1, first_format_topics = (select max(n) from ${s}.headrace_queue_topic);
 ${tablesOfVersion1(s)}
   insert into ${s}.headrace_queue_message (topic, partition, name, position, ${messageColumns}, due, redriven, origin)

@@ -22,7 +22,7 @@ const digests: Readonly<Record<string, string>> = {
   'postgres own from the first release': 'E7Plar0Qa73c',
   'postgres queue 1': '70D1JBvFxVfX',
   'postgres queue 1, functions': 'hT0o06MO67un',
-  'postgres queue from the first release': 'oJSOEspwVaAm',
+  'postgres queue from the first release': 'LjSFQXPRmles',
   'postgres sagas 1': 'FHYX2IBbFVku',
   'sqlite barrier 1': '7tSRt_Jb3yAt',
   'sqlite beside home 1': 'YH7y1dJ5r-k2',

@@ -1,10 +1,13 @@
 /** The version that tables have on record is true, and tables of a newer version are left alone. */
+import { spawnSync } from 'node:child_process'
 import { DatabaseSync } from '@photostructure/sqlite'
+import { createConnection } from 'mysql2/promise'
 import { describe, expect, it } from 'vitest'
 import { mysql } from '../../../src/entries/mysql.ts'
 import { postgres, postgresLocks, postgresLocksSql, postgresQueue, postgresQueueSql } from '../../../src/entries/postgres.ts'
 import { sqlite, sqliteLocks, sqliteQueue, sqliteSagaLog } from '../../../src/entries/sqlite.ts'
 import { createLocks } from '../../../src/lock/index.ts'
+import { programPath } from '../../../src/testing/servers/binaries.ts'
 import { newDatabase } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile } from '../parts/stored.ts'
@@ -77,6 +80,33 @@ describeOn(['postgres'], 'newer tables in PostgreSQL are refused', () => {
     await expect(closedAtEnd(createLocks(postgresLocks({ url }))).using('sku', () => {})).rejects.toMatchObject(newer())
     await expect(runSql(url, postgresLocksSql())).rejects.toThrow(/newer version .* 99/)
   })
+
+  it('also by psql, which goes on after an error', async () => {
+    const url = await changedDatabase('locks/postgres.sql', 'postgres', "comment on table headrace_lock is 'headrace version 99'")
+    const functions = () => runSql(url, "select xmin::text from pg_proc where proname like 'headrace%' order by oid")
+    const before = await functions()
+    const { stderr } = spawnSync(programPath('psql'), ['-qX', url], { input: postgresLocksSql(), encoding: 'utf8' })
+    expect(stderr).toMatch(/newer version .* 99/)
+    expect(await functions()).toEqual(before)
+  })
+})
+
+describeOn(['postgres'], 'tables in PostgreSQL are made', () => {
+  it('or upgraded by a queue under a publication of all tables', async () => {
+    for (const url of [await newDatabase('postgres'), await storedDatabase('81a1c7f', 'queues/postgres.sql', 'postgres')]) {
+      await runSql(url, 'create publication everything for all tables')
+      await closedAtEnd(postgresQueue({ url })).topics()
+      expect(await runSql(url, 'select version from headrace_queue_meta')).toEqual([{ version: 1 }])
+    }
+  })
+
+  it('in UTC by the printed script, as by migrate', async () => {
+    const url = await newDatabase('postgres')
+    const schema = "create table made as select current_setting('timezone') as zone"
+    const stock = closedAtEnd(await postgres('stock', { url, schema }).connect())
+    await runSql(url, `set timezone = 'Europe/Berlin'; ${stock.migration()}`)
+    expect(await runSql(url, 'select zone from made')).toEqual([{ zone: 'UTC' }])
+  })
 })
 
 describe('newer tables in a file are refused', () => {
@@ -103,6 +133,20 @@ describeOn(['mariadb'], 'the version in MariaDB', () => {
     const url = await newDatabase('mariadb')
     const wallet = closedAtEnd(await mysql('wallet', { url }).connect())
     await runSql(url, `set autocommit = 0; ${wallet.migration()}`)
+    expect(await runSql(url, 'select value from headrace_meta')).toEqual([{ value: 1 }])
+  })
+
+  it('is recorded by two such scripts that have both found none', async () => {
+    const url = await newDatabase('mariadb')
+    const script = closedAtEnd(await mysql('wallet', { url }).connect()).migration()
+    const cut = script.lastIndexOf('prepare headrace_step from')
+    const sessions = await Promise.all([1, 2].map(() => createConnection({ uri: url, multipleStatements: true })))
+    try {
+      for (const session of sessions) await session.query(`set autocommit = 0; ${script.slice(0, cut)}`)
+      await Promise.all(sessions.map((session) => session.query(script.slice(cut))))
+    } finally {
+      for (const session of sessions) session.destroy()
+    }
     expect(await runSql(url, 'select value from headrace_meta')).toEqual([{ value: 1 }])
   })
 })
