@@ -74,8 +74,8 @@ test('the log of commands calls an order that comes again repeated', async () =>
   onTestFinished(logEvents('shop', { level: 'debug', debug: write, info: write, warn: write, error: write }))
   const { app, buy } = await started(await files())
   await expect.poll(async () => (await app.status()).counts.waiting).toBe(2)
-  await app.submit(buy, inputs.sold, { id: 'sold' })
-  await expect.poll(() => lines).toContain('repeated')
+  // While the owner reads the commands that wait in home, an order goes there, and is answered outside of a batch.
+  await expect.poll(() => app.submit(buy, inputs.sold, { id: 'sold' }).then(() => lines)).toContain('repeated')
 })
 
 test('many pages of outcomes are all there, also after the next start', async () => {
