@@ -6,7 +6,7 @@
  * command line, whose messages repeat what was given.
  */
 import { Option } from 'commander'
-import { withMysqlPassword } from '../connections/mysql-url.ts'
+import { withMysqlPassword } from '../connections/mysql/url.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'

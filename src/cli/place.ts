@@ -64,7 +64,7 @@ export async function requireTables(file: string, names: readonly string[], what
   )
   requireReadable(file)
   if (!existsSync(file)) throw missing
-  const { openToRead } = await import('../connections/sqlite.ts')
+  const { openToRead } = await import('../connections/sqlite/file.ts')
   try {
     const database = openToRead(file)
     try {

@@ -1,7 +1,7 @@
 /** The scripts that users put into migrations of their own, for a subject with tables on each engine. */
-import { mysqlScript } from './mysql-steps.ts'
-import { postgresScript } from './postgres-steps.ts'
-import { sqliteScript } from './sqlite-steps.ts'
+import { mysqlScript } from './mysql/steps.ts'
+import { postgresScript } from './postgres/steps.ts'
+import { sqliteScript } from './sqlite/steps.ts'
 import type { TablesByEngine } from './steps.ts'
 
 /** The script of a single step is that step. Releases have offered its text as the type, too. */

@@ -1,6 +1,6 @@
 /**
  * Tables of Headrace change by numbered steps. A subject hands in its `Tables`;
- * `postgres-steps.ts`, `mysql-steps.ts` and `sqlite-steps.ts` run the steps that a
+ * `postgres/steps.ts`, `mysql/steps.ts` and `sqlite/steps.ts` run the steps that a
  * database lacks, in order and under a lock, and record the version.
  *
  * What must hold:

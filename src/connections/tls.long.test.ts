@@ -30,9 +30,9 @@ import {
   startRabbitmq,
   startRedis,
 } from '../testing/servers/index.ts'
-import { ConnectionPool } from './postgres-pool.ts'
-import { postgresSettings } from './postgres-url.ts'
-import { RedisConnection } from './redis.ts'
+import { ConnectionPool } from './postgres/pool.ts'
+import { postgresSettings } from './postgres/url.ts'
+import { RedisConnection } from './redis/connection.ts'
 
 const missing = (['postgres', 'mariadb', 'redis', 'memcached', 'rabbitmq', 'openssl'] as const).map(serverMissing).find(Boolean) ?? null
 const timeoutMs = 20_000

@@ -1,5 +1,5 @@
 /** `headrace/redis`: what Headrace can keep in Redis or Valkey. */
 export { type RedisCacheOptions, redisCache } from '../cache/redis/store.ts'
 export { type RedisCacheBusOptions, redisCacheBus } from '../cache/redis/bus.ts'
-export type { RedisConnectionOptions } from '../connections/redis.ts'
+export type { RedisConnectionOptions } from '../connections/redis/connection.ts'
 export { type RedisLocksOptions, redisLocks } from '../lock/redis/engine.ts'

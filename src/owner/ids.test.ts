@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { awaited, codeOf, heard, notes, started, stateOf, take, temporaryFolder } from '../../test/support/apps.ts'
-import { openDatabase } from '../connections/sqlite.ts'
+import { openDatabase } from '../connections/sqlite/file.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, command, defineApp } from '../index.ts'
 

@@ -151,7 +151,7 @@ function buy(id: string): Submission {
 describe('two owners are seen when', () => {
   test('the lock of the owner is ignored', async () => {
     const dist = planted(
-      [{ file: 'connections/sqlite-lock.js', from: "database.exec('begin exclusive');", to: "database.exec('begin');" }],
+      [{ file: 'connections/sqlite/lock.js', from: "database.exec('begin exclusive');", to: "database.exec('begin');" }],
       onTestFinished,
     )
     const dataDir = temporaryFolder(onTestFinished)

@@ -111,8 +111,8 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // Nobody hears the error of a connection that breaks while it idles.
   'no-surprise': [
-    ['connections/postgres-pool.js', "pool.on('error', () => { });", ';'],
-    ['connections/postgres-pool.js', "client.on('error', ignored);", ''],
+    ['connections/postgres/pool.js', "pool.on('error', () => { });", ';'],
+    ['connections/postgres/pool.js', "client.on('error', ignored);", ''],
   ],
   // An owner asks neither whether home has still what it has committed, nor whether it is on the same server.
   'fresh/failover': [

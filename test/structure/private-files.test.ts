@@ -32,7 +32,7 @@ describe('files, folders and sockets', () => {
   })
 
   test('are opened by SQLite to write in one place, which makes them first', () => {
-    expect(having(/new DatabaseSync\((?!':memory:'|[^\n]*\{ readOnly: true \})/)).toEqual(['src/connections/sqlite.ts'])
+    expect(having(/new DatabaseSync\((?!':memory:'|[^\n]*\{ readOnly: true \})/)).toEqual(['src/connections/sqlite/file.ts'])
     expect(having(/\bawait backup\(/)).toEqual(having(/\bmakeDatabaseFile\(copy\)/))
   })
 

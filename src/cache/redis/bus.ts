@@ -36,8 +36,8 @@ import {
   type RedisConnectionOptions,
   type RedisScript,
   redisScript as script,
-} from '../../connections/redis.ts'
-import { RedisSubscription } from '../../connections/redis-subscription.ts'
+} from '../../connections/redis/connection.ts'
+import { RedisSubscription } from '../../connections/redis/subscription.ts'
 
 export interface RedisCacheBusOptions extends RedisConnectionOptions {
   /** Starts every key and channel; the same in all nodes. Default: 'headrace:bus:'. */

@@ -2,8 +2,8 @@
  * Who in this process waits for a key that another loads. A fill tells each
  * client that waits, on its own channel; lost messages cost at most one lease.
  */
-import type { RedisConnection } from '../../connections/redis.ts'
-import { RedisSubscription } from '../../connections/redis-subscription.ts'
+import type { RedisConnection } from '../../connections/redis/connection.ts'
+import { RedisSubscription } from '../../connections/redis/subscription.ts'
 import { Wakeup } from '../../std/wakeup.ts'
 
 /** How long to wait before looking again while nothing can be heard. */

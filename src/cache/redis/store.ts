@@ -31,7 +31,7 @@ import {
   type RedisConnectionOptions,
   type RedisScript,
   redisScript as script,
-} from '../../connections/redis.ts'
+} from '../../connections/redis/connection.ts'
 
 export interface RedisCacheOptions extends RedisConnectionOptions {
   /** Starts every key and channel: 1 to 64 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:cache:'. */

@@ -2,9 +2,9 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
-import { postgresSettings } from '../../connections/postgres-url.ts'
-import { loadDriver } from '../../connections/mysql-driver.ts'
-import { mysqlTarget } from '../../connections/mysql-url.ts'
+import { postgresSettings } from '../../connections/postgres/url.ts'
+import { loadDriver } from '../../connections/mysql/driver.ts'
+import { mysqlTarget } from '../../connections/mysql/url.ts'
 
 export interface OrderRow {
   /** In what order the rows were written. */

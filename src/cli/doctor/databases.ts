@@ -64,7 +64,7 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
     const home = homesIn(dataDir).includes(path) ? lookAtHome(path) : null
     const text = home === null ? '' : `; home of the app: ${contentsText(home.records.counts())}`
     home?.close()
-    const { openToRead } = await import('../../connections/sqlite.ts')
+    const { openToRead } = await import('../../connections/sqlite/file.ts')
     const database = openToRead(path)
     try {
       const [first] = database.prepare('pragma integrity_check(1)').all() as { integrity_check: string }[]

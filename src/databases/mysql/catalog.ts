@@ -12,11 +12,11 @@
  */
 import type { Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { rowsOf } from '../../connections/mysql-results.ts'
+import { rowsOf } from '../../connections/mysql/results.ts'
 import { Charsets } from './charsets.ts'
 import { type Column, isPrintedShort, kindOf } from './columns.ts'
 import type { Quote } from './values.ts'
-import type { RunOptions, Connection } from '../../connections/mysql-connection.ts'
+import type { RunOptions, Connection } from '../../connections/mysql/connection.ts'
 
 export interface Table {
   readonly name: string

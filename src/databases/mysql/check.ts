@@ -1,17 +1,17 @@
 /** What would fail later, found now: one look at each thing that the participant relies on. */
-import { coreOf, withholdsPassword } from '../../connections/mysql-driver.ts'
-import { plainLoginRemedy } from '../../connections/mysql-errors.ts'
+import { coreOf, withholdsPassword } from '../../connections/mysql/driver.ts'
+import { plainLoginRemedy } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { preparedOn } from './prepared-branches.ts'
 import { xidOf } from './own-tables.ts'
-import { rowsOf } from '../../connections/mysql-results.ts'
+import { rowsOf } from '../../connections/mysql/results.ts'
 import { type Layout, layoutColumn, layoutOf } from './layout.ts'
 import { type OwnTable, ownTableNames, tableRights } from '../sql/own-tables.ts'
-import type { Connection } from '../../connections/mysql-connection.ts'
+import type { Connection } from '../../connections/mysql/connection.ts'
 import { ownTables } from './tables.ts'
-import { selectVersion } from '../../connections/mysql-steps.ts'
+import { selectVersion } from '../../connections/mysql/steps.ts'
 import { versionRefusal } from '../../connections/steps.ts'
 
 const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']

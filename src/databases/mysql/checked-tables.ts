@@ -9,8 +9,8 @@
  */
 import { HeadraceError } from '../../std/errors.ts'
 import { type Catalog, definitionOf, definitionQuery, type Table, unseen } from './catalog.ts'
-import type { Connection, RunOptions } from '../../connections/mysql-connection.ts'
-import { type Result, rowsOf } from '../../connections/mysql-results.ts'
+import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
+import { type Result, rowsOf } from '../../connections/mysql/results.ts'
 
 export interface CheckedTablesOptions {
   readonly name: string

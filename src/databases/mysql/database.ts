@@ -4,10 +4,10 @@ import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
 import { checkHandle } from '../sql/handle.ts'
-import { loadDriver } from '../../connections/mysql-driver.ts'
-import { addressOf, checkPool, limitOf, openPool, takesSeveral } from '../../connections/mysql-pool.ts'
+import { loadDriver } from '../../connections/mysql/driver.ts'
+import { addressOf, checkPool, limitOf, openPool, takesSeveral } from '../../connections/mysql/pool.ts'
 import { MysqlParticipant } from './participant.ts'
-import { type MysqlTarget, mysqlTarget } from '../../connections/mysql-url.ts'
+import { type MysqlTarget, mysqlTarget } from '../../connections/mysql/url.ts'
 
 export interface MysqlOptions {
   /** `mysql://user:password@host:port/database`; `mariadb://` is the same. Give this or `pool`. */

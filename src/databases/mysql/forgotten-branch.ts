@@ -12,10 +12,10 @@
  * under that name. The second branch must not have written anything, and must
  * count as one that did, or the server undoes it: hence a row that is there.
  */
-import { errno, errnoOf } from '../../connections/mysql-errors.ts'
+import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import type { Layout } from './layout.ts'
 import { markerInsert, markerRead, xidOf } from './own-tables.ts'
-import type { Connection } from '../../connections/mysql-connection.ts'
+import type { Connection } from '../../connections/mysql/connection.ts'
 
 /** The gid of a marker that is there for this alone. */
 const known = 'headrace_known'

@@ -7,8 +7,8 @@
  * name: anybody may ask who has one, and end the sessions of his own account.
  */
 import { createHash } from 'node:crypto'
-import type { Connection, RunOptions } from '../../connections/mysql-connection.ts'
-import { rowsOf } from '../../connections/mysql-results.ts'
+import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
+import { rowsOf } from '../../connections/mysql/results.ts'
 
 /** The name of the lock, at most 64 letters, as SQL. */
 function lockOf(deployment: string, session: string): string {

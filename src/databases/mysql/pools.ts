@@ -8,11 +8,11 @@
  * connections, so that it works while every branch is taken.
  */
 import type { Pool } from 'mysql2/promise'
-import { Connections, type Server, type Use } from '../../connections/mysql.ts'
-import type { Connection } from '../../connections/mysql-connection.ts'
-import type { ErrorContext } from '../../connections/mysql-errors.ts'
-import { endPool } from '../../connections/mysql-pool.ts'
-import { rowsOf } from '../../connections/mysql-results.ts'
+import { Connections, type Server, type Use } from '../../connections/mysql/sessions.ts'
+import type { Connection } from '../../connections/mysql/connection.ts'
+import type { ErrorContext } from '../../connections/mysql/errors.ts'
+import { endPool } from '../../connections/mysql/pool.ts'
+import { rowsOf } from '../../connections/mysql/results.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { type Layout, layoutColumn, layoutOf } from './layout.ts'

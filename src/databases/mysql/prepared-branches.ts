@@ -20,13 +20,13 @@
 import { HeadraceError } from '../../std/errors.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
 import { runAll } from './branch.ts'
-import { errno, errnoOf } from '../../connections/mysql-errors.ts'
+import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { checkGid, endOf } from '../sql/own-tables.ts'
 import type { Layout } from './layout.ts'
 import { markerLook, markerRead, markerSettle, xidOf } from './own-tables.ts'
-import { rowsOf } from '../../connections/mysql-results.ts'
+import { rowsOf } from '../../connections/mysql/results.ts'
 import { recallForgotten } from './forgotten-branch.ts'
-import type { Connection } from '../../connections/mysql-connection.ts'
+import type { Connection } from '../../connections/mysql/connection.ts'
 
 /** How long another session may keep a prepared branch that is to end, before it is disconnected, in milliseconds. */
 const attachedGraceMs = 500

@@ -1,7 +1,7 @@
 /** The types of the columns of the app's tables: read once per table, and again when a statement shows that they have changed. */
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row } from '../contract.ts'
-import type { PostgresConnection } from '../../connections/postgres.ts'
+import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 
 export interface ColumnType {
   /** As it is written in a cast. */

@@ -1,6 +1,6 @@
 /** What would go wrong later with a PostgreSQL database, said now. */
 import type { Finding } from '../participant-contract.ts'
-import type { PostgresConnection } from '../../connections/postgres.ts'
+import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { tableRights } from '../sql/own-tables.ts'
 import { homeTableRights } from './home-tables.ts'
 import { isFirstLayout, upgradeProblem, upgradeRemedy } from './upgrade.ts'

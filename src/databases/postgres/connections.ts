@@ -2,9 +2,9 @@
  * Who of a database gets a connection of its pool: nobody one to a standby, and no
  * branch the last one, once the end of a prepared branch may need it.
  */
-import { noneFreeText, postgresError } from '../../connections/postgres-errors.ts'
-import type { ConnectionPool } from '../../connections/postgres-pool.ts'
-import type { PostgresConnection } from '../../connections/postgres.ts'
+import { noneFreeText, postgresError } from '../../connections/postgres/errors.ts'
+import type { ConnectionPool } from '../../connections/postgres/pool.ts'
+import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { readOnlyNow } from '../../connections/read-only.ts'
 import { Permits } from '../../std/permits.ts'
 import { unless, within } from '../../std/within.ts'

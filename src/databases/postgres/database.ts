@@ -1,6 +1,6 @@
 /** `postgres(name, …)`: a PostgreSQL database by name, for an app or a coordinator. It connects when it is asked to. */
 import type { PoolConfig } from 'pg'
-import { ConnectionPool } from '../../connections/postgres-pool.ts'
+import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
 import { Connections } from './connections.ts'
 import { type KnownOptions, knownOptions, type PostgresOptions, shownOptions } from './options.ts'

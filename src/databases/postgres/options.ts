@@ -1,7 +1,7 @@
 /** The options of `postgres(name, …)`: checked when the handle is made. */
 import type { ClientConfig, Pool } from 'pg'
-import { preparedStatementsMax } from '../../connections/postgres-prepared.ts'
-import { isPostgresUrl, postgresSettings } from '../../connections/postgres-url.ts'
+import { preparedStatementsMax } from '../../connections/postgres/prepared.ts'
+import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
 import { shownUrl } from '../../connections/url.ts'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'

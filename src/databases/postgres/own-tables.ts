@@ -2,7 +2,7 @@
 import { decisionColumns } from '../sql/own-tables.ts'
 import type { Decision, PartitionEpoch } from '../participant-contract.ts'
 import { lockOf, lockValues } from './epoch-locks.ts'
-import type { Part } from '../../connections/postgres-flight.ts'
+import type { Part } from '../../connections/postgres/flight.ts'
 import { arrayOf, literal } from './values.ts'
 
 /** A statement without values, whose text comes again. */

@@ -14,10 +14,10 @@
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row } from '../contract.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
-import { sqlState } from '../../connections/postgres-errors.ts'
+import { sqlState } from '../../connections/postgres/errors.ts'
 import { checkGid, endOf } from '../sql/own-tables.ts'
-import type { PostgresConnection } from '../../connections/postgres.ts'
-import type { Part, Result } from '../../connections/postgres-flight.ts'
+import type { PostgresConnection } from '../../connections/postgres/connection.ts'
+import type { Part, Result } from '../../connections/postgres/flight.ts'
 import { preparedName, refuseBranch, selectMarker } from './own-tables.ts'
 
 export interface PreparedHost {

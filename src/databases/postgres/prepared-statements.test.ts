@@ -9,7 +9,7 @@ import { serverMissing } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { SqlValue } from '../contract.ts'
 import { postgres } from './database.ts'
-import type { Part } from '../../connections/postgres-flight.ts'
+import type { Part } from '../../connections/postgres/flight.ts'
 import type { PostgresOptions } from './options.ts'
 import type { PostgresParticipant } from './participant.ts'
 

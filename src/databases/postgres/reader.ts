@@ -4,9 +4,9 @@
  * What must hold: a read writes nothing, and is not answered over a connection whose
  * server has turned read-only, which may lack the last writes.
  */
-import { sqlState } from '../../connections/postgres-errors.ts'
-import { noResult } from '../../connections/postgres-flight.ts'
-import { deadlineGraceMs, type PostgresConnection } from '../../connections/postgres.ts'
+import { sqlState } from '../../connections/postgres/errors.ts'
+import { noResult } from '../../connections/postgres/flight.ts'
+import { deadlineGraceMs, type PostgresConnection } from '../../connections/postgres/connection.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { ReadDatabase, Row } from '../contract.ts'
 import { readerOf, type Verb } from '../sql/calls.ts'

@@ -1,5 +1,5 @@
 /** Headrace's own tables in PostgreSQL, those of home among them, as steps (`connections/steps.ts`). */
-import { postgresScript, stepLocks } from '../../connections/postgres-steps.ts'
+import { postgresScript, stepLocks } from '../../connections/postgres/steps.ts'
 import type { Tables } from '../../connections/steps.ts'
 import { ownTablesSql, versionInMeta, withSchema } from '../sql/own-tables.ts'
 import { homeTablesSql } from './home-tables.ts'

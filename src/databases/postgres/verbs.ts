@@ -24,7 +24,7 @@ import { columnsBeside, columnsOf, Names } from '../sql/rules.ts'
 import type { ColumnType, TableTypes } from './catalog.ts'
 import { collated, type Groups, groupsOf, mayRepeat, overriding } from './same-keys.ts'
 import { statementText } from './statement.ts'
-import { sameType, typesCheck } from '../../connections/postgres-errors.ts'
+import { sameType, typesCheck } from '../../connections/postgres/errors.ts'
 import { arrayOf, asText, bound } from './values.ts'
 
 export interface Answer {

@@ -22,11 +22,11 @@ import type {
   PreparedBranch,
 } from '../participant-contract.ts'
 import { SqliteBranch } from './branch.ts'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { readHandle } from './handle.ts'
 import { ownTables } from './tables.ts'
-import { sqliteScript } from '../../connections/sqlite-steps.ts'
+import { sqliteScript } from '../../connections/sqlite/steps.ts'
 import { lastVersion } from '../../connections/steps.ts'
 import { checkGid, withSchema } from '../sql/own-tables.ts'
 import { Connections, type ConnectionsOptions } from './connections.ts'

@@ -3,8 +3,8 @@
  * a list of steps, each of which runs once, in one transaction with its number.
  */
 import { constants, type DatabaseSyncInstance } from '@photostructure/sqlite'
-import { type SetUp, setUpFile } from '../../connections/sqlite.ts'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { type SetUp, setUpFile } from '../../connections/sqlite/file.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { digestOf } from '../../std/hash.ts'
 import { upgradeScriptedTables } from './scripted-tables.ts'

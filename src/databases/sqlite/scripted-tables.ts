@@ -1,10 +1,10 @@
 /**
  * Tables of Headrace that users make by its scripts, in a file of their own. Those scripts
- * stay at version 1 in SQLite (`connections/sqlite-steps.ts`), so the further steps run here.
+ * stay at version 1 in SQLite (`connections/sqlite/steps.ts`), so the further steps run here.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { setUpFile } from '../../connections/sqlite.ts'
-import { hasTables, sqliteVersion, stepsSetUp } from '../../connections/sqlite-steps.ts'
+import { setUpFile } from '../../connections/sqlite/file.ts'
+import { hasTables, sqliteVersion, stepsSetUp } from '../../connections/sqlite/steps.ts'
 import { lastVersion } from '../../connections/steps.ts'
 import { fenceTables } from '../../lock/tables-contract.ts'
 import { inboxTables, outboxTables } from '../../queue/tables-contract.ts'

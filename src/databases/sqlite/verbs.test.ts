@@ -7,7 +7,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Database, Row, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { readHandle, writeHandle } from './handle.ts'
-import { openDatabase } from '../../connections/sqlite.ts'
+import { openDatabase } from '../../connections/sqlite/file.ts'
 import { Verbs } from './verbs.ts'
 
 let folder: string

@@ -6,7 +6,7 @@
 import { randomBytes } from 'node:crypto'
 import type { Decision, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { holdEpoch, lockOf } from '../../databases/postgres/epoch-locks.ts'
-import type { Part } from '../../connections/postgres-flight.ts'
+import type { Part } from '../../connections/postgres/flight.ts'
 import { decisionPart, raisedEpochs } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { HeadraceError } from '../../std/errors.ts'

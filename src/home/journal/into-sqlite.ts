@@ -24,7 +24,7 @@ import type { Handover, Into } from './handover-contract.ts'
 import { warn } from './open.ts'
 import { filesBehind, redoFiles } from './redo.ts'
 import { homeTables } from '../sqlite/tables.ts'
-import { takeSqliteSteps } from '../../connections/sqlite-steps.ts'
+import { takeSqliteSteps } from '../../connections/sqlite/steps.ts'
 
 export const intoSqlite: Into = async (handover) => {
   const { home, others } = appFilesOf(handover.options)

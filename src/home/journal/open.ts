@@ -1,7 +1,7 @@
 /** Opens a journal: to read beside anybody, or to write, under the lock that nodes of the first release take. */
 import { join } from 'node:path'
-import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
-import { lockFile } from '../../connections/sqlite-lock.ts'
+import { retryWhileBusy } from '../../connections/sqlite/busy.ts'
+import { lockFile } from '../../connections/sqlite/lock.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { HomeOptions } from '../contract.ts'

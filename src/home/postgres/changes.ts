@@ -1,5 +1,5 @@
 /** What one commit changes in home: its statements, and what they change in the numbers that the owner keeps. */
-import type { Part, Result } from '../../connections/postgres-flight.ts'
+import type { Part, Result } from '../../connections/postgres/flight.ts'
 import type { BatchRecord, DeadLetter, Entry, HomeCounts, QueuedEvent } from '../contract.ts'
 import * as sql from './statements.ts'
 

@@ -13,7 +13,7 @@
  * an owner under an old epoch, and that would look like a fault of the commands.
  */
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
-import { deadlineGraceMs } from '../../connections/postgres.ts'
+import { deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
 import { plain } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'

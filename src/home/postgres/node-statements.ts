@@ -1,6 +1,6 @@
 /** The statements by which nodes share a home in PostgreSQL, as parts of a message. */
 import type { Row } from '../../databases/contract.ts'
-import type { Part } from '../../connections/postgres-flight.ts'
+import type { Part } from '../../connections/postgres/flight.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Census, NodeAbout, NodeRow, Ownership, SeenBatch, Stale } from '../nodes-contract.ts'
 import { stalePlaces } from './statements.ts'

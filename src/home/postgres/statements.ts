@@ -1,6 +1,6 @@
 /** The statements of a home in PostgreSQL, as parts of a message. Keys stand in the tables as JSON, since PostgreSQL keeps no zero character. */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import type { Part } from '../../connections/postgres-flight.ts'
+import type { Part } from '../../connections/postgres/flight.ts'
 import { outcomeTables } from '../../databases/postgres/home-tables.ts'
 import { arrayOf } from '../../databases/postgres/values.ts'
 import type { DeadItem } from '../../queue/feed-contract.ts'

@@ -14,7 +14,7 @@
  * the file is *behind*, and nothing reads or writes it before its redo is applied.
  * All statements run in the process of the owner, and hold its event loop.
  */
-import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
 import type { Decision } from '../../databases/participant-contract.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'

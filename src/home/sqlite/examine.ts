@@ -5,8 +5,8 @@
  */
 import { existsSync, statSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { openToRead, rollBackJournal } from '../../connections/sqlite.ts'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { openToRead, rollBackJournal } from '../../connections/sqlite/file.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { refuseCoordinators } from '../../databases/sqlite/own-tables.ts'
 import { checkSteps, type Schema } from '../../databases/sqlite/schema.ts'
 import { HeadraceError } from '../../std/errors.ts'

@@ -11,9 +11,9 @@
  * - What the tables of Headrace keep in memory changes only after the commit.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import { retryWhileBusy } from '../../connections/sqlite-busy.ts'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
-import { type LogPages, SqliteWriter } from '../../connections/sqlite-writer.ts'
+import { retryWhileBusy } from '../../connections/sqlite/busy.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
+import { type LogPages, SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { makeTables, type Schema } from '../../databases/sqlite/schema.ts'
 import { Verbs } from '../../databases/sqlite/verbs.ts'
 import { HeadraceError } from '../../std/errors.ts'

@@ -4,9 +4,9 @@
  * start is refused beside a node, and waits for those who look.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { openToWrite } from '../../connections/sqlite.ts'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
-import { lockFile } from '../../connections/sqlite-lock.ts'
+import { openToWrite } from '../../connections/sqlite/file.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
+import { lockFile } from '../../connections/sqlite/lock.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { insist } from '../../std/insist.ts'
 import { followFile } from '../../std/private-files.ts'

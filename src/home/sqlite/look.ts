@@ -2,7 +2,7 @@
 import { readdirSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { openToRead } from '../../connections/sqlite.ts'
+import { openToRead } from '../../connections/sqlite/file.ts'
 import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
 import { claimPrefix, claimsMax, outcomesMaxNote } from '../take-over.ts'
 import { examine } from './examine.ts'

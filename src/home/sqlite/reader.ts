@@ -1,5 +1,5 @@
 /** Reads committed data of a SQLite file, beside its owner, in any process. */
-import { openDatabase } from '../../connections/sqlite.ts'
+import { openDatabase } from '../../connections/sqlite/file.ts'
 import type { ReadDatabase } from '../../databases/contract.ts'
 import { readHandle } from '../../databases/sqlite/handle.ts'
 import { Verbs } from '../../databases/sqlite/verbs.ts'

@@ -9,7 +9,7 @@
  * such rows of others (keyless.ts).
  */
 import { constants, type DatabaseSyncInstance, type Session } from '@photostructure/sqlite'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { AppFile } from './file.ts'
 import { KeylessRows } from './keyless.ts'

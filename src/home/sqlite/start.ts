@@ -30,7 +30,7 @@ import { Records } from './records.ts'
 import { finishReplacement } from './replacement.ts'
 import { homeTables, sideTables } from './tables.ts'
 import { RedoLog } from './redo.ts'
-import { lacksSteps, takeSqliteSteps } from '../../connections/sqlite-steps.ts'
+import { lacksSteps, takeSqliteSteps } from '../../connections/sqlite/steps.ts'
 
 /** Less than this, in bytes, and the index of a log may not fit. */
 const roomBytesMin = 256 * 1024

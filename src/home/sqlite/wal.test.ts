@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { openDatabase } from '../../connections/sqlite.ts'
+import { openDatabase } from '../../connections/sqlite/file.ts'
 import { examineWal, isDamaged } from './wal.ts'
 
 const headerBytes = 32

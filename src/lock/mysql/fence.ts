@@ -12,7 +12,7 @@
  * `é`, for one key under most collations.
  */
 import { lend, mysqlMethods } from '../../connections/lend.ts'
-import { errno, errnoOf, isReadOnly, mayHaveCommitted } from '../../connections/mysql-errors.ts'
+import { errno, errnoOf, isReadOnly, mayHaveCommitted } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../tables-contract.ts'

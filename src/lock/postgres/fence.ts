@@ -9,8 +9,8 @@
  */
 import type { PoolClient } from 'pg'
 import { lend, postgresMethods } from '../../connections/lend.ts'
-import { connectionLost, isRefusedAsReadOnly } from '../../connections/postgres-errors.ts'
-import { hearClient, hearClients } from '../../connections/postgres-pool.ts'
+import { connectionLost, isRefusedAsReadOnly } from '../../connections/postgres/errors.ts'
+import { hearClient, hearClients } from '../../connections/postgres/pool.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../tables-contract.ts'

@@ -14,7 +14,7 @@
  * Times are the clock of the server, tokens its microseconds, or one more than
  * the last token where that is higher.
  */
-import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres-steps.ts'
+import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/steps.ts'
 import type { Tables } from '../../connections/steps.ts'
 
 /** Quotes a name that has been checked to be plain. */

@@ -27,7 +27,7 @@ import {
   type RedisScript,
   redisScript as script,
   redisConnectionOptions,
-} from '../../connections/redis.ts'
+} from '../../connections/redis/connection.ts'
 import { lockScripts, memoryOf, withMemory } from './scripts.ts'
 import { RedisLockWake } from './wake.ts'
 

@@ -11,8 +11,8 @@
  * while somebody may wait for it.
  */
 import type { LockEvents } from '../contract.ts'
-import type { RedisClient, RedisConnection } from '../../connections/redis.ts'
-import { RedisSubscription } from '../../connections/redis-subscription.ts'
+import type { RedisClient, RedisConnection } from '../../connections/redis/connection.ts'
+import { RedisSubscription } from '../../connections/redis/subscription.ts'
 
 /** Past this number, channels of locks that nobody waits for are left. Cluster only. */
 const idleChannelsMax = 256

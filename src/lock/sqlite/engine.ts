@@ -21,10 +21,10 @@ import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
 import { clientName } from '../../std/client-name.ts'
-import { checkFile } from '../../connections/sqlite.ts'
-import { SqliteWriter } from '../../connections/sqlite-writer.ts'
+import { checkFile } from '../../connections/sqlite/file.ts'
+import { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { SocketWake } from './wake.ts'
-import { stepsSetUp } from '../../connections/sqlite-steps.ts'
+import { stepsSetUp } from '../../connections/sqlite/steps.ts'
 import { lockTables } from './tables.ts'
 
 export interface SqliteLocksOptions {

@@ -5,7 +5,7 @@
  * `synchronous_commit=on`. It needs one session of its own to listen with: not
  * through a pooler in transaction mode.
  */
-import { isPostgresUrl, postgresSettings } from '../../connections/postgres-url.ts'
+import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import {

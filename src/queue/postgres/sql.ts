@@ -16,7 +16,7 @@
  *
  * A call under a lease that is over raises 'HR001'.
  */
-import { postgresScript, stepLocks } from '../../connections/postgres-steps.ts'
+import { postgresScript, stepLocks } from '../../connections/postgres/steps.ts'
 import type { Tables } from '../../connections/steps.ts'
 import { sharedPartition } from '../contract.ts'
 import { lowestPartition as lowest } from '../partition.ts'

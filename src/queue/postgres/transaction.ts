@@ -5,7 +5,7 @@
  */
 import { HeadraceError } from '../../std/errors.ts'
 import { fieldOf } from '../../std/thrown.ts'
-import { postgresError, sqlState } from '../../connections/postgres-errors.ts'
+import { postgresError, sqlState } from '../../connections/postgres/errors.ts'
 
 type Rows = readonly Readonly<Record<string, unknown>>[]
 type Values = readonly (string | number)[]

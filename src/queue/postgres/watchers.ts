@@ -4,8 +4,8 @@
  *
  * What must hold: when notifications may have been missed, all are woken.
  */
-import { PostgresListener } from '../../connections/postgres-listener.ts'
-import type { PostgresConnection } from '../../connections/postgres.ts'
+import { PostgresListener } from '../../connections/postgres/listener.ts'
+import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { queueChannel } from './sql.ts'
 

@@ -26,9 +26,9 @@ import {
   type TopicOptions,
   topicUnknown,
 } from '../contract.ts'
-import { checkFile } from '../../connections/sqlite.ts'
-import { CommitGroups } from '../../connections/sqlite-groups.ts'
-import type { SqliteWriter } from '../../connections/sqlite-writer.ts'
+import { checkFile } from '../../connections/sqlite/file.ts'
+import { CommitGroups } from '../../connections/sqlite/groups.ts'
+import type { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { openQueueFile } from './file.ts'
 import type { LeaseHost, Touches } from './lease.ts'
 import { QueueStore } from './store.ts'

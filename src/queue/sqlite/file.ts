@@ -1,11 +1,11 @@
 /** Opens a queue file, and makes or upgrades its tables in one transaction. */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { openToRead, type SetUp } from '../../connections/sqlite.ts'
-import { sqliteError } from '../../connections/sqlite-errors.ts'
-import { SqliteWriter } from '../../connections/sqlite-writer.ts'
+import { openToRead, type SetUp } from '../../connections/sqlite/file.ts'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
+import { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
-import { sqliteVersion, stepsSetUp } from '../../connections/sqlite-steps.ts'
+import { sqliteVersion, stepsSetUp } from '../../connections/sqlite/steps.ts'
 import { lastVersion } from '../../connections/steps.ts'
 import { queueTables } from './tables.ts'
 

@@ -4,7 +4,7 @@
  * throws one of our errors has done nothing of its call. Each group has its own copy of
  * a message until it is acknowledged.
  */
-import type { SqliteWriter } from '../../connections/sqlite-writer.ts'
+import type { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import {
   type Appended,
   type DeadLetterQuery,

@@ -25,10 +25,10 @@ import {
   type StoredRun,
   storedRun,
 } from '../log-contract.ts'
-import { checkFile } from '../../../connections/sqlite.ts'
-import { CommitGroups } from '../../../connections/sqlite-groups.ts'
-import { SqliteWriter } from '../../../connections/sqlite-writer.ts'
-import { stepsSetUp } from '../../../connections/sqlite-steps.ts'
+import { checkFile } from '../../../connections/sqlite/file.ts'
+import { CommitGroups } from '../../../connections/sqlite/groups.ts'
+import { SqliteWriter } from '../../../connections/sqlite/writer.ts'
+import { stepsSetUp } from '../../../connections/sqlite/steps.ts'
 import { sagaTables } from '../../tables-contract.ts'
 import { scriptsOf } from '../../../connections/step-scripts.ts'
 

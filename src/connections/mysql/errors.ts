@@ -1,0 +1,200 @@
+/**
+ * The errors of MySQL, MariaDB and their client, as errors of the table.
+ * https://mariadb.com/kb/en/mariadb-error-code-reference/
+ *
+ * The client's own errors carry the text of the statement with its values, so
+ * `mysqlError` hands none of them on, not even as a cause. Passwords are in none.
+ */
+import { tlsFailure } from '../tls.ts'
+import type { ErrorCode } from '../../std/error-table.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage, fieldOf, isError } from '../../std/thrown.ts'
+
+/** What the client throws. */
+export interface MysqlClientError extends Error {
+  readonly errno?: number
+  readonly code?: string
+  readonly sqlState?: string
+  readonly sqlMessage?: string
+  readonly fatal?: boolean
+}
+
+export const errno = Object.freeze({
+  duplicateKey: 1062,
+  unknownColumn: 1054,
+  noSuchTable: 1146,
+  lockWaitTimeout: 1205,
+  deadlock: 1213,
+  interrupted: 1317,
+  packetTooLarge: 1153,
+  savepointMissing: 1305,
+  unknownXid: 1397,
+  begunAlready: 1399,
+  workOutsideXa: 1400,
+  xaFailed: 1401,
+  xidTaken: 1440,
+  xaRolledBack: 1402,
+  xaTimedOut: 1613,
+  xaDeadlock: 1614,
+  readOnlyTransaction: 1792,
+  passwordExpired: 1820,
+})
+
+/** The server is up, and will take calls later: connections are used up, or it is starting or stopping. */
+const passing = new Set([1040, 1203, 1226, 1053, 1077, 1079, 1080, 1152, 1158, 1159, 1160, 1161, 1184, 1927, 2006, 2013, 4031])
+const codes: ReadonlyMap<number, ErrorCode> = new Map([
+  [errno.deadlock, 'sql-conflict'],
+  [errno.xaDeadlock, 'sql-conflict'],
+  [errno.xaTimedOut, 'sql-conflict'],
+  [errno.xaRolledBack, 'sql-conflict'],
+  [1020, 'sql-conflict'],
+  [1412, 'sql-conflict'],
+  [errno.lockWaitTimeout, 'row-locked'],
+  [errno.interrupted, 'engine-timeout'],
+  [1969, 'engine-timeout'],
+  [3024, 'engine-timeout'],
+  [errno.xidTaken, 'gid-taken'],
+  [errno.begunAlready, 'statement-refused'],
+  [errno.readOnlyTransaction, 'statement-refused'],
+  [1021, 'disk-full'],
+  [1114, 'disk-full'],
+  ...[1044, 1045, 1049, 1129, 1130, 1142, 1143, 1227, 1251, 1290, 1370, 1698, 1820, 1836, 1837, 1862, 3118, 3159, 4151].map(
+    (number) => [number, 'engine-refused'] as const,
+  ),
+])
+
+const refusals: ReadonlyMap<number, string> = new Map([
+  [1044, 'Grant the account SELECT, INSERT, UPDATE and DELETE on the database, or correct the name of the database in the url.'],
+  [
+    1045,
+    'Correct the user or the password in the url. An account that requires TLS needs sslmode=require there, and maybe sslcert and sslkey.',
+  ],
+  [1049, 'Correct the name of the database in the url, or create it.'],
+  [1142, 'Grant the account the right that the message names.'],
+  [1143, 'Grant the account the right that the message names.'],
+  [1227, 'Grant the account the right that the message names.'],
+  [1290, 'Connect to the primary, or end its read-only mode.'],
+  [1836, 'Connect to the primary, or end its read-only mode.'],
+  [3159, 'Encrypt the connection, by sslmode=require in the url.'],
+])
+
+/** The number that the server has given an error, which is the client's or ours; null when there is none. */
+export function errnoOf(error: unknown): number | null {
+  const number = HeadraceError.is(error) ? error.details?.['errno'] : fieldOf(error, 'errno')
+  return typeof number === 'number' && number > 0 ? number : null
+}
+
+/** Numbers with which the server ends a COMMIT in the middle: shutdown, error during COMMIT, interrupted, killed. */
+const endedInCommit = new Set([1053, 1180, errno.interrupted, 1927])
+
+/** After an error of COMMIT. Not when the server refused. Errors of a client have no number, or one of 2000 to 2999, which proxies pass on. */
+export function mayHaveCommitted(error: unknown): boolean {
+  const number = errnoOf(error)
+  return number === null || Math.trunc(number / 1_000) === 2 || endedInCommit.has(number)
+}
+
+/**
+ * Whether the server has refused a write because it is read-only, or makes all transactions so.
+ * 1290 is for any option, and names it in every language.
+ */
+export function isReadOnly(error: unknown): boolean {
+  const number = errnoOf(error)
+  return (
+    number === errno.readOnlyTransaction || number === 1836 || number === 1874 || (number === 1290 && /read.only/.test(errorMessage(error)))
+  )
+}
+
+/** Whether the connection is gone, so that nothing is known of what was under way on it. */
+export function isLost(error: unknown): boolean {
+  if (!isError(error)) return false
+  const { fatal, errno: number, code } = error as MysqlClientError
+  if (number !== undefined && number > 0 && number < 2000 && number !== 1053 && number !== 1927 && number !== 1077) return false
+  return fatal === true || passing.has(number ?? 0) || /^(PROTOCOL_|E[A-Z]+$)/.test(code ?? '')
+}
+
+export interface ErrorContext {
+  /** Name of the participant. */
+  readonly name: string
+  /** Host, port and database, without credentials. */
+  readonly address: string
+  /** The statement without its values. */
+  readonly statement?: string
+  /** It reads or writes Headrace's own tables. */
+  readonly own?: boolean
+  /** There is no connection yet. */
+  readonly connecting?: boolean
+}
+
+/** An error about the database `name` in the words of Headrace. Errors that are ours already pass through. */
+export function mysqlError(error: unknown, context: ErrorContext): HeadraceError {
+  if (HeadraceError.is(error)) return error
+  const { name, address } = context
+  const client = error as MysqlClientError
+  const number = errnoOf(error) ?? 0
+  const said = firstLine(client.sqlMessage ?? errorMessage(error))
+  const details = {
+    database: name,
+    ...(number === 0 ? {} : { errno: number }),
+    ...(client.sqlState === undefined ? {} : { sqlState: client.sqlState }),
+    ...(context.connecting === true ? { connecting: true } : {}),
+  }
+  const failure = number === 0 ? tlsFailure(`MySQL '${name}' at ${address}`, errorMessage(error), details) : null
+  if (failure !== null) return failure
+  // MySQL says that it is a fatal error, and that the data must be checked.
+  if (number === errno.xaFailed && context.statement === 'xa recover')
+    return new HeadraceError(
+      'engine-refused',
+      `MySQL '${name}' at ${address} does not let the account list prepared branches. Run: grant xa_recover_admin on *.* to the account.`,
+      { details },
+    )
+  const login = number === 0 ? loginFailure(error) : null
+  if (login !== null) return new HeadraceError('engine-refused', `MySQL '${name}' at ${address} ${login}`, { details })
+  if (context.own === true && number === errno.noSuchTable)
+    return new HeadraceError('tables-missing', `MySQL '${name}': ${said} Run headrace migrate with an account that may create tables.`, {
+      details,
+    })
+  if (context.own === true && number === errno.unknownColumn)
+    return new HeadraceError('tables-outdated', `MySQL '${name}': ${said} Run headrace migrate; it upgrades the tables in place.`, {
+      details,
+    })
+  if (passing.has(number))
+    return new HeadraceError('engine-unavailable', `MySQL '${name}' at ${address} takes no calls now: ${said}`, { details })
+  const blocked = number === errno.lockWaitTimeout && context.own === true ? 'sql-busy' : undefined
+  const code = blocked ?? codes.get(number) ?? (number > 0 && number < 2000 ? 'sql-failed' : number >= 3000 ? 'sql-failed' : null)
+  if (code === 'engine-refused')
+    return new HeadraceError(
+      code,
+      `MySQL '${name}' at ${address} refuses: ${said} ${refusals.get(number) ?? 'Correct the account or the setting that the message names.'}`,
+      { details },
+    )
+  if (code !== null) return new HeadraceError(code, `MySQL '${name}': ${said}${inStatement(context.statement)}`, { details })
+  if (isLost(error))
+    return new HeadraceError(
+      'engine-unavailable',
+      `MySQL '${name}' at ${address} cannot be reached: ${said} Start it, or correct its address.`,
+      { details },
+    )
+  return new HeadraceError('engine-failed', `MySQL '${name}' at ${address}: ${said}${inStatement(context.statement)}`, { details })
+}
+
+/** The server is there, and the client will not log in as it asks: what it asks, and the remedy. */
+function loginFailure(error: unknown): string | null {
+  const said = errorMessage(error)
+  if (said.includes('allowPublicKeyRetrieval')) return `asks for the password itself, as it does after each restart. ${plainLoginRemedy}`
+  if (!/Server request(s|ed) authentication using/.test(said)) return null
+  return `asks for a way to log in that the client refuses: ${firstLine(said)} Give the account another authentication plugin, or add sslmode=require and what the message names to the url.`
+}
+
+/** For a login with a password and without TLS, which the client refuses once the server has forgotten it. */
+export const plainLoginRemedy =
+  'Encrypt the connection, by sslmode=verify-ca&sslrootcert=FILE in the url, with ca.pem of the server. On a network that you trust, allowPublicKeyRetrieval=true will do: whoever is in between could then read the password.'
+
+function inStatement(statement: string | undefined): string {
+  if (statement === undefined) return ''
+  return ` In ${JSON.stringify(statement.length > 200 ? `${statement.slice(0, 200)}…` : statement)}.`
+}
+
+function firstLine(message: string): string {
+  const line = (message.split('\n')[0] ?? '').trim().slice(0, 300)
+  return /[.!?]$/.test(line) ? line : `${line}.`
+}

@@ -1,0 +1,35 @@
+/** A password without TLS, which `mysql2` withholds since 3.26.1 when MySQL asks for it after a restart. */
+import mysql2 from 'mysql2/promise'
+import { expect, it } from 'vitest'
+import { isShutOut } from '../../databases/failure-contract.ts'
+import type { MysqlDriver } from './driver.ts'
+import { mysqlError } from './errors.ts'
+import { mysqlTarget } from './url.ts'
+
+/** The installed client with the default of that version. */
+const driver: MysqlDriver = {
+  ...mysql2,
+  createPool(options) {
+    const pool = mysql2.createPool(options)
+    Object.assign((pool.pool.config as { connectionConfig: object }).connectionConfig, { allowPublicKeyRetrieval: false })
+    return pool
+  },
+}
+
+it.each([
+  ['127.0.0.1/shop', true],
+  ['localhost/shop', true],
+  ['[::1]/shop', true],
+  ['127.0.0.1/shop?allowPublicKeyRetrieval=false', false],
+  ['127.example.com/shop', false],
+  ['10.0.0.1/shop', false],
+])('lets the client ask for the key of the server only where nobody is in between: %s', (place, isLet) => {
+  expect('allowPublicKeyRetrieval' in mysqlTarget('MySQL', `mysql://shop:secret@${place}`).options(driver)).toBe(isLet)
+})
+
+it('names TLS as the remedy elsewhere, and blames no command', () => {
+  const said =
+    "Server requested authentication using caching_sha2_password, which needs the server's RSA public key. Connect over TLS, or set `allowPublicKeyRetrieval` to `true` to accept this risk."
+  const error = mysqlError(Object.assign(new Error(said), { fatal: true }), { name: 'shop', address: 'db:3306/shop', connecting: true })
+  expect([isShutOut(error), error.message]).toEqual([true, expect.stringContaining('sslmode=verify-ca')])
+})

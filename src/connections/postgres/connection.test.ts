@@ -1,0 +1,246 @@
+/** What a lost or read-only connection to PostgreSQL is: the same for databases, queues and locks. */
+import pg from 'pg'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { postgres } from '../../databases/postgres/database.ts'
+import { type PostgresPool, postgresLocks } from '../../lock/postgres/engine.ts'
+import { postgresFenced, postgresFenceSql } from '../../lock/postgres/fence.ts'
+import { postgresQueue } from '../../queue/postgres/engine.ts'
+import { meddled } from '../../queue/processes/meddler.ts'
+import { pause } from '../../std/backoff.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import { PostgresListener } from './listener.ts'
+import { ConnectionPool } from './pool.ts'
+import { trustedMs } from '../read-only.ts'
+
+const missing = serverMissing('postgres')
+const timeoutMs = 20_000
+const schema = 'create table if not exists item (id text primary key)'
+let names = 0
+
+interface User {
+  write(): Promise<unknown>
+  close(): Promise<unknown>
+}
+
+function poolOfApp(url: string): pg.Pool {
+  const pool = new pg.Pool({ connectionString: url }).on('error', () => {})
+  onTestFinished(() => pool.end())
+  return pool
+}
+
+async function database(where: { url: string } | { pool: pg.Pool }): Promise<User> {
+  const participant = await postgres('main', { ...where, connectTimeoutMs: timeoutMs }).connect()
+  return {
+    async write() {
+      const branch = await participant.begin({ gid: `g${names++}`, statementTimeoutMs: timeoutMs })
+      try {
+        await branch.database.insertMany('item', [{ id: branch.gid }])
+        await branch.commit()
+      } finally {
+        await branch.abort()
+      }
+    },
+    close: () => participant.close(),
+  }
+}
+
+function locks(where: { url: string } | { pool: PostgresPool }): User {
+  const engine = postgresLocks({ ...where, timeoutMs })
+  const request = { id: `${engine.client}/1`, permits: 1, limit: 1, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 }
+  return { write: () => engine.acquire({ ...request, key: `k${names++}` }), close: () => engine.close() }
+}
+
+/** No more than the type asks for. */
+function lookAlike(pool: pg.Pool): PostgresPool {
+  return {
+    query: (query) => pool.query(query as pg.QueryConfig),
+    async connect() {
+      const client = await pool.connect()
+      return { query: (query) => client.query(query as pg.QueryConfig), on: client.on.bind(client), release: client.release }
+    },
+  }
+}
+
+const users: Readonly<Record<string, (url: string) => User | Promise<User>>> = {
+  'a database': (url) => database({ url }),
+  'a database on a pool of the app': (url) => database({ pool: poolOfApp(url) }),
+  'a queue': (url) => {
+    const engine = postgresQueue({ url, timeoutMs })
+    return {
+      write: () => engine.declare({ name: `t${names++}`, partitions: 1, groups: ['g'], messagesMax: 1 }),
+      close: () => engine.close(),
+    }
+  },
+  'locks': (url) => locks({ url }),
+  'locks on a pool of the app': (url) => locks({ pool: poolOfApp(url) }),
+  'locks on what looks like a pool': (url) => locks({ pool: lookAlike(poolOfApp(url)) }),
+}
+
+function errorResponse(severity: string, code: string): Buffer {
+  const fields = Buffer.from(`S${severity}\0C${code}\0Mit says so\0\0`)
+  return Buffer.concat([Buffer.from([0x45, 0, 0, 0, fields.length + 4]), fields])
+}
+
+describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+  let url: string
+  let admin: pg.Client
+  beforeAll(async () => {
+    url = await newDatabase('postgres')
+    admin = new pg.Client(url)
+    await admin.connect()
+    await admin.query(postgresFenceSql)
+    const participant = await postgres('main', { url, schema, connectTimeoutMs: timeoutMs }).connect()
+    await participant.migrate()
+    await participant.close()
+    for (const name of ['a queue', 'locks']) {
+      const user = await users[name]?.(url)
+      await user?.write()
+      await user?.close()
+    }
+  })
+  afterAll(() => admin.end())
+
+  /** Sessions that begin meanwhile stay read-only, as those of the old primary do after a switchover. */
+  async function whileReadOnly(run: () => Promise<unknown>): Promise<void> {
+    await admin.query(`alter database ${admin.database} set default_transaction_read_only = on`)
+    try {
+      await run()
+    } finally {
+      await admin.query(`alter database ${admin.database} reset default_transaction_read_only`)
+    }
+  }
+
+  describe.each(Object.entries(users))('of %s', (_, open) => {
+    /** The socket stays open behind an answer that is put in: only its words tell what it means. */
+    async function opened() {
+      const way = { connections: 0, nextAnswer: null as Buffer | null }
+      const through = await meddled(url, (piece, direction) => {
+        if (direction === 'up' && piece.includes('user\0')) way.connections += 1
+        const answer = direction === 'down' ? way.nextAnswer : null
+        if (answer !== null) way.nextAnswer = null
+        return answer ?? piece
+      })
+      const user = await open(through)
+      onTestFinished(async () => {
+        await user.close()
+      })
+      return { way, write: user.write }
+    }
+
+    it('are lost with every error that is FATAL, and not used again', async () => {
+      const { way, write } = await opened()
+      await write()
+      for (const code of ['XX000', '25P04', '40001']) {
+        const before = way.connections
+        way.nextAnswer = errorResponse('FATAL', code)
+        await expect(write()).rejects.toMatchObject({ code: 'engine-unavailable', details: { sqlState: code } })
+        await write()
+        expect(way.connections).toBe(before + 1)
+      }
+    })
+
+    it('are away while a pooler is full, and refused for a wrong password or database', async () => {
+      const { way, write } = await opened()
+      for (const [state, code] of Object.entries({ 'XX000': 'engine-unavailable', '28P01': 'engine-refused', '3D000': 'engine-refused' })) {
+        way.nextAnswer = errorResponse('FATAL', state)
+        await expect(write()).rejects.toMatchObject({ code })
+      }
+    })
+
+    it('are away when they answer read-only, and not used again', async () => {
+      const { way, write } = await opened()
+      await whileReadOnly(() => expect(write()).rejects.toMatchObject({ code: 'engine-unavailable', details: { readOnly: true } }))
+      await write()
+      expect(way.connections).toBe(2)
+    })
+  })
+
+  it('that only read for a queue or for locks are replaced when their server has turned read-only', async () => {
+    const asked = 'pg_is_in_recovery() or'
+    const way = { connections: 0, isOld: false }
+    const through = await meddled(url, (piece, direction) => {
+      if (direction !== 'up') return piece
+      if (piece.includes('user\0')) Object.assign(way, { connections: way.connections + 1, isOld: false })
+      return way.isOld ? Buffer.from(piece.toString('latin1').replace(asked, 'true or'.padEnd(asked.length)), 'latin1') : piece
+    })
+    const [queue, engine] = [postgresQueue({ url: through, timeoutMs }), postgresLocks({ url: through, timeoutMs })]
+    onTestFinished(() => Promise.all([queue.close(), engine.close()]).then(() => {}))
+    const reads = [() => queue.topics(), () => engine.list(0)]
+    const answers = [await queue.topics(), await engine.list(0)]
+    await pause(trustedMs + 5)
+    for (const [index, read] of reads.entries()) {
+      Object.assign(way, { connections: 0, isOld: true })
+      expect(await read()).toEqual(answers[index])
+      expect(way.connections).toBe(1)
+    }
+  })
+
+  it('are greeted and listened to once when a pool hands out bare wrappers', async () => {
+    const pool = poolOfApp(url)
+    const user = locks({ pool: lookAlike(pool) })
+    const listeners: number[] = []
+    pool.on('release', (_, client) => listeners.push(client.listenerCount('error') + client.listenerCount('end')))
+    for (let call = 0; call < 3; call++) await user.write()
+    await user.close()
+    expect(new Set(listeners).size).toBe(1)
+  })
+
+  it('keep the statements of two copies of Headrace apart', async () => {
+    const pool = poolOfApp(url)
+    const text = 'select 1'
+    for (let copy = 0; copy < 2; copy++) {
+      vi.resetModules()
+      const copied = await import('./pool.ts')
+      const connection = await copied.ConnectionPool.over(pool, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 1 }).take()
+      await connection.flight([{ text, values: [], keep: true, rows: true }], 'call', timeoutMs).finally(() => connection.release())
+    }
+    expect((await pool.query('select from pg_prepared_statements where statement = $1', [text])).rowCount).toBe(2)
+  })
+
+  it('keep their statements apart when a pool wraps each client anew', async () => {
+    const pool = poolOfApp(url)
+    const user = locks({ pool: { ...lookAlike(pool), connect: async () => new Proxy(await pool.connect(), {}) } })
+    try {
+      await user.write()
+      await user.write()
+    } finally {
+      await user.close()
+    }
+    expect((await pool.query('select from pg_prepared_statements')).rowCount).toBe(1)
+  })
+
+  it('of a fenced write do not go back to the pool when they answer read-only', async () => {
+    const pool = poolOfApp(url)
+    const write = (): Promise<void> => postgresFenced(pool, { tokens: new Map([['k', 1]]) }, async () => {})
+    await whileReadOnly(() => expect(write()).rejects.toMatchObject({ code: '25006' }))
+    await write()
+  })
+
+  it('that listen are replaced when their server is read-only, and the gap is told', async () => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+    const life = new Lifetime()
+    const pool = ConnectionPool.open({ connectionString: url }, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 0 })
+    onTestFinished(async () => {
+      await life.close(() => pool.close())
+      vi.useRealTimers()
+    })
+    const told: string[] = []
+    const listener = new PostgresListener({
+      life,
+      timeoutMs,
+      take: () => pool.take(),
+      listen: (send) => send('listen news'),
+      hear: (payload) => told.push(payload),
+      lost: () => told.push('lost'),
+      gap: () => told.push('gap'),
+    })
+    await whileReadOnly(() => listener.ready())
+    vi.advanceTimersToNextTimer()
+    vi.useRealTimers()
+    await expect.poll(() => told, { interval: 5 }).toEqual(['lost', 'gap'])
+    await admin.query("notify news, 'heard'")
+    await expect.poll(() => told, { interval: 5 }).toEqual(['lost', 'gap', 'heard'])
+  })
+})

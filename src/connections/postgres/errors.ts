@@ -1,0 +1,219 @@
+/**
+ * SQLSTATE and the errors of `pg`, as errors of the table.
+ * https://www.postgresql.org/docs/current/errcodes-appendix.html
+ *
+ * A message names the database, what was being done and the remedy. It never
+ * holds a password: the client is never asked for its configuration.
+ */
+import type { ErrorCode } from '../../std/error-table.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage, textFieldOf } from '../../std/thrown.ts'
+import { stepsRefused } from './steps.ts'
+import { tlsFailure } from '../tls.ts'
+
+/** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
+export type Doing = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
+
+interface PostgresError extends Error {
+  readonly code?: string
+  /** Where in the server it was raised. */
+  readonly routine?: string
+  /** Where in the text of the statement. */
+  readonly position?: string
+  readonly table?: string
+  readonly constraint?: string
+}
+
+const what: Readonly<Record<Doing, string>> = {
+  connect: 'connecting',
+  statement: 'a statement',
+  prepare: 'PREPARE TRANSACTION',
+  commit: 'COMMIT',
+  read: 'a read',
+  call: 'a call',
+}
+
+const statementCharactersMax = 200
+const messageCharactersMax = 300
+
+/** How a pool of `pg` says that no connection came free in time. */
+export const noneFreeText = 'timeout exceeded when trying to connect'
+
+export const sqlState = (error: unknown): string => textFieldOf(error, 'code')
+
+/** Whether the connection is gone, or about to be: what was under way may have happened or not. */
+export function connectionLost(error: unknown): boolean {
+  const code = sqlState(error)
+  // Without a SQLSTATE it is the client's own: a socket error, or a connection that was ended.
+  if (!/^[0-9A-Z]{5}$/.test(code) || /^E[A-Z]{4}$/.test(code)) return true
+  // A server may translate the severity. Then the usual codes tell, and else the socket, which closes next.
+  return /^(FATAL|PANIC)/.test(textFieldOf(error, 'severity')) || /^(08|57P|25P0[34])/.test(code)
+}
+
+/** Whether the code of an error that ends a session tells more than that: why none is begun, or that the disk is full. */
+function tellsWhy(code: string, doing: Doing): boolean {
+  return doing === 'connect' ? /^(0A|22|28|3D|42|53[123]00|55)/.test(code) : doing !== 'commit' && code === '53100'
+}
+
+/** Where the server finds out that it cannot use a planned statement any more; the same SQLSTATEs have other causes, too. */
+const planRoutines: Readonly<Record<string, RegExp>> = {
+  // Its table has changed.
+  '0A000': /^RevalidateCachedQuery$/,
+  // The type of a parameter was dropped.
+  XX000: /^getType(Binary)?InputInfo$/,
+}
+
+/** What the server does not report: a statement that is kept has other types of parameters than it would get now. */
+export class OutdatedParameters extends Error {
+  /** As for other types of its result. */
+  readonly code = '0A000'
+
+  constructor() {
+    super('a parameter has another type than before')
+  }
+}
+
+/** A statement that was planned before cannot be used any more, or it was closed (26000). */
+export function isPlanTrouble(error: unknown): boolean {
+  const code = sqlState(error)
+  return (
+    error instanceof OutdatedParameters || code === '26000' || planRoutines[code]?.test((error as PostgresError).routine ?? '') === true
+  )
+}
+
+/** How the line begins in which a statement names the types it was made for: see `databases/postgres/verbs.ts`. */
+export const typesCheck = 'where (true or exists (select from'
+/** What it compares arrays of the types with. */
+export const sameType = 'operator(pg_catalog.&&)'
+
+const typesLine = /\nwhere \(true or exists \(select from .*\n(and)?/
+
+/** A column has another type or collation than the statement was made for, and that may be gone. */
+function isTypeChange(error: unknown, statement: string | undefined): boolean {
+  if (statement?.includes(typesCheck) !== true) return false
+  const { code, position } = error as PostgresError
+  if (code === '42P21') return position !== undefined
+  // With a position it is the statement that names what is missing, and not a trigger.
+  return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
+}
+
+/** Whether the server itself takes no write. A function or a foreign table can raise the same code on one that does. */
+export function isRefusedAsReadOnly(error: unknown): boolean {
+  return sqlState(error) === '25006' && /^(?:PreventCommand|$)/.test(textFieldOf(error, 'routine'))
+}
+
+/** An error of PostgreSQL `name` in the words of Headrace. Errors that are ours already pass through. */
+export function postgresError(name: string, error: unknown, doing: Doing, statement?: string): HeadraceError {
+  if (HeadraceError.is(error)) return error
+  const constraint = textFieldOf(error, 'constraint')
+  const code = sqlState(error)
+  const said = shortened(errorMessage(error).split('\n')[0] ?? '', messageCharactersMax)
+  const shown = statement?.replace(typesLine, (_, and) => (and === undefined ? ' ' : ' where'))
+  const at = shown === undefined ? '' : ` in ${JSON.stringify(shortened(shown, statementCharactersMax))}`
+  const make = (entry: ErrorCode, message: string): HeadraceError =>
+    new HeadraceError(entry, `PostgreSQL '${name}' ${message}`, {
+      details: {
+        database: name,
+        ...(code === '' ? {} : { sqlState: code }),
+        ...(constraint === '' ? {} : { constraint }),
+        ...(doing === 'connect' ? { connecting: true } : {}),
+      },
+      cause: error,
+    })
+
+  if (connectionLost(error) && !tellsWhy(code, doing)) {
+    // No second try mends it, though no server has said it: the client gives up while it connects.
+    if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
+      return make('engine-refused', 'asks for a password, and there is none in its url.')
+    if (doing === 'commit')
+      return make('transaction-unknown', `was lost during COMMIT: ${said}. Whether it is committed, its marker tells.`)
+    const failure = tlsFailure(`PostgreSQL '${name}'`, said, { database: name })
+    if (failure !== null) return failure
+    if (said === noneFreeText)
+      return make(
+        'engine-timeout',
+        'has no free connection in its pool in time: raise poolMax, or connectTimeoutMs (of a queue or locks: connectionsMax, or timeoutMs).',
+      )
+    // By `query_timeout` of the url, or of a pool of the user.
+    if (said === 'Query read timeout') return make('engine-timeout', `did not answer ${what[doing]} in time.`)
+    return make('engine-unavailable', `cannot be reached for ${what[doing]}: ${said}.`)
+  }
+  if (isPlanTrouble(error)) return make('sql-conflict', `has changed under a statement that it had planned: ${said}${at}.`)
+  if (isTypeChange(error, statement)) return make('sql-conflict', `has a column of another type than before: ${said}${at}.`)
+  switch (code) {
+    case '40001':
+    case '40P01':
+      return make('sql-conflict', `ended the transaction for another: ${said}${at}.`)
+    case '55P03':
+      return make(doing === 'statement' ? 'row-locked' : 'sql-busy', `kept ${what[doing]} waiting for a lock: ${said}${at}.`)
+    case '57014':
+      return make('engine-timeout', `did not finish ${what[doing]} in time${at}.`)
+    case '28000':
+      return make(
+        'engine-refused',
+        said.endsWith('no encryption')
+          ? `refuses the connection: ${said}. Encrypt it, by sslmode=verify-full in its url, or allow it in pg_hba.conf.`
+          : `refuses the connection: ${said}. Correct the user in its url, or allow it in pg_hba.conf.`,
+      )
+    case '28P01':
+      return make('engine-refused', 'refuses the user or the password. Correct them in its url, or in pg_hba.conf.')
+    case '3D000':
+      return make('engine-refused', `has no such database: ${said}. Correct the database in its url.`)
+    case '25006':
+      return make('engine-refused', `is read-only: ${said}. Use the url of the primary.`)
+    case '42501':
+      return make(
+        'engine-refused',
+        `does not allow ${what[doing]}: ${said}. Grant the right to the user of its url (docs/postgres.md)${at}.`,
+      )
+    case '53100':
+      return make('disk-full', `has no disk space left: ${said}.`)
+    case '53300':
+      return make('engine-unavailable', `has too many connections: ${said}. Raise max_connections, or lower poolMax.`)
+    case '53200':
+      return doing === 'prepare'
+        ? make('prepare-full', 'holds as many prepared transactions as it may. Wait, or raise max_prepared_transactions and restart it.')
+        : make('engine-unavailable', `is out of memory: ${said}.`)
+    case '55000':
+      if (doing === 'connect') return make('engine-refused', `refuses the connection: ${said}. Set ALLOW_CONNECTIONS of the database.`)
+      if (doing === 'prepare') return make('prepare-unavailable', 'has max_prepared_transactions = 0. Set it to 64, and restart it.')
+      break
+    case '42710':
+      if (doing === 'prepare') return make('gid-taken', `holds a prepared transaction of this name: ${said}.`)
+      break
+    case '42P01':
+      if (ownTable(said)) return make('tables-missing', `lacks a table of Headrace: ${said}. Run headrace migrate.`)
+      break
+    case stepsRefused:
+      return make('tables-outdated', `refuses the migration. ${errorMessage(error)}`)
+    case '42703':
+      if (ownTable(said)) return make('tables-outdated', `has tables of Headrace of another version: ${said}. Run headrace migrate.`)
+      break
+    case '23505':
+      if (/^headrace_(branch|decision)_/.test(constraint))
+        return make(
+          'gid-taken',
+          constraint.startsWith('headrace_branch')
+            ? 'has a marker under this gid: the branch was refused for good, or the gid is not new.'
+            : 'has a decision under this gid: somebody decided first.',
+        )
+      break
+  }
+  if (/^(53|58|XX|F0|57)/.test(code)) return make('engine-failed', `answered ${what[doing]} with an error: ${said}${at}.`)
+  return make('sql-failed', `${said}${at}.`)
+}
+
+/**
+ * The error of a COMMIT with whose answer the session has ended. A pooler answers
+ * with any SQLSTATE when it has lost the server: the transaction may be committed.
+ */
+export function lostInCommit(name: string, error: unknown): unknown {
+  if (!HeadraceError.is(error) || error.code === 'gid-taken' || error.code === 'transaction-unknown') return error
+  return postgresError(name, new Error(errorMessage(error.cause ?? error), { cause: error }), 'commit')
+}
+
+const ownTable = (message: string): boolean => message.includes('headrace_')
+
+function shortened(text: string, charactersMax: number): string {
+  return text.length > charactersMax ? `${text.slice(0, charactersMax)}…` : text
+}

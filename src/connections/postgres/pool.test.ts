@@ -1,0 +1,81 @@
+import pg from 'pg'
+import { describe, expect, it } from 'vitest'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { postgres } from '../../databases/postgres/database.ts'
+import { createLocks } from '../../lock/index.ts'
+import { postgresLocks } from '../../lock/postgres/engine.ts'
+import { postgresFenced } from '../../lock/postgres/fence.ts'
+import { postgresQueue } from '../../queue/postgres/engine.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
+
+const missing = serverMissing('postgres')
+
+/** One call that opens a connection, and what closes it. */
+type Call = readonly [run: () => Promise<unknown>, close: () => Promise<unknown>]
+
+const calls: Readonly<Record<string, (url: string) => Call | Promise<Call>>> = {
+  'a queue': (url) => {
+    const engine = postgresQueue({ url, setUp: false })
+    return [() => engine.topics(), () => engine.close()]
+  },
+  'a fenced write': (url) => {
+    const pool = new pg.Pool({ connectionString: url })
+    pool.on('error', () => {})
+    return [() => postgresFenced(pool, { tokens: new Map([['k', 1]]) }, async () => {}), () => pool.end()]
+  },
+  'a lock on a pool of the app': async (url) => {
+    const pool = new pg.Pool({ connectionString: url })
+    pool.on('error', () => {})
+    const locks = createLocks(postgresLocks({ pool, timeoutMs: 20_000 }))
+    await (await locks.tryAcquire('k'))?.release()
+    // The session that listens needs another connection.
+    const busy = await pool.connect()
+    busy.on('error', () => {})
+    return [
+      () => locks.acquire('k', { waitMs: 100 }),
+      async () => {
+        busy.release(true)
+        await locks.close()
+        await pool.end()
+      },
+    ]
+  },
+  'a database': async (url) => {
+    const participant = await postgres('main', { url }).connect()
+    return [() => participant.prepared('p'), () => participant.close()]
+  },
+}
+
+describe.skipIf(missing !== null)(`a session that PostgreSQL ends as it begins${missing === null ? '' : ` (${missing})`}`, () => {
+  it.each(Object.keys(calls))('does not end the process of %s', async (name) => {
+    const url = await newDatabase('postgres')
+    const address = new URL(url)
+    const proxy = await TcpProxy.to(Number(address.port))
+    address.port = String(proxy.port)
+    const admin = new pg.Client(url)
+    await admin.connect()
+    const [run, close] = await (calls[name] as (url: string) => Call | Promise<Call>)(address.href)
+    const unheard: unknown[] = []
+    const hear = (error: unknown): unknown => unheard.push(error)
+    process.on('uncaughtException', hear)
+    const others = 'from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()'
+    try {
+      const before = (await admin.query(`select ${others}`)).rowCount ?? 0
+      proxy.hold('down')
+      const running = run().catch(() => null)
+      const count = async (): Promise<number | null> => (await admin.query(`select ${others}`)).rowCount
+      await expect.poll(count).toBeGreaterThan(before)
+      await admin.query(`select pg_terminate_backend(pid) ${others}`)
+      await expect.poll(count).toBe(0)
+      // That the session is ready, and that it is over, arrive as one.
+      proxy.heal()
+      await running
+      expect(unheard).toEqual([])
+    } finally {
+      process.off('uncaughtException', hear)
+      await Promise.all([close(), admin.end()])
+      await proxy.close()
+    }
+  })
+})

@@ -1,0 +1,238 @@
+/**
+ * A pool of connections to PostgreSQL: one of our own, or the user's. Each connection
+ * is asked about its server when it is new, and known while somebody has it.
+ *
+ * What must hold: nobody waits for a connection without a bound; a connection to a
+ * read-only server is soon replaced; after `close()` no socket of a pool of our own is
+ * left, also when the server is silent. A pool of the user is never ended.
+ *
+ * Behind a pooler in transaction mode (PgBouncer) a connection gets any session
+ * of the server for each transaction. What is left in a session is then found by
+ * others: a setting, or a prepared statement under a name that they use for
+ * another one. So nothing is left there when a pooler is found.
+ */
+import { EventEmitter } from 'node:events'
+import { Client, type ClientConfig, Pool, type PoolClient, type PoolConfig } from 'pg'
+import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { Wakeup } from '../../std/wakeup.ts'
+import { within } from '../../std/within.ts'
+import { noneFreeText, postgresError } from './errors.ts'
+import { Plans, PreparedStatements } from './prepared.ts'
+import { type ConnectionOptions, cutOff, type Memory, PostgresConnection, serverIsReadOnly } from './connection.ts'
+import { trustedMs } from '../read-only.ts'
+
+export interface PoolOptions extends ConnectionOptions {
+  /** How long a connection may take to open, or to become free, in milliseconds. */
+  readonly connectTimeoutMs: number
+  /** Settings of each session, sent once when it is new; not behind a pooler. */
+  readonly sessionSettings?: string
+}
+
+/** How long a connection of our own may idle, in milliseconds. */
+const idleMsMax = 60_000
+/** A pool of the user that is bounded alike says so first, by this many milliseconds. */
+const poolGraceMs = 50
+
+const memories = new WeakMap<object, Memory>()
+/** A pool of the user may wrap its client anew each time. */
+function wireOf(client: EventEmitter & { readonly connection?: object }): object {
+  if (client.connection !== undefined) return client.connection
+  // A wrapper that only passes `on` along returns the client behind it.
+  const behind: typeof client = client.on('end', ignored)
+  return behind instanceof EventEmitter ? (behind.off('end', ignored).connection ?? behind) : client
+}
+
+const greetingQuery = {
+  text: `select current_setting('server_version_num')::int as version,
+  current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
+  ${serverIsReadOnly} as read_only, pg_backend_pid() as process, current_setting('timezone') as zone`,
+  // As text, whatever the app has set for its own queries.
+  types: { getTypeParser: () => String },
+}
+
+export class ConnectionPool {
+  /** Over when it is closed. */
+  readonly life: Lifetime
+  readonly options: PoolOptions
+  /** Connections at most; infinite when a pool of the user does not tell. */
+  readonly max: number
+  readonly #pool: Pool
+  readonly #plans = new Plans()
+  readonly #taken = new Set<PostgresConnection>()
+  readonly #givenBack = new Wakeup()
+  /** Every client of a pool of our own, from before it connects until its socket is closed. Null: the pool is the user's. */
+  readonly #clients: ReadonlySet<Client> | null
+
+  private constructor(pool: Pool, options: PoolOptions, clients: ReadonlySet<Client> | null) {
+    this.life = new Lifetime(
+      () => new HeadraceError('engine-unavailable', `PostgreSQL '${options.name}' is closed: do not use it after close().`),
+    )
+    this.options = options
+    this.max = (pool as { readonly options?: PoolConfig }).options?.max ?? Number.POSITIVE_INFINITY
+    this.#pool = pool
+    this.#clients = clients
+    hearClients(pool)
+  }
+
+  /** A pool of our own. It connects when it is asked to. */
+  static open(config: PoolConfig, options: PoolOptions): ConnectionPool {
+    const clients = new Set<Client>()
+    class KnownClient extends Client {
+      constructor(settings?: ClientConfig) {
+        super(settings)
+        clients.add(this)
+        this.once('end', () => clients.delete(this))
+      }
+    }
+    const pool = new Pool({
+      ...config,
+      Client: KnownClient,
+      connectionTimeoutMillis: options.connectTimeoutMs,
+      keepAlive: true,
+      // A process that has nothing else to do may end.
+      allowExitOnIdle: true,
+      idleTimeoutMillis: idleMsMax,
+    })
+    // A connection that breaks while it idles is gone from the pool; the next call opens another.
+    pool.on('error', () => {})
+    return new ConnectionPool(pool, options, clients)
+  }
+
+  /** Takes its connections from a pool of the user. */
+  static over(pool: Pool, options: PoolOptions): ConnectionPool {
+    return new ConnectionPool(pool, options, null)
+  }
+
+  /** Whether the pool was made here, so that its sessions are nobody else's. */
+  get isOwn(): boolean {
+    return this.#clients !== null
+  }
+
+  /** The caller releases or destroys it. */
+  async take(): Promise<PostgresConnection> {
+    for (;;) {
+      this.life.check()
+      let client: PoolClient
+      try {
+        client = await this.#checkOut()
+      } catch (error) {
+        throw postgresError(this.options.name, error, 'connect')
+      }
+      const known = memories.get(wireOf(client))
+      const memory = known ?? (await this.#greet(client))
+      if (this.life.isOver) client.release()
+      this.life.check()
+      const connection = new PostgresConnection(this.options, client, memory, this.#over)
+      this.#taken.add(connection)
+      if (known?.greeting.readOnly !== true || performance.now() < known.trustedUntil) return connection
+      // Its address may lead to a new primary by now.
+      connection.destroy()
+    }
+  }
+
+  /** Refuses who waits for a connection, and waits until those that are taken have come back. */
+  close(): Promise<void> {
+    return this.life.close(async () => {
+      const ended = this.isOwn ? this.#end() : undefined
+      while (this.#taken.size > 0) await this.#givenBack.wait()
+      // The pool has only said goodbye. It would wait for those that connect, and a silent server closes none.
+      for (const client of this.#clients ?? []) cutOff(client)
+      if (ended !== undefined) await within(ended, this.options.connectTimeoutMs)
+    })
+  }
+
+  /** As `close`, but destroys the connections that are taken. */
+  destroy(): Promise<void> {
+    for (const connection of this.#taken) connection.destroy()
+    return this.close()
+  }
+
+  readonly #over = (connection: PostgresConnection): void => {
+    this.#taken.delete(connection)
+    this.#givenBack.wake()
+  }
+
+  #end(): Promise<void> {
+    // A pool that ends forgets who waits for it, and leaves their timers running.
+    const { _pendingQueue: waiting = [] } = this.#pool as { _pendingQueue?: { callback(error: unknown): void }[] }
+    for (const waiter of waiting.splice(0)) waiter.callback(this.life.signal.reason)
+    return this.#pool.end().catch(() => {})
+  }
+
+  /** A pool of our own bounds the wait itself; one of the user may wait for ever. */
+  #checkOut(): Promise<PoolClient> {
+    const client = this.life.during(this.#pool.connect(), giveBack)
+    return this.isOwn ? client : within(client, this.options.connectTimeoutMs + poolGraceMs, noneFree, giveBack)
+  }
+
+  async #greet(client: PoolClient): Promise<Memory> {
+    const { name, connectTimeoutMs, sessionSettings } = this.options
+    const ask = async (): Promise<Memory> => {
+      const { rows } = await client.query(greetingQuery)
+      const { version, prepared_max, standby, read_only, process, zone = 'UTC' } = rows[0] as Record<string, unknown>
+      // A pooler answers the start of a connection itself, with a number of its own.
+      const { processID = Number(process) } = client as { readonly processID?: number }
+      const pooled = processID !== Number(process)
+      if (sessionSettings !== undefined && !pooled) await client.query(sessionSettings)
+      return {
+        greeting: {
+          version: Number(version),
+          preparedMax: Number(prepared_max),
+          pooled,
+          standby: isTrue(standby),
+          readOnly: isTrue(read_only),
+          zone: String(zone),
+        },
+        prepared: new PreparedStatements(this.#plans),
+        settings: null,
+        wasLent: false,
+        trustedUntil: performance.now() + trustedMs,
+        broke: null,
+      }
+    }
+    try {
+      hearClient(client)
+      const memory = await within(this.life.during(ask()), connectTimeoutMs, () => {
+        throw new Error(`no answer within ${connectTimeoutMs} ms`)
+      })
+      const broke = (error?: Error): void => memory.broke?.(error)
+      client.on('error', broke)
+      client.on('end', broke)
+      memories.set(wireOf(client), memory)
+      return memory
+    } catch (error) {
+      client.release(true)
+      cutOff(client)
+      throw postgresError(name, error, 'connect')
+    }
+  }
+}
+
+/** Some kinds of client read values by their own rules, whatever a query says. */
+const isTrue = (value: unknown): boolean => value === 't' || value === true
+
+const giveBack = (unwanted: PoolClient): void => unwanted.release()
+
+function noneFree(): never {
+  throw new Error(noneFreeText)
+}
+
+const heard = new WeakSet<object>()
+const ignored = (): void => {}
+
+/**
+ * Listens for errors of every client that a pool hands out. The pool stops
+ * listening then, and the server may have ended the session in the same turn: an
+ * error that nobody hears ends the process.
+ */
+export function hearClients(pool: object): void {
+  if (pool instanceof EventEmitter && !pool.listeners('acquire').includes(hearClient)) pool.on('acquire', hearClient)
+}
+
+/** For a client of what only looks like a pool: as soon as it is there. */
+export function hearClient(client: EventEmitter): void {
+  if (heard.has(client)) return
+  heard.add(client)
+  client.on('error', ignored)
+}

@@ -1,0 +1,355 @@
+/**
+ * A connection to Redis (or Valkey) as the drivers of this folder use it.
+ *
+ * What must hold:
+ * - No call waits without a bound: it ends after `timeoutMs` with
+ *   'engine-timeout', whether the server is stopped, slow or gone. What the
+ *   server does with a call that timed out is not known.
+ * - Errors are ours, with a stable code, so that a breaker can count them:
+ *   'engine-unavailable' and 'engine-timeout' pass by themselves,
+ *   'engine-refused' and 'engine-failed' do not.
+ * - A failover behind one address is followed: a connection whose server has
+ *   become a replica, or stays silent, is opened anew. A client of the user is
+ *   left to its own settings.
+ * - The password is never printed: the client's own errors carry the arguments
+ *   of the failed call (AUTH included), so none of them leaves this file, not
+ *   even as a cause.
+ */
+import { createHash } from 'node:crypto'
+import { inspect } from 'node:util'
+import { type Cluster, Redis, type RedisOptions } from 'ioredis'
+import { answerLimit } from '../../std/answer-limit.ts'
+import { checkWhole } from '../../std/bounds.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { backoffMs } from '../../std/backoff.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { errorMessage } from '../../std/thrown.ts'
+import { clean, isReadOnly, redisRefusal } from './errors.ts'
+import { parseUrl } from './url.ts'
+import { tlsFailure } from '../tls.ts'
+
+export type RedisClient = Redis | Cluster
+
+export interface RedisConnectionOptions {
+  /** `redis://user:password@host:port/database`, or `rediss://` for TLS. Default: redis://127.0.0.1:6379 */
+  readonly url?: string | undefined
+  /** A client of your own instead (ioredis `Redis` or `Cluster`); it is not closed here. */
+  readonly client?: RedisClient
+  /** Longest time for one call, in milliseconds. Default: 1000. */
+  readonly timeoutMs?: number
+  /** Longest time to connect, in milliseconds. Default: 2000. */
+  readonly connectTimeoutMs?: number
+  /** Seen in CLIENT LIST. Default: 'headrace'. */
+  readonly connectionName?: string
+}
+
+/** The names of these options, for the engines that take them beside their own. */
+export const redisConnectionOptions = ['url', 'client', 'timeoutMs', 'connectTimeoutMs', 'connectionName']
+
+/** A script and its digest, under which a server keeps it. */
+export interface RedisScript {
+  readonly text: string
+  readonly sha: string
+}
+
+export function redisScript(text: string): RedisScript {
+  return { text, sha: createHash('sha1').update(text).digest('hex') }
+}
+
+const reconnectBaseMs = 50
+const reconnectMaxMs = 1_000
+
+const retryStrategy = (times: number): number => backoffMs(times, reconnectBaseMs, reconnectMaxMs)
+const ignore = (): void => {}
+
+interface Pending {
+  readonly what: string
+  readonly deadline: number
+  /** False for what was asked of another client than the main one. */
+  readonly isMain: boolean
+  readonly reject: (error: HeadraceError) => void
+}
+
+export class RedisConnection {
+  readonly client: RedisClient
+  readonly cluster: boolean
+  /** Where it goes, for messages: host, port and database, without credentials. */
+  readonly address: string
+  /** What the client puts before every key, though not before channels. */
+  readonly keyPrefix: string
+  readonly database: number
+  readonly timeoutMs: number
+  /** Whatever runs on this connection ends with it. */
+  readonly life = new Lifetime(() => this.#isClosed())
+  readonly #owned: boolean
+  readonly #connectTimeoutMs: number
+  readonly #subscribers = new Set<RedisClient>()
+  /** Calls without an answer. All have the same bound, so they run out in the order of their start: one timer, for the oldest. */
+  readonly #pending = new Set<Pending>()
+  #endLimit: (() => void) | null = null
+  #lastError: Error | null = null
+  #gathering = false
+  /** Of the present connection of the client. */
+  #wasReady: boolean
+  /** Whether a script has run: then the url is right, and a replica behind it is a failover. */
+  #hadPrimary = false
+  #leftReplicaAt = Number.NEGATIVE_INFINITY
+  /** What the socket had read when a call first ran out of time. */
+  #silence: { readonly stream: object; readonly bytesRead: number; readonly since: number } | null = null
+
+  constructor(options: RedisConnectionOptions = {}) {
+    const { url, client, timeoutMs = 1_000, connectTimeoutMs = 2_000, connectionName = 'headrace' } = options
+    if (url !== undefined && client !== undefined)
+      throw new HeadraceError('option-invalid', 'Give the url of Redis or a client of your own, not both.')
+    checkWhole('timeoutMs', timeoutMs, 10, 60_000)
+    checkWhole('connectTimeoutMs', connectTimeoutMs, 10, 60_000)
+    this.timeoutMs = timeoutMs
+    this.#connectTimeoutMs = connectTimeoutMs
+    this.#owned = client === undefined
+    if (client === undefined) {
+      const target = parseUrl(url ?? 'redis://127.0.0.1:6379')
+      this.address = target.address
+      this.client = new Redis(target.url, {
+        ...target.options,
+        lazyConnect: true,
+        connectTimeout: connectTimeoutMs,
+        connectionName,
+        // A lost connection answers the calls in flight at once; the caller decides what to repeat.
+        maxRetriesPerRequest: 0,
+        retryStrategy,
+      })
+      // Only the drivers read its answers, and a parameter of the url would come before an option.
+      this.client.options.stringNumbers = false
+    } else {
+      this.client = client
+      this.address = addressOf(client)
+    }
+    this.cluster = this.client.isCluster
+    this.keyPrefix = this.client.options.keyPrefix ?? ''
+    this.database = this.cluster ? 0 : Number((this.client as Redis).options.db ?? 0)
+    this.client.on('error', this.#rememberError)
+    this.client.on('ready', this.#noteReady)
+    this.client.on('close', this.#takeSubscribersAlong)
+    this.#wasReady = this.client.status === 'ready'
+  }
+
+  /** Runs a call on the client within the bound. `what` names it in messages: 'taking a lock'. */
+  call<T>(what: string, run: (client: RedisClient) => Promise<T>): Promise<T> {
+    if (this.life.isOver) return Promise.reject(this.#isClosed())
+    this.#gather()
+    return this.#bound(what, run(this.client), true)
+  }
+
+  /** Bounds and translates what was asked of a subscriber. */
+  within<T>(what: string, work: Promise<T>): Promise<T> {
+    return this.life.isOver ? this.life.during(work) : this.#bound(what, work, false)
+  }
+
+  #bound<T>(what: string, work: Promise<T>, isMain: boolean): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const pending = this.#begin(what, reject, isMain)
+      work.then(
+        (value) => {
+          this.#pending.delete(pending)
+          resolve(value)
+        },
+        (error: unknown) => this.#fail(pending, error),
+      )
+    })
+  }
+
+  /**
+   * Runs a script on one key: by its digest, and with its text only when the
+   * server does not know it (yet, or any more). Strings in the answer come `as` text or bytes.
+   */
+  script(
+    what: string,
+    script: RedisScript,
+    key: string,
+    args: readonly (string | number | Buffer)[],
+    as: 'text' | 'bytes' = 'text',
+  ): Promise<unknown> {
+    if (this.life.isOver) return Promise.reject(this.#isClosed())
+    this.#gather()
+    return new Promise((resolve, reject) => {
+      const { client } = this
+      const pending = this.#begin(what, reject, true)
+      const answer = (value: unknown): void => {
+        this.#pending.delete(pending)
+        this.#hadPrimary = true
+        resolve(value)
+      }
+      const asked = as === 'text' ? client.evalsha(script.sha, 1, key, ...args) : client.callBuffer('EVALSHA', script.sha, 1, key, ...args)
+      asked.then(answer, (error: unknown) => {
+        // A call that nobody waits for is not sent again: it would come after the calls that were made to undo it.
+        if (!errorMessage(error).startsWith('NOSCRIPT') || !this.#pending.has(pending)) return this.#fail(pending, error)
+        const again = as === 'text' ? client.eval(script.text, 1, key, ...args) : client.callBuffer('EVAL', script.text, 1, key, ...args)
+        again.then(answer, (reason: unknown) => this.#fail(pending, reason))
+      })
+    })
+  }
+
+  /**
+   * Calls that are made in one turn of the event loop go to the server in one
+   * write: a system call for each of them would cost more than all else.
+   */
+  #gather(): void {
+    // A call that is alone has nobody to wait for.
+    if (this.#gathering || this.#pending.size === 0 || this.cluster) return
+    const { stream } = this.client as Redis
+    if (stream === undefined || stream.destroyed) return
+    this.#gathering = true
+    stream.cork()
+    // Runs once the promises that are ready now have been continued.
+    process.nextTick(() => {
+      this.#gathering = false
+      stream.uncork()
+    })
+  }
+
+  /**
+   * A connection of its own for subscriptions, which closes with this one. Whoever
+   * has it subscribes again at each 'ready': the client would do so by itself, but
+   * nobody would hear when that fails, which ends the process.
+   */
+  subscriber(): RedisClient {
+    this.life.check()
+    const client: RedisClient = this.cluster
+      ? (this.client as Cluster).duplicate([], { lazyConnect: false, shardedSubscribers: true })
+      : (this.client as Redis<'legacy'>).duplicate<Partial<RedisOptions>>({
+          lazyConnect: false,
+          autoResubscribe: false,
+          enableOfflineQueue: true,
+          maxRetriesPerRequest: 0,
+          retryStrategy,
+        })
+    client.on('error', this.#rememberError)
+    this.#subscribers.add(client)
+    return client
+  }
+
+  /** Our own error for what the client said, without anything secret in it. */
+  explain(what: string, error: unknown): HeadraceError {
+    const message = errorMessage(error)
+    const where = `Redis at ${this.address}`
+    if (error instanceof HeadraceError) return error
+    if (this.#hadPrimary && isReadOnly(message))
+      return new HeadraceError('engine-unavailable', `${where} has become a read-only replica: ${what} needs the new primary.`)
+    const refusal = redisRefusal(where, what, error)
+    if (refusal !== null) return refusal
+    if (message === 'Command timed out') return this.#timedOut(what)
+    const reason = this.#reason(message)
+    const failure = tlsFailure(where, reason)
+    if (failure !== null) return failure
+    return new HeadraceError('engine-unavailable', `${where} cannot be reached for ${what}: ${reason}`)
+  }
+
+  /** Closes the subscribers, and the client when it was made here. Calls in flight are answered 'engine-unavailable'. */
+  close(): Promise<void> {
+    return this.life.close(() => {
+      this.#endLimit?.()
+      for (const pending of this.#pending) pending.reject(this.#isClosed())
+      this.#pending.clear()
+      for (const subscriber of this.#subscribers) subscriber.disconnect()
+      this.client.off('error', this.#rememberError)
+      this.client.off('ready', this.#noteReady)
+      this.client.off('close', this.#takeSubscribersAlong)
+      // Once, however many connections a client of the user has served.
+      this.client.off('error', ignore)
+      this.client.on('error', ignore)
+      if (this.#owned) this.client.disconnect()
+      return undefined
+    })
+  }
+
+  /** A logged connection shows its address, never the options of its client. */
+  [inspect.custom](): string {
+    return `RedisConnection(${this.address})`
+  }
+
+  #isClosed(): HeadraceError {
+    return new HeadraceError('engine-unavailable', `The connection to Redis at ${this.address} is closed.`)
+  }
+
+  #timedOut(what: string): HeadraceError {
+    return new HeadraceError(
+      'engine-timeout',
+      `Redis at ${this.address} did not answer ${what} within ${this.timeoutMs} ms${this.#lastError === null ? '' : ` (last: ${clean(errorMessage(this.#lastError))})`}.`,
+    )
+  }
+
+  /** Flushed calls are told about the retry limit; what broke the connection says more. */
+  #reason(message: string): string {
+    return clean(
+      this.#lastError !== null && /max retries per request|Connection is closed/.test(message) ? errorMessage(this.#lastError) : message,
+    )
+  }
+
+  #rememberError = (error: Error): void => {
+    this.#lastError = error
+  }
+
+  #noteReady = (): void => {
+    this.#wasReady = true
+    // A certificate that was refused once is not why a later connection is lost.
+    this.#lastError = null
+  }
+
+  #begin(what: string, reject: (error: HeadraceError) => void, isMain: boolean): Pending {
+    const pending: Pending = { what, reject, isMain, deadline: performance.now() + this.timeoutMs }
+    this.#pending.add(pending)
+    this.#endLimit ??= answerLimit(this.timeoutMs, this.#expire)
+    return pending
+  }
+
+  #fail(pending: Pending, error: unknown): void {
+    // A call that ran out of time has had its answer.
+    if (this.#pending.delete(pending)) pending.reject(this.explain(pending.what, error))
+    if (isReadOnly(errorMessage(error))) this.#leaveReplica()
+  }
+
+  /** The address may lead to the new primary by now. */
+  #leaveReplica(): void {
+    const now = performance.now()
+    if (!this.#owned || this.life.isOver || this.client.status !== 'ready' || now - this.#leftReplicaAt < reconnectMaxMs) return
+    this.#leftReplicaAt = now
+    this.client.disconnect(true)
+  }
+
+  /** Subscribers go where the next connection leads: a primary counts only its own listeners, though its replicas pass messages on. */
+  #takeSubscribersAlong = (): void => {
+    if (!this.#wasReady || this.cluster) return
+    this.#wasReady = false
+    for (const subscriber of this.#subscribers) if (subscriber.status === 'ready') subscriber.disconnect(true)
+  }
+
+  /** A server that is gone without a word would be asked until TCP gives up, and the client would keep every call until then. */
+  #leaveSilence(): void {
+    const { stream, status } = this.client as Redis
+    if (!this.#owned || (status !== 'ready' && status !== 'connect')) return
+    const now = performance.now()
+    const silence = this.#silence
+    if (silence?.stream !== stream || silence.bytesRead !== stream.bytesRead)
+      this.#silence = { stream, bytesRead: stream.bytesRead, since: now }
+    else if (now - silence.since >= this.#connectTimeoutMs) stream.destroy()
+  }
+
+  #expire = (readUntil: number): void => {
+    this.#endLimit = null
+    for (const pending of this.#pending) {
+      if (pending.deadline > readUntil) {
+        this.#endLimit = answerLimit(Math.max(0, Math.ceil(pending.deadline - performance.now())), this.#expire)
+        return
+      }
+      this.#pending.delete(pending)
+      pending.reject(this.#timedOut(pending.what))
+      if (pending.isMain) this.#leaveSilence()
+    }
+  }
+}
+
+function addressOf(client: RedisClient): string {
+  if (client.isCluster) return 'the cluster'
+  const { host = '127.0.0.1', port = 6379, path } = (client as Redis<'legacy'>).options
+  return path ?? `${host}:${port}`
+}

@@ -1,0 +1,43 @@
+/** What the errors of a Redis server mean, without anything secret in them. */
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage, fieldOf } from '../../std/thrown.ts'
+
+/** Our own error for what the server has answered; null when it is no answer of a server. `where` names the server. */
+export function redisRefusal(where: string, what: string, error: unknown): HeadraceError | null {
+  const message = errorMessage(error)
+  if (/^(WRONGPASS|NOAUTH|ERR invalid password|ERR AUTH|ERR Client sent AUTH)/.test(message)) {
+    return new HeadraceError('engine-refused', `${where} refused the user or password while ${what}. Correct them in its url.`)
+  }
+  if (/^(NOPERM|ERR unknown command|ERR This instance has)/.test(message)) {
+    return new HeadraceError(
+      'engine-refused',
+      `${where} does not allow what ${what} needs: ${clean(message)} Give the user the rights for scripts (+eval +evalsha), its keys (~…) and its channels (&…).`,
+    )
+  }
+  if (isReadOnly(message))
+    return new HeadraceError('engine-refused', `${where} is a read-only replica: ${what} needs the primary. Correct its url.`)
+  if (message.startsWith('MISCONF'))
+    return new HeadraceError(
+      'engine-refused',
+      `${where} refuses writes because it cannot save to its disk: free space there, or correct its settings.`,
+    )
+  if (message.startsWith('OOM'))
+    return new HeadraceError('engine-refused', `${where} is full while ${what}: raise its maxmemory, or choose an eviction policy.`)
+  if (message.startsWith('CROSSSLOT'))
+    return new HeadraceError('engine-failed', `${where} is a cluster, and ${what} touched keys of several slots.`)
+  if (/^(LOADING|BUSY|CLUSTERDOWN|MASTERDOWN|TRYAGAIN|NOREPLICAS|UNBLOCKED)/.test(message)) {
+    return new HeadraceError('engine-unavailable', `${where} is not ready for ${what}: ${clean(message)}`)
+  }
+  if (fieldOf(error, 'name') === 'ReplyError')
+    return new HeadraceError('engine-failed', `${where} answered ${what} with an error: ${clean(message)}`)
+  return null
+}
+
+/** Redis 6 puts the place in a script before the error. */
+export const isReadOnly = (message: string): boolean => /(^|-)READONLY /.test(message)
+
+/** The first line of what a server said, bounded. */
+export function clean(message: string): string {
+  const line = (message.split('\n')[0] ?? '').trim().slice(0, 200)
+  return /[.!?]$/.test(line) ? line : `${line}.`
+}

@@ -1,0 +1,124 @@
+/** What is built on Redis finds its server again: after a failover behind one address, a silence, a slow or refused subscription. */
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { Redis } from 'ioredis'
+import { describe, expect, it, type TestContext, vi } from 'vitest'
+import { redisCacheBus } from '../../cache/redis/bus.ts'
+import { createLocks } from '../../lock/index.ts'
+import { redisLocks } from '../../lock/redis/engine.ts'
+import { pause } from '../../std/backoff.ts'
+import { serverMissing, startRedis } from '../../testing/servers/index.ts'
+
+const missing = serverMissing('redis')
+const until = <T>(holds: () => T | Promise<T>) => vi.waitFor(holds, { timeout: 40_000, interval: 20 })
+
+async function redis({ onTestFinished }: TestContext) {
+  const server = await startRedis()
+  const admin = new Redis(server.url).on('error', () => {})
+  onTestFinished(async () => {
+    admin.disconnect()
+    await server.stop()
+  })
+  return { port: server.port, url: server.url, admin }
+}
+
+/** An address whose old connections stay where they are when it moves. */
+async function addressOf({ onTestFinished }: TestContext, port: number) {
+  const sockets = new Set<Socket>()
+  const way = { port, subscribeDelayMs: 0 }
+  const server = createServer((client) => {
+    const target = connect(way.port, '127.0.0.1')
+    for (const socket of [client, target]) {
+      sockets.add(socket)
+      socket.on('error', () => {}).on('close', () => [client.destroy(), target.destroy()])
+    }
+    target.on('data', (piece) => client.write(piece))
+    client.on('data', (piece) => {
+      if (/subscribe/i.test(String(piece))) setTimeout(() => target.write(piece), way.subscribeDelayMs)
+      else target.write(piece)
+    })
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  onTestFinished(() => {
+    server.close()
+    for (const socket of sockets) socket.destroy()
+  })
+  const silence = (): void => {
+    for (const socket of sockets) socket.removeAllListeners('data')
+  }
+  return { url: `redis://127.0.0.1:${(server.address() as AddressInfo).port}`, way, silence }
+}
+
+function join(context: TestContext, url: string) {
+  const bus = redisCacheBus({ url, timeoutMs: 300 })
+  context.onTestFinished(() => bus.close())
+  bus.join({ apply: () => {}, lost: () => {}, regained: () => {} }).catch(() => {})
+  return { trusts: () => until(() => expect(bus.trustedUntil()).toBeGreaterThan(performance.now())) }
+}
+
+describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === null ? '' : ` (${missing})`}`, () => {
+  it('follows a failover behind one address, with its subscription', async (context) => {
+    const [old, next] = await Promise.all([redis(context), redis(context)])
+    const { url, way } = await addressOf(context, old.port)
+    const locks = createLocks(redisLocks({ url, timeoutMs: 20_000 }), { ttlMs: 60_000, waitMs: 30_000 })
+    context.onTestFinished(() => locks.close())
+    await locks.using('k', () => {})
+    way.port = next.port
+    await old.admin.replicaof('127.0.0.1', next.port)
+    const lease = await locks.acquire('k')
+    const waiting = locks.acquire('k')
+    await until(() => expect(locks.counts.waiting).toBe(1))
+    await lease.release()
+    expect((await waiting).held).toBe(true)
+  })
+
+  it('takes its subscription along when a client of the app has found the new primary', async (context) => {
+    const [old, next] = await Promise.all([redis(context), redis(context)])
+    const { url, way } = await addressOf(context, old.port)
+    const client = new Redis(url)
+    const locks = createLocks(redisLocks({ client, timeoutMs: 20_000 }))
+    context.onTestFinished(() => locks.close().then(() => client.disconnect()))
+    await locks.using('k', () => {})
+    way.port = next.port
+    client.disconnect(true)
+    await until(async () => expect(await next.admin.pubsub('CHANNELS')).toHaveLength(1))
+  })
+
+  it('leaves a connection that has fallen silent for good', async (context) => {
+    const { url, silence } = await addressOf(context, (await redis(context)).port)
+    const locks = createLocks(redisLocks({ url, timeoutMs: 200, connectTimeoutMs: 500 }))
+    context.onTestFinished(() => locks.close())
+    await until(() => locks.list())
+    silence()
+    await until(() => locks.list())
+  })
+
+  it('has its waiters ask again after a subscription that was answered late', async (context) => {
+    const { port, admin } = await redis(context)
+    const { url, way } = await addressOf(context, port)
+    const engine = redisLocks({ url, timeoutMs: 300 })
+    context.onTestFinished(() => engine.close())
+    const gap = vi.fn()
+    engine.listen({ granted: () => {}, broken: () => {}, gap })
+    await until(() => engine.acquire({ key: 'k', id: `${engine.client}/1`, permits: 1, limit: 1, ttlMs: 100, waitMs: 100, tokenFloor: 0 }))
+    way.subscribeDelayMs = 600
+    await admin.call('client', 'kill', 'type', 'pubsub')
+    await until(() => expect(gap).toHaveBeenCalled())
+  })
+
+  it('joins the bus when its subscription is answered late', async (context) => {
+    const { url, way } = await addressOf(context, (await redis(context)).port)
+    way.subscribeDelayMs = 600
+    await join(context, url).trusts()
+  })
+
+  it('joins the bus when the right to listen is given later', async (context) => {
+    const { port, admin } = await redis(context)
+    await admin.call('acl', 'setuser', 'mute', 'on', '>pw', '~*', 'resetchannels', '+@all')
+    const { trusts } = join(context, `redis://mute:pw@127.0.0.1:${port}`)
+    await until(async () => expect(await admin.call('acl', 'log')).not.toEqual([]))
+    await pause(200)
+    await admin.call('acl', 'setuser', 'mute', 'allchannels')
+    await trusts()
+  })
+})

@@ -1,0 +1,35 @@
+/** The url of a Redis server, as options of `ioredis`. */
+import type { RedisOptions } from 'ioredis'
+import { HeadraceError } from '../../std/errors.ts'
+import { serverName, tlsOptions } from '../tls.ts'
+import { readUrl } from '../url.ts'
+
+const dialect = {
+  parameters:
+    `autoResendUnfulfilledCommands autoResubscribe blockingTimeout blockingTimeoutGrace clientInfoTag commandTimeout connectTimeout
+    connectionName db disableClientInfo disconnectTimeout enableAutoPipelining enableOfflineQueue enableReadyCheck family host keepAlive
+    keyPrefix lazyConnect maxLoadingRetryTime maxRetriesPerRequest noDelay password path port protocol readOnly replyMapping
+    showFriendlyErrorStack socketTimeout stringNumbers username`.split(/\s+/),
+  profiles: ['RedisCloudFixed', 'RedisCloudFlexible'],
+}
+
+/** `address` is for messages: it has no secret. */
+export function parseUrl(given: string): { readonly url: string; readonly address: string; readonly options: Pick<RedisOptions, 'tls'> } {
+  let parsed: URL
+  try {
+    parsed = new URL(given)
+  } catch {
+    throw new HeadraceError('option-invalid', 'The url of Redis is not a URL: write redis://user:password@host:port/database.')
+  }
+  if (parsed.protocol !== 'redis:' && parsed.protocol !== 'rediss:') {
+    throw new HeadraceError('option-invalid', `The url of Redis must start with redis:// or rediss://, not ${parsed.protocol}//.`)
+  }
+  const port = parsed.port === '' ? '6379' : parsed.port
+  const { url, tls } = readUrl('Redis', given, dialect)
+  const host = parsed.hostname.replace(/^\[|\]$/g, '')
+  return {
+    url,
+    options: tls ? { tls: tlsOptions('Redis', tls, { ...serverName(host), profile: tls.profile }) } : {},
+    address: `${parsed.hostname === '' ? '127.0.0.1' : parsed.hostname}:${port}${parsed.pathname === '/' ? '' : parsed.pathname}`,
+  }
+}

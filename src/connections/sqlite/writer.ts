@@ -1,0 +1,265 @@
+/**
+ * The one way to write to a SQLite file: a connection with one transaction at a time.
+ *
+ * A transaction begins with the write lock, so that it never fails later for
+ * another's sake. One that does not await is `transaction`. One that stays open
+ * across an `await` begins by `beginInTurn`: others of this process stand in line for it
+ * (turn.ts). Other processes are waited for by timer (busy.ts).
+ *
+ * What must hold: after an fsync that failed, nothing is written. The kernel has
+ * marked the pages clean, so that a later fsync would succeed and say nothing of
+ * them. Whoever opens the file again begins with what is there. SQLite's own
+ * checkpoints keep such a failure to themselves, so the log is moved from here.
+ */
+import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { type OpenOptions, openDatabase, type Synchronous } from './file.ts'
+import { retryWhileBusy } from './busy.ts'
+import { mayBeFailedSync, sqliteError } from './errors.ts'
+import { takeTurn, type TurnOptions, waitAborted } from './turn.ts'
+
+/** How long the thread itself waits for another process, in milliseconds; longer waits leave the event loop free. */
+const busyMs = 5
+/** Pages of the log after which it is moved into the file, as SQLite would. */
+const logPagesMax = 1_000
+/** A log that was short is not looked at again for so long, in milliseconds. */
+const logLookMs = 5
+
+export interface WriterOptions extends Omit<OpenOptions, 'readOnly'> {
+  /** Of whoever has the file. When it is over nothing begins, and who waits gets its refusal. */
+  readonly life?: Lifetime
+  /** The log is moved by `checkpoint` alone. */
+  readonly ownCheckpoints?: boolean
+}
+
+/** Pages of the log, and those of them that the file has. Both are -1 while another program moves the log. */
+export interface LogPages {
+  readonly log: number
+  readonly checkpointed: number
+}
+
+export class SqliteWriter {
+  /** For messages. */
+  readonly name: string
+  /** For statements. Transactions begin and end by the methods here. */
+  readonly database: DatabaseSyncInstance
+  readonly life: Lifetime
+  /** What all connections to the file have in common. */
+  readonly #place: unknown
+  readonly #statements = new Map<string, StatementSyncInstance>()
+  #synchronous: Synchronous
+  /** On `performance.now()`. */
+  #lookAtLogAt: number
+  #endTurn: (() => void) | null = null
+  /** Why nothing is written any more. */
+  #stopped: HeadraceError | null = null
+
+  /** Opens the file. Throws what `openDatabase` throws. */
+  constructor(name: string, path: string, { life = new Lifetime(), ownCheckpoints = false, ...options }: WriterOptions) {
+    this.name = name
+    this.life = life
+    this.database = openDatabase(name, path, { busyTimeoutMs: busyMs, ...options })
+    this.database.exec('pragma wal_autocheckpoint = 0')
+    this.#place = this.database.location() ?? this
+    this.#synchronous = options.synchronous
+    this.#lookAtLogAt = ownCheckpoints ? Number.POSITIVE_INFINITY : 0
+  }
+
+  /** For a user that is being opened: when a text does not fit the file, it is closed. */
+  prepare<Name extends string>(texts: Readonly<Record<Name, string>>): Readonly<Record<Name, StatementSyncInstance>> {
+    try {
+      const prepared = Object.entries<string>(texts).map(([name, text]) => [name, this.database.prepare(text)])
+      return Object.fromEntries(prepared) as Record<Name, StatementSyncInstance>
+    } catch (error) {
+      this.close()
+      throw sqliteError(this.name, error)
+    }
+  }
+
+  /** Throws when nothing may be written any more. */
+  check(): void {
+    if (this.#stopped !== null) throw this.#stopped
+    this.life.check()
+  }
+
+  /** Runs `read` on what this connection sees. */
+  read<T>(read: () => T): T {
+    this.life.check()
+    try {
+      return read()
+    } catch (error) {
+      throw sqliteError(this.name, error)
+    }
+  }
+
+  /** Whether the next commits wait for the disk. Between transactions. */
+  setSynchronous(level: Synchronous): void {
+    if (level === this.#synchronous) return
+    this.check()
+    this.database.exec(`pragma synchronous = ${level}`)
+    this.#synchronous = level
+  }
+
+  /** Runs `act`, and again while others write to the file, until `deadline` on `performance.now()`. Throws 'sql-busy' then. */
+  whenFree<T>(deadline: number, act: () => T): Promise<T> {
+    return retryWhileBusy(this.name, deadline, act, this.life.signal)
+  }
+
+  /** All of `write` or nothing. Throws 'sql-busy' while others write: see `whenFree`. */
+  transaction<T>(write: () => T): T {
+    this.begin()
+    try {
+      const result = write()
+      this.commit()
+      return result
+    } catch (error) {
+      this.rollback()
+      throw this.failed(error)
+    }
+  }
+
+  /**
+   * Waits for the turn, and runs `begin` when the file is free; the turn ends with
+   * the transaction. Throws 'sql-busy' after `waitMs`, and what `takeTurn` throws.
+   */
+  async beginInTurn(options: TurnOptions): Promise<void> {
+    const { waitMs, signal } = options
+    const deadline = performance.now() + waitMs
+    const endTurn = await takeTurn(this.#place, this, options)
+    const begin = (): void => {
+      if (signal?.aborted === true) throw waitAborted(this.name, signal)
+      this.begin()
+      this.#endTurn = endTurn
+    }
+    try {
+      await retryWhileBusy(this.name, deadline, begin, signal ?? this.life.signal)
+    } catch (error) {
+      endTurn()
+      throw error
+    }
+  }
+
+  /** Runs `act` as `whenFree` does, while no transaction of this process is open across an `await`. */
+  async inTurn<T>(waitMs: number, act: () => T): Promise<T> {
+    const deadline = performance.now() + waitMs
+    const endTurn = await takeTurn(this.#place, this, { gid: null, waitMs })
+    try {
+      return await this.whenFree(deadline, () => {
+        this.check()
+        return act()
+      })
+    } catch (error) {
+      throw this.failed(error)
+    } finally {
+      endTurn()
+    }
+  }
+
+  /** One try. Throws 'sql-busy' while others write. */
+  begin(): void {
+    this.check()
+    if (performance.now() >= this.#lookAtLogAt) this.#boundLog()
+    try {
+      this.#statement('begin immediate').run()
+    } catch (error) {
+      throw this.failed(error)
+    }
+  }
+
+  /** When it throws, the transaction is undone here; after 'storage-failed' the disk may have it all the same. */
+  commit(): void {
+    try {
+      if (this.#stopped !== null) throw this.#stopped
+      this.#statement('commit').run()
+    } catch (error) {
+      throw this.failed(error)
+    } finally {
+      this.rollback()
+    }
+  }
+
+  /** Undoes the transaction, unless there is none: SQLite undoes one by itself on some errors. Never throws. */
+  rollback(): void {
+    try {
+      if (this.database.isOpen && this.database.isTransaction) this.database.exec('rollback')
+    } catch (error) {
+      this.stop('could not undo a transaction', sqliteError(this.name, error))
+    }
+    this.#endTurn?.()
+    this.#endTurn = null
+  }
+
+  /** Moves the log into the file as far as readers let it; 'noop' only looks, and 'truncate' empties it, too. */
+  checkpoint(mode: 'noop' | 'passive' | 'truncate'): LogPages {
+    this.check()
+    try {
+      return this.#statement(checkpoints[mode]).get() as LogPages
+    } catch (error) {
+      throw this.failed(error)
+    }
+  }
+
+  /** The error of a statement that writes, as one of the table. Any of them may sync: a transaction that outgrows its memory spills into the log. */
+  failed(error: unknown): HeadraceError {
+    const known = sqliteError(this.name, error)
+    if (mayBeFailedSync(known)) this.stop('could not be brought to disk', known)
+    return known
+  }
+
+  /** From now on `check` throws 'storage-failed'. */
+  stop(what: string, cause: HeadraceError): void {
+    this.#stopped ??= new HeadraceError(
+      'storage-failed',
+      `SQLite '${this.name}' ${what} (${cause.message}). Nothing is written here any more: look after the disk, then start the process again.`,
+      { details: { database: this.name }, cause },
+    )
+  }
+
+  /** Undoes the transaction that is open: the driver would keep its lock. */
+  close(): void {
+    this.rollback()
+    // The driver keeps a connection while there are statements of it.
+    this.#statements.clear()
+    try {
+      if (this.database.isOpen) this.database.close()
+    } catch (error) {
+      throw sqliteError(this.name, error)
+    }
+  }
+
+  /** A long log is tried before each transaction, until one begins it anew. */
+  #boundLog(): void {
+    try {
+      if (this.#hasLongLog()) this.checkpoint('passive')
+      else this.#lookAtLogAt = performance.now() + logLookMs
+    } catch {
+      // A full disk, or a file that is busy: everything stays in the log for now.
+      this.check()
+    }
+  }
+
+  /** The schema of a user may attach further files, and a checkpoint tells of the first one alone. */
+  #hasLongLog(): boolean {
+    if (this.checkpoint('noop').log >= logPagesMax) return true
+    const files = this.#statement('pragma database_list').all() as { readonly name: string; readonly file: string }[]
+    return files.slice(1).some(({ name, file }) => {
+      const look = `pragma "${name.replaceAll('"', '""')}".wal_checkpoint(noop)`
+      return file !== '' && (this.#statement(look).get() as LogPages).log >= logPagesMax
+    })
+  }
+
+  #statement(text: string): StatementSyncInstance {
+    const known = this.#statements.get(text)
+    if (known !== undefined) return known
+    const statement = this.database.prepare(text)
+    this.#statements.set(text, statement)
+    return statement
+  }
+}
+
+const checkpoints = {
+  noop: 'pragma wal_checkpoint(noop)',
+  passive: 'pragma wal_checkpoint(passive)',
+  truncate: 'pragma wal_checkpoint(truncate)',
+} as const
