@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { DatabaseSync } from '@photostructure/sqlite'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { writeHandle } from './handle.ts'
 import { Verbs } from './verbs.ts'
 
@@ -57,6 +57,17 @@ describe("a key that a release has stored with '.0'", () => {
     expect(await db.deleteIn('account', 'phone', [phone])).toBe(1)
     await new Promise(setImmediate)
     expect(heard).toEqual([expect.stringMatching(/account\.phone.*docs\/upgrading\.md/)])
+  })
+
+  it('is looked for by the whole key, which an index has', async () => {
+    const { db, file } = open()
+    file.exec(`create table seat (chat int, member text, n int, primary key (chat, member)); insert into seat values (1, '${phone}.0', 0)`)
+    const prepare = vi.spyOn(file, 'prepare')
+    await db.upsertMany('seat', ['chat', 'member'], [{ chat: 1, member: phone, n: 1 }])
+    const reads = prepare.mock.calls.map(([text]) => text).filter((text) => text.includes('from "seat"'))
+    const plans = reads.flatMap((text) => file.prepare(`explain query plan ${text}`).all()).map(({ detail }) => detail)
+    expect(plans.filter((detail) => detail.includes('seat'))).toEqual([expect.stringMatching(/^SEARCH .*chat=\? AND member=\?/)])
+    expect(await db.sql`select n from seat`).toEqual([{ n: 1 }])
   })
 
   it('gives way to the right spelling in a unique key', async () => {

@@ -100,11 +100,9 @@ export class OldKeys {
     const width = columns.length
     const spellings = columns.map((column, place) => {
       if (!texts.has(column) || !key.includes(column)) return null
-      return this.#spellings(
-        table,
-        column,
-        rows.values.filter((value, at) => at % width === place && isLarge(value)),
-      )
+      const numbers = rows.values.filter((value, at) => at % width === place && isLarge(value))
+      // One column of several may be the first of no index: a search in it would read the whole table.
+      return this.#spellings(numbers, key.length === 1 ? { table, column } : null)
     })
     if (spellings.every((each) => each === null)) return rows
     // A column of the key that is not given gets its default.
@@ -119,23 +117,29 @@ export class OldKeys {
     for (let start = 0; start < rows.values.length; start += width) {
       const row = rows.values.slice(start, start + width)
       const old = row.map((value, place) => spellings[place]?.get(value) ?? value)
-      if (old.every((value, place) => value === row[place]) || !isThere(old)) values.push(...row)
-      else if (!isThere(row)) values.push(...old)
-      else values.push(...row, ...(isUnique ? [] : old))
+      const respelled = columns.filter((_, place) => !Object.is(old[place], row[place]))
+      if (respelled.length === 0 || !isThere(old)) {
+        values.push(...row)
+        continue
+      }
+      for (const column of respelled) this.#warn(table, column)
+      if (isThere(row)) values.push(...row, ...(isUnique ? [] : old))
+      else values.push(...old)
     }
     return { ...rows, values }
   }
 
-  /** The old spellings of these numbers that the column has; null: none. */
-  #spellings(table: string, column: string, numbers: Values): ReadonlyMap<unknown, SqlValue | undefined> | null {
+  /** The old spellings of these numbers, or only those that a column has; null: none. */
+  #spellings(numbers: Values, within: { table: string; column: string } | null): ReadonlyMap<unknown, SqlValue | undefined> | null {
     if (numbers.length === 0) return null
-    const name = this.#names.column(column)
-    const text = `with headrace_given as (select value, cast(value + 0.0 as text) as old from json_each(?)) select value, old from headrace_given
-where old in (select ${name} from ${this.#names.table(table)} where ${name} in (select old from headrace_given))`
+    let text =
+      'with headrace_given as (select value, cast(value + 0.0 as text) as old from json_each(?)) select value, old from headrace_given'
+    if (within !== null) {
+      const name = this.#names.column(within.column)
+      text += ` where old in (select ${name} from ${this.#names.table(within.table)} where ${name} in (select old from headrace_given))`
+    }
     const found = this.#ask(text, [JSON.stringify(numbers)])
-    if (found.length === 0) return null
-    this.#warn(table, column)
-    return new Map(found.map(({ value, old }) => [value, old]))
+    return found.length === 0 ? null : new Map(found.map(({ value, old }) => [value, old]))
   }
 
   #warn(table: string, column: string): void {
