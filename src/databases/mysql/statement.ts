@@ -8,7 +8,7 @@ import type { SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { callsOf, isPlainRead } from '../../std/sql-text.ts'
 import { refuseOwnTables, statementRefused } from '../sql/rules.ts'
-import { literal, type Quote } from './values.ts'
+import { hexLiteral, literal, type Quote } from './values.ts'
 
 const refusedStatement =
   /^(begin|start|commit|end|rollback|savepoint|release|xa|lock|unlock|set|use|prepare|execute|deallocate|create|alter|drop|truncate|rename|analyze|optimize|repair|check|flush|reset|purge|grant|revoke|kill|shutdown|install|uninstall|load|handler|change|stop|backup|delimiter)\b/i
@@ -22,6 +22,9 @@ export interface Statement {
   /** The tables that it changes, as far as its first words tell. */
   readonly changes: string | null
 }
+
+/** Such as `_binary`: a literal takes only one. */
+const introducer = /\b_\w+\s*$/
 
 /** The one statement of a tagged template, checked. It is meant in `sqlMode`, which the session had before it was pinned. */
 export function statementOf(
@@ -39,8 +42,10 @@ export function statementOf(
   refuseOwnTables(shape, database)
   let text = parts[0] ?? ''
   for (const [index, value] of values.entries()) {
+    const isIntroduced = value instanceof Uint8Array && introducer.test(parts[index] ?? '')
+    const written = isIntroduced ? hexLiteral(value) : literal(value, `parameter ${index + 1}`, quote)
     // With spaces around, so that it grows together with nothing: not with a quote, and not with a minus into a comment.
-    text += ` ${literal(value, `parameter ${index + 1}`, quote)} ${parts[index + 1] ?? ''}`
+    text += ` ${written} ${parts[index + 1] ?? ''}`
   }
   return { text, shape, plainRead: onlyReads(words), changes: changedTable(words) }
 }

@@ -24,6 +24,14 @@ let names = 0
 const newGid = (): string => `t_${process.pid}_${names++}`
 const newId = (): string => `i-${names++}`
 
+async function thenAbort<T>(branch: { abort(): Promise<void> }, work: Promise<T>): Promise<T> {
+  try {
+    return await work
+  } finally {
+    await branch.abort()
+  }
+}
+
 describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let proxy: TcpProxy
@@ -534,7 +542,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await admin.query("create table town (id varchar(9) primary key, w float) character set latin1; insert into town values ('Köln', 1)")
     const find = async () => {
       const branch = await begin(one)
-      return branch.database.selectIn('town', 'id', ['Köln']).finally(() => branch.abort())
+      return thenAbort(branch, branch.database.selectIn('town', 'id', ['Köln']))
     }
     await find()
     for (const change of ['drop column w', 'convert to character set utf8mb4']) {
@@ -553,10 +561,10 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       const [holder, branch] = [await begin(one), await begin(one)]
       await holder.database.selectIn('person', 'id', ['Zoë'])
       const given = ids.map((id) => ({ id, n: 1 }))
-      const changing = branch.database[verb]('person', 'id', given).finally(() => branch.abort())
+      const changing = thenAbort(branch, branch.database[verb]('person', 'id', given))
       const isLocked = () => rows("select n from person where id = 'Bob' for update skip locked").then(({ length }) => length === 0)
       await expect.poll(isLocked, { timeout: 15_000, interval: 10 }).toBe(true)
-      await meanwhile().finally(() => holder.abort())
+      await thenAbort(holder, meanwhile())
       return changing
     }
     const insert = (id: string) => () => admin.query(`insert into person values ('${id}', 0)`)
@@ -576,6 +584,13 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     it('has locked in the order of the rows, not in that of the collation', async () => {
       expect(await waiting(['Bob', 'Zoë', 'ann'], () => rows("select n from person where id = 'ann' for update nowait"))).toBe(3)
     })
+  })
+
+  it('bytes may follow an introducer in a statement of the app', async () => {
+    const branch = await begin(await open())
+    const bytes = new Uint8Array(9).fill(65)
+    const read = branch.database.sql`select length(_binary ${bytes}) n, _utf8mb4${bytes} t`
+    expect(await thenAbort(branch, read)).toEqual([{ n: 9, t: 'AAAAAAAAA' }])
   })
 
   it('long bytes, texts and JSON are stored whole by every verb, in one row and among others', async () => {

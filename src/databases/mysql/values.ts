@@ -36,7 +36,8 @@ export function literal(value: SqlValue | undefined, where: string, quote: Quote
 const bitBytesMax = 8
 
 /** Beside a number it may be taken for one, and in a union MariaDB keeps its length modulo 65,536, without a warning. */
-const hexLiteral = (bytes: Uint8Array): string => `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`
+export const hexLiteral = (bytes: Uint8Array): string =>
+  `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`
 
 /** Bytes that are nothing but bytes, of any length. */
 export const bytesLiteral = (bytes: Uint8Array): string => `_binary ${hexLiteral(bytes)}`
