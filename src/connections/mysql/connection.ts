@@ -15,7 +15,7 @@ import { late, within } from '../../std/within.ts'
 import { readOnlyNow } from '../read-only.ts'
 import { coreOf, cutOff } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './errors.ts'
-import { query, type Result, rowsOf } from './results.ts'
+import { execute, query, type Result, rowsOf } from './results.ts'
 
 /** How long an interrupted statement may take to end before its connection is closed, in milliseconds. */
 const interruptGraceMs = 1_000
@@ -27,6 +27,8 @@ export interface RunOptions {
   readonly shape?: string
   /** It reads or writes Headrace's own tables. */
   readonly own?: boolean
+  /** It is one statement, sent by `execute` of `results.ts`. Nothing can go ahead of it. */
+  readonly prepared?: boolean
   /** False: out of time it is not ended but given up, and the connection closed: for commits, which must not be half told. */
   readonly interruptible?: boolean
   /** Asked right before it is sent: throws when whoever asks for it has ended meanwhile. */
@@ -184,7 +186,7 @@ export class Connection {
       }
       this.#interrupt = interrupt
       this.#drop = giveUp
-      const running = query(coreOf(this.client), text)
+      const running = (options.prepared === true ? execute : query)(coreOf(this.client), text)
       running.then(
         (results) => {
           if (why !== null) return

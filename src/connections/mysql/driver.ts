@@ -25,6 +25,8 @@ export interface CoreConnection extends NodeJS.EventEmitter {
   readonly stream: { destroy(error: Error): void }
   /** Answers nothing when the connection is closed. */
   query(options: QueryOptions, done: (error: Error | null, results: unknown, fields: unknown) => void): NodeJS.EventEmitter | undefined
+  execute(options: QueryOptions, done: (error: (Error & { readonly fatal?: boolean }) | null, result: unknown) => void): void
+  unprepare(options: QueryOptions): void
   destroy(): void
 }
 

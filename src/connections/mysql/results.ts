@@ -20,11 +20,14 @@ const reading = Object.freeze({
 }) as Omit<QueryOptions, 'sql'>
 
 const decimal = 0
+const float = 4
 const double = 5
 const longlong = 8
 const bit = 16
 const newDecimal = 246
 const json = 245
+/** The `decimals` of a number that has no fixed places. */
+const anyPlaces = 31
 
 export type Result = Row[] | ResultSetHeader
 
@@ -90,6 +93,24 @@ export function query(connection: CoreConnection, sql: string): Promise<Result[]
   }).then(([results, fields]) => resultsOf(results, fields))
 }
 
+/** Sends one statement as a prepared one, whose numbers come as they are stored. The rows are those of the client. */
+export function execute(connection: CoreConnection, sql: string): Promise<Result[]> {
+  const options = { sql, ...reading }
+  return new Promise((resolve, reject) => {
+    connection.execute(options, (error, result) => {
+      if (error === null) resolve([result as Result])
+      else reject(error)
+      // Values stand in its text, so it does not come again.
+      if (error?.fatal !== true) connection.unprepare(options)
+    })
+  })
+}
+
+const shortFloats = new WeakMap<Row[], readonly string[]>()
+
+/** The columns of these rows that are FLOATs, of which the server has printed six digits. */
+export const shortFloatsOf = (rows: Row[]): readonly string[] => shortFloats.get(rows) ?? []
+
 function resultsOf(results: unknown, fields: unknown): Result[] {
   // Several statements: the fields are a list of lists, or undefined where a statement has no rows.
   const several = Array.isArray(fields) && fields.length > 0 && fields.every((each) => each === undefined || Array.isArray(each))
@@ -99,11 +120,16 @@ function resultsOf(results: unknown, fields: unknown): Result[] {
 
 function one(result: unknown, fields: FieldPacket[] | undefined): Result {
   if (!Array.isArray(result)) return result as ResultSetHeader
+  const floats: string[] = []
   const converted = (fields ?? []).flatMap((field, place, all) => {
     const convert = converterOf(field)
+    const isShort = field.columnType === float && field.decimals >= anyPlaces
     // Of two columns of one name, a row has the later.
-    return convert === null || all.findLastIndex(({ name }) => name === field.name) > place ? [] : [[field.name, convert] as const]
+    if ((convert === null && !isShort) || all.findLastIndex(({ name }) => name === field.name) > place) return []
+    if (isShort) floats.push(field.name)
+    return convert === null || isShort ? [] : [[field.name, convert] as const]
   })
+  if (floats.length > 0) shortFloats.set(result, floats)
   if (converted.length > 0) {
     for (const row of result as Record<string, unknown>[]) {
       for (const [name, convert] of converted) row[name] = convert(row[name])

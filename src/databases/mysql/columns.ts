@@ -183,12 +183,3 @@ export function areDistinct(columns: readonly Column[], keys: readonly (readonly
 
 /** Of a FLOAT without places of its own, the server prints six digits. */
 export const isPrintedShort = (column: Column | undefined): boolean => column?.kind === 'float' && column.places === null
-
-/** The number with the fewest digits that is the same FLOAT: 0.1, and not 0.10000000149011612. */
-export function shortestFloat(value: number): number {
-  for (let digits = 6; digits <= 9; digits++) {
-    const short = Number(value.toPrecision(digits))
-    if (Math.fround(short) === value) return short
-  }
-  return value
-}

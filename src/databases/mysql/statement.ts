@@ -19,10 +19,13 @@ export interface Statement {
   readonly shape: string
   /** Nothing but a read: no locks for others to wait on, no function that might write. */
   readonly plainRead: boolean
+  /** Whether it may be sent twice: a plain read, or one that locks what it reads. */
+  isRepeatable(): boolean
   /** The tables that it changes, as far as its first words tell. */
   readonly changes: string | null
 }
 
+const locking = /\b(?:for\s+(?:update|share)|lock\s+in\s+share\s+mode)(?:\s+nowait)?[\s;]*$/i
 /** Such as `_binary`: a literal takes only one. */
 const introducer = /\b_\w+\s*$/
 
@@ -47,7 +50,13 @@ export function statementOf(
     // With spaces around, so that it grows together with nothing: not with a quote, and not with a minus into a comment.
     text += ` ${written} ${parts[index + 1] ?? ''}`
   }
-  return { text, shape, plainRead: onlyReads(words), changes: changedTable(words) }
+  return {
+    text,
+    shape,
+    plainRead: onlyReads(words),
+    isRepeatable: () => onlyReads(words.replace(locking, '')),
+    changes: changedTable(words),
+  }
 }
 
 /**

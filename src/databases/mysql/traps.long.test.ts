@@ -586,6 +586,23 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     })
   })
 
+  it('a FLOAT has all its digits in a statement of the app, also under a lock', async () => {
+    await admin.query(`create table reading (id int primary key, f float, cents float(10,2), note varchar(9));
+      insert into reading values (1, 16777215, 0.1, 'why?'), (2, 1234567.5, null, null), (3, 0.1, null, null), (4, null, null, null)`)
+    const branch = await begin(await open())
+    const { sql } = branch.database
+    const reads = async () => [
+      await sql`select f from reading order by id`,
+      await sql`select f as g, cents, note from reading where note = ${'why?'} for update`,
+      await sql`select f, note as f from reading where id = 1`,
+    ]
+    expect(await thenAbort(branch, reads())).toEqual([
+      [{ f: 16777215 }, { f: 1234567.5 }, { f: 0.1 }, { f: null }],
+      [{ g: 16777215, cents: 0.1, note: 'why?' }],
+      [{ f: 'why?' }],
+    ])
+  })
+
   it('bytes may follow an introducer in a statement of the app', async () => {
     const branch = await begin(await open())
     const bytes = new Uint8Array(9).fill(65)

@@ -11,7 +11,8 @@ import { CheckedTables, type CheckedTablesOptions } from './checked-tables.ts'
 import type { RunOptions, Connection } from '../../connections/mysql/connection.ts'
 import { errno } from '../../connections/mysql/errors.ts'
 import { type Change, changeShape, changeStatements, type Literals } from './changes.ts'
-import { areDistinct, type Column, constant, isPrintedShort, keyFor, shortestFloat, valueFor } from './columns.ts'
+import { areDistinct, type Column, constant, isPrintedShort, keyFor, valueFor } from './columns.ts'
+import { addDigits, lackDigits, shortestFloat } from './floats.ts'
 import { statementOf } from './statement.ts'
 import { changedBy, matchedBy, type Result, rowsOf } from '../../connections/mysql/results.ts'
 import type { Quote } from './values.ts'
@@ -121,8 +122,10 @@ class Running {
     const statement = statementOf(parts, values, this.#its.name, this.#its.quote, this.#connection.state.sqlMode)
     if (statement.changes !== null) await this.#its.catalog.writable(statement.changes, [], this.#connection, this.#run)
     if (!statement.plainRead) this.#its.onWrite()
-    const [result] = await this.#connection.run(statement.text, { ...this.#run, shape: statement.shape })
-    return rowsOf(result)
+    const options = { ...this.#run, shape: statement.shape }
+    const rows = rowsOf((await this.#connection.run(statement.text, options))[0])
+    if (lackDigits(rows) && statement.isRepeatable()) await addDigits(rows, this.#connection, statement.text, options)
+    return rows
   }
 
   /** The rows that have one of the keys in the columns `by`. */
