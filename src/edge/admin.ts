@@ -23,6 +23,7 @@ import { guard, type GuardOptions } from '../admin/guard.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { DeadLetter } from '../home/contract.ts'
 import type { Link } from '../link/contract.ts'
+import { passOn } from '../link/pass-on.ts'
 import { asHeadraceError, reported, sendProblem } from './problem.ts'
 
 export interface AdminOptions extends GuardOptions {
@@ -66,15 +67,16 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     await link.operations.drop(position)
     return { position, done: 'drop' }
   })
+  const events = passOn(() => link).operations
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-events', async ({ query }) => {
     const page = pageOf(query)
-    const deadEvents = await link.operations.deadEvents(page)
+    const deadEvents = await events.deadEvents(page)
     return { deadEvents, more: deadEvents.length === page.limit }
   })
   for (const done of ['redrive', 'drop'] as const) {
     fastify.post<{ Params: { position: string } }>(`/dead-events/:position/${done}`, async ({ params }) => {
       const position = positionOf(params)
-      await link.operations[`${done}Event`](position)
+      await events[`${done}Event`](position)
       return { position, done }
     })
   }

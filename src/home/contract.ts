@@ -195,8 +195,8 @@ export interface HomeCounts {
   readonly blockedKeys: number
   /** Events that wait to be published. */
   readonly events: number
-  /** Events that are set aside. */
-  readonly deadEvents: number
+  /** Events that are set aside. A node of an earlier release does not tell them. */
+  readonly deadEvents?: number
   /** When the oldest waiting command was accepted; null when none waits. */
   readonly oldestAcceptedAt: number | null
 }

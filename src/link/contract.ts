@@ -150,7 +150,10 @@ export interface NodeStatus {
   readonly silentMs: number
 }
 
-/** What operators ask. Arguments and answers are plain data, so that they cross a socket as JSON. Each has a row in `operationTable`. */
+/**
+ * What operators ask. Arguments and answers are plain data, so that they cross a socket as JSON. Each has a row in `operationTable`.
+ * A link that was written for a release lacks the optional ones; every link of Headrace has them.
+ */
 export interface Operations {
   status(): Promise<OwnerStatus>
   /** What the other processes of the node count: a JSON list of metrics, as `registry.getMetricsAsJSON()` of prom-client gives them. */
@@ -169,11 +172,11 @@ export interface Operations {
   drop(position: number): Promise<void>
   blockedKeys(): Promise<BlockedKey[]>
   /** The events that are set aside. */
-  deadEvents(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
+  deadEvents?(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
   /** Lets an event that is set aside be published again. Throws 'dead-letter-unknown'. */
-  redriveEvent(position: number): Promise<void>
+  redriveEvent?(position: number): Promise<void>
   /** Gives up an event that is set aside. Throws 'dead-letter-unknown'. */
-  dropEvent(position: number): Promise<void>
+  dropEvent?(position: number): Promise<void>
   /** The nodes on this home. */
   nodes(): Promise<readonly NodeStatus[]>
   /** Lets a node drain, or take requests again. Throws 'node-unknown', and 'node-alone' where nobody could take over. */

@@ -1,5 +1,5 @@
 /** Passes a link on, by the tables of `contract.ts`: whoever stands between an edge and the owner names only what it answers itself. */
-import type { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { type Link, type OperationName, type Operations, operationNames, type RequestName, requestNames } from './contract.ts'
 
 type Call = (...given: readonly unknown[]) => Promise<unknown>
@@ -8,11 +8,13 @@ type Call = (...given: readonly unknown[]) => Promise<unknown>
 export function operationsBy<Name extends OperationName>(
   names: readonly Name[],
   answer: (name: Name, given: readonly unknown[]) => Promise<unknown>,
-): Pick<Operations, Name> {
-  return Object.fromEntries(names.map((name) => [name, (...given: unknown[]) => answer(name, given)])) as unknown as Pick<Operations, Name>
+): Pick<Required<Operations>, Name> {
+  return Object.fromEntries(names.map((name) => [name, (...given: unknown[]) => answer(name, given)])) as never
 }
 
 export function operate(link: Link, name: OperationName, given: readonly unknown[]): Promise<unknown> {
+  if (link.operations[name] === undefined)
+    return Promise.reject(new HeadraceError('route-unknown', `The link of this app has no '${name}'.`))
   return (link.operations[name] as Call)(...given)
 }
 
@@ -22,7 +24,7 @@ export function request(link: Link, name: RequestName, given: unknown, second: u
 }
 
 /** The link that `next` gives at each call. What `next` throws refuses that call. */
-export function passOn(next: () => Link): Omit<Link, 'identity'> {
+export function passOn(next: () => Link): Omit<Link, 'identity'> & { readonly operations: Required<Operations> } {
   const passed = (name: RequestName): Call => {
     // Not `async`: that would cost each query a promise.
     return (given, second) => {

@@ -57,7 +57,7 @@ const leaving: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenc
 
 export class NodeLink implements Link, Holder {
   readonly identity: IdentityRule | null
-  readonly operations: Operations
+  readonly operations: Required<Operations>
   readonly #parts: TenureParts
   readonly #tenure: Tenure
   readonly #held = new HeldCommands()
@@ -287,7 +287,7 @@ export class NodeLink implements Link, Holder {
     this.#tenure.flush()
   }
 
-  #operations(): Operations {
+  #operations(): Required<Operations> {
     const { home, services, host } = this.#parts
     const { metrics, openapi } = { ...noServices, ...services }
     return {

@@ -221,7 +221,7 @@ function stateGauges(registry: Registry): (status: OwnerStatus) => void {
     [gauge('headrace_parked_commands', 'Commands that wait behind a blocked key.'), ({ counts }) => counts.parked],
     [gauge('headrace_blocked_keys', 'Keys that are not applied for now.'), ({ counts }) => counts.blockedKeys],
     [gauge('headrace_waiting_events', 'Events of commands that wait to be published.'), ({ counts }) => counts.events],
-    [gauge('headrace_dead_events', 'Events that were set aside, and wait for an operator.'), ({ counts }) => counts.deadEvents],
+    [gauge('headrace_dead_events', 'Events that were set aside, and wait for an operator.'), ({ counts }) => counts.deadEvents ?? 0],
     [gauge('headrace_stored_outcomes', 'Outcomes that are kept to answer repeated ids.'), ({ counts }) => counts.outcomes],
     [gauge('headrace_dead_letters', 'Dead letters that wait for an operator.'), ({ counts }) => counts.dead],
     [

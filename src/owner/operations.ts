@@ -25,7 +25,7 @@ interface Operated {
   readonly relay: EventRelay
 }
 
-export function ownerOperations({ home, waiting, ids, relay }: Operated): Pick<Operations, OwnerOperationName> {
+export function ownerOperations({ home, waiting, ids, relay }: Operated): Pick<Required<Operations>, OwnerOperationName> {
   const unknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }

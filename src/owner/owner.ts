@@ -76,7 +76,7 @@ export interface OwnerParts {
 }
 
 export class Owner implements Link {
-  readonly operations: Operations
+  readonly operations: Required<Operations>
   readonly identity: IdentityRule | null
   readonly #parts: OwnerParts
   readonly #home: Home

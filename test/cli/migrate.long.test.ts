@@ -84,8 +84,8 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
       ...['account', 'entry'].map((table) => grants.replaceAll('your_table', table)),
       "insert into account values ('x', 100)",
     )
-    // The second line is for MySQL 8 alone; MariaDB does not know the right.
-    const [grant = ''] = documentedGrants('mysql.md', '## Set-up and rights').split('-- MySQL 8')
+    // The second line is for MySQL alone; MariaDB does not know the right.
+    const [grant = ''] = documentedGrants('mysql.md', '## Set-up and rights').split('-- MySQL')
     await onMysql(root, "create user 'app'@'%' identified by 'app'", grant, "insert into account values ('x', 100)")
     const urls = { STOCK_URL: as(owner, 'shop', ''), WALLET_URL: as(root, 'app', 'app') }
 

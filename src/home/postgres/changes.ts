@@ -1,10 +1,10 @@
 /** What one commit changes in home: its statements, and what they change in the numbers that the owner keeps. */
 import type { Part, Result } from '../../connections/postgres/flight.ts'
-import type { BatchRecord, DeadLetter, Entry, HomeCounts, QueuedEvent } from '../contract.ts'
+import type { BatchRecord, DeadLetter, Entry, QueuedEvent } from '../contract.ts'
 import * as sql from './statements.ts'
 
 /** Kept in memory, since they are asked for often. */
-export type Counts = { -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'dead' | 'events' | 'deadEvents']: HomeCounts[Name] } & {
+export type Counts = { -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'dead' | 'events' | 'deadEvents']: number } & {
   lastEvent: number
 }
 
