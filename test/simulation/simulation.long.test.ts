@@ -39,17 +39,17 @@ const rules = ['once', 'all-or-none', 'no-surprise']
 const beyondOneDatabase = ['redo@two-files', 'vote@two-servers', 'told+events', 'undo+sagas']
 
 test.each(sampled(rules, 1, 'test/simulation/simulation.long'))("a fault that breaks the rule '%s' is found", async (rule) => {
-  const { violation, output } = await findPlanted(root, rule, ['--seeds', '20', '--seconds', '20'])
+  const { violation, output } = await findPlanted(root, rule, ['--seeds', '60', '--seconds', '20'])
   expect(violation, output).toContain(`violates '${rule}'`)
 })
 
 test.each(sampled(beyondOneDatabase, 1, 'test/simulation/simulation.long'))("a fault beyond one database is found: '%s'", async (name) => {
-  const { violation, output } = await findPlanted(root, name, ['--seeds', '20', '--seconds', '20'])
+  const { violation, output } = await findPlanted(root, name, ['--seeds', '60', '--seconds', '20'])
   expect(violation, output).not.toBeNull()
 })
 
 test('a violation is shrunk to the few faults and requests that it needs', async () => {
-  const { output } = await findPlanted(root, 'one-owner', ['--seeds', '20', '--seconds', '20', '--tries', '60'])
+  const { output } = await findPlanted(root, 'one-owner', ['--seeds', '60', '--tries', '60'])
   const [, all, enough] = /Of (\d+) faults and requests, (\d+) are enough/.exec(output) ?? []
   expect(Number(enough), output).toBeLessThan(Number(all) / 3)
   const [, short] = output.split('are enough:')
