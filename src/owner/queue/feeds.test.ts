@@ -7,6 +7,7 @@ import type { EventOptions } from '../../app/definition.ts'
 import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import type { NewMessage, QueueEngine, QueueTopic } from '../../queue/contract.ts'
+import { passOn } from '../../link/pass-on.ts'
 import type { DeadItem } from '../../queue/feed-contract.ts'
 import { addToOutbox, outboxSchema, startOutboxRelay } from '../../queue/outbox.ts'
 import { sqliteQueue } from '../../queue/sqlite/engine.ts'
@@ -65,7 +66,7 @@ async function startApp(broker: Broker, topics: Topics | null) {
   const notices = heard('headrace:notice')
   afterTest(() => app.stop())
   await app.start()
-  const { operations } = app.link
+  const { operations } = passOn(() => app.link)
   const isFound = async (call: Promise<void>): Promise<boolean> => (await codeOf(call)) !== 'dead-letter-unknown'
   return {
     async add(items: readonly Item[]) {
