@@ -6,10 +6,10 @@
  * their own. Two calls about one partition are never on their way at once, so
  * neither overtakes the other.
  */
-import type { Appended, NewMessage } from '../contract.ts'
+import { type Appended, type NewMessage, queueClosed } from '../contract.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { detach } from '../../std/detach.ts'
-import { type QueueClient, queueClosed } from './client.ts'
+import type { QueueClient } from './client.ts'
 import { Placing } from './placing.ts'
 import { appendedOf, rowOf } from './rows.ts'
 

@@ -15,6 +15,7 @@ import { noResult, type Result } from '../../connections/postgres/flight.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { lastVersion, versionRefusal } from '../../connections/steps.ts'
+import { queueClosed } from '../contract.ts'
 import { type QueueCalls, queueCalls } from './calls.ts'
 import { leaseOver, postgresQueueSql, queueTables, quoted } from './sql.ts'
 import { firstFormatVersion, queueSetUpLocks, setUpBlocked } from './upgrade.ts'
@@ -233,5 +234,3 @@ export class QueueClient {
     return known
   }
 }
-
-export const queueClosed = (): HeadraceError => new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')

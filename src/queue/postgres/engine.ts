@@ -27,9 +27,10 @@ import {
   topicFull,
   type TopicOptions,
   topicUnknown,
+  queueClosed,
 } from '../contract.ts'
 import { QueueAppends } from './appends.ts'
-import { QueueClient, queueClosed } from './client.ts'
+import { QueueClient } from './client.ts'
 import { PostgresLease } from './lease.ts'
 import { appendedOf, messageIn, rowOf } from './rows.ts'
 import { callWithin } from './transaction.ts'

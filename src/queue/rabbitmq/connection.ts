@@ -23,7 +23,8 @@ import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
-import { connectError, queueClosed } from './errors.ts'
+import { queueClosed } from '../contract.ts'
+import { connectError } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 
 const reconnectBaseMs = 50

@@ -18,12 +18,12 @@ import {
   type QueueTopic,
   type TopicOptions,
   topicUnknown,
+  queueClosed,
 } from '../contract.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
 import { withChannel } from './calls.ts'
 import { RabbitConnection } from './connection.ts'
-import { queueClosed } from './errors.ts'
 import { type KnownOptions, knownOptions, type RabbitmqQueueOptions } from './options.ts'
 import { findPartitions, hasFirstFormat } from './find-topic.ts'
 import { Publisher } from './publisher.ts'

@@ -66,5 +66,3 @@ export function channelError(target: Target, what: string, error: unknown): Head
 export function reasonIn(said: string): string {
   return (/with message "(.*)"\.?$/.exec(said)?.[1] ?? said).replace(/\.$/, '')
 }
-
-export const queueClosed = (): HeadraceError => new HeadraceError('queue-closed', 'The queue is closed: do not use it after close().')

@@ -23,6 +23,7 @@ import {
   type TakeOptions,
   type Tried,
   type Tries,
+  queueClosed,
 } from '../contract.ts'
 import { pause } from '../../std/backoff.ts'
 import { detach } from '../../std/detach.ts'
@@ -32,7 +33,7 @@ import { late, within } from '../../std/within.ts'
 import { type Partitioning, withoutKey } from '../partition.ts'
 import { stateOf } from './browse.ts'
 import { acknowledge, answered, closeChannel, openChannel, settled } from './calls.ts'
-import { channelError, queueClosed } from './errors.ts'
+import { channelError } from './errors.ts'
 import { type Delivered, Deliveries } from './deliveries.ts'
 import type { Outgoing } from './publisher.ts'
 import type { LeaseToken, TokenHost } from './token.ts'

@@ -21,6 +21,7 @@ import {
   sharedPartition,
   topicFull,
   type TopicOptions,
+  queueClosed,
 } from '../contract.ts'
 import { pause } from '../../std/backoff.ts'
 import { Lifetime } from '../../std/lifetime.ts'
@@ -33,7 +34,6 @@ import type { RabbitConnection } from './connection.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { DelayedMessages } from './delayed-messages.ts'
 import { Depths } from './depths.ts'
-import { queueClosed } from './errors.ts'
 import { Intake } from './intake.ts'
 import { LeaseQueues } from './lease-queues.ts'
 import { type LeaseHost, RabbitLease } from './lease.ts'
