@@ -15,6 +15,7 @@ import {
   unknownMessage,
   type VersionRecord,
 } from '../steps.ts'
+import { defaultSchema, hasTables, nameText, notePrefix, type Placed, schemaForNew, schemasFor, twiceMessage } from './schema.ts'
 
 /** The advisory locks under which steps run. Releases take them, too. */
 export const stepLocks = {
@@ -42,14 +43,64 @@ export function postgresRecord(tables: Tables): VersionRecord {
   }
 }
 
+const raise = (message: string, ...values: string[]): string =>
+  `raise exception ${[sqlText(message), ...values].join(', ')} using errcode = '${stepsRefused}';`
+
+/** Lets a script find or make the schema of its tables (`schema.ts`). Steps that name no schema run in that one. */
+export interface Placing extends Placed {
+  /** Default: where the tables of the first schema of the search path are, or new ones go. */
+  readonly schema: string | undefined
+  /** Statements that run before new tables are made in `headrace_schema`, while the search path has others in `headrace_found[1]`. */
+  readonly beforeSecond?: string
+}
+
+/** Statements that make the schema which the variable `headrace_schema` names, unless it exists. */
+export const makeSchema = `if to_regnamespace(quote_ident(headrace_schema)) is null then
+  if to_regrole(quote_ident(headrace_schema)) is not null then ${raise('The schema % would come first in the search path of the role of that name, and get its new tables. Name another schema, or make this one yourself.', 'headrace_schema')} end if;
+  begin
+    execute format('create schema %I', headrace_schema);
+  exception when duplicate_schema or unique_violation then null;
+  when insufficient_privilege then ${raise('The account may not create the schema %. Use one that may, or let one run: CREATE SCHEMA % AUTHORIZATION %;', 'headrace_schema', 'quote_ident(headrace_schema)', 'quote_ident(current_user)')}
+  end;
+end if;`
+
+/** The search path is another only between the two: a failure takes that back with the transaction. */
+function placingSql(placing: Placing): { readonly declare: string; readonly enter: string; readonly leave: string } {
+  const { name, table, column, option, schema, beforeSecond } = placing
+  const isMade = hasTables(placing, 'headrace_schema')
+  const find = `if cardinality(headrace_found) > 1 then ${raise(`The database has ${twiceMessage(placing, '%')}`, "array_to_string(headrace_found, ' and ')")} end if;
+if headrace_base is null then ${raise(`No schema of the search path exists. Make one, or name the schema for ${name} by the option '${option}'.`)} end if;
+if headrace_found = '{}' and ${hasTables(placing, defaultSchema)} then ${raise(`The schema % has ${name}, but not for this search path. Set the option '${option}': to that schema if they are those of this app, or else to another.`, defaultSchema)} end if;
+headrace_schema := coalesce(headrace_found[1], ${schemaForNew});`
+  const take = (named: string): string =>
+    `headrace_schema := ${nameText(named)};${beforeSecond === undefined ? '' : `\nif headrace_found <> '{}' and not ${isMade} then\n${beforeSecond}\nend if;`}`
+  return {
+    declare: `
+  headrace_path text := current_setting('search_path');
+  headrace_base text := current_schema();
+  headrace_found text[];
+  headrace_schema text;`,
+    enter: `headrace_found := ${schemasFor(placing, 'headrace_base')};
+${schema === undefined ? find : take(schema)}
+${makeSchema}
+if not has_schema_privilege(headrace_schema, 'usage') then ${raise('The account may not use the schema %. Let its owner run: GRANT USAGE, CREATE ON SCHEMA % TO %;', 'headrace_schema', 'quote_ident(headrace_schema)', 'quote_ident(current_user)')} end if;
+perform set_config('search_path', quote_ident(headrace_schema), true);
+`,
+    leave: `
+if headrace_found = '{}' and headrace_schema <> headrace_base and col_description('${table}'::regclass, 1) is null then
+  execute format('comment on column ${table}.${column} is %L', '${notePrefix}' || headrace_base);
+end if;
+perform set_config('search_path', headrace_path, true);`,
+  }
+}
+
 /** Makes or upgrades the tables, and replaces their functions. Safe to run again, and by several at once. */
-export function postgresScript(tables: Tables, lock: string = stepLocks.others): string {
+export function postgresScript(tables: Tables, lock: string = stepLocks.others, placing?: Placing): string {
   const { steps, fromFirstRelease, functions = '' } = tables
   // Nothing to decide and nothing to record: plain statements, which every migration tool takes.
-  if (steps.length === 1 && tables.record === undefined && functions === '') return (steps[0] as Step).sql
+  if (steps.length === 1 && tables.record === undefined && functions === '' && placing === undefined) return (steps[0] as Step).sql
   const record = postgresRecord(tables)
-  const raise = (message: string, value: string): string =>
-    `raise exception ${sqlText(message)}, ${value} using errcode = '${stepsRefused}';`
+  const { declare = '', enter = '', leave = '' } = placing === undefined ? {} : placingSql(placing)
   const make = ({ sql }: Step): string => `if headrace_version <= 1 then
 ${ended(sql)}
 end if;
@@ -64,13 +115,13 @@ end if;`
     `if headrace_version < ${version} then\n${ended(sql)}\n${record.write(version)}\nend if;`
   const upgrade = fromFirstRelease === undefined ? '' : `if ${fromFirstRelease.found} then\n${ended(fromFirstRelease.sql)}\nend if;\n`
   return `do $steps$
-declare headrace_version bigint := 0;
+declare headrace_version bigint := 0;${declare}
 begin
 perform pg_advisory_xact_lock(${lock});
-${upgrade}if ${record.table === null ? 'true' : `${found(record.table)} is not null`} then headrace_version := coalesce(${record.read}, 0); end if;
+${enter}${upgrade}if ${record.table === null ? 'true' : `${found(record.table)} is not null`} then headrace_version := coalesce(${record.read}, 0); end if;
 if headrace_version > ${lastVersion(tables)} then ${raise(newerMessage(tables, 'PostgreSQL', '%'), 'headrace_version')} end if;
 ${steps.map((step) => (step.version === 1 ? make(step) : change(step))).join('\n')}
-${functions}
+${functions}${leave}
 end $steps$;
 `
 }

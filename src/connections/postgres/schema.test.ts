@@ -1,0 +1,119 @@
+import pg from 'pg'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import { type Movable, moveTables } from './move.ts'
+import { type Placed, rowSecuritySql, whereOf, whereSql } from './schema.ts'
+import { postgresScript } from './steps.ts'
+
+const missing = serverMissing('postgres')
+
+const placed: Placed = { name: 'the notes', table: 'headrace_note', column: 'id', option: 'schema' }
+const movable: Movable = { ...placed, lock: '1', relations: [placed.table], telling: [placed.table], functions: 'headrace_note%' }
+const tables = { name: placed.name, steps: [{ version: 1, sql: 'create table if not exists headrace_note (id int primary key);' }] }
+
+async function session() {
+  const url = await newDatabase('postgres')
+  const client = new pg.Client({ connectionString: url })
+  await client.connect()
+  onTestFinished(() => client.end())
+  const sql = async (text: string) => (await client.query(text)).rows
+  const role = `${new URL(url).pathname.slice(1)}_app`
+  await sql(`create role ${role}`)
+  return {
+    sql,
+    role,
+    migrate: (schema?: string) => sql(postgresScript(tables, undefined, { ...placed, schema })),
+    async move(to: string) {
+      await sql('begin')
+      const run = async (text: string) => [await client.query(text)].flat().at(-1)?.rows ?? []
+      return moveTables(run, movable, { to, named: undefined, database: 'It' }).finally(() => sql('commit'))
+    },
+    where: async (schema?: string) => whereOf(placed, schema, 'It', (await sql(whereSql(placed, schema)))[0]),
+  }
+}
+
+describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+  it('is one of their own for each search path, which stays as it is', async () => {
+    const { sql, migrate, where } = await session()
+    await sql('create schema shop; create schema "Odd $$ one"; begin')
+    for (const [path, schema] of [
+      ['public', /^headrace$/],
+      ['shop, public', /^headrace_shop$/],
+      ['"Odd $$ one"', /^headrace_[0-9a-f]{32}$/],
+    ] as const) {
+      await sql(`set search_path = ${path}`)
+      await migrate()
+      await migrate()
+      expect(await where()).toMatchObject({ schema: expect.stringMatching(schema), isMade: true })
+      expect(await sql('show search_path')).toEqual([{ search_path: path }])
+    }
+  })
+
+  it('is found without its name, and never guessed among two', async () => {
+    const { sql, migrate, where } = await session()
+    await migrate('Ops')
+    await migrate('second')
+    expect(await where()).toMatchObject({ schema: 'Ops', isMade: true })
+    await sql(postgresScript(tables))
+    await expect(where()).rejects.toThrow('twice, in the schemas Ops and public')
+    await expect(migrate()).rejects.toThrow('twice, in the schemas Ops and public')
+    expect(await where('second')).toMatchObject({ schema: 'second', isMade: true })
+  })
+
+  it('changes by a move, which drops only tables that were never used', async () => {
+    const { sql, role, move, where } = await session()
+    await sql(`${postgresScript(tables)} insert into headrace_note values (1); grant select on headrace_note to ${role};
+      create function headrace_note_one(a int) returns int language sql as 'select 1'`)
+    expect(await move('ops')).toEqual(['Moved the notes from public to ops.'])
+    expect(await move('ops')).toEqual([])
+    expect(await sql(`set role ${role}`).then(() => sql('select ops.headrace_note_one(id) as n from ops.headrace_note'))).toEqual([
+      { n: 1 },
+    ])
+    await sql(`reset role; ${postgresScript(tables)} insert into headrace_note values (2)`)
+    await expect(move('ops')).rejects.toThrow('For public: DROP TABLE "public".headrace_note;')
+    await sql('delete from headrace_note')
+    expect(await move('public')).toEqual(['Dropped the notes in public, which were never used.', 'Moved the notes from ops to public.'])
+    expect(await where()).toMatchObject({ byPath: ['public'] })
+    expect(await sql('select id from headrace_note')).toEqual([{ id: 1 }])
+  })
+
+  it('is not one in which another search path has its tables', async () => {
+    const { sql, migrate } = await session()
+    await sql(`create schema headrace; set search_path = headrace; ${postgresScript(tables)} reset search_path`)
+    await expect(migrate()).rejects.toThrow('The schema headrace has the notes, but not for this search path')
+  })
+
+  it('is that of the search path for an account that may make none, unless one is named', async () => {
+    const { sql, role, migrate, where } = await session()
+    await sql(`grant create on schema public to ${role}; set role ${role}`)
+    await expect(migrate('ops')).rejects.toThrow(`CREATE SCHEMA ops AUTHORIZATION ${role};`)
+    await migrate()
+    await sql('reset role')
+    await migrate()
+    expect(await where()).toMatchObject({ schema: 'public', isMade: true })
+  })
+
+  it('has row-level security that counts unless it lets the account through', async () => {
+    const { sql, role, migrate } = await session()
+    await migrate()
+    const on = 'on headrace.headrace_note'
+    const alter = 'alter table headrace.headrace_note'
+    for (const [change, hides] of [
+      ['select', false],
+      [`${alter} enable row level security`, true],
+      [`create policy a ${on} using (id > 0)`, true],
+      [`create policy b ${on} to pg_monitor using (true)`, true],
+      [`create policy c ${on} for select to ${role} using (true)`, true],
+      [`create policy d ${on} for insert with check (true)`, false],
+      [`create policy e ${on} as restrictive using (id > 0)`, true],
+      [`${alter} owner to ${role}`, false],
+      [`${alter} force row level security`, true],
+      [`drop policy c ${on}; drop policy d ${on}; drop policy e ${on}; create policy f ${on} using (true)`, false],
+    ] as const) {
+      await sql(`reset role; ${change}; set role ${role}`)
+      const [{ found }] = await sql(`select ${rowSecuritySql('headrace', { headrace_note: ['select', 'insert', 'truncate'] })} as found`)
+      expect(found, change).toBe(hides ? 'headrace.headrace_note' : null)
+    }
+  })
+})

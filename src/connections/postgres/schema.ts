@@ -1,0 +1,130 @@
+/**
+ * The schema in which tables of Headrace are. Statements name it, so no `search_path` is changed.
+ *
+ * Tables that no option places belong to a schema of the search path: they are in it, or a note
+ * on their leading table names it. So apps with a search path each never meet, and a url alone
+ * finds tables that were moved. New ones go to `headrace`; for another first schema of the path
+ * than `public`, such as `shop`, to `headrace_shop`.
+ *
+ * Only catalogs are read here, which every account may.
+ */
+import { HeadraceError } from '../../std/errors.ts'
+import { sqlText } from '../steps.ts'
+
+/** Tables that stay together. */
+export interface Placed {
+  /** In messages, such as 'the tables of the queue'. */
+  readonly name: string
+  /** Where this table is, all are. */
+  readonly table: string
+  /** Its first column, whose comment is the note. */
+  readonly column: string
+  /** The option that names the schema, in messages. */
+  readonly option: string
+}
+
+/** Throws 'option-invalid'. `what`: such as "The option 'headraceSchema' of PostgreSQL 'shop'". */
+export function checkSchemaName(what: string, name: unknown): asserts name is string {
+  if (typeof name === 'string' && /^(?!pg_)[A-Za-z_]\w{0,62}$/.test(name)) return
+  throw new HeadraceError(
+    'option-invalid',
+    `${what} must name a schema: up to 63 letters, digits and underscores, with neither a digit nor pg_ at the start.`,
+  )
+}
+
+export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
+
+export const inSchema = (schema: string, table: string): string => `${quoted(schema)}.${table}`
+
+/** A name that was found, as a text in SQL, whatever `standard_conforming_strings` is. */
+export const nameText = (name: string): string => (name.includes('\\') ? `E${sqlText(name.replaceAll('\\', '\\\\'))}` : sqlText(name))
+
+export const notePrefix = 'headrace: for the search path '
+
+const leading = ({ table }: Placed): string =>
+  `pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relname = '${table}' and c.relpersistence <> 't'`
+
+/** A condition. Here and below, `schema` and `base` are expressions in SQL. */
+export const hasTables = (placed: Placed, schema: string): string => `exists (select from ${leading(placed)} and n.nspname = ${schema})`
+
+/** An array: the schemas whose tables belong to the schema `base` of a search path. More than one is a fault. */
+export const schemasFor = (placed: Placed, base: string): string =>
+  `array(select n.nspname::text from ${leading(placed)}
+  and (n.nspname = ${base} or col_description(c.oid, 1) = '${notePrefix}' || ${base}) order by 1)`
+
+/** A schema with the name of a role would come first in the search path of that role, and get its new tables. */
+export const defaultSchema = `(case when current_schema() = 'public' and to_regrole('headrace') is null then 'headrace'
+  when current_schema() ~ '^[a-z0-9_]{1,54}$' then 'headrace_' || current_schema() else 'headrace_' || md5(current_schema()) end)`
+
+/** Where new tables go that no option places: into the search path, if the account may not make or use the default. */
+export const schemaForNew = `(select case when coalesce(has_schema_privilege(to_regnamespace(wanted)::oid, 'create'), has_database_privilege(current_database(), 'create'))
+  then wanted else current_schema()::text end from (select ${defaultSchema} as wanted) as chosen)`
+
+/** One row, for `whereOf`. */
+export const whereSql = (placed: Placed, named: string | undefined): string =>
+  `select ${named === undefined ? 'false' : hasTables(placed, nameText(named))} as is_named, ${schemaForNew} as for_new,
+  found.base, to_json(found.schemas)::text as schemas
+from (select) as one left join (
+  select base::text, schemas from unnest(current_schemas(false)) with ordinality as path (base, place),
+    lateral (select ${schemasFor(placed, 'base')} as schemas) as each
+  where schemas <> '{}' order by place limit 1) as found on true`
+
+export interface Where {
+  /** Where the tables are, or are to be. */
+  readonly schema: string
+  readonly isMade: boolean
+  /** The schemas of the tables that the search path leads to, and the schema of the path that they belong to. */
+  readonly byPath: readonly string[]
+  readonly base: string | null
+}
+
+/** Throws 'tables-outdated' where the search path leads to two sets of tables. `database`: such as "PostgreSQL 'shop'". */
+export function whereOf(placed: Placed, named: string | undefined, database: string, row: Readonly<Record<string, unknown>> = {}): Where {
+  const byPath = JSON.parse(String(row['schemas'] ?? '[]')) as string[]
+  const base = (row['base'] ?? null) as string | null
+  if (named !== undefined) return { schema: named, isMade: row['is_named'] === true, byPath, base }
+  if (byPath.length > 1) throw new HeadraceError('tables-outdated', `${database} has ${twiceMessage(placed, byPath.join(' and '))}`)
+  return { schema: byPath[0] ?? String(row['for_new'] ?? 'headrace'), isMade: byPath.length === 1, byPath, base }
+}
+
+export const twiceMessage = ({ name, option }: Placed, schemas: string): string =>
+  `${name} twice, in the schemas ${schemas}: an older Headrace may have made them again after a move. Run headrace migrate --schema with the one that holds your data: it drops the others if they were never used. Or name it by the option '${option}'.`
+
+/** The letter of each right in `pg_policy`. TRUNCATE heeds no policy. */
+const policyCommands: Readonly<Record<string, string>> = { select: 'r', insert: 'a', update: 'w', delete: 'd' }
+
+/**
+ * An expression: the tables of which row-level security may hide or refuse rows to this account,
+ * with commas between them; null if there are none. Only a policy that is plainly `true` lets it through.
+ */
+export function rowSecuritySql(schema: string, rights: Readonly<Record<string, readonly string[]>>): string {
+  const needed = Object.entries(rights).flatMap(([table, all]) =>
+    all.flatMap((right) => (right in policyCommands ? [`('${table}', '${policyCommands[right]}')`] : [])),
+  )
+  const policies = `select from pg_policy p where p.polrelid = c.oid and p.polcmd::text in ('*', needed.command)
+    and exists (select from unnest(p.polroles) as role where case role when 0 then true else pg_has_role(role, 'usage') end)`
+  const isOpen = `coalesce(pg_get_expr(p.polqual, c.oid), case needed.command when 'a' then 'true' else '' end) = 'true'
+    and coalesce(pg_get_expr(coalesce(p.polwithcheck, p.polqual), c.oid), '') = 'true'`
+  return `(select string_agg(distinct format('%I.%I', n.nspname, c.relname), ', ')
+  from (values ${needed.join(', ')}) as needed (name, command)
+  join pg_class c on c.relname = needed.name join pg_namespace n on n.oid = c.relnamespace
+  where n.nspname = ${nameText(schema)} and c.relrowsecurity and row_security_active(c.oid)
+    and (not exists (${policies} and p.polpermissive and ${isOpen})
+      or exists (${policies} and not p.polpermissive and not (${isOpen}))))`
+}
+
+/** `tables`: what `rowSecuritySql` gave. The problem follows the name of the database. */
+export function rowSecurityWords(tables: string): { readonly problem: string; readonly remedy: string } {
+  const statements = tables.split(', ').map((table) => `ALTER TABLE ${table} DISABLE ROW LEVEL SECURITY;`)
+  return {
+    problem: `has row-level security on ${tables}, which can hide rows from its user: Headrace would take them for missing.`,
+    remedy: `Give that user a policy on each (CREATE POLICY headrace ON … TO … USING (true)) and no restrictive one, or turn it off as their owner: ${statements.join(' ')}`,
+  }
+}
+
+/** Throws 'engine-refused' unless `tables`, which `rowSecuritySql` gave, is null. */
+export function refuseRowSecurity(database: string, tables: unknown): void {
+  if (typeof tables !== 'string') return
+  const { problem, remedy } = rowSecurityWords(tables)
+  throw new HeadraceError('engine-refused', `${database} ${problem} ${remedy}`)
+}
