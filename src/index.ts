@@ -29,7 +29,7 @@ export type {
 export { accept, command, reject } from './app/command.ts'
 export type { AppDefinition, EventOptions, EventTopic } from './app/definition.ts'
 export type { CallerRequest, IdentifyOptions } from './app/identify.ts'
-export type { AppOptions, LimitName, Limits } from './app/options.ts'
+export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/options.ts'
 export type { AnyQuery, Query, QueryDefinition } from './app/query.ts'
 export { query } from './app/query.ts'
 export type { Rate, Rates } from './app/rates.ts'
@@ -40,12 +40,14 @@ export type {
   InsertOptions,
   ReadDatabase,
   Row,
+  RowOf,
   SelectOptions,
   SqlValue,
 } from './databases/contract.ts'
-export type { AppStatus, Gateway, LedgerCounts, OutcomeState, Receipt } from './deprecated/app/contract.ts'
-export type { BlockedKey, DeadLetter, HomeCounts } from './home/contract.ts'
-export type { OwnerStatus } from './link/contract.ts'
+export type { AppStatus, Gateway, InPartition, LedgerCounts, OutcomeState, Receipt } from './deprecated/app/contract.ts'
+export type { OldLimits } from './deprecated/app/options.ts'
+export type { BlockedKey, DeadLetter, HomeCounts, OutcomeStatus } from './home/contract.ts'
+export type { OwnerStatus, Settled } from './link/contract.ts'
 export type { ErrorCode, ErrorEntry } from './std/error-table.ts'
 export { errorTable } from './std/error-table.ts'
 export { HeadraceError } from './std/errors.ts'

@@ -12,6 +12,7 @@ import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { nearest } from '../std/nearest.ts'
 import { type MessageHeaders, type Priority, sharedPartitions } from '../queue/contract.ts'
+import type { Optional } from '../std/optional.ts'
 import { limitTable } from './options.ts'
 import { checkRates, type Rates } from './rates.ts'
 
@@ -31,15 +32,15 @@ export interface EmittedEvent {
   /** Anything that JSON can hold. */
   readonly message: unknown
   /** What orders it. Default: the key of the command. */
-  readonly key?: string
+  readonly key?: string | undefined
   /** Attributes of CloudEvents and the like: texts by lower-case name. */
-  readonly headers?: MessageHeaders
+  readonly headers?: MessageHeaders | undefined
 }
 
 export interface AcceptOptions {
-  readonly emit?: readonly EmittedEvent[]
+  readonly emit?: readonly EmittedEvent[] | undefined
   /** Keys of cached answers that it makes old, where the input alone does not tell them: see `invalidates` of the command. */
-  readonly invalidates?: readonly string[]
+  readonly invalidates?: readonly string[] | undefined
 }
 
 export interface Rejected<Code extends string> {
@@ -101,28 +102,27 @@ export interface CommandOptions<Schema extends StandardSchemaV1, H extends Handl
   /** The shape of the input: any Standard Schema (zod, valibot, arktype …). */
   readonly input: Schema
   /** Who may send it: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
-  readonly caller?: Who
+  readonly caller?: Who | undefined
   /** What orders commands: the same key is applied strictly in order. 1 to 512 bytes. */
   readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => string | number
   /** The databases it changes; all of them or none. */
-  readonly databases?: H
+  readonly databases?: H | undefined
   /** One line for /openapi.json. */
-  readonly summary?: string
+  readonly summary?: string | undefined
   /** How often a command that fails alone is tried again before it is dead-lettered, at most 1000. Default: 3. */
-  readonly retries?: number
+  readonly retries?: number | undefined
   /** What becomes of later commands of its key. Default: 'skip', they go on. */
-  readonly onDeadLetter?: OnDeadLetter
+  readonly onDeadLetter?: OnDeadLetter | undefined
   /** Which commands are refused first while more come than can be written: those of low priority. It changes no order. Default: 'normal'. */
-  readonly priority?: Priority
+  readonly priority?: Priority | undefined
   /** How often this command may come, beside the rates of the app. */
-  readonly rates?: Rates
+  readonly rates?: Rates | undefined
   /** Longest time for load, save or run, in milliseconds. Default: the app's handlerTimeoutMs. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Keys of queries whose cached answers this command makes old, as the `key` of the query builds them. They fall before the outcome goes out. Where only the decision knows them: accept(result, { invalidates }). */
-  readonly invalidates?: (
-    input: StandardSchemaV1.InferOutput<Schema>,
-    from: Identity<StandardSchemaV1.InferOutput<Who>>,
-  ) => readonly string[]
+  readonly invalidates?:
+    | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => readonly string[])
+    | undefined
 }
 
 export interface BatchHandlers<Input, H extends Handles, State, Answer extends Decision, Caller = unknown> {
@@ -213,15 +213,15 @@ export function command<
   definition: CommandOptions<Schema, H, Who> &
     (
       | (BatchHandlers<StandardSchemaV1.InferOutput<Schema>, H, State, Answer, StandardSchemaV1.InferOutput<Who>> & {
-          readonly run?: never
+          readonly run?: undefined
         })
-      | (RunHandler<StandardSchemaV1.InferOutput<Schema>, H, Answer, StandardSchemaV1.InferOutput<Who>> & { readonly load?: never })
+      | (RunHandler<StandardSchemaV1.InferOutput<Schema>, H, Answer, StandardSchemaV1.InferOutput<Who>> & { readonly load?: undefined })
     ),
 ): Command<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, ResultOf<Answer>, CodeOf<Answer>>
 export function command(
   name: string,
   definition: CommandOptions<StandardSchemaV1, Handles> &
-    Partial<BatchHandlers<unknown, Handles, unknown, Decision> & RunHandler<unknown, Handles, Decision>>,
+    Optional<BatchHandlers<unknown, Handles, unknown, Decision> & RunHandler<unknown, Handles, Decision>>,
 ): AnyCommand {
   checkName('command', name)
   const { load, decide, save, run, ...options } = definition

@@ -30,24 +30,24 @@ export type Outcome<Result = unknown, Code extends string = string> =
 
 export interface SubmitOptions {
   /** 1 to 128 visible ASCII characters, unique per tenant and command. Default: a new UUID. */
-  readonly id?: string
+  readonly id?: string | undefined
   /** Default: 'default'. */
-  readonly tenant?: string
+  readonly tenant?: string | undefined
   /** Who sends it, as `check` of `identify` would tell: plain data. */
   readonly caller?: unknown
   /** Stops the waiting, never the command. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
 }
 
 /** A command that is safe on disk and may have no outcome yet. */
 export interface Enqueued<Result = unknown, Code extends string = string> {
   readonly id: string
   /** Waits for the outcome. */
-  outcome(options?: { readonly signal?: AbortSignal }): Promise<Outcome<Result, Code>>
+  outcome(options?: { readonly signal?: AbortSignal | undefined }): Promise<Outcome<Result, Code>>
 }
 
 export interface DeadLetterBox {
-  list(options?: { readonly after?: number; readonly limit?: number }): Promise<(DeadLetter & InPartition)[]>
+  list(options?: { readonly after?: number | undefined; readonly limit?: number | undefined }): Promise<(DeadLetter & InPartition)[]>
   /** Throws 'dead-letter-unknown'. */
   get(position: number): Promise<DeadLetter & InPartition>
   /**
@@ -63,9 +63,9 @@ export interface DeadLetterBox {
 }
 
 export interface StartOptions {
-  readonly dataDir?: string
+  readonly dataDir?: string | undefined
   /** Instead of the queue of the definition; 'none' leaves the one that home was used with, and what waits there. The app closes it. */
-  readonly queue?: QueueEngine | 'none'
+  readonly queue?: QueueEngine | 'none' | undefined
 }
 
 /** The type parameters carry the commands and queries to a typed client, which imports the type of the app alone. */

@@ -11,15 +11,15 @@ import { checkRates, type Rates } from './rates.ts'
 
 /** How a topic is made that commands emit to. */
 export interface EventTopic {
-  readonly partitions?: number
-  readonly groups?: readonly string[]
-  readonly messagesMax?: number
+  readonly partitions?: number | undefined
+  readonly groups?: readonly string[] | undefined
+  readonly messagesMax?: number | undefined
 }
 
 export interface EventOptions {
   readonly topics: Readonly<Record<string, EventTopic>>
   /** Default: the queue that the commands of the app go through. */
-  readonly queue?: QueueEngine
+  readonly queue?: QueueEngine | undefined
 }
 
 export interface AppDefinition<
@@ -29,20 +29,20 @@ export interface AppDefinition<
   /** Names the app in logs and metrics. */
   readonly name: string
   readonly commands: Commands
-  readonly queries?: Queries
+  readonly queries?: Queries | undefined
   /** Tells who is calling. Without it every caller is the same to the app. */
-  readonly identify?: IdentifyOptions
+  readonly identify?: IdentifyOptions | undefined
   /** How often commands may come, for each tenant and for each key, all commands of the app together. */
-  readonly rates?: Rates
+  readonly rates?: Rates | undefined
   /**
    * The database that remembers ids, outcomes and waiting commands. Default: the one that the data of the app has;
    * for a new app its only SQLite file or its only PostgreSQL database, or else `home.sqlite` in the data directory.
    */
   readonly home?: DatabaseHandle | undefined
   /** The queue that commands go through, such as `rabbitmqQueue({ url })`; without it they wait in home. The app closes it. */
-  readonly queue?: QueueEngine
+  readonly queue?: QueueEngine | undefined
   /** Topics that commands emit to, and the queue that has them. */
-  readonly events?: EventOptions
+  readonly events?: EventOptions | undefined
 }
 
 export interface Definition {
@@ -119,7 +119,8 @@ function checkedEvents(events: EventOptions): EventOptions {
   for (const [name, topic] of Object.entries(events.topics ?? {})) {
     checkQueueName('topic', name)
     checkNames(`The topic '${name}' of events`, topic, ['partitions', 'groups', 'messagesMax'])
-    checkTopic({ name, partitions: 1, groups: ['default'], messagesMax: 1, ...topic })
+    const { partitions = 1, groups = ['default'], messagesMax = 1 } = topic
+    checkTopic({ name, partitions, groups, messagesMax })
   }
   if (Object.keys(events.topics ?? {}).length > 0) return events
   throw new HeadraceError('option-invalid', "events needs topics: { 'order.placed': {} }.")

@@ -6,6 +6,7 @@ import { checkNames, checkOrder, type NumberOption, numberOption as number } fro
 import { HeadraceError } from '../std/errors.ts'
 import { deprecationsIn, renamed } from '../std/deprecation.ts'
 import { type OldLimits, oldLimits, spelled } from '../deprecated/app/options.ts'
+import type { Optional } from '../std/optional.ts'
 
 /** Every limit of the write path, with its unit in its name. */
 export const limitTable = Object.freeze({
@@ -49,9 +50,9 @@ export const limitTable = Object.freeze({
 export type LimitName = keyof typeof limitTable
 export type Limits = { readonly [K in LimitName]: number }
 
-export interface AppOptions extends Partial<Limits>, Partial<OldLimits> {
+export interface AppOptions extends Optional<Limits>, Optional<OldLimits> {
   /** Where the databases live. Default: ./data */
-  readonly dataDir?: string
+  readonly dataDir?: string | undefined
   /** What tells this node from others on the same home. Default: the name of its machine, and four letters. */
   readonly nodeName?: string | undefined
   /** The address where other nodes on the same home reach this one. Default: the one by which it reaches home. */

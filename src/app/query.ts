@@ -15,8 +15,8 @@ export interface QueryDefinition<
   /** The shape of the input: any Standard Schema. Over HTTP it comes from the query string, so its fields are strings unless coerced. */
   readonly input: Schema
   /** Who may ask: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
-  readonly caller?: Who
-  readonly databases?: H
+  readonly caller?: Who | undefined
+  readonly databases?: H | undefined
   /**
    * With a key the answer is cached under it: a command that names the key in
    * its `invalidates` lets it fall before its outcome goes out. Without, every
@@ -24,13 +24,13 @@ export interface QueryDefinition<
    * All who have the same key get the same answer: when `load` looks at who
    * asks, the key must take that as its second parameter.
    */
-  readonly key?: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => string
+  readonly key?: ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => string) | undefined
   /** How long a cached answer may stand at most, for changes made by other programs, in milliseconds. Default: 60,000. */
-  readonly ttlMs?: number
+  readonly ttlMs?: number | undefined
   /** One line for /openapi.json. */
-  readonly summary?: string
+  readonly summary?: string | undefined
   /** Longest time, in milliseconds. Default: the app's queryTimeoutMs. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Reads the answer; plain data that JSON can hold. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,

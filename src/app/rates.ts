@@ -10,9 +10,9 @@ export interface Rate {
 
 export interface Rates {
   /** For each tenant. */
-  readonly tenant?: Rate
+  readonly tenant?: Rate | undefined
   /** For each key of commands. */
-  readonly key?: Rate
+  readonly key?: Rate | undefined
 }
 
 const commandsMax = 1_000_000

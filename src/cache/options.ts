@@ -3,6 +3,7 @@
  * documentation. Unknown names are refused with the nearest known one.
  */
 import { checkBounds, checkNames, checkWhole, numberOption as whole } from '../std/bounds.ts'
+import type { Optional } from '../std/optional.ts'
 import { type CacheBus, type CacheStore, floorKeepMsDefault } from './contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Serializer } from './l2/codec.ts'
@@ -59,60 +60,60 @@ type Numbers<Table> = { -readonly [K in keyof Table]: number }
 export type GetNumbers = Readonly<Numbers<typeof getTable>>
 export type Limits = Readonly<Numbers<typeof limitTable>>
 
-export interface GetOptions extends Partial<GetNumbers> {
+export interface GetOptions extends Optional<GetNumbers> {
   /** The value falls with any of these. */
-  readonly tags?: readonly string[]
+  readonly tags?: readonly string[] | undefined
   /** Read your writes: the value must be at least of this version. */
-  readonly minVersion?: number
+  readonly minVersion?: number | undefined
   /** Stops the waiting, not the load. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
 }
 
 export interface SetOptions {
   /** The version of the value; raises the floor to it. Without: loads in flight are cut. */
-  readonly version?: number
-  readonly ttlMs?: number
-  readonly tags?: readonly string[]
+  readonly version?: number | undefined
+  readonly ttlMs?: number | undefined
+  readonly tags?: readonly string[] | undefined
 }
 
 /** What a load says of its value. */
 export interface About {
   /** The version that was read. Default: the floor of the moment at which the load began. */
-  readonly version?: number
+  readonly version?: number | undefined
   /** How long the value is fresh, in milliseconds; 0 does not keep it. Default: as the call says. */
-  readonly ttlMs?: number
+  readonly ttlMs?: number | undefined
   /** The value falls with any of these, beside those of the call. */
-  readonly tags?: readonly string[]
+  readonly tags?: readonly string[] | undefined
 }
 
-export interface NamespaceOptions extends Partial<GetNumbers> {
-  readonly tags?: readonly string[]
+export interface NamespaceOptions extends Optional<GetNumbers> {
+  readonly tags?: readonly string[] | undefined
   /** Writes values for the shared store. Default: JSON. */
-  readonly serializer?: Serializer
+  readonly serializer?: Serializer | undefined
   /** Freeze plain objects and arrays, since all callers share them. Default: true. */
-  readonly freeze?: boolean
+  readonly freeze?: boolean | undefined
 }
 
-export interface CacheOptions extends NamespaceOptions, Partial<Limits> {
+export interface CacheOptions extends NamespaceOptions, Optional<Limits> {
   /** For messages and metrics. Default: 'cache'. */
-  readonly name?: string
+  readonly name?: string | undefined
   /** False leaves out the tier in process. Default: true. */
-  readonly l1?: boolean
+  readonly l1?: boolean | undefined
   /** The tier that processes share (L2). Of several, each holds its share of the keys, the same in every process. */
-  readonly store?: CacheStore | readonly CacheStore[]
+  readonly store?: CacheStore | readonly CacheStore[] | undefined
   /** Tells the other nodes what falls. */
-  readonly bus?: CacheBus
+  readonly bus?: CacheBus | undefined
   /**
    * What L1 does while the bus is out of touch. 'serve': go on, so that hits are
    * not touched by its failure, and start empty when it is back. 'bypass': no
    * hits, so that nothing older than an acknowledged write is ever served.
    * Default: 'serve'.
    */
-  readonly whenBusLost?: 'serve' | 'bypass'
+  readonly whenBusLost?: 'serve' | 'bypass' | undefined
   /** Milliseconds above 0, on a clock that never goes back. Default: performance.now. */
-  readonly now?: () => number
+  readonly now?: (() => number) | undefined
   /** From 0 up to 1. Default: Math.random. */
-  readonly random?: () => number
+  readonly random?: (() => number) | undefined
 }
 
 /** What one get goes by. */

@@ -16,11 +16,11 @@ export interface WarmProgress {
 
 export interface WarmOptions {
   /** Loads at once. Default: 8. */
-  readonly concurrency?: number
+  readonly concurrency?: number | undefined
   /** Keys per second at most, to spare the database. Default: no limit. */
-  readonly perSecondMax?: number
-  readonly onProgress?: (progress: WarmProgress) => void
-  readonly signal?: AbortSignal
+  readonly perSecondMax?: number | undefined
+  readonly onProgress?: ((progress: WarmProgress) => void) | undefined
+  readonly signal?: AbortSignal | undefined
 }
 
 export interface WarmReport extends WarmProgress {

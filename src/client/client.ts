@@ -15,13 +15,13 @@ export interface ClientOptions {
   /** Where the app is, with the prefix of its routes: one url, or one for each node. In a browser a path such as '/shop' will do. */
   readonly urls: string | readonly string[]
   /** Header fields of every call, such as `authorization`; or a function that is asked before each call, within the time of that call. */
-  readonly headers?: HeaderFields | (() => HeaderFields | Promise<HeaderFields>)
+  readonly headers?: HeaderFields | (() => HeaderFields | Promise<HeaderFields>) | undefined
   /** Longest time for a call, with all its tries, in milliseconds. Default: 30,000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** How much a client may add to the load of nodes that have no room: requests that are sent again, as a share of all calls. Default: 0.2. */
-  readonly retryShare?: number
+  readonly retryShare?: number | undefined
   /** Default: that of the platform. */
-  readonly fetch?: Fetch
+  readonly fetch?: Fetch | undefined
 }
 
 const optionNames = ['urls', 'headers', 'timeoutMs', 'retryShare', 'fetch']

@@ -3,7 +3,7 @@ import type { ErrorCode } from '../std/error-table.ts'
 
 export interface ClientErrorOptions {
   readonly id?: string | undefined
-  readonly status?: number
+  readonly status?: number | undefined
   readonly problem?: Readonly<Record<string, unknown>> | undefined
   readonly cause?: unknown
 }

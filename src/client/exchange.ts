@@ -20,7 +20,7 @@ export interface FetchReply {
   readonly body: { getReader(): FetchReader } | null
   text(): Promise<string>
   /** The request went out more than once. */
-  readonly repeated?: boolean
+  readonly repeated?: boolean | undefined
 }
 
 interface FetchReader {

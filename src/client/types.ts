@@ -5,16 +5,16 @@ export type HeaderFields = Readonly<Record<string, string>>
 
 export interface CallOptions {
   /** Header fields of this call alone. */
-  readonly headers?: HeaderFields
+  readonly headers?: HeaderFields | undefined
   /** Ends the wait for the answer. A command that was sent may take effect all the same. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /** Instead of the `timeoutMs` of the client. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
 }
 
 export interface CommandOptions extends CallOptions {
   /** Names the command: whatever comes again under the same id is applied once. 1 to 128 visible ASCII characters. Default: a new one. */
-  readonly id?: string
+  readonly id?: string | undefined
 }
 
 /** What is left of a value that went through JSON: a Date is a text, and functions are gone. */
@@ -31,7 +31,7 @@ export type Received<Value> = unknown extends Value
 /** The types that a command or query carries. */
 interface Carried {
   readonly name: string
-  readonly types?: { readonly input: unknown; readonly result: unknown; readonly code?: string }
+  readonly types?: { readonly input: unknown; readonly result: unknown; readonly code?: string | undefined } | undefined
 }
 type TypesOf<Call extends Carried> = NonNullable<Call['types']>
 

@@ -24,14 +24,14 @@ export type CompiledQuery =
 
 export interface SelectOptions {
   /** The columns to read. Default: all. */
-  readonly columns?: readonly string[]
+  readonly columns?: readonly string[] | undefined
   /** Lock the rows until the transaction ends. Default: true in a command, false in a query. */
-  readonly lock?: boolean
+  readonly lock?: boolean | undefined
 }
 
 export interface InsertOptions {
   /** What to do with a row whose key exists: fail the batch, or leave the old row. Default: 'fail'. */
-  readonly onConflict?: 'fail' | 'ignore'
+  readonly onConflict?: 'fail' | 'ignore' | undefined
 }
 
 /** Reads, as a query may do them. */
@@ -66,7 +66,7 @@ export interface Database extends ReadDatabase {
     table: string,
     key: string | readonly string[],
     rows: readonly Row[],
-    options?: { readonly add?: readonly string[] },
+    options?: { readonly add?: readonly string[] | undefined },
   ): Promise<number>
   /** Deletes the rows whose `column` has one of `values`. */
   deleteIn(table: string, column: string, values: readonly SqlValue[]): Promise<number>

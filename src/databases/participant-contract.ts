@@ -174,9 +174,9 @@ export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' 
 
 export interface ConnectOptions {
   /** Branches at the same time, at most. Default: the pool of the handle. */
-  readonly branchesMax?: number
+  readonly branchesMax?: number | undefined
   /** The caller may leave a branch without a statement for this long, in milliseconds: a lower idle limit of the server is raised to it. */
-  readonly idleMsMin?: number
+  readonly idleMsMin?: number | undefined
 }
 
 /** The handle of a database that can take part: it knows how to connect. */

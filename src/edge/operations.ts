@@ -17,11 +17,11 @@ export interface OperationsOptions {
   /** The TCP port; 0 takes a free one, which the log names. */
   readonly port: number
   /** The address to listen on. Default: '127.0.0.1', this machine only. */
-  readonly host?: string
+  readonly host?: string | undefined
   /** What callers of /admin send as a bearer token, 16 characters or more. Default: none, and only the user who runs the node is let in. */
-  readonly token?: string
+  readonly token?: string | undefined
   /** Whether /livez, /readyz, /metrics, /openapi.json and the list of routes leave the port of the callers. Default: false. */
-  readonly exclusive?: boolean
+  readonly exclusive?: boolean | undefined
 }
 
 /** Longest time for a request of an operator to arrive, in milliseconds. */

@@ -10,6 +10,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { type Environment, resolveNumbers } from '../app/options.ts'
 import { type OldEdgeOptions, oldEdgeOptions } from '../deprecated/edge/options.ts'
 import { renamedWithWarning } from '../std/deprecation.ts'
+import type { Optional } from '../std/optional.ts'
 
 const KiB = 1024
 const MiB = 1024 * KiB
@@ -79,18 +80,18 @@ export const serverTable = Object.freeze({
 })
 
 export type EdgeLimits = { readonly [K in keyof typeof edgeTable]: number }
-export type EdgeOptions = Partial<EdgeLimits> & OldEdgeOptions
+export type EdgeOptions = Optional<EdgeLimits> & OldEdgeOptions
 
 type ServerLimits = EdgeLimits & { readonly [K in keyof typeof serverTable]: number }
 
 const logLevels = ['fatal', 'error', 'warn', 'info', 'debug', 'trace', 'silent'] as const
 export type LogLevel = (typeof logLevels)[number]
 
-export interface ServerOptions extends Partial<ServerLimits>, OldEdgeOptions {
+export interface ServerOptions extends Optional<ServerLimits>, OldEdgeOptions {
   /** The address to listen on. Default: '127.0.0.1', this machine only. */
-  readonly host?: string
+  readonly host?: string | undefined
   /** What the log holds. Default: 'info'. */
-  readonly logLevel?: LogLevel
+  readonly logLevel?: LogLevel | undefined
 }
 
 export interface ResolvedServerOptions extends ServerLimits {

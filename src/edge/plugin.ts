@@ -42,9 +42,9 @@ export interface HeadraceOptions extends EdgeOptions {
   /** The app, or the path of the file that exports it. */
   readonly app: App | string
   /** The path that the routes lie under, such as '/hr'. Default: none. */
-  readonly prefix?: string
+  readonly prefix?: string | undefined
   /** Answers operators on a port of their own, beside your server: /livez, /readyz, /metrics, /openapi.json, and /admin for `headrace dlq` and `headrace balance`. Default: nowhere. */
-  readonly operations?: OperationsOptions
+  readonly operations?: OperationsOptions | undefined
 }
 
 const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, prefix, operations, ...given }) => {

@@ -12,3 +12,4 @@ export {
   type SagaLogCall,
   type SagaLogFault,
 } from '../transaction/orchestrator/logs/memory.ts'
+export type { LockEngine } from '../lock/contract.ts'

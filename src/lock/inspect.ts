@@ -26,7 +26,7 @@ export interface LockListing {
 }
 
 /** The locks that are held or waited for, by key; at most `max`, 1000 unless said. */
-export async function listLocks(engine: LockEngine, options: { readonly max?: number } = {}): Promise<LockListing[]> {
+export async function listLocks(engine: LockEngine, options: { readonly max?: number | undefined } = {}): Promise<LockListing[]> {
   const { max = 1_000 } = options
   checkWhole('max', max, 1, listKeysMax)
   const found = await engine.list(max)
@@ -38,7 +38,7 @@ export async function listLocks(engine: LockEngine, options: { readonly max?: nu
  * The holder is told at once if it can be reached; only the fence in the
  * database stops what it still writes. Returns how many leases were broken.
  */
-export async function breakLock(engine: LockEngine, key: string, options: { readonly id?: string } = {}): Promise<number> {
+export async function breakLock(engine: LockEngine, key: string, options: { readonly id?: string | undefined } = {}): Promise<number> {
   checkKey(key)
   return engine.break(key, options.id)
 }

@@ -24,7 +24,7 @@ import { Waiters } from './waiting.ts'
 
 export interface SemaphoreOptions extends Omit<AcquireOptions, 'mode'> {
   /** How many to take at once. Default: 1. */
-  readonly permits?: number
+  readonly permits?: number | undefined
 }
 
 /** At most `limit` permits of a key are out at once. */
@@ -43,9 +43,9 @@ export interface Locks {
   using<T>(key: string | readonly string[], run: (lease: Lease) => Promise<T> | T, options?: AcquireOptions): Promise<T>
   /** A semaphore: at most `limit` permits of the key, 1 to 1000000, are out at once. Everybody must give the same limit. */
   semaphore(key: string, limit: number): Semaphore
-  list(options?: { readonly max?: number }): Promise<LockListing[]>
+  list(options?: { readonly max?: number | undefined }): Promise<LockListing[]>
   /** Takes a lock away from its holders. Returns how many leases were broken. */
-  break(key: string, options?: { readonly id?: string }): Promise<number>
+  break(key: string, options?: { readonly id?: string | undefined }): Promise<number>
   /** Leases that this process holds, and callers of it that wait. */
   readonly counts: { readonly held: number; readonly waiting: number }
   /** Aborts the signals of the leases and gives them back, refuses whoever waits ('lock-closed'), and closes the engine. */

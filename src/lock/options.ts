@@ -9,32 +9,32 @@ const leaseKeysMax = 64
 
 export interface AcquireOptions {
   /** How long the lease lasts if this process dies, in milliseconds. While the process lives it extends it. Default: the ttlMs of the locks. */
-  readonly ttlMs?: number
+  readonly ttlMs?: number | undefined
   /** Longest wait, in milliseconds; 0 does not wait. Default: the waitMs of the locks. */
-  readonly waitMs?: number
+  readonly waitMs?: number | undefined
   /** Ends the waiting: acquire rejects with the reason of the signal. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /** `exclusive` is alone; any number of `shared` go together. Default: 'exclusive'. */
-  readonly mode?: 'exclusive' | 'shared'
+  readonly mode?: 'exclusive' | 'shared' | undefined
   /** Lets code inside `using(key)` take the key again: it gets the lease that is held. Default: false, it is refused. */
-  readonly reentrant?: boolean
+  readonly reentrant?: boolean | undefined
   /** The token must be higher than this: `FencedError.highest`, when the engine has lost its data and its clock. Default: 0. */
-  readonly tokenFloor?: number
+  readonly tokenFloor?: number | undefined
   /** Extends the lease while it is held. Default: true. */
-  readonly extend?: boolean
+  readonly extend?: boolean | undefined
 }
 
 export interface LocksOptions {
   /** Default lease of these locks, in milliseconds: 50 to 86400000. Default: 10000. */
-  readonly ttlMs?: number
+  readonly ttlMs?: number | undefined
   /** Default wait of these locks, in milliseconds: 0 to 86400000. Default: 10000. */
-  readonly waitMs?: number
+  readonly waitMs?: number | undefined
   /** How many callers of this process may wait at once. Default: 20000. */
-  readonly waitersMax?: number
+  readonly waitersMax?: number | undefined
   /** Monotonic time and timers. Default: those of the process. */
-  readonly clock?: LockClock
+  readonly clock?: LockClock | undefined
   /** Spreads the calls of several processes in time. Default: Math.random. */
-  readonly random?: () => number
+  readonly random?: (() => number) | undefined
 }
 
 export interface Acquisition {

@@ -35,7 +35,7 @@ interface Running {
 
 /** What a test of an app puts in the place of the real thing. */
 export interface AppParts {
-  readonly now?: () => number
+  readonly now?: (() => number) | undefined
   /** What becomes of home once it is open. */
   readonly seen?: (open: OpenHome) => OpenHome
 }

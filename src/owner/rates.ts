@@ -26,7 +26,7 @@ export class RateCounts {
   /** `now` is a monotonic clock, in milliseconds. */
   constructor(
     app: Rates | null,
-    commands: ReadonlyMap<string, { readonly options: { readonly rates?: Rates } }>,
+    commands: ReadonlyMap<string, { readonly options: { readonly rates?: Rates | undefined } }>,
     now: () => number = () => performance.now(),
   ) {
     this.#ofApp = countsOf('', app ?? {}, now)

@@ -44,7 +44,7 @@ export interface InboxOptions {
   readonly engine: InboxEngine
   readonly transact: Transact
   /** How long a message is remembered, in milliseconds. Longer than it can wait, fail and be redriven. Default: 7 days. */
-  readonly retentionMs?: number
+  readonly retentionMs?: number | undefined
 }
 
 export interface Inbox {

@@ -1,6 +1,7 @@
 /** Message queues: `headrace/queue`. */
 export type {
   DeadMessage,
+  DeathReason,
   GroupCounts,
   MessageHeaders,
   PartitionCounts,
@@ -32,4 +33,4 @@ export {
 export type { TopicAdmin } from './topic-admin.ts'
 
 export { predictQueue, type QueueModelInput, type QueuePrediction } from '../deprecated/queue/model.ts'
-export type { PartitionLocks } from '../deprecated/queue/options.ts'
+export type { LeasedCounts, LeasedGroupCounts, PartitionLocks } from '../deprecated/queue/options.ts'

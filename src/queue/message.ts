@@ -25,21 +25,21 @@ import { type Partitioning, placeOf, priorityHeader, trackHeader } from './parti
 
 export interface PublishOptions {
   /** What orders it: messages with one key are handled strictly in order. Up to 512 bytes. Default: none, and whoever is free handles it. */
-  readonly key?: string
+  readonly key?: string | undefined
   /** A message without a key may overtake others, or let them pass. Default: 'normal'. */
-  readonly priority?: Priority
+  readonly priority?: Priority | undefined
   /** Milliseconds until anybody gets it. Default: 0. */
-  readonly delay?: number
+  readonly delay?: number | undefined
   /** The moment before which nobody gets it: a schedule, on the clock of the engine. */
-  readonly at?: Date
+  readonly at?: Date | undefined
   /** Names the message for good: publish it again under the same id after an error. 1 to 128 visible ASCII characters. Default: a new one. */
-  readonly id?: string
+  readonly id?: string | undefined
   /** Attributes of CloudEvents, `traceparent`, and your own: texts by lower-case name. */
-  readonly headers?: MessageHeaders
+  readonly headers?: MessageHeaders | undefined
   /** Keeps what its handler reports and returns, for `status` of the topic. Default: false. */
-  readonly track?: boolean
+  readonly track?: boolean | undefined
   /** Ends the waiting; the message may be kept all the same when it was on its way. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /**
    * A transaction of yours in the database of a queue on PostgreSQL: a client of
    * `pg`, or what Kysely, Drizzle or postgres.js gives. The message is published

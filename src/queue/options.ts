@@ -1,5 +1,6 @@
 /** The options of a queue: every bound, with its unit in its name, and the check of them. */
 import { checkBounds, checkOrder, numberOption as number } from '../std/bounds.ts'
+import type { Optional } from '../std/optional.ts'
 import { leaseTtlMsMax, leaseTtlMsMin, messageBytesLimit } from './contract.ts'
 
 const hour = 3_600_000
@@ -53,13 +54,13 @@ export const topicLimitTable = Object.freeze({
 export type QueueLimits = { readonly [K in keyof typeof queueLimitTable]: number }
 export type ConsumerLimits = { readonly [K in keyof typeof consumerLimitTable]: number }
 
-export function checkQueueLimits(given: Partial<QueueLimits>): QueueLimits {
+export function checkQueueLimits(given: Optional<QueueLimits>): QueueLimits {
   const limits = checkBounds(queueLimitTable, given)
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
   return limits
 }
 
-export function checkConsumerLimits(given: Partial<ConsumerLimits>): ConsumerLimits {
+export function checkConsumerLimits(given: Optional<ConsumerLimits>): ConsumerLimits {
   const limits = checkBounds(consumerLimitTable, given)
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
   return limits

@@ -36,13 +36,13 @@ export interface RelayOptions {
   readonly engine: QueueEngine
   readonly transact: Transact
   /** Messages of one round. Default: 500. */
-  readonly batch?: number
+  readonly batch?: number | undefined
   /** Longest time until a committed message is noticed without `wake`, in milliseconds. Default: 25. */
-  readonly pollMs?: number
+  readonly pollMs?: number | undefined
   /** How long another process waits for a relay that died, in milliseconds. Default: 10000. */
-  readonly leaseTtlMs?: number
+  readonly leaseTtlMs?: number | undefined
   /** Called with errors that the relay gets over, once for each reason why messages of a topic wait, and when messages are set aside. Default: a process warning. */
-  readonly onError?: (error: HeadraceError) => void
+  readonly onError?: ((error: HeadraceError) => void) | undefined
 }
 
 /** Dead letters in one answer. */
@@ -55,7 +55,7 @@ export const outboxSchema: Readonly<Record<InboxEngine, string>> = scriptsOf(out
 export async function addToOutbox(
   database: Database,
   messages: readonly OutboxMessage[],
-  { messageBytesMax = queueLimitTable.messageBytesMax.default }: { readonly messageBytesMax?: number } = {},
+  { messageBytesMax = queueLimitTable.messageBytesMax.default }: { readonly messageBytesMax?: number | undefined } = {},
 ): Promise<string[]> {
   const now = Date.now()
   const rows = messages.map(({ topic, message, ...options }) => {
@@ -111,7 +111,7 @@ export class OutboxRelay implements AsyncDisposable {
   }
 
   /** The messages that any relay of this outbox has set aside, oldest first: those past a position, 100 unless `limit` says otherwise. */
-  async deadLetters(options: { readonly after?: number; readonly limit?: number } = {}): Promise<DeadItem[]> {
+  async deadLetters(options: { readonly after?: number | undefined; readonly limit?: number | undefined } = {}): Promise<DeadItem[]> {
     checkNames('deadLetters', options, ['after', 'limit'])
     const { after = 0, limit = 100 } = options
     checkPosition('after', after)

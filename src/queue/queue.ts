@@ -17,6 +17,7 @@ import { listen, tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { detach } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import type { Optional } from '../std/optional.ts'
 import { unless } from '../std/within.ts'
 import type { OnFull } from './append-lane.ts'
 import {
@@ -49,31 +50,31 @@ import { type Schedule, Schedules } from './schedules.ts'
 import { type Published, TopicProducer } from './producer.ts'
 import { admin, type TopicAdmin } from './topic-admin.ts'
 
-export interface QueueOptions extends Partial<QueueLimits>, OldQueueOptions {
+export interface QueueOptions extends Optional<QueueLimits>, OldQueueOptions {
   /** Where messages are kept: `sqliteQueue(…)`, `postgresQueue(…)` … The queue closes it. */
   readonly engine: QueueEngine
   /** What publish does when a partition holds messagesMax, or too much is on its way: reject at once, or wait. Default: 'refuse'. */
-  readonly onFull?: OnFull
+  readonly onFull?: OnFull | undefined
   /** Called with errors that a consumer gets over by itself, such as an engine that is away. Default: a process warning. */
-  readonly onError?: (error: HeadraceError) => void
+  readonly onError?: ((error: HeadraceError) => void) | undefined
   /** Spreads retries in time. Default: Math.random. */
-  readonly random?: () => number
+  readonly random?: (() => number) | undefined
 }
 
 export interface DeclareOptions {
   /** Default: 16. Fixed when the topic is made. */
-  readonly partitions?: number
+  readonly partitions?: number | undefined
   /** Groups of consumers; each gets every message. Default: ['default']. */
-  readonly groups?: readonly string[]
+  readonly groups?: readonly string[] | undefined
   /** Messages that one partition holds. Default: 1000000. */
-  readonly messagesMax?: number
+  readonly messagesMax?: number | undefined
 }
 
-export interface RunOptions extends Partial<ConsumerLimits>, OldRunOptions {
+export interface RunOptions extends Optional<ConsumerLimits>, OldRunOptions {
   /** Default: 'default'. */
-  readonly group?: string
+  readonly group?: string | undefined
   /** Messages of a partition in memory. Default: found by measurement, up to prefetchMax. */
-  readonly prefetch?: number
+  readonly prefetch?: number | undefined
 }
 
 export interface Producer {

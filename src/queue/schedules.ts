@@ -23,7 +23,7 @@ export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'hea
   /** Minute, hour, day of the month, month, day of the week; with six fields the first are seconds. */
   readonly cron: string
   /** Such as 'Europe/Berlin'. Default: UTC. */
-  readonly timezone?: string
+  readonly timezone?: string | undefined
   readonly message: unknown
 }
 

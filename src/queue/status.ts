@@ -34,13 +34,13 @@ export interface MessageStatus {
 
 export interface StatusOptions {
   /** Default: 'default'. */
-  readonly group?: string
+  readonly group?: string | undefined
   /** How long to wait for the end of the message, in milliseconds, up to a day. Default: 0. */
-  readonly waitMs?: number
+  readonly waitMs?: number | undefined
   /** Ends the waiting. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /** Called with each report that is seen while it waits; of many in a row, with the newest. */
-  readonly onProgress?: (progress: unknown) => unknown
+  readonly onProgress?: ((progress: unknown) => unknown) | undefined
 }
 
 /** As the engine keeps it. */

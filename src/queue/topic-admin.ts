@@ -9,19 +9,31 @@ export interface TopicAdmin {
   groups(): Promise<string[]>
   counts(group?: string): Promise<LeasedCounts[]>
   /** The next messages of a partition; by default of the shared one, where those without a key are. */
-  peek(options?: { readonly group?: string; readonly partition?: number; readonly limit?: number }): Promise<QueueMessage[]>
+  peek(options?: {
+    readonly group?: string | undefined
+    readonly partition?: number | undefined
+    readonly limit?: number | undefined
+  }): Promise<QueueMessage[]>
   /** What is delayed, the next ones first; `availableAt` tells when each is due. */
-  delayed(options?: { readonly group?: string; readonly limit?: number }): Promise<QueueMessage[]>
+  delayed(options?: { readonly group?: string | undefined; readonly limit?: number | undefined }): Promise<QueueMessage[]>
   /** Lets a delayed message be due at another time. False when none is delayed under this id. Rejects with 'message-invalid' when the date is not valid. */
   reschedule(id: string, at: Date): Promise<boolean>
   /** Gives up the messages with these ids that wait or are delayed; not those that a consumer has. Returns how many. */
   cancel(ids: readonly string[]): Promise<number>
   /** How a message stands that was published with `track`: at its end, or when `waitMs` are over. In any process. */
   status(id: string, options?: StatusOptions): Promise<MessageStatus>
-  deadLetters(options?: { readonly group?: string; readonly after?: string; readonly limit?: number }): Promise<DeadMessage[]>
+  deadLetters(options?: {
+    readonly group?: string | undefined
+    readonly after?: string | undefined
+    readonly limit?: number | undefined
+  }): Promise<DeadMessage[]>
   /** Puts dead letters back in the queue of their group, in the order of their first append; the named ones, or the first `limit` (1,000). Returns how many. */
-  redrive(options?: { readonly group?: string; readonly letters?: readonly string[]; readonly limit?: number }): Promise<number>
-  drop(options: { readonly group?: string; readonly letters: readonly string[] }): Promise<number>
+  redrive(options?: {
+    readonly group?: string | undefined
+    readonly letters?: readonly string[] | undefined
+    readonly limit?: number | undefined
+  }): Promise<number>
+  drop(options: { readonly group?: string | undefined; readonly letters: readonly string[] }): Promise<number>
   purge(group?: string): Promise<number>
   /** Stops every consumer of the group from taking, whichever process it is in. */
   pause(group?: string): Promise<void>

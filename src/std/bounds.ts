@@ -11,7 +11,7 @@ interface Bound {
   readonly min: number
   readonly max: number
   /** Not only whole numbers. */
-  readonly fractions?: boolean
+  readonly fractions?: boolean | undefined
 }
 
 export interface NumberOption extends Bound {

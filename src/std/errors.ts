@@ -4,9 +4,9 @@ import { errorMessage, fieldOf, isInstance, textFieldOf } from './thrown.ts'
 
 export interface ErrorOptions {
   /** Facts for the reader and for programs, as plain data. Never secrets. */
-  readonly details?: Readonly<Record<string, unknown>>
+  readonly details?: Readonly<Record<string, unknown>> | undefined
   /** When a retryable call is worth repeating, in milliseconds from now. */
-  readonly retryAfterMs?: number
+  readonly retryAfterMs?: number | undefined
   readonly cause?: unknown
 }
 

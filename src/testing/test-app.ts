@@ -30,9 +30,9 @@ export interface TestEvent {
 
 export interface TestAppOptions {
   /** What `acceptedAt` of a command says, in milliseconds since 1970. Default: the time. */
-  readonly now?: () => number
+  readonly now?: (() => number) | undefined
   /** Puts a SQLite file in the place of each database on a server. Its schema and the SQL of the app must fit both. Default: false. */
-  readonly onSqlite?: boolean
+  readonly onSqlite?: boolean | undefined
 }
 
 export interface TestApp extends App {

@@ -10,7 +10,7 @@ export interface TransactionClock {
   /** Resolves after `ms`, or at once when the signal aborts; never rejects. */
   pause(ms: number, signal?: AbortSignal): Promise<void>
   /** What `limitOn` does, where the clock has a better way than `pause`. */
-  limit?(ms: number, late: () => void): () => void
+  readonly limit?: ((ms: number, late: () => void) => () => void) | undefined
 }
 
 export const processClock: TransactionClock = { now: () => performance.now(), pause, limit: answerLimit }

@@ -2,6 +2,7 @@
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import type { BranchEnd, PartitionEpoch } from '../databases/participant-contract.ts'
 import type { OldBeginOptions, Site } from '../deprecated/transaction/site.ts'
+import type { Optional } from '../std/optional.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Doubt, DoubtVerdict } from './doubts.ts'
 import type { GidParts } from './gid.ts'
@@ -12,30 +13,30 @@ import type { RecoveryReport } from './recovery.ts'
 import type { Deployment, DeploymentOptions } from './deployment.ts'
 import type { TransactionStats } from './stats.ts'
 
-export interface CoordinatorOptions extends DeploymentOptions, Partial<CoordinatorLimits> {
+export interface CoordinatorOptions extends DeploymentOptions, Optional<CoordinatorLimits> {
   /** 1 to 10 lower-case letters and digits: who made a transaction, for people. Default: 'n'. */
-  readonly node?: string
+  readonly node?: string | undefined
   /** Part of each gid: the epoch of what this coordinator owns. Default: none. */
-  readonly epoch?: number
+  readonly epoch?: number | undefined
   /**
    * The database or log that keeps all decisions. Default: for each transaction
    * one of its own databases, which saves a wait for the disk.
    */
-  readonly home?: string
+  readonly home?: string | undefined
   /** Runs recovery all the time. Default: true. Without it, call recover(). */
-  readonly recovery?: boolean
+  readonly recovery?: boolean | undefined
   /**
    * Whether the coordinator that made a gid can never commit again, because all
    * databases have seen a higher epoch. Then the aborts that recovery decided for
    * it are dropped as well. Default: never known, and they are kept.
    */
-  readonly isRetired?: (coordinator: GidParts) => boolean
+  readonly isRetired?: ((coordinator: GidParts) => boolean) | undefined
   /** Default: the monotonic clock of the process. */
-  readonly clock?: TransactionClock
+  readonly clock?: TransactionClock | undefined
   /** Spreads retries. Default: Math.random. */
-  readonly random?: () => number
+  readonly random?: (() => number) | undefined
   /** Makes gids unique. Default: that of node:crypto. */
-  readonly randomInt?: (bound: number) => number
+  readonly randomInt?: ((bound: number) => number) | undefined
 }
 
 export type DatabasesGiven = readonly string[] | Readonly<Record<string, string | Pick<DatabaseHandle, 'name'>>>
@@ -46,25 +47,25 @@ export type OpenedDatabases<Given extends DatabasesGiven> = Given extends readon
 
 export interface BeginOptions extends OldBeginOptions {
   /** Names of the databases it may use. Default: all. */
-  readonly databases?: readonly string[]
+  readonly databases?: readonly string[] | undefined
   /** Each branch checks these epochs with its first statement, and keeps them from rising until it ends. */
-  readonly epochs?: readonly PartitionEpoch[]
+  readonly epochs?: readonly PartitionEpoch[] | undefined
   /** Default: timeoutMs of the coordinator. */
-  readonly timeoutMs?: number
-  readonly statementTimeoutMs?: number
+  readonly timeoutMs?: number | undefined
+  readonly statementTimeoutMs?: number | undefined
   /** The longest that a statement waits for a row that another transaction holds. Default: as long as the statement may take. */
-  readonly lockTimeoutMs?: number
+  readonly lockTimeoutMs?: number | undefined
   /** Undoes the transaction until it is decided; its reason is thrown. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /** The database or log that keeps the decision. Default: that of the coordinator, or one of the databases. */
-  readonly home?: string
+  readonly home?: string | undefined
 }
 
 export interface TransactionOptions<Given extends DatabasesGiven> extends Omit<BeginOptions, 'databases'> {
   /** Names, or a record of handles, which gives `tx.databases` its names. Default: all. */
-  readonly databases?: Given
+  readonly databases?: Given | undefined
   /** Default: retriesMax of the coordinator. */
-  readonly retriesMax?: number
+  readonly retriesMax?: number | undefined
 }
 
 /** What the callback of a transaction sees. */

@@ -13,7 +13,7 @@ export interface DeploymentOptions {
   /** Handles are connected, and closed with the deployment; participants are closed by their owner. */
   readonly databases: readonly (ParticipantHandle | Participant)[]
   /** Logs outside of the databases that keep decisions, such as the home of an app. */
-  readonly logs?: readonly DecisionLog[]
+  readonly logs?: readonly DecisionLog[] | undefined
 }
 
 export interface Deployment {

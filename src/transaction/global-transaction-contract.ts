@@ -16,7 +16,7 @@ export interface CommitOptions<T> {
    * is when `decide` outlasts the time of the transaction by `settleWaitMs`. Needed
    * when home is a log outside of the databases, and refused otherwise.
    */
-  readonly decide?: (prepared: PreparedTransaction) => Promise<T>
+  readonly decide?: ((prepared: PreparedTransaction) => Promise<T>) | undefined
 }
 
 export interface CommitReceipt<T> {

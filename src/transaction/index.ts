@@ -1,25 +1,36 @@
 /** `headrace/transaction`: transactions over several databases; sagas, TCC and three-phase commit over services. */
 
 // Databases that commit together.
-export type { DecisionLog } from '../databases/participant-contract.ts'
+export type { BranchEnd, Decision, DecisionLog } from '../databases/participant-contract.ts'
 export { createCoordinator } from './coordinator.ts'
 export type { Coordinator, CoordinatorOptions, Transaction } from './coordinator-contract.ts'
+export type { Deployment } from './deployment.ts'
 export type { Doubt, DoubtVerdict } from './doubts.ts'
 export type { CommitReceipt, GlobalTransaction } from './global-transaction-contract.ts'
 
 // Sagas, TCC and three-phase commit, and what runs them.
-export { defineSaga, type FinalStep, type Step, type StepContext, type UndoContext } from './saga/saga.ts'
+export {
+  defineSaga,
+  type FinalSagaSteps,
+  type FinalStep,
+  type Step,
+  type StepContext,
+  type StepGroup,
+  type UndoContext,
+} from './saga/saga.ts'
 export { defineTcc, type TccParticipant } from './tcc/tcc.ts'
 export { defineThreePhase, type ThreePhaseParticipant } from './three-phase/three-phase.ts'
 export { onTimeout, terminate, type ThreePhaseState } from './three-phase/termination.ts'
 export type { RunDefinition } from './orchestrator/definition.ts'
-export type { SagaLog } from './orchestrator/log-contract.ts'
+export type { RunStatus, SagaLog } from './orchestrator/log-contract.ts'
 export { type EnqueueOptions, enqueueSaga } from './orchestrator/new-run.ts'
 export { createOrchestrator } from './orchestrator/orchestrator.ts'
 export type { Orchestrator, OrchestratorOptions, RunEnd, RunView, StartedRun } from './orchestrator/orchestrator-contract.ts'
 export { participantSagaLog, type ParticipantSagaLogOptions } from './orchestrator/participant-log.ts'
-export { StepRefused } from './orchestrator/records.ts'
+export { type Decision as RunDecision, StepRefused } from './orchestrator/records.ts'
 export { mysqlSagaSql, postgresSagaSql } from './orchestrator/tables.ts'
+export type { NumberOption } from '../std/bounds.ts'
+export type { Optional } from '../std/optional.ts'
 
 // Services over HTTP: calling them, and being one.
 export { createHttpClient, type HttpClient, type HttpClientOptions } from './http/client.ts'

@@ -1,5 +1,6 @@
 /** The options of a coordinator and of a transaction: every bound, with its unit in its name, and the check of them. */
 import { checkBounds, checkOrder, numberOption as number } from '../std/bounds.ts'
+import type { Optional } from '../std/optional.ts'
 
 const hour = 3_600_000
 
@@ -34,7 +35,7 @@ export const coordinatorLimitTable = Object.freeze({
 
 export type CoordinatorLimits = { readonly [K in keyof typeof coordinatorLimitTable]: number }
 
-export function checkLimits(given: Partial<CoordinatorLimits>): CoordinatorLimits {
+export function checkLimits(given: Optional<CoordinatorLimits>): CoordinatorLimits {
   const limits = checkBounds(coordinatorLimitTable, given)
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
   checkOrder(limits, 'finishBaseMs', 'finishMaxMs')

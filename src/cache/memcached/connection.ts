@@ -21,13 +21,13 @@ export interface MemcachedOptions extends OldMemcachedOptions {
   /** With `?sslmode=require` for TLS. Default: memcached://127.0.0.1:11211 */
   readonly url?: string | undefined
   /** Starts every key: 1 to 32 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:' */
-  readonly prefix?: string
+  readonly prefix?: string | undefined
   /** Longest time for one call, in milliseconds. Default: 1000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Connections at most. Default: 2. */
-  readonly connectionsMax?: number
+  readonly connectionsMax?: number | undefined
   /** The largest item that the server takes (its option -I), in bytes. Default: one MiB. */
-  readonly itemBytesMax?: number
+  readonly itemBytesMax?: number | undefined
 }
 
 /** Memcached's own bound is 250; the rest is for what it adds. */

@@ -41,9 +41,9 @@ import { RedisSubscription } from '../../connections/redis/subscription.ts'
 
 export interface RedisCacheBusOptions extends RedisConnectionOptions {
   /** Starts every key and channel; the same in all nodes. Default: 'headrace:bus:'. */
-  readonly prefix?: string
+  readonly prefix?: string | undefined
   /** How long a node trusts its L1 without word from Redis, and so how long a dead node holds an invalidation up, in milliseconds; the same in all nodes. Default: 2000. */
-  readonly trustMs?: number
+  readonly trustMs?: number | undefined
 }
 
 /** When trust ends, by `performance.now()` and by `Date.now()`. */

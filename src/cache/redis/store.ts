@@ -35,7 +35,7 @@ import {
 
 export interface RedisCacheOptions extends RedisConnectionOptions {
   /** Starts every key and channel: 1 to 64 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:cache:'. */
-  readonly prefix?: string
+  readonly prefix?: string | undefined
 }
 
 /** How long a record without a value is kept, unless its floor says otherwise. */

@@ -34,13 +34,13 @@ export interface RedisConnectionOptions {
   /** `redis://user:password@host:port/database`, or `rediss://` for TLS. Default: redis://127.0.0.1:6379 */
   readonly url?: string | undefined
   /** A client of your own instead (ioredis `Redis` or `Cluster`); it is not closed here. */
-  readonly client?: RedisClient
+  readonly client?: RedisClient | undefined
   /** Longest time for one call, in milliseconds. Default: 1000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Longest time to connect, in milliseconds. Default: 2000. */
-  readonly connectTimeoutMs?: number
+  readonly connectTimeoutMs?: number | undefined
   /** Seen in CLIENT LIST. Default: 'headrace'. */
-  readonly connectionName?: string
+  readonly connectionName?: string | undefined
 }
 
 /** The names of these options, for the engines that take them beside their own. */

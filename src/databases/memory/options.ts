@@ -29,20 +29,20 @@ export type MemoryFault = 'refused' | 'lost-before' | 'lost-after' | 'late'
 export interface MemoryOptions {
   readonly tables: Readonly<Record<string, MemoryTable>>
   /** Default: true. */
-  readonly canPrepare?: boolean
+  readonly canPrepare?: boolean | undefined
   /** Default: true. */
-  readonly canDecide?: boolean
+  readonly canDecide?: boolean | undefined
   /** Several clients of one store: give them the same. Default: one of its own. */
-  readonly store?: MemoryStore
+  readonly store?: MemoryStore | undefined
   /** What happens to a call. Default: nothing. */
-  readonly fault?: (call: MemoryCall, gid: string) => MemoryFault | null
+  readonly fault?: ((call: MemoryCall, gid: string) => MemoryFault | null) | undefined
   /** How long a call is on its way, there and back, in milliseconds. Default: 0. */
-  readonly delayMs?: (call: MemoryCall) => number
+  readonly delayMs?: ((call: MemoryCall) => number) | undefined
   /** How long a late call is late, in milliseconds. Default: 50. */
-  readonly lateMs?: () => number
+  readonly lateMs?: (() => number) | undefined
   /** The longest wait for the lock of a row, in milliseconds; past it 'row-locked'. Default: 1000. */
-  readonly lockWaitMs?: number
-  readonly pause?: (ms: number, signal?: AbortSignal) => Promise<void>
+  readonly lockWaitMs?: number | undefined
+  readonly pause?: ((ms: number, signal?: AbortSignal) => Promise<void>) | undefined
   /** Stands in for the `sql` template. Default: it is refused. */
-  readonly sql?: MemorySql
+  readonly sql?: MemorySql | undefined
 }

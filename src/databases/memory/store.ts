@@ -15,7 +15,7 @@ import { type Deferred, deferred } from '../../std/deferred.ts'
 export interface MemoryTable {
   /** The columns of the primary key. */
   readonly key: string | readonly string[]
-  readonly rows?: readonly Row[]
+  readonly rows?: readonly Row[] | undefined
 }
 
 export interface StoredTable {

@@ -17,15 +17,15 @@ export interface MysqlOptions {
    * its sessions are changed. It is never ended here. Needs two connections at
    * least, and must not reset them on release.
    */
-  readonly pool?: Pool
+  readonly pool?: Pool | undefined
   /** SQL that makes your tables, run by `headrace migrate` after Headrace's own: write it so that a second run changes nothing. */
-  readonly schema?: string
+  readonly schema?: string | undefined
   /** Connections for branches, at most; five more serve reads, recovery and KILL QUERY. Default: 10. */
-  readonly poolMax?: number
+  readonly poolMax?: number | undefined
   /** The longest that a statement outside of a branch may take, in milliseconds. Default: 10,000. */
-  readonly statementTimeoutMs?: number
+  readonly statementTimeoutMs?: number | undefined
   /** The longest that connecting may take, in milliseconds. Default: 5,000. */
-  readonly connectTimeoutMs?: number
+  readonly connectTimeoutMs?: number | undefined
 }
 
 const known = ['url', 'pool', 'schema', 'poolMax', 'statementTimeoutMs', 'connectTimeoutMs'] as const

@@ -11,30 +11,30 @@ export interface PostgresOptions {
   /** `postgres://user:password@host:port/database`. */
   readonly url?: string | undefined
   /** A pool of your own instead (`pg`). It is not ended here. */
-  readonly pool?: Pool
+  readonly pool?: Pool | undefined
   /**
    * SQL that makes the tables of the app, run by `headrace migrate`: write it so
    * that a second run changes nothing (`create table if not exists …`).
    */
-  readonly schema?: string
+  readonly schema?: string | undefined
   /** Connections for transactions. Default: 10. Not with a pool of your own. */
-  readonly poolMax?: number
+  readonly poolMax?: number | undefined
   /** Connections for reads outside of transactions, which are never kept waiting by transactions. Default: 4. Not with a pool of your own. */
-  readonly readersMax?: number
+  readonly readersMax?: number | undefined
   /** How long a connection may take to open, or to become free, in milliseconds. Default: 5000. */
-  readonly connectTimeoutMs?: number
+  readonly connectTimeoutMs?: number | undefined
   /** How long a read, or a call about a transaction, may take, in milliseconds. Default: 10000. Statements of a transaction have the bound of the transaction. */
-  readonly statementTimeoutMs?: number
+  readonly statementTimeoutMs?: number | undefined
   /** How long a call waits for a branch under way before it is 'sql-busy', in milliseconds. Default: 1000. */
-  readonly lockTimeoutMs?: number
+  readonly lockTimeoutMs?: number | undefined
   /** How long a transaction may wait for its client before the server ends it, in milliseconds. Default: 60000. */
-  readonly idleTimeoutMs?: number
+  readonly idleTimeoutMs?: number | undefined
   /** Default: 'read committed'. */
-  readonly isolation?: 'read committed' | 'repeatable read' | 'serializable'
+  readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined
   /** Sends statements before the earlier ones are answered. Default: true. Turn it off for COPY and cursors through the raw client. Not with a pool of your own. */
-  readonly pipeline?: boolean
+  readonly pipeline?: boolean | undefined
   /** Statements that each connection for transactions keeps parsed; 0 turns it off. Default: 100. */
-  readonly preparedStatementsMax?: number
+  readonly preparedStatementsMax?: number | undefined
 }
 
 /** Default, least and most. */

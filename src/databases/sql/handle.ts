@@ -6,7 +6,7 @@ import { HeadraceError } from '../../std/errors.ts'
 const namePattern = /^[a-z][a-z0-9_-]{0,31}$/
 
 interface HandleOptions {
-  readonly schema?: string | readonly string[]
+  readonly schema?: string | readonly string[] | undefined
 }
 
 /** `engine`: as messages call it; `steps`: the schema may be a list. Throws 'option-invalid' and 'option-unknown'. */

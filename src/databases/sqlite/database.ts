@@ -8,7 +8,7 @@ import { SqliteParticipant } from './participant.ts'
 
 export interface SqliteOptions {
   /** Path of the file. Default: `<name>.sqlite` in the data directory of the app; a coordinator has none, and needs it. */
-  readonly file?: string
+  readonly file?: string | undefined
   /**
    * What makes the tables. One text runs at every start: write it so that a
    * second run changes nothing (`create table if not exists …`). Of a list, each
@@ -16,7 +16,7 @@ export interface SqliteOptions {
    * the end, and leave those that were applied as they are. In an app with
    * several files, every table outside of its home needs a primary key.
    */
-  readonly schema?: string | readonly string[]
+  readonly schema?: string | readonly string[] | undefined
 }
 
 /**

@@ -19,9 +19,9 @@ export interface SqliteTransactionsOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */
   readonly file: string
   /** SQL that makes the tables, run at the start: write it so that a second run changes nothing. */
-  readonly schema?: string
+  readonly schema?: string | undefined
   /** Longest wait for others that write to the file, in milliseconds. Default: 5000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
 }
 
 export interface SqliteTransactions {

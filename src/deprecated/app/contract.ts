@@ -47,7 +47,7 @@ export interface Gateway {
   take(
     command: string,
     input: unknown,
-    options: { readonly id?: string; readonly tenant?: string; readonly signal?: AbortSignal },
+    options: { readonly id?: string | undefined; readonly tenant?: string | undefined; readonly signal?: AbortSignal | undefined },
   ): Promise<Receipt>
   outcomeState(command: string, tenant: string, id: string): Promise<OutcomeState>
   waitForOutcome(command: string, tenant: string, id: string, signal: AbortSignal): Promise<OutcomeState>

@@ -3,7 +3,7 @@ import { renamedWithWarning } from '../../std/deprecation.ts'
 
 export interface OldMemcachedOptions {
   /** @deprecated Use `url`: `memcached://host:port`. */
-  readonly server?: string
+  readonly server?: string | undefined
 }
 
 export function withoutServer<Options extends OldMemcachedOptions>(given: Options): Options {

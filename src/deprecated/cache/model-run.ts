@@ -10,13 +10,13 @@ export interface CacheRun {
   readonly keys: readonly DrawnKey[]
   readonly seconds: number
   /** Mean time of a load, in milliseconds. Default: 0. */
-  readonly loadMs?: number
+  readonly loadMs?: number | undefined
   /** Share of the keys that are there when the run begins. Default: 0. */
-  readonly warmShare?: number
+  readonly warmShare?: number | undefined
 }
 
 /** @deprecated As the function that uses it. */
-export type CacheRunPrediction = models.CachePrediction
+export interface CacheRunPrediction extends models.CachePrediction {}
 
 /** Groups of keys for the room that they have: by how often they were read, ever wider. */
 const groupGrowth = 1.02

@@ -33,7 +33,7 @@ export interface Workload {
   readonly exponent: number
   readonly requestsPerSecond: number
   /** How often a key's value falls by a write, per second, on average over requests. Default: 0. */
-  readonly invalidationsPerSecond?: number
+  readonly invalidationsPerSecond?: number | undefined
 }
 
 /** @deprecated As the function that uses it. */
@@ -42,7 +42,7 @@ export interface CachePlan {
   readonly capacity: number
   /** Time to live, in milliseconds. */
   readonly ttlMs: number
-  readonly policy?: 's3-fifo' | 'lru'
+  readonly policy?: 's3-fifo' | 'lru' | undefined
 }
 
 /** @deprecated As the function that uses it. */

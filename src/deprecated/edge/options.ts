@@ -3,7 +3,7 @@ import type { OldOptions } from '../../std/deprecation.ts'
 
 export interface OldEdgeOptions {
   /** @deprecated Does nothing: a line of a bulk request waits for room until `bulkMsMax`. */
-  readonly bulkRetryMs?: number
+  readonly bulkRetryMs?: number | undefined
 }
 
 export const oldEdgeOptions: OldOptions = { bulkRetryMs: { idle: 'a line of a bulk request waits for room until bulkMsMax' } }

@@ -20,11 +20,11 @@ export interface QueueModelInput {
   /** Handlers that work side by side: the concurrency, or the number of busy keys if that is less. */
   readonly concurrency: number
   /** Standard deviation of the service time over its mean: 0 for constant, 1 for exponential times. Default: 1. */
-  readonly variation?: number
+  readonly variation?: number | undefined
   /** Time from published to handed out in an idle queue, in milliseconds. Default: 0. */
-  readonly transitMs?: number
+  readonly transitMs?: number | undefined
   /** Messages that wait already. Default: 0. */
-  readonly backlog?: number
+  readonly backlog?: number | undefined
 }
 
 /** @deprecated As the function that uses it. */

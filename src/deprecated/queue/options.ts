@@ -12,9 +12,9 @@ export interface PartitionLocks {
 
 export interface OldQueueOptions {
   /** @deprecated Does nothing: every engine makes its own epochs. */
-  readonly locks?: PartitionLocks
+  readonly locks?: PartitionLocks | undefined
   /** @deprecated Every engine holds delayed messages. Those that still wait in the companion are published when they are due. */
-  readonly companion?: QueueEngine
+  readonly companion?: QueueEngine | undefined
 }
 
 export const oldQueueOptions: OldOptions = {
@@ -24,11 +24,11 @@ export const oldQueueOptions: OldOptions = {
 
 export interface OldRunOptions {
   /** @deprecated Use `shareEveryMs`. */
-  readonly leaseRetryMs?: number
+  readonly leaseRetryMs?: number | undefined
   /** @deprecated Does nothing: the consumers of a group share its partitions evenly. */
-  readonly partitionsMax?: number
+  readonly partitionsMax?: number | undefined
   /** @deprecated Does nothing: `prefetchMax` and `parkedMax` bound what a consumer holds. */
-  readonly unacknowledgedMax?: number
+  readonly unacknowledgedMax?: number | undefined
 }
 
 export const oldRunOptions: OldOptions = {

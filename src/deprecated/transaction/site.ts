@@ -20,7 +20,7 @@ export async function openSite(options: SiteOptions, connect: ConnectOptions = {
 
 export interface OldBeginOptions {
   /** @deprecated Use `epochs`. */
-  readonly fences?: readonly PartitionEpoch[]
+  readonly fences?: readonly PartitionEpoch[] | undefined
 }
 
 export const oldBeginOptions: OldOptions = { fences: { now: 'epochs' } }

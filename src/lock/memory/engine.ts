@@ -8,16 +8,16 @@ import { clientName } from '../../std/client-name.ts'
 
 export interface MemoryLocksOptions {
   /** What engines share. Default: a store of its own. */
-  readonly store?: MemoryLockStore
+  readonly store?: MemoryLockStore | undefined
   /** How many may wait for one key. Default: 10000. */
-  readonly waitersMax?: number
+  readonly waitersMax?: number | undefined
 }
 
 export interface MemoryLockStoreOptions {
   /** Monotonic time, in milliseconds. Default: that of the process. */
-  readonly now?: () => number
+  readonly now?: (() => number) | undefined
   /** Microseconds since 1970, for tokens. Default: the wall clock. */
-  readonly wallUs?: () => number
+  readonly wallUs?: (() => number) | undefined
 }
 
 interface Holder {

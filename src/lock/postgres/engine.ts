@@ -26,7 +26,7 @@ import { within } from '../../std/within.ts'
 import { Batch, byHolder, byKey } from './batch.ts'
 import { lockCalls, lockTables, postgresLocksSql } from './sql.ts'
 
-interface PostgresQuery {
+export interface PostgresQuery {
   readonly name?: string
   readonly text: string
   readonly values?: readonly unknown[]
@@ -49,21 +49,21 @@ export interface PostgresLocksOptions {
   /** `postgres://user:password@host:port/database`. */
   readonly url?: string | undefined
   /** A pool of your own instead (`pg`); one of its connections is kept from the first wait until `close()`. It is not closed here. */
-  readonly pool?: PostgresPool
+  readonly pool?: PostgresPool | undefined
   /** Where tables and functions live: a plain name. Default: 'public'. */
-  readonly schema?: string
+  readonly schema?: string | undefined
   /** Creates what is missing at the first call. Default: true. Otherwise run `postgresLocksSql()` in a migration. */
-  readonly setUp?: boolean
+  readonly setUp?: boolean | undefined
   /** Longest time for one call, in milliseconds. Default: 2000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Connections for calls. Default: 4. Not with a pool of your own. */
-  readonly connectionsMax?: number
+  readonly connectionsMax?: number | undefined
   /** How many may wait for one key. Default: 10000. */
-  readonly waitersMax?: number
+  readonly waitersMax?: number | undefined
   /** Waits for the disk before a lock is granted. Default: true. With false a crash of the server can forget the last locks, as Redis does; tokens grow all the same. */
-  readonly durable?: boolean
+  readonly durable?: boolean | undefined
   /** How long the row of an idle key is kept, in milliseconds. Default: one day. */
-  readonly tokenMemoryMs?: number
+  readonly tokenMemoryMs?: number | undefined
 }
 
 const optionNames = ['url', 'pool', 'schema', 'setUp', 'timeoutMs', 'connectionsMax', 'waitersMax', 'durable', 'tokenMemoryMs']

@@ -33,11 +33,11 @@ import { RedisLockWake } from './wake.ts'
 
 export interface RedisLocksOptions extends RedisConnectionOptions {
   /** Starts every key and channel: 1 to 64 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:lock:'. */
-  readonly prefix?: string
+  readonly prefix?: string | undefined
   /** How many may wait for one key. Default: 10000. */
-  readonly waitersMax?: number
+  readonly waitersMax?: number | undefined
   /** How long the last token of a key is kept after its last lease, in milliseconds. Default: one hour. */
-  readonly tokenMemoryMs?: number
+  readonly tokenMemoryMs?: number | undefined
 }
 
 /** Locks on Redis: `createLocks(redisLocks({ url }))`. */

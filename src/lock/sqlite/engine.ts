@@ -31,11 +31,11 @@ export interface SqliteLocksOptions {
   /** Path of the file; it is made when it is missing, its folder is not. Use a file of its own. */
   readonly file: string
   /** Longest time for one call, in milliseconds: how long it tries while others write. Default: 1000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** How many may wait for one key. Default: 10000. */
-  readonly waitersMax?: number
+  readonly waitersMax?: number | undefined
   /** How long an idle key is kept, in milliseconds. Default: one day. */
-  readonly tokenMemoryMs?: number
+  readonly tokenMemoryMs?: number | undefined
 }
 
 const pruneEveryMs = 600_000

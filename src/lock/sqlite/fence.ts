@@ -20,9 +20,9 @@ export interface SqliteFenceDatabase {
     get(...values: (string | number)[]): unknown
   }
   /** `node:sqlite` and `@photostructure/sqlite`. */
-  readonly isTransaction?: boolean
+  readonly isTransaction?: boolean | undefined
   /** `better-sqlite3`. */
-  readonly inTransaction?: boolean
+  readonly inTransaction?: boolean | undefined
 }
 
 /** The table of the fence; run it once. */

@@ -40,13 +40,13 @@ export interface PostgresQueueOptions {
   /** `postgres://user:password@host:port/database`. */
   readonly url: string | undefined
   /** Where tables and functions live: a plain name. Default: 'public'. */
-  readonly schema?: string
+  readonly schema?: string | undefined
   /** Creates what is missing at the first call. Default: true. Otherwise run `postgresQueueSql()` in a migration. */
-  readonly setUp?: boolean
+  readonly setUp?: boolean | undefined
   /** Longest time for one call, in milliseconds. Default: 5000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Connections for calls. Default: 8. */
-  readonly connectionsMax?: number
+  readonly connectionsMax?: number | undefined
 }
 
 export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities({

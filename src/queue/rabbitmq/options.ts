@@ -11,28 +11,28 @@ export interface RabbitmqQueueOptions {
   /** `amqp://user:password@host:port/vhost`, or `amqps://` for TLS. Default: amqp://guest:guest@127.0.0.1:5672 */
   readonly url?: string | undefined
   /** Certificates and the like for `amqps://`, as `tls.connect` takes them. They go before what the url says. */
-  readonly tls?: ConnectionOptions
+  readonly tls?: ConnectionOptions | undefined
   /** Longest time for one call, reconnection included, in milliseconds. Default: 10000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Longest time to connect once, in milliseconds. Default: 5000. */
-  readonly connectTimeoutMs?: number
+  readonly connectTimeoutMs?: number | undefined
   /**
    * How long a connection may be silent before either side gives it up, in
    * seconds. A process that is busy for longer loses its connection and
    * connects again; one that is dead keeps its partitions for up to twice as
    * long. Default: 30.
    */
-  readonly heartbeatSeconds?: number
+  readonly heartbeatSeconds?: number | undefined
   /** Messages that are published and not yet confirmed. Default: found from what the broker confirms, up to confirmWindowMax. */
-  readonly confirmWindow?: number
+  readonly confirmWindow?: number | undefined
   /** Highest confirm window that is found, in messages. Default: 4096. */
-  readonly confirmWindowMax?: number
+  readonly confirmWindowMax?: number | undefined
   /** Bytes of messages that are published and not yet confirmed. Default: 16777216. */
-  readonly confirmWindowBytes?: number
+  readonly confirmWindowBytes?: number | undefined
   /** Messages that wait for room in the window; past it 'overloaded'. Default: 100000. */
-  readonly waitingMax?: number
+  readonly waitingMax?: number | undefined
   /** Messages that a partition's consumer has before it acknowledges: AMQP counts no bytes, so bound their size too. Default: 5000. */
-  readonly prefetch?: number
+  readonly prefetch?: number | undefined
 }
 
 export interface KnownOptions {

@@ -39,11 +39,11 @@ export interface SqliteQueueOptions {
   /** Path of the file; it is made when it is missing, its folder is not. Use a file of its own. */
   readonly file: string
   /** Longest time for one call, in milliseconds: how long it tries while other processes write. Default: 5000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** How often a consumer that waits looks for messages of other processes, in milliseconds. Default: 2. */
-  readonly pollMs?: number
+  readonly pollMs?: number | undefined
   /** Memory for pages of the file, in KiB. Default: 16384. */
-  readonly cacheKiB?: number
+  readonly cacheKiB?: number | undefined
 }
 
 export const sqliteQueueCapabilities: QueueCapabilities = withOldCapabilities({

@@ -9,9 +9,9 @@ import { type Server, startServer } from './server-process.ts'
 
 export interface MariadbServerOptions {
   /** Settings by name, such as `{ max_connections: 20 }`. */
-  readonly settings?: Readonly<Record<string, string | number>>
+  readonly settings?: Readonly<Record<string, string | number>> | undefined
   /** More arguments of mariadbd, such as `['--innodb-lock-wait-timeout=1']`. */
-  readonly args?: readonly string[]
+  readonly args?: readonly string[] | undefined
 }
 
 /**

@@ -5,9 +5,9 @@ import { type Server, startServer } from './server-process.ts'
 
 export interface MemcachedServerOptions {
   /** Default: 64. */
-  readonly memoryMb?: number
+  readonly memoryMb?: number | undefined
   /** More arguments of memcached, such as `['-I', '2m']`. */
-  readonly args?: readonly string[]
+  readonly args?: readonly string[] | undefined
 }
 
 /** Starts memcached. A restart loses everything. */

@@ -6,13 +6,13 @@ import { type Server, startServer } from './server-process.ts'
 
 export interface PostgresServerOptions {
   /** Default: 64. The server's own default is 0, which refuses PREPARE TRANSACTION. */
-  readonly maxPreparedTransactions?: number
+  readonly maxPreparedTransactions?: number | undefined
   /** Default: 100. */
-  readonly maxConnections?: number
+  readonly maxConnections?: number | undefined
   /** The server that it follows as a standby, until it is promoted. */
-  readonly follows?: Server
+  readonly follows?: Server | undefined
   /** More settings, such as `['-c', 'synchronous_commit=off']`. */
-  readonly args?: readonly string[]
+  readonly args?: readonly string[] | undefined
 }
 
 /** Starts PostgreSQL with one superuser `postgres` and no password. It refuses to run as root: as root it runs as the user `postgres`. */

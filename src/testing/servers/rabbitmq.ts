@@ -16,9 +16,9 @@ import { freePort, type Server, type ServerSpec, startServer } from './server-pr
 
 export interface RabbitmqServerOptions {
   /** Lines of rabbitmq.conf, such as `{ max_message_size: 1_048_576 }`. */
-  readonly settings?: Readonly<Record<string, string | number>>
+  readonly settings?: Readonly<Record<string, string | number>> | undefined
   /** Names of virtual hosts that it starts with, beside /. They cost next to nothing; `ctl('add_vhost', name)` costs a second. */
-  readonly virtualHosts?: readonly string[]
+  readonly virtualHosts?: readonly string[] | undefined
 }
 
 export interface RabbitmqServer extends Server {

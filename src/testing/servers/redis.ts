@@ -4,12 +4,12 @@ import { type Server, startServer } from './server-process.ts'
 
 export interface RedisServerOptions {
   /** Keeps data in an append-only file, synced like this. Default: no file, so a restart loses everything. */
-  readonly appendfsync?: 'always' | 'everysec' | 'no'
-  readonly password?: string
+  readonly appendfsync?: 'always' | 'everysec' | 'no' | undefined
+  readonly password?: string | undefined
   /** More arguments of redis-server, such as `['--maxmemory', '8mb']`. */
-  readonly args?: readonly string[]
+  readonly args?: readonly string[] | undefined
   /** Runs the server under this environment, such as a preloaded clock. */
-  readonly program?: string
+  readonly program?: string | undefined
 }
 
 /** Starts redis-server. */

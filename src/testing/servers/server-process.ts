@@ -37,7 +37,7 @@ export interface Server {
   pause(): void
   resume(): void
   /** Ends it (SIGKILL when `hard`, else gently) unless it has ended, and starts it again on the same port; `empty` loses its data. */
-  restart(options?: { readonly hard?: boolean; readonly empty?: boolean }): Promise<void>
+  restart(options?: { readonly hard?: boolean | undefined; readonly empty?: boolean | undefined }): Promise<void>
   /** Ends it gently, and removes its folder. */
   stop(): Promise<void>
   [Symbol.asyncDispose](): Promise<void>

@@ -22,6 +22,7 @@
  */
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Optional } from '../../std/optional.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { singleValue } from '../../std/repeated-field.ts'
 import { gidPattern } from '../../databases/participant-contract.ts'
@@ -207,7 +208,7 @@ function textOf(answer: unknown, { branch }: BranchCall): string {
   throw new HeadraceError('result-invalid', `The answer of '${branch}' is no JSON of at most ${answerBytesMax} bytes.`)
 }
 
-export type CallHandlers = Readonly<Partial<Record<CallOperation, (database: Database, call: BranchCall) => unknown>>>
+export type CallHandlers = Readonly<Optional<Record<CallOperation, (database: Database, call: BranchCall) => unknown>>>
 
 export interface ReceiveOptions {
   /** Of the request, as Node and Fastify give them. */

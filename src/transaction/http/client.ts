@@ -31,35 +31,35 @@ export interface HttpClientOptions {
   /** Origins that may be called: `https://wallet.internal:8443`. Nothing else is. */
   readonly allow: readonly string[]
   /** Longest time of one attempt, to the last byte of the answer, in milliseconds. Default: 10000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Longest body of an answer. Default: 65536. */
-  readonly answerBytesMax?: number
+  readonly answerBytesMax?: number | undefined
   /** Longest body of a request. Default: 65536. */
-  readonly requestBytesMax?: number
+  readonly requestBytesMax?: number | undefined
   /** Connections to one origin. Default: 32. */
-  readonly connectionsMax?: number
+  readonly connectionsMax?: number | undefined
   /** Calls to one origin that are under way at once. Default: 256. */
-  readonly callsMax?: number
+  readonly callsMax?: number | undefined
   /** Calls to one origin that wait for their turn; past it 'overloaded'. Default: 1000. */
-  readonly waitersMax?: number
+  readonly waitersMax?: number | undefined
   /** How often a call is repeated after a failure that may pass. Default: 3. Steps and participants repeat by themselves. */
-  readonly retriesMax?: number
+  readonly retriesMax?: number | undefined
   /** First pause before a retry, in milliseconds; doubles, with jitter. Default: 50. */
-  readonly retryBaseMs?: number
+  readonly retryBaseMs?: number | undefined
   /** Longest pause before a retry, in milliseconds; a service that asks for more gets this. Default: 2000. */
-  readonly retryMaxMs?: number
+  readonly retryMaxMs?: number | undefined
   /** Sent with every request, such as authorization. */
-  readonly headers?: Readonly<Record<string, string>>
+  readonly headers?: Readonly<Record<string, string>> | undefined
 }
 
 export interface HttpRequest {
   /** Absolute; of an allowed origin. */
   readonly url: string
   /** Default: POST. */
-  readonly method?: 'POST' | 'PUT' | 'PATCH' | 'DELETE'
+  readonly method?: 'POST' | 'PUT' | 'PATCH' | 'DELETE' | undefined
   /** Sent as JSON. Default: null. */
   readonly body?: unknown
-  readonly headers?: Readonly<Record<string, string>>
+  readonly headers?: Readonly<Record<string, string>> | undefined
 }
 
 export interface HttpCall extends HttpRequest {
@@ -69,9 +69,9 @@ export interface HttpCall extends HttpRequest {
   /** From 1; retries of the client count on from it. */
   readonly attempt: number
   readonly idempotencyKey: string
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /** Default: that of the client. */
-  readonly retriesMax?: number
+  readonly retriesMax?: number | undefined
 }
 
 export interface HttpClient extends AsyncDisposable {

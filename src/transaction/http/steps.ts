@@ -8,6 +8,7 @@
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Optional } from '../../std/optional.ts'
 import type { CallLimits } from '../orchestrator/call-limits.ts'
 import { checkKeys } from '../orchestrator/definition.ts'
 import { StepRefused } from '../orchestrator/records.ts'
@@ -18,18 +19,19 @@ import type { HttpClient, HttpRequest } from './client.ts'
 
 type Build<Context> = (context: Context) => HttpRequest
 
-export interface HttpStepOptions<Input, Results, Result> extends Partial<CallLimits> {
+export interface HttpStepOptions<Input, Results, Result> extends Optional<CallLimits> {
   readonly do: Build<StepContext<Input, Results>>
   readonly undo: Build<UndoContext<Input, Results, Result>>
-  readonly undoLimits?: Partial<CallLimits>
+  readonly undoLimits?: Optional<CallLimits> | undefined
+  readonly final?: false | undefined
   /** What the answer must be. Any Standard Schema. Default: anything. */
-  readonly result?: StandardSchemaV1<unknown, Result>
+  readonly result?: StandardSchemaV1<unknown, Result> | undefined
 }
 
-export interface HttpFinalStepOptions<Input, Results, Result> extends Partial<CallLimits> {
+export interface HttpFinalStepOptions<Input, Results, Result> extends Optional<CallLimits> {
   readonly final: true
   readonly do: Build<StepContext<Input, Results>>
-  readonly result?: StandardSchemaV1<unknown, Result>
+  readonly result?: StandardSchemaV1<unknown, Result> | undefined
 }
 
 /** A step of a saga that calls a service: `saga.step('wallet', httpStep(http, { do: ({ input }) => ({ url, body }), undo }))`. */
@@ -48,7 +50,7 @@ export function httpStep<Input, Results, Result>(
   const { do: build, result, ...limits } = options
   const act = async (context: StepContext<Input, Results>): Promise<Result> =>
     checked(result, await send(client, context, build(context), true), context)
-  if ('final' in limits) return { ...limits, do: act }
+  if (limits.final === true) return { ...limits, do: act }
   const { undo, ...rest } = limits
   return { ...rest, do: act, undo: (context) => send(client, context, undo(context), false) }
 }
@@ -57,9 +59,9 @@ export interface HttpParticipantOptions<Input, Result> {
   readonly try: Build<TccTryContext<Input>>
   readonly confirm: Build<TccFinishContext<Input, Result>>
   readonly cancel: Build<TccFinishContext<Input, Result | undefined>>
-  readonly tryLimits?: Partial<CallLimits>
-  readonly finishLimits?: Partial<CallLimits>
-  readonly result?: StandardSchemaV1<unknown, Result>
+  readonly tryLimits?: Optional<CallLimits> | undefined
+  readonly finishLimits?: Optional<CallLimits> | undefined
+  readonly result?: StandardSchemaV1<unknown, Result> | undefined
 }
 
 /** A participant of a TCC that is a service: `tcc.participant('wallet', httpParticipant(http, { try, confirm, cancel }))`. */

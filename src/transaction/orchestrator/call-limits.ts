@@ -1,6 +1,7 @@
 /** How often and how long something of a run is called: the bounds of a step, a try, a confirm, a cancel. */
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Optional } from '../../std/optional.ts'
 
 export interface CallLimits {
   /** How often it is called again after a failure that may pass. */
@@ -23,7 +24,7 @@ export const finishLimits: CallLimits = Object.freeze({ retriesMax: 20, retryBas
 export const callLimitNames = ['retriesMax', 'retryBaseMs', 'retryMaxMs', 'timeoutMs'] as const
 
 /** Throws 'option-invalid', naming whose option it is. */
-export function checkCallLimits(owner: string, given: Partial<CallLimits>, defaults: CallLimits): CallLimits {
+export function checkCallLimits(owner: string, given: Optional<CallLimits>, defaults: CallLimits): CallLimits {
   const limits = {
     retriesMax: given.retriesMax ?? defaults.retriesMax,
     retryBaseMs: given.retryBaseMs ?? defaults.retryBaseMs,

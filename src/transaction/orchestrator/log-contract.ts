@@ -75,10 +75,10 @@ export interface ClaimRequest {
 }
 
 export interface ListRequest {
-  readonly status?: RunStatus
-  readonly names?: readonly string[]
+  readonly status?: RunStatus | undefined
+  readonly names?: readonly string[] | undefined
   /** Runs after this id, in the order of their ids. */
-  readonly after?: string
+  readonly after?: string | undefined
   readonly limit: number
 }
 

@@ -69,7 +69,7 @@ export interface EnqueueOptions {
   /** That of the orchestrator. */
   readonly deployment: string
   /** Default: 65,536. */
-  readonly inputBytesMax?: number
+  readonly inputBytesMax?: number | undefined
 }
 
 /**

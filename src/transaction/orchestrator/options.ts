@@ -1,6 +1,7 @@
 /** The bounds of an orchestrator, with their units in their names, and the check of them. */
 import { checkBounds, checkNames, numberOption as number } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Optional } from '../../std/optional.ts'
 import { checkDeployment } from '../gid.ts'
 
 const hour = 3_600_000
@@ -29,7 +30,7 @@ export const orchestratorLimitTable = Object.freeze({
 export type OrchestratorLimitName = keyof typeof orchestratorLimitTable
 export type OrchestratorLimits = { readonly [K in OrchestratorLimitName]: number }
 
-function checkLimits(given: Partial<OrchestratorLimits>): OrchestratorLimits {
+function checkLimits(given: Optional<OrchestratorLimits>): OrchestratorLimits {
   const limits = checkBounds(orchestratorLimitTable, given)
   const atLeast = (high: OrchestratorLimitName, low: OrchestratorLimitName, times: number): void => {
     if (limits[high] < limits[low] * times)
@@ -43,10 +44,10 @@ function checkLimits(given: Partial<OrchestratorLimits>): OrchestratorLimits {
 const nodePattern = /^[A-Za-z0-9.-]{1,40}$/
 const optionNames = ['deployment', 'log', 'runs', 'node', 'work', 'clock', 'random', ...Object.keys(orchestratorLimitTable)]
 
-interface Given extends Partial<OrchestratorLimits> {
+interface Given extends Optional<OrchestratorLimits> {
   readonly deployment: string
   readonly runs: readonly { readonly storedName: string }[]
-  readonly node?: string
+  readonly node?: string | undefined
 }
 
 /** Throws 'option-unknown' and 'option-invalid'. */

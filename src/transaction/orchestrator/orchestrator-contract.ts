@@ -1,11 +1,12 @@
 /** What an orchestrator offers: runs are started, waited for, looked at, redriven. */
+import type { Optional } from '../../std/optional.ts'
 import type { RunStatus, SagaLog } from './log-contract.ts'
 import type { TransactionClock } from '../clock.ts'
 import type { RunDefinition } from './definition.ts'
 import type { OrchestratorLimits } from './options.ts'
 import type { RunError } from './records.ts'
 
-export interface OrchestratorOptions extends Partial<OrchestratorLimits> {
+export interface OrchestratorOptions extends Optional<OrchestratorLimits> {
   /** 1 to 12 lower-case letters and digits, the same for all processes on one log: part of the gids. */
   readonly deployment: string
   readonly log: SagaLog
@@ -17,13 +18,13 @@ export interface OrchestratorOptions extends Partial<OrchestratorLimits> {
    * 40 letters, digits, dots and dashes. The runs of its last life are then taken
    * up at once. Default: a new name, so that others wait for leaseMs.
    */
-  readonly node?: string
+  readonly node?: string | undefined
   /** Works on runs by itself. Default: true. Without it, it only starts, tells and redrives them. */
-  readonly work?: boolean
+  readonly work?: boolean | undefined
   /** Default: the monotonic clock of the process. */
-  readonly clock?: TransactionClock
+  readonly clock?: TransactionClock | undefined
   /** Spreads retries. Default: Math.random. */
-  readonly random?: () => number
+  readonly random?: (() => number) | undefined
 }
 
 /** How a run ended. A parked one may go on after redrive(). */
@@ -50,7 +51,7 @@ export interface RunView {
 
 export interface WaitOptions {
   /** Ends the waiting, not the run; its reason is thrown. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
 }
 
 export interface StartedRun<Results> {
@@ -72,9 +73,13 @@ export interface Orchestrator extends AsyncDisposable {
   /** Null when there is no such run. */
   get(id: string): Promise<RunView | null>
   /** Runs by status, in the order of their ids; `after` goes on from an id. Default: 100 of any status. */
-  list(request?: { readonly status?: RunStatus; readonly after?: string; readonly limit?: number }): Promise<RunView[]>
+  list(request?: {
+    readonly status?: RunStatus | undefined
+    readonly after?: string | undefined
+    readonly limit?: number | undefined
+  }): Promise<RunView[]>
   /** Runs that wait for a person. */
-  parked(request?: { readonly after?: string; readonly limit?: number }): Promise<RunView[]>
+  parked(request?: { readonly after?: string | undefined; readonly limit?: number | undefined }): Promise<RunView[]>
   /** The journal of a run, for people. */
   history(id: string): Promise<unknown[]>
   /** Lets a parked run try again what it was parked for. False when it is not parked. */

@@ -35,11 +35,11 @@ import { Commits } from './commits.ts'
 
 export interface ParticipantSagaLogOptions {
   /** Longest time of one statement, and between two of a transaction (a second at least), in milliseconds. Default: 5000. */
-  readonly statementTimeoutMs?: number
+  readonly statementTimeoutMs?: number | undefined
   /** Longest wait to find out how a commit ended whose answer was lost, in milliseconds. Default: 5000. */
-  readonly settleWaitMs?: number
+  readonly settleWaitMs?: number | undefined
   /** Writes that wait for the commit before them; past it 'overloaded'. Default: 10000. */
-  readonly writesMax?: number
+  readonly writesMax?: number | undefined
 }
 
 /** Writes of one commit. */

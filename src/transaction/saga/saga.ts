@@ -27,6 +27,7 @@
 import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Optional } from '../../std/optional.ts'
 import { type CallLimits, callLimitNames, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/records.ts'
@@ -44,7 +45,7 @@ export interface UndoContext<Input, Results, Result> extends StepContext<Input, 
   readonly result: Result | undefined
 }
 
-interface StepBase<Input, Results, Result> extends Partial<CallLimits> {
+interface StepBase<Input, Results, Result> extends Optional<CallLimits> {
   /**
    * Does it. May be called again after a failure, with the same
    * `idempotencyKey`; returns JSON. Throws StepRefused to say no for good.
@@ -56,15 +57,15 @@ export interface Step<Input, Results, Result> extends StepBase<Input, Results, R
   /** Undoes it; must do no harm when it was not done, or is undone already. Throws StepRefused when it cannot be undone: the run is parked. */
   undo(context: UndoContext<Input, Results, Result>): unknown
   /** Bounds of `undo`. Default: 20 retries. */
-  readonly undoLimits?: Partial<CallLimits>
-  readonly final?: false
+  readonly undoLimits?: Optional<CallLimits> | undefined
+  readonly final?: false | undefined
 }
 
 /** A step without a way back. */
 export interface FinalStep<Input, Results, Result> extends StepBase<Input, Results, Result> {
   readonly final: true
-  readonly undo?: never
-  readonly undoLimits?: never
+  readonly undo?: undefined
+  readonly undoLimits?: undefined
 }
 
 /** Steps in their order. Each call gives a new one. */

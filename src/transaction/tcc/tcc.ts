@@ -23,6 +23,7 @@ import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Optional } from '../../std/optional.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/records.ts'
@@ -45,9 +46,9 @@ export interface TccParticipant<Input, Result> {
   /** Lets go what was reserved, if anything was; must succeed in the end. */
   cancel(context: TccFinishContext<Input, Result | undefined>): unknown
   /** Bounds of `try`. Default: 5 retries. */
-  readonly tryLimits?: Partial<CallLimits>
+  readonly tryLimits?: Optional<CallLimits> | undefined
   /** Bounds of `confirm` and `cancel`. Default: 20 retries; then the run is parked. */
-  readonly finishLimits?: Partial<CallLimits>
+  readonly finishLimits?: Optional<CallLimits> | undefined
 }
 
 export interface TccParticipants<Input, Results> {
@@ -77,7 +78,7 @@ export function defineTcc<const Name extends string, Input, Results>(
     // biome-ignore lint/complexity/noBannedTypes: no results yet.
     readonly participants: (tcc: TccParticipants<Input, {}>) => TccParticipants<Input, Results>
     /** Longest time from the start until it is decided, in milliseconds; past it, it is cancelled. Default: 60000. */
-    readonly deadlineMs?: number
+    readonly deadlineMs?: number | undefined
   },
 ): Tcc<Name, Input, Results> {
   const owner = `the TCC '${name}'`

@@ -23,6 +23,7 @@ import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Optional } from '../../std/optional.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
 import { ParkRun, type RunError, runError } from '../orchestrator/records.ts'
@@ -42,11 +43,11 @@ export interface ThreePhaseParticipant<Input> {
   /** Lets it go, if it was held at all; must succeed in the end. */
   abort(context: ThreePhaseContext<Input>): unknown
   /** Bounds of `canCommit`. Default: 5 retries. */
-  readonly voteLimits?: Partial<CallLimits>
+  readonly voteLimits?: Optional<CallLimits> | undefined
   /** Bounds of `preCommit`. Default: 5 retries; who does not answer then is taken for stopped, and told later. */
-  readonly preLimits?: Partial<CallLimits>
+  readonly preLimits?: Optional<CallLimits> | undefined
   /** Bounds of `doCommit` and `abort`. Default: 20 retries; then the run is parked. */
-  readonly finishLimits?: Partial<CallLimits>
+  readonly finishLimits?: Optional<CallLimits> | undefined
 }
 
 export type ThreePhase<Name extends string = string, Input = unknown> = RunDefinition<Name, Input, null>
@@ -70,7 +71,7 @@ export function defineThreePhase<const Name extends string, Input>(
     readonly input: StandardSchemaV1<unknown, Input>
     readonly participants: Readonly<Record<string, ThreePhaseParticipant<NoInfer<Input>>>>
     /** Longest time of the vote, from the start, in milliseconds; past it, it is aborted. Default: 60000. */
-    readonly deadlineMs?: number
+    readonly deadlineMs?: number | undefined
   },
 ): ThreePhase<Name, Input> {
   const owner = `the three-phase commit '${name}'`

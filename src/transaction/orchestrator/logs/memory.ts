@@ -24,11 +24,11 @@ export type SagaLogFault = 'lost-before' | 'lost-after'
 
 export interface MemorySagaLogOptions {
   /** What several clients share. Default: a store of its own. */
-  readonly store?: MemorySagaStore
+  readonly store?: MemorySagaStore | undefined
   /** What happens to a call. Default: nothing. */
-  readonly fault?: (call: SagaLogCall) => SagaLogFault | null
+  readonly fault?: ((call: SagaLogCall) => SagaLogFault | null) | undefined
   /** Waits before and after each call. Default: none. */
-  readonly travel?: (call: SagaLogCall) => Promise<void>
+  readonly travel?: ((call: SagaLogCall) => Promise<void>) | undefined
 }
 
 /** What all clients of one log in memory share. */

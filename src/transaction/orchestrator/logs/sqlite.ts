@@ -36,9 +36,9 @@ export interface SqliteSagaLogOptions {
   /** Path of the file; it is made when it is missing, its folder is not. */
   readonly file: string
   /** Longest time that a call tries while others write, in milliseconds. Default: 5000. */
-  readonly timeoutMs?: number
+  readonly timeoutMs?: number | undefined
   /** Calls that wait for the file; past it 'overloaded'. Default: 10000. */
-  readonly callsMax?: number
+  readonly callsMax?: number | undefined
 }
 
 const cacheKiB = 8 * 1024

@@ -1,0 +1,69 @@
+/** The types of all entries serve the strictest projects: those with `declaration` and `exactOptionalPropertyTypes`. */
+import { spawnSync } from 'node:child_process'
+import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { root } from '../structure/tree.ts'
+import { publicTypes } from './public-types.ts'
+
+/** Only Headrace calls their members. */
+const engines = [
+  ...['LockEngine', 'QueueEngine', 'RabbitmqQueueEngine', 'InboxEngine', 'CacheStore', 'CacheBus', 'SagaLog', 'DecisionLog'],
+  ...['DatabaseHandle', 'ParticipantHandle', 'Participant', 'RunDefinition', 'Deployment'],
+  ...['MemoryStore', 'MemoryParticipant', 'MemoryLockStore', 'MemorySagaStore', 'MemorySagaLog'],
+]
+/** Members of public types that only Headrace reads, and the union behind the deprecated `OutcomeState`. */
+const internal = ['Definition', 'Link', 'Local', 'Settings', 'OutcomeState']
+/** Headrace makes them, and users only hand them on. */
+const handles = [
+  ...['App', 'Command', 'Query', 'Accepted', 'Database', 'Gateway', 'Served', 'RunningServer', 'Branch'],
+  ...['Queue', 'Locks', 'Cache', 'Namespace', 'Coordinator', 'GlobalTransaction', 'Orchestrator', 'HttpClient'],
+]
+
+const found = publicTypes({ got: [...engines, ...internal], passed: [...engines, ...internal, ...handles] })
+
+test('every optional member of what users pass takes undefined: write `| undefined`, and `Optional` for `Partial`', () => {
+  expect([...found.followed]).toEqual(expect.arrayContaining(['SubmitOptions', 'AcquireOptions', 'EmittedEvent', 'PostgresOptions']))
+  expect([...found.exact.values()]).toEqual([])
+})
+
+test('every type that users get is exported, and what a function returns by the entry of that function', () => {
+  const unnamed = [...found.unnamed].filter(([what]) => !internal.some((name) => what.startsWith(`an entry must export ${name} `)))
+  expect(unnamed.map(([what, trail]) => `${what} (${trail.join(' > ')})`)).toEqual([])
+})
+
+const byHand = `
+import { z } from 'zod'
+const db = headrace_sqlite.sqlite('db')
+export const buy = headrace.command('a.buy', { input: z.object({}), databases: { db }, key: () => 'k', run: () => headrace.accept(1) })
+export const left = headrace.query('a.left', { input: z.object({}), databases: { db }, load: (_, { db }) => db.selectIn('t', 'id', []) })
+export const app = headrace.defineApp({ name: 'a', commands: [buy], queries: [left] })
+export const submit = () => app.submit(buy, {}, { signal: undefined })
+export const client = headrace_client.createClient<typeof app>({ urls: '/' })
+export const { a, query } = client
+export const names = headrace_cache.createCache().namespace('a')
+export const semaphore = headrace_lock.createLocks(headrace_memory.memoryLocks()).semaphore('a', 2)
+`
+
+test('a project that emits declarations exports what each function returns, as ESM and as CommonJS', () => {
+  const project = mkdtempSync(path.join(tmpdir(), 'headrace-types-'))
+  onTestFinished(() => rmSync(project, { recursive: true }))
+  const installed = path.join(project, 'node_modules/headrace')
+  cpSync(path.join(root, 'dist'), path.join(installed, 'dist'), { recursive: true, filter: (file) => !file.endsWith('.js') })
+  cpSync(path.join(root, 'package.json'), path.join(installed, 'package.json'))
+  // As with pnpm, the project does not see the dependencies of the package.
+  symlinkSync(path.join(root, 'node_modules'), path.join(installed, 'node_modules'))
+  symlinkSync(path.join(root, 'node_modules/zod'), path.join(project, 'node_modules/zod'))
+  const lines = [...found.values].flatMap(([entry, values]) => {
+    const as = entry.replaceAll('/', '_')
+    return [`import * as ${as} from '${entry}'`, ...values.map((name) => `export const ${as}_${name} = returnedBy(${as}.${name})`)]
+  })
+  const returnedBy = 'declare function returnedBy<F>(f: F): F extends (...given: never[]) => infer R ? Awaited<R> : null'
+  const files = ['a.mts', 'b.cts']
+  for (const file of files) writeFileSync(path.join(project, file), [returnedBy, ...lines, byHand].join('\n'))
+  const flags = '--module node16 --strict --exactOptionalPropertyTypes --skipLibCheck --declaration --emitDeclarationOnly'.split(' ')
+  const compiler = path.join(root, 'node_modules/typescript-7/bin/tsc')
+  const compiled = spawnSync(process.execPath, [compiler, ...flags, ...files], { cwd: project, encoding: 'utf8', timeout: 120_000 })
+  expect(compiled).toMatchObject({ stdout: '', status: 0 })
+})
