@@ -75,9 +75,10 @@ function movesOf(tables: Tables, { version, sql, done }: Step, place: number): M
  * without autocommit: SET locks what it reads, and two that kept those locks would deadlock at the record.
  */
 const scripted = ({ when, sql }: Move): string =>
-  when === undefined
-    ? sql
-    : `\nset @headrace_step = if(${when},\n  ${sqlText(sql.trim().replace(/;$/, ''))}, 'do 0'); commit;
+  when === undefined ? sql : scriptedText(`if(${when},\n  ${sqlText(sql.trim().replace(/;$/, ''))}, 'do 0')`)
+
+/** Runs the statement that an expression gives. */
+export const scriptedText = (text: string): string => `\nset @headrace_step = ${text}; commit;
 prepare headrace_step from @headrace_step; execute headrace_step; deallocate prepare headrace_step; commit;\n`
 
 /** Makes or upgrades the tables, in one session. Safe to run again, and by several at once. It changes no table that is newer. */
@@ -93,6 +94,13 @@ type Ask = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[
 /** The statement that answers `version`. It fails when the table of the record is missing. */
 export const selectVersion = (tables: Tables): string => `select coalesce(${recordOf(tables).read}, 0) as version`
 
+/** The session keeps the lock until it ends, and may take it again. Throws 'sql-busy' when another one has it for `waitS`. */
+export async function lockMysqlSteps(ask: Ask, where: string, waitS: number): Promise<void> {
+  await ask(`set autocommit = 1, wait_timeout = ${idleSMax}`)
+  const [got] = await ask(`select get_lock(${lock}, ${waitS}) as locked`)
+  if (Number(got?.['locked']) !== 1) throw new HeadraceError('sql-busy', `Another migration of ${where} is under way.`)
+}
+
 /**
  * Does what the script does, in a session that takes several statements at once, and throws the driver's errors.
  * The session keeps the lock until it ends. Throws 'tables-outdated', and 'sql-busy' when another one has the lock for `waitS`.
@@ -106,9 +114,7 @@ export async function takeMysqlSteps(ask: Ask, tables: Tables, where: string, wa
       throw error
     }
   }
-  await ask(`set autocommit = 1, wait_timeout = ${idleSMax}`)
-  const [got] = await ask(`select get_lock(${lock}, ${waitS}) as locked`)
-  if (Number(got?.['locked']) !== 1) throw new HeadraceError('sql-busy', `Another migration of ${where} is under way.`)
+  await lockMysqlSteps(ask, where, waitS)
   refuseNewer(tables, where, await version())
   try {
     // Not by PREPARE, which a server refuses at its max_prepared_stmt_count.

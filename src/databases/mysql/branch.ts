@@ -196,7 +196,7 @@ export class MysqlBranch implements Branch {
     await this.#end()
     const xid = xidOf(this.gid, this.participant)
     const { name, several, quote, layout } = this.#host
-    const decided = decision === undefined ? [] : [decisionInsert(decision, quote)]
+    const decided = decision === undefined ? [] : [decisionInsert(layout, decision, quote)]
     try {
       await runAll(
         this.#connection,

@@ -7,10 +7,12 @@ import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { preparedOn } from './prepared-branches.ts'
 import { xidOf } from './own-tables.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
-import { type Layout, layoutColumn, layoutOf } from './layout.ts'
+import { type Layout, layoutColumn, layoutOf, layoutsIn, tablesOf } from './layout.ts'
+import { type Ask, findSets, placeRefusal, placeText, rightsIn } from './place.ts'
+import type { PoolsOptions } from './pools.ts'
 import { type OwnTable, ownTableNames, tableRights } from '../sql/own-tables.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
-import { ownTables } from './tables.ts'
+import { ownTablesIn } from './tables.ts'
 import { selectVersion } from '../../connections/mysql/steps.ts'
 import { versionRefusal } from '../../connections/steps.ts'
 
@@ -18,22 +20,18 @@ const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']
 /** Names of tables or branches that a finding lists. */
 const namesMax = 10
 
-type Ask = (text: string) => Promise<Readonly<Record<string, unknown>>[]>
-
 export async function checkDatabase(
-  name: string,
-  address: string,
+  { name, address, headraceSchema: place, statementTimeoutMs: timeoutMs }: PoolsOptions,
   aside: <T>(run: (connection: Connection) => Promise<T>) => Promise<T>,
-  timeoutMs: number,
 ): Promise<Finding[]> {
   const findings: Finding[] = []
   try {
     await aside(async (connection) => {
       const ask: Ask = async (text) => rowsOf((await connection.run(text, { timeoutMs, own: true, shape: text }))[0])
       findings.push({ name: 'reachable', level: 'ok', message: `MySQL '${name}' answers at ${address}.` })
-      const layout = layoutOf((await ask(`select ${layoutColumn}`))[0])
+      const layout = layoutOf((await ask(`select ${layoutColumn(place)}`))[0], layoutsIn(place))
       for (const look of [version, branches, tables, rights, xaRights, readOnly, durability, binlog, engines])
-        findings.push(...(await look(ask, name, layout)))
+        findings.push(...(await look(ask, name, layout, place)))
       if (withholdsPassword(coreOf(connection.client))) findings.push(...(await login(ask, name)))
     })
   } catch (error) {
@@ -93,13 +91,13 @@ async function branches(ask: Ask, name: string): Promise<Finding[]> {
   return [{ name: 'branches', level: 'ok', message: `MySQL '${name}' takes XA transactions.` }]
 }
 
-const tableIn = (layout: Layout, table: OwnTable): string => (table === 'headrace_epoch' ? layout.epochs : table)
-
-async function tables(ask: Ask, name: string, layout: Layout): Promise<Finding[]> {
-  const wanted = ownTableNames.map((table) => tableIn(layout, table))
+async function tables(ask: Ask, name: string, layout: Layout, place: string | null): Promise<Finding[]> {
+  const misplaced = placeRefusal(name, await findSets(ask, place))
+  if (misplaced !== null) return [{ name: 'tables', level: 'error', message: misplaced.message }]
+  const wanted = tablesOf(layout)
   const list = wanted.map((table) => `'${table}'`).join(', ')
   const rows = await ask(
-    `select table_name as name, engine as engine from information_schema.tables where table_schema = database() and table_name in (${list})`,
+    `select table_name as name, engine as engine from information_schema.tables where table_schema = ${placeText(place)} and table_name in (${list})`,
   )
   const missing = wanted.filter((table) => !rows.some((row) => row['name'] === table))
   if (missing.length > 0)
@@ -107,8 +105,8 @@ async function tables(ask: Ask, name: string, layout: Layout): Promise<Finding[]
       {
         name: 'tables',
         level: 'error',
-        message: `MySQL '${name}' lacks the tables ${missing.join(', ')}.`,
-        remedy: 'Run headrace migrate with an account that may create tables.',
+        message: `MySQL '${name}' lacks the tables ${missing.join(', ')}${place === null ? '' : ` in ${place}, or the account has no right on them`}.`,
+        remedy: `Run headrace migrate with an account that may create tables${place === null ? '' : `, and ${rightsIn(place)}`}.`,
       },
     ]
   const other = rows
@@ -123,6 +121,7 @@ async function tables(ask: Ask, name: string, layout: Layout): Promise<Finding[]
         remedy: 'alter table … engine=InnoDB.',
       },
     ]
+  const ownTables = ownTablesIn(place)
   const found = Number((await ask(selectVersion(ownTables)))[0]?.['version'])
   const refusal = versionRefusal(ownTables, `MySQL '${name}'`, found)
   if (refusal !== null) return [{ name: 'tables', level: 'error', message: refusal.message }]
@@ -130,10 +129,16 @@ async function tables(ask: Ask, name: string, layout: Layout): Promise<Finding[]
 }
 
 /** Statements that change nothing, and need the rights all the same. */
-async function rights(ask: Ask, name: string, layout: Layout): Promise<Finding[]> {
+async function rights(ask: Ask, name: string, layout: Layout, place: string | null): Promise<Finding[]> {
   const refused: string[] = []
+  const named: Record<OwnTable, string> = {
+    headrace_branch: layout.branches,
+    headrace_decision: layout.decisions,
+    headrace_epoch: layout.epochs,
+    headrace_meta: layout.meta,
+  }
   for (const own of ownTableNames) {
-    const table = tableIn(layout, own)
+    const table = named[own]
     const column = { headrace_meta: 'name', headrace_epoch: 'epoch', headrace_branch: 'gid', headrace_decision: 'gid' }[own]
     const harmless = {
       select: `select ${column} from ${table} where false`,
@@ -142,7 +147,7 @@ async function rights(ask: Ask, name: string, layout: Layout): Promise<Finding[]
       delete: `delete from ${table} where false`,
     }
     // Where a row is there already, it is left as it is by ON DUPLICATE KEY UPDATE.
-    const rights = new Set<keyof typeof harmless>([...tableRights[own], ...(table === 'headrace_meta' ? [] : (['update'] as const))])
+    const rights = new Set<keyof typeof harmless>([...tableRights[own], ...(own === 'headrace_meta' ? [] : (['update'] as const))])
     const statements = [...rights].map((right) => harmless[right])
     for (const text of statements) {
       try {
@@ -161,7 +166,7 @@ async function rights(ask: Ask, name: string, layout: Layout): Promise<Finding[]
     name: 'rights',
     level: 'error',
     message,
-    remedy: 'grant select, insert, update, delete on the database to the account.',
+    remedy: place === null ? 'grant select, insert, update, delete on the database to the account.' : `${rightsIn(place)}.`,
   }))
 }
 

@@ -8,7 +8,7 @@ import { codeOf } from '../../home/harness.ts'
 import { freePort, mysqld, onlyOn, type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
 import { loadDriver } from '../../connections/mysql/driver.ts'
 import { type MysqlOptions, mysql } from './database.ts'
-import { currentLayout } from './layout.ts'
+import { layoutsIn } from './layout.ts'
 import { epochStatements } from './own-tables.ts'
 
 const missing = serverMissing('mariadb')
@@ -97,7 +97,7 @@ describe('epochs', () => {
   it('are raised in one order, however they are given: two branches that have them do not wait for each other', () => {
     const given = ['b', 'a'].flatMap((deployment) => [2, 1].map((partition) => ({ deployment, partition, epoch: 1 })))
     const quote = (text: string): string => `'${text}'`
-    const [raise] = epochStatements(currentLayout, given, 'wallet', quote)
+    const [raise] = epochStatements(layoutsIn(null).current, given, 'wallet', quote)
     expect(raise).toMatch(/'a\/wallet', 1, .*'a\/wallet', 2, .*'b\/wallet', 1, .*'b\/wallet', 2, /)
   })
 })

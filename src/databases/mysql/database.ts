@@ -7,6 +7,7 @@ import { checkHandle } from '../sql/handle.ts'
 import { loadDriver } from '../../connections/mysql/driver.ts'
 import { addressOf, checkPool, limitOf, openPool, takesSeveral } from '../../connections/mysql/pool.ts'
 import { MysqlParticipant } from './participant.ts'
+import { checkDatabaseName } from './place.ts'
 import { type MysqlTarget, mysqlTarget } from '../../connections/mysql/url.ts'
 
 export interface MysqlOptions {
@@ -20,6 +21,11 @@ export interface MysqlOptions {
   readonly pool?: Pool | undefined
   /** SQL that makes your tables, run by `headrace migrate` after Headrace's own: write it so that a second run changes nothing. */
   readonly schema?: string | undefined
+  /**
+   * A database on the same server for Headrace's own tables, where no migration tool of yours sees them. `headrace migrate`
+   * makes it, and it serves this one database alone. Default: the tables are beside yours.
+   */
+  readonly headraceSchema?: string | undefined
   /** Connections for branches, at most; five more serve reads, recovery and KILL QUERY. Default: 10. */
   readonly poolMax?: number | undefined
   /** The longest that a statement outside of a branch may take, in milliseconds. Default: 10,000. */
@@ -28,7 +34,7 @@ export interface MysqlOptions {
   readonly connectTimeoutMs?: number | undefined
 }
 
-const known = ['url', 'pool', 'schema', 'poolMax', 'statementTimeoutMs', 'connectTimeoutMs'] as const
+const known = ['url', 'pool', 'schema', 'headraceSchema', 'poolMax', 'statementTimeoutMs', 'connectTimeoutMs'] as const
 const asideMax = 4
 
 /**
@@ -37,12 +43,13 @@ const asideMax = 4
  */
 export function mysql<const Name extends string>(name: Name, options: MysqlOptions): ParticipantHandle<Name> {
   checkHandle('MySQL', name, options, known)
-  const { url, pool, schema, poolMax = 10, statementTimeoutMs = 10_000, connectTimeoutMs = 5_000 } = options
+  const { url, pool, schema, headraceSchema, poolMax = 10, statementTimeoutMs = 10_000, connectTimeoutMs = 5_000 } = options
   if ((url === undefined) === (pool === undefined))
     throw new HeadraceError('option-invalid', `MySQL '${name}' needs either a url or a pool of your own.`)
   checkWhole(`poolMax of MySQL '${name}'`, poolMax, 1, 1_000)
   checkWhole(`statementTimeoutMs of MySQL '${name}'`, statementTimeoutMs, 10, 3_600_000)
   checkWhole(`connectTimeoutMs of MySQL '${name}'`, connectTimeoutMs, 10, 600_000)
+  if (headraceSchema !== undefined) checkDatabaseName(`headraceSchema of MySQL '${name}'`, headraceSchema)
   const target = url === undefined ? null : mysqlTarget(`MySQL '${name}'`, url)
   if (pool !== undefined) checkPool(name, pool)
   const address = target?.address ?? addressOf(pool as Pool)
@@ -52,6 +59,7 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
     statementTimeoutMs,
     connectTimeoutMs,
     ...(schema === undefined ? {} : { schema }),
+    ...(headraceSchema === undefined ? {} : { headraceSchema }),
   }
 
   return Object.freeze({
@@ -63,7 +71,16 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
     async connect({ branchesMax, idleMsMin = 0 }: ConnectOptions = {}): Promise<Participant> {
       if (branchesMax !== undefined) checkWhole('branchesMax', branchesMax, 1, 10_000)
       const driver = await loadDriver()
-      const common = { name, address, driver, schema: schema ?? null, connectTimeoutMs, statementTimeoutMs, idleMsMin }
+      const common = {
+        name,
+        address,
+        driver,
+        schema: schema ?? null,
+        headraceSchema: headraceSchema ?? null,
+        connectTimeoutMs,
+        statementTimeoutMs,
+        idleMsMin,
+      }
       if (pool !== undefined) {
         const limit = limitOf(pool)
         const aside = Math.min(asideMax, Math.max(1, Math.floor(limit / 4)))

@@ -16,23 +16,23 @@ const deploymentLengthMax = 160
 export const xidOf = (gid: string, participant: string): string => `'${gid}','${participant}'`
 
 export const markerInsert = (layout: Layout, gid: string, participant: string, end: BranchEnd): string =>
-  `insert into headrace_branch (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends[end]}, connection_id())`
+  `insert into ${layout.branches} (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends[end]}, connection_id())`
 
 /** Takes the marker as aborted unless there is one; waits for a branch that has written it and not ended. */
 export const markerSettle = (layout: Layout, gid: string, participant: string): string =>
-  `insert into headrace_branch (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends.aborted}, 0) on duplicate key update gid = gid`
+  `insert into ${layout.branches} (gid, participant, ${layout.end}, session) values (${xidOf(gid, participant)}, ${layout.ends.aborted}, 0) on duplicate key update gid = gid`
 
 export const markerRead = (layout: Layout, gid: string, participant: string): string =>
-  `select ${layout.end} = ${layout.ends.committed} as committed, session from headrace_branch where gid = '${gid}' and participant = '${participant}'`
+  `select ${layout.end} = ${layout.ends.committed} as committed, session from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
 
 /** The marker, and whether the session that wrote it is there, for a look at what is not committed. */
-export const markerLook = (gid: string, participant: string): string =>
+export const markerLook = (layout: Layout, gid: string, participant: string): string =>
   `select session, (select count(*) from information_schema.processlist where id = session) as connected
-    from headrace_branch where gid = '${gid}' and participant = '${participant}'`
+    from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
 
-export function decisionInsert({ gid, verdict, participants, decidedAt }: Decision, quote: Quote): string {
+export function decisionInsert(layout: Layout, { gid, verdict, participants, decidedAt }: Decision, quote: Quote): string {
   checkGid(gid)
-  return `insert into headrace_decision (${decisionColumns}) values ('${gid}', '${verdict === 'commit' ? 'commit' : 'abort'}', ${quote(JSON.stringify(participants))}, ${Math.trunc(decidedAt)})`
+  return `insert into ${layout.decisions} (${decisionColumns}) values ('${gid}', '${verdict === 'commit' ? 'commit' : 'abort'}', ${quote(JSON.stringify(participants))}, ${Math.trunc(decidedAt)})`
 }
 
 /**

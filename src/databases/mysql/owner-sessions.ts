@@ -27,12 +27,13 @@ export async function markSession(connection: Connection, deployment: string, op
     .catch(() => undefined)
 }
 
+/** The statement that answers the `id` of each session of a deployment that the account can see. */
+export const sessionsOf = (deployment: string): string =>
+  `select id from information_schema.processlist where id <> connection_id() and id = is_used_lock(${lockOf(deployment, 'id')})`
+
 /** Answers whether there were any that could be ended. */
 export async function endSessions(connection: Connection, deployment: string, options: RunOptions): Promise<boolean> {
-  const [found] = await connection.run(
-    `select id from information_schema.processlist where id <> connection_id() and id = is_used_lock(${lockOf(deployment, 'id')})`,
-    { ...options, shape: 'the sessions of an owner' },
-  )
+  const [found] = await connection.run(sessionsOf(deployment), { ...options, shape: 'the sessions of an owner' })
   let hasEnded = false
   for (const { id } of rowsOf(found)) {
     // It may have ended by itself.

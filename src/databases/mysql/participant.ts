@@ -21,7 +21,7 @@ import { type BranchHost, MysqlBranch, runAll } from './branch.ts'
 import { checkDatabase } from './check.ts'
 import type { MysqlDriver } from '../../connections/mysql/driver.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
-import { migrateDatabase, migrationText } from './migrate.ts'
+import { migrateDatabase, migrationText, moveDatabase } from './migrate.ts'
 import { readerOf } from '../sql/calls.ts'
 import { checkGid, decisionColumns, decisionOf } from '../sql/own-tables.ts'
 import { Names } from '../sql/rules.ts'
@@ -80,7 +80,7 @@ export class MysqlParticipant implements Participant {
     })
     this.reader = readerOf(async (verb) => {
       const read = (): Promise<Row[] | number> =>
-        this.#pools.aside((connection) => this.#readVerbs().run(verb, connection, { timeoutMs: options.statementTimeoutMs }), true)
+        this.#pools.withoutTables((connection) => this.#readVerbs().run(verb, connection, { timeoutMs: options.statementTimeoutMs }), true)
       try {
         return await read()
       } catch (error) {
@@ -149,7 +149,7 @@ export class MysqlParticipant implements Participant {
 
   async decision(gid: string): Promise<Decision | null> {
     checkGid(gid)
-    const [row] = await this.#rows(`select ${decisionColumns} from headrace_decision where gid = '${gid}'`)
+    const [row] = await this.#rows(`select ${decisionColumns} from ${this.#pools.layout.decisions} where gid = '${gid}'`)
     return row === undefined ? null : decisionOf(row)
   }
 
@@ -157,7 +157,7 @@ export class MysqlParticipant implements Participant {
     const before = await this.decision(gid)
     if (before !== null) return before
     const decision: Decision = { gid, verdict: 'abort', participants, decidedAt: Date.now() }
-    await this.#rows(`${decisionInsert(decision, this.#quote)} on duplicate key update gid = gid`)
+    await this.#rows(`${decisionInsert(this.#pools.layout, decision, this.#quote)} on duplicate key update gid = gid`)
     const found = await this.decision(gid)
     if (found === null)
       throw new HeadraceError('sql-busy', `The decision on ${gid} in MySQL '${this.name}' was dropped meanwhile. Call again.`)
@@ -169,7 +169,9 @@ export class MysqlParticipant implements Participant {
       throw new HeadraceError('option-invalid', `limit must be a whole number from 0, not ${String(limit)}.`)
     // Above every gid that starts with it: no gid has a tilde.
     const range = prefix === '' ? '' : `where gid >= ${this.#quote(prefix)} and gid < ${this.#quote(`${prefix}~`)} `
-    const rows = await this.#rows(`select ${decisionColumns} from headrace_decision ${range}order by decided_at, gid limit ${limit}`)
+    const rows = await this.#rows(
+      `select ${decisionColumns} from ${this.#pools.layout.decisions} ${range}order by decided_at, gid limit ${limit}`,
+    )
     return rows.map(decisionOf)
   }
 
@@ -182,8 +184,8 @@ export class MysqlParticipant implements Participant {
         .map((gid) => `'${gid}'`)
         .join(', ')
       // The decision last: as long as it is there, somebody can ask again.
-      await this.#rows(`delete from headrace_branch where participant = '${this.name}' and gid in (${list})`)
-      await this.#rows(`delete from headrace_decision where gid in (${list})`)
+      await this.#rows(`delete from ${this.#pools.layout.branches} where participant = '${this.name}' and gid in (${list})`)
+      await this.#rows(`delete from ${this.#pools.layout.decisions} where gid in (${list})`)
     }
   }
 
@@ -228,7 +230,7 @@ export class MysqlParticipant implements Participant {
   }
 
   migration(): string {
-    return migrationText(this.#options.schema)
+    return migrationText(this.#options)
   }
 
   async migrate(): Promise<void> {
@@ -236,8 +238,12 @@ export class MysqlParticipant implements Participant {
     this.#catalog.clear()
   }
 
+  move(schema: string): Promise<string[]> {
+    return moveDatabase(this.#options, this.#pools.context, this.#life, schema)
+  }
+
   async check(): Promise<Finding[]> {
-    return checkDatabase(this.name, this.#options.address, (run) => this.#pools.aside(run), this.#options.statementTimeoutMs)
+    return checkDatabase(this.#options, (run) => this.#pools.withoutTables(run))
   }
 
   close(): Promise<void> {

@@ -15,7 +15,8 @@ import { endPool } from '../../connections/mysql/pool.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
-import { type Layout, layoutColumn, layoutOf } from './layout.ts'
+import { type Layout, layoutColumn, layoutOf, type Layouts, layoutsIn } from './layout.ts'
+import { type Ask, mustBeIn } from './place.ts'
 
 /** How long a call outside of branches waits for a row lock, in seconds. */
 export const asideLockWaitS = 1
@@ -24,6 +25,8 @@ export interface PoolsOptions {
   readonly name: string
   /** Host, port and database, without credentials. */
   readonly address: string
+  /** The database of Headrace's tables; null for the user's. */
+  readonly headraceSchema: string | null
   readonly branches: { readonly pool: Pool; readonly max: number }
   /** For everything outside of branches; the same pool when it was handed over. */
   readonly aside: { readonly pool: Pool; readonly max: number }
@@ -48,16 +51,22 @@ export class Pools {
   readonly #kills: Connections
   /** Connections of prepared branches, the oldest first. At most as many as branches. */
   readonly #attached = new Map<string, Connection>()
+  readonly #layouts: Layouts
+  /** The database that `headraceSchema` names, until its tables are known to be those of the user's. */
+  #unproven: string | null
+  #provenLayout: Layout | null = null
 
   /** The end of `life` closes the connections in use. */
   constructor(options: PoolsOptions, life: Lifetime) {
     this.#options = options
+    this.#layouts = layoutsIn(options.headraceSchema)
+    this.#unproven = options.headraceSchema
     this.context = { name: options.name, address: options.address }
     const common = {
       context: this.context,
       life,
       idleMsMin: options.idleMsMin,
-      asks: layoutColumn,
+      asks: layoutColumn(options.headraceSchema),
       killQuery: (busy: Connection) => this.#killQuery(busy),
     }
     this.#branches = new Connections({ ...options.branches, ...common, spare: () => this.#spare() })
@@ -71,15 +80,30 @@ export class Pools {
 
   /** Of Headrace's tables in the database; known with the first connection. */
   get layout(): Layout {
-    return layoutOf(this.server.row)
+    return this.#provenLayout ?? layoutOf(this.server.row, this.#layouts)
   }
 
   forBranch(use: Use): Promise<Connection> {
-    return this.#branches.acquire(use)
+    const taking = this.#branches.acquire(use)
+    if (this.#unproven === null) return taking
+    return taking.then(async (connection) => {
+      try {
+        await this.#prove(connection, use.signal)
+        return connection
+      } catch (error) {
+        connection.release()
+        throw error
+      }
+    })
   }
 
   /** On a connection outside of any branch, which is given back. */
-  async aside<T>(run: (connection: Connection) => Promise<T>, readOnly = false): Promise<T> {
+  aside<T>(run: (connection: Connection) => Promise<T>): Promise<T> {
+    return this.withoutTables(this.#unproven === null ? run : (connection) => this.#prove(connection).then(() => run(connection)))
+  }
+
+  /** As `aside`, for what does not rely on Headrace's tables. */
+  async withoutTables<T>(run: (connection: Connection) => Promise<T>, readOnly = false): Promise<T> {
     const { statementTimeoutMs, connectTimeoutMs } = this.#options
     const timeoutMs = Math.max(statementTimeoutMs, connectTimeoutMs)
     const connection = await this.#aside.acquire({ timeoutMs, lockWaitS: asideLockWaitS, readOnly, readsLast: true })
@@ -104,6 +128,17 @@ export class Pools {
   end(): void {
     this.#attached.clear()
     for (const pool of this.#options.owned) endPool(pool)
+  }
+
+  async #prove(connection: Connection, signal?: AbortSignal): Promise<void> {
+    const place = this.#unproven
+    if (place === null) return
+    const options = { timeoutMs: this.#options.statementTimeoutMs, signal, shape: 'the place of the tables of Headrace' }
+    const ask: Ask = async (text) => rowsOf((await connection.run(text, options))[0])
+    await mustBeIn(ask, this.context.name, place)
+    // They may have come there after the first connection.
+    this.#provenLayout = layoutOf((await ask(`select ${layoutColumn(place)}`))[0], this.#layouts)
+    this.#unproven = null
   }
 
   /** Within a bound of its own: whoever interrupts waits for it. */

@@ -217,7 +217,7 @@ export class PreparedBranches {
 
   /** The session that has written a marker, committed or not; null when there is none. */
   async #look(connection: Connection, gid: string): Promise<{ session: number; isConnected: boolean } | null> {
-    const texts = ['set transaction isolation level read uncommitted', markerLook(gid, this.#host.name)]
+    const texts = ['set transaction isolation level read uncommitted', markerLook(this.#host.layout(), gid, this.#host.name)]
     try {
       const results = await runAll(connection, texts, this.#host.several, { timeoutMs: this.#host.timeoutMs, own: true, shape: 'a marker' })
       const [row] = rowsOf(results.at(-1))

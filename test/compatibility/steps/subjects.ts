@@ -1,6 +1,6 @@
 /** All tables that Headrace owns, by engine and subject, and the file in the folder of a release that has them. */
 import type { Tables, TablesByEngine } from '../../../src/connections/steps.ts'
-import { ownTables as ownInMysql } from '../../../src/databases/mysql/tables.ts'
+import { ownTablesIn as ownInMysql } from '../../../src/databases/mysql/tables.ts'
 import { ownTables as ownInPostgres } from '../../../src/databases/postgres/tables.ts'
 import { ownTables as ownInSqlite } from '../../../src/databases/sqlite/tables.ts'
 import { homeTables, sideTables } from '../../../src/home/sqlite/tables.ts'
@@ -27,7 +27,7 @@ export const stored: Readonly<Record<Engine, Readonly<Record<string, Subjects>>>
     'parts/locks/postgres.sql': { locks: locksInPostgres('public'), fence: fenceTables.postgres },
   },
   mysql: {
-    'parts/runs/mariadb.sql': { own: ownInMysql, ...runs('mysql') },
+    'parts/runs/mariadb.sql': { own: ownInMysql(null), ...runs('mysql') },
     'parts/queues/mariadb.sql': boxes('mysql'),
     'parts/locks/mariadb.sql': { fence: fenceTables.mysql },
   },
