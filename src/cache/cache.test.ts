@@ -1,3 +1,4 @@
+import { runInNewContext } from 'node:vm'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { deferred } from '../std/deferred.ts'
 import { keepsNothingOld } from './coherence.ts'
@@ -131,6 +132,80 @@ describe('get', () => {
     expect(Object.isFrozen(value.inner)).toBe(true)
     const loose = cache.namespace('loose', { freeze: false })
     expect(Object.isFrozen(await loose.get('a', () => ({ inner: 1 })))).toBe(false)
+  })
+
+  describe('what cannot be frozen', () => {
+    const made = () => ({
+      rows: [{ at: new Date(5) }],
+      map: new Map([['k', { bytes: Buffer.from('ab') }]]),
+      set: new Set([1]),
+      numbers: new Float64Array([1.5]),
+      view: new DataView(new ArrayBuffer(4), 2),
+      fixed: { a: 1 },
+    })
+    type Value = ReturnType<typeof made>
+    const spoil = (value: Value | undefined): void => {
+      expect(value).toStrictEqual(made())
+      value?.rows[0]?.at.setTime(0)
+      value?.map.get('k')?.bytes.fill(0)
+      value?.map.clear()
+      value?.set.add(2)
+      value?.numbers.fill(0)
+      value?.view.setInt8(0, 1)
+    }
+
+    it('is changed for nobody else, by whoever gives or reads it', async () => {
+      const cache = cacheOf()
+      for (const value of await Promise.all([cache.get('joined', made), cache.get('joined', made)])) spoil(value)
+      spoil(await cache.get('loaded', made))
+      const given = made()
+      await cache.set('set', given)
+      spoil(given)
+      for (const key of ['joined', 'loaded', 'set', 'joined', 'loaded', 'set']) {
+        spoil(await cache.get<Value>(key, () => Promise.reject(new Error('no hit'))))
+        spoil(cache.getSync(key))
+        spoil((await cache.getMany<Value>([key], () => new Map())).get(key))
+      }
+      const [one, other] = [cache.getSync<Value>('set'), cache.getSync<Value>('set')]
+      expect([Object.isFrozen(one?.rows), one?.fixed === other?.fixed]).toEqual([true, true])
+    })
+
+    it('is copied when it is stale, and when L1 does not keep it', async () => {
+      const cache = cacheOf()
+      await cache.set('a', made(), { ttlMs: 1 })
+      clock += 10
+      for (const options of [{ staleIfErrorMs: 60_000 }, { staleMs: 60_000 }, { staleMs: 60_000 }])
+        spoil(await cache.get<Value>('a', () => Promise.reject(new Error('away')), options))
+      const unkept = () => cache.get('b', () => cached({ list: [1] }, { ttlMs: 0 }))
+      const [one, other] = await Promise.all([unkept(), unkept()])
+      one.list.push(2)
+      expect(other).toEqual({ list: [1] })
+    })
+
+    it('keeps its shape: cycles, depth, odd names, other realms and classes', async () => {
+      class Ranks extends Map {}
+      const [cache, at, ranks] = [cacheOf(), new Date(5), new Ranks()]
+      const value = Object.assign(JSON.parse('{"__proto__":[]}'), {
+        at,
+        again: at,
+        ranks,
+        bare: Object.assign(Object.create(null), { at }),
+      })
+      Object.assign(value, { self: new Set([value]), foreign: runInNewContext('({ at: new Date(7) })'), deep: at })
+      Reflect.get(value, '__proto__').push(at)
+      for (let depth = 0; depth < 20_000; depth++) value.deep = [value.deep]
+      await cache.set('a', value)
+      const copy = cache.getSync<typeof value>('a')
+      expect([copy.at === at, copy.foreign.at === value.foreign.at]).toEqual([false, false])
+      for (const same of [copy.again, copy.bare.at, Reflect.get(copy, '__proto__')[0]]) expect(same).toBe(copy.at)
+      expect([copy.self.has(copy), copy.ranks === ranks, copy.foreign.at.getTime()]).toEqual([true, true, 7])
+      expect([Object.getPrototypeOf(copy), Object.getPrototypeOf(copy.bare)]).toEqual([Object.prototype, null])
+    })
+
+    it('is shared where nothing is frozen', async () => {
+      const loose = cacheOf().namespace('loose', { freeze: false })
+      expect(await loose.get('a', made)).toBe(loose.getSync('a'))
+    })
   })
 
   it('keeps namespaces apart', async () => {

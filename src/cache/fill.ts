@@ -73,7 +73,7 @@ export class Filler {
   start(key: string, loader: Loader, settings: Settings, purpose: Purpose): Flight | HeadraceError {
     const refused = this.#core.admit(loader.batched !== true)
     if (refused !== null) return refused
-    const flight = new Flight(key, settings.minVersion, this.#core)
+    const flight = new Flight(key, settings.minVersion, this.#core, this.#local.forMany)
     if (loader.batched !== true) this.#core.stats.loading++
     const begun = this.#local.flights.start(flight, () => detach(this.#run(flight, loader, settings, purpose)))
     // The other keys of its batch do not wait for the loads that are in its way.

@@ -8,6 +8,7 @@
  */
 import type { Change } from './contract.ts'
 import { hash32 } from '../std/hash.ts'
+import { Copies } from './copies.ts'
 import type { Core } from './core.ts'
 import { type Content, Entry } from './l1/entry.ts'
 import { Flights } from './flights.ts'
@@ -59,7 +60,7 @@ export class Local {
       entry.fall(now)
       belowSince = now
     }
-    return { value: entry.value, version: entry.version, freshUntil: entry.freshUntil, belowSince, seals: entry.seals }
+    return { value: entry.value, version: entry.version, freshUntil: entry.freshUntil, belowSince, seals: entry.seals, isKept: true }
   }
 
   /** The version that a load which begins now must reach. */
@@ -80,13 +81,18 @@ export class Local {
     const { pool, stats } = this.#core
     const old = this.index.get(key)
     if (old !== undefined && !force && old.version > content.version && this.holds(old) && this.#core.now() < old.freshUntil) return
-    const size = entryBytes + stringBytes(key) + measure(content.value, this.#freeze)
-    const entry = new Entry(this.index, key, old?.hash ?? (hash32(key) ^ this.#seed) >>> 0, size, content, earlyRefresh, !this.#core.bypass)
+    const { bytes, isPlain } = measure(content.value, this.#freeze)
+    const size = entryBytes + stringBytes(key) + bytes
+    const kept = isPlain ? content : { ...content, value: this.forMany(content.value) }
+    const entry = new Entry(this.index, key, old?.hash ?? (hash32(key) ^ this.#seed) >>> 0, size, kept, earlyRefresh, !this.#core.bypass)
     this.index.set(key, entry)
     if (old === undefined ? pool.add(entry) : pool.replace(old, entry)) return
     stats.tooLarge++
     this.index.delete(key)
   }
+
+  /** A value as it is kept for several readers, of whom none is to change it for the others. */
+  readonly forMany = (value: unknown): unknown => (this.#freeze ? Copies.of(value) : value)
 
   apply({ kind, name, version }: Change): void {
     if (kind === 'tag') this.flights.overtake(name)

@@ -6,6 +6,7 @@
 import type { Change } from './contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { BatchLoad, type Load, type Loaded, type Loader, type LoadMany } from './load.ts'
+import { handedOut } from './copies.ts'
 import type { Core } from './core.ts'
 import { type Content, type Entry, isDueEarly } from './l1/entry.ts'
 import { Flight, takesStale } from './single-flight.ts'
@@ -71,7 +72,8 @@ export class Namespace {
    * The value of a key, from the nearest tier that has it, or loaded.
    *
    * Of all who ask at once, in all processes that share a store, one loads. The
-   * value is shared by all who ask: it is frozen, do not change it.
+   * value is shared by all who ask: it is frozen, and what cannot be frozen
+   * (a Date, a Map, a Set, bytes) is copied for each of them.
    *
    * Rejects with what the load threw, or with 'cache-load-timeout',
    * 'cache-below-floor', 'cache-busy', 'cache-key-invalid', 'wait-aborted'.
@@ -87,7 +89,7 @@ export class Namespace {
       if (this.#serves(entry, options, now)) {
         this.#countHit(entry)
         if (now >= entry.calmUntil) this.#refreshEarly(entry, load, options, now)
-        return Promise.resolve(entry.value as T)
+        return Promise.resolve(handedOut(entry.value) as T)
       }
     }
     return this.#miss(key, { load }, options) as Promise<T>
@@ -98,9 +100,10 @@ export class Namespace {
     const entry = this.#index.get(key)
     if (entry === undefined) return undefined
     const now = this.#core.hitNow()
-    if (now >= entry.plainUntil && !this.#serves(entry, undefined, now)) return undefined
+    const isPlain = now < entry.plainUntil
+    if (!isPlain && !this.#serves(entry, undefined, now)) return undefined
     this.#countHit(entry)
-    return entry.value as T
+    return (isPlain ? entry.value : handedOut(entry.value)) as T
   }
 
   /** The values of many keys; those that are nowhere are loaded with one call. What does not exist is left out. */
@@ -117,7 +120,7 @@ export class Namespace {
         continue
       }
       this.#countHit(entry)
-      result.set(key, entry.value as T)
+      result.set(key, handedOut(entry.value) as T)
     }
     if (misses.length > 0) {
       const batch = new BatchLoad(this.#core, load as LoadMany<unknown>)
@@ -280,7 +283,7 @@ export class Namespace {
     const needMs = Math.max(settings.staleMs, settings.staleIfErrorMs)
     const serveStale = (value: unknown): Promise<unknown> => {
       stats.stale++
-      return Promise.resolve(value)
+      return Promise.resolve(handedOut(value))
     }
     if (stale !== null && entry !== undefined && now < entry.retryAt && takesStale(stale, settings, needMs, now)) {
       loader.passes?.()

@@ -90,7 +90,7 @@ export interface NamespaceOptions extends Optional<GetNumbers> {
   readonly tags?: readonly string[] | undefined
   /** Writes values for the shared store. Default: JSON. */
   readonly serializer?: Serializer | undefined
-  /** Freeze plain objects and arrays, since all callers share them. Default: true. */
+  /** Freeze plain objects and arrays, since all callers share them, and copy a Date, Map, Set or bytes for each. Default: true. */
   readonly freeze?: boolean | undefined
 }
 

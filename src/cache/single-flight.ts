@@ -13,6 +13,7 @@
  * of theirs: what the first caller's load reads from may be closed once he has his answer.
  */
 import { HeadraceError } from '../std/errors.ts'
+import { handedOut } from './copies.ts'
 import type { Deadlines, Wait } from './deadlines.ts'
 import type { Settings } from './options.ts'
 import type { CacheStats } from './stats.ts'
@@ -28,6 +29,8 @@ export interface Stale {
   /** When the floor went above it; 0 while it is not. */
   readonly belowSince: number
   readonly seals: readonly Seal[] | null
+  /** Whether it comes from L1, and so is ready for many readers. */
+  readonly isKept?: boolean
 }
 
 /** Whether a waiter takes a stale value now, by staleMs or staleIfErrorMs, or by staleAfterRaiseMs when it is below its floor. */
@@ -97,8 +100,11 @@ export class Flight {
   #controller: AbortController | null = null
   readonly #waiters = new Set<Waiter>()
   readonly #core: FlightCore
+  readonly #forMany: (value: unknown) => unknown
 
-  constructor(key: string, minVersion: number, core: FlightCore) {
+  /** `forMany` makes of a value what `handedOut` takes. */
+  constructor(key: string, minVersion: number, core: FlightCore, forMany = (value: unknown): unknown => value) {
+    this.#forMany = forMany
     this.key = key
     this.minVersion = minVersion
     this.#core = core
@@ -158,13 +164,15 @@ export class Flight {
   }
 
   /** A stale value was found on the way: waiters who take one get it, at once or after their soft timeout. */
-  offer(stale: Stale): void {
+  offer(found: Stale): void {
+    const stale = found.isKept === true ? found : { ...found, value: this.#forMany(found.value) }
     this.stale = stale
     for (const waiter of [...this.#waiters]) this.#offerTo(waiter, stale)
   }
 
   /** Answers all for whom the value is new enough; the others go on. Only when it has ended, so that nobody can join it again. */
-  resolve(value: unknown): void {
+  resolve(loaded: unknown): void {
+    const value = this.#waiters.size > 1 ? this.#forMany(loaded) : loaded
     for (const waiter of [...this.#waiters]) {
       const inTime = !this.overtaken || waiter.joinedAfter < this.loads
       if (inTime && waiter.settings.minVersion <= this.minVersion) this.#answer(waiter, value)
@@ -225,7 +233,7 @@ export class Flight {
 
   #answer(waiter: Waiter, value: unknown): void {
     this.#leave(waiter)
-    waiter.resolve(value)
+    waiter.resolve(handedOut(value))
   }
 
   #leave(waiter: Waiter): void {

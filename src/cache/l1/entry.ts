@@ -1,4 +1,5 @@
 /** One value in L1, and when it may be served. */
+import { Copies } from '../copies.ts'
 import { QueueNode } from './s3-fifo.ts'
 import type { Seal } from '../tags.ts'
 
@@ -15,11 +16,12 @@ export interface Content {
 export class Entry extends QueueNode {
   /**
    * Until here a hit needs no other question than the time, in whole milliseconds:
-   * the value is fresh, not near its end, not below its floor, has no tags, and L1
-   * does not depend on the bus. 0 when it is not so.
+   * the value is fresh, not near its end, not below its floor, has no tags, is not copied,
+   * and L1 does not depend on the bus. 0 when it is not so.
    * A small integer, since a hit reads it each time.
    */
   plainUntil: number
+  /** As `handedOut` takes it. */
   readonly value: unknown
   readonly index: Map<string, Entry>
   readonly key: string
@@ -45,7 +47,7 @@ export class Entry extends QueueNode {
     this.loadMs = content.loadMs
     this.calmUntil = content.freshUntil - content.loadMs * earlyRefresh * diceMax
     this.seals = content.seals.length === 0 ? null : content.seals
-    if (plain && this.seals === null) this.plainUntil = wholeMs(this.calmUntil)
+    if (plain && this.seals === null && !(this.value instanceof Copies)) this.plainUntil = wholeMs(this.calmUntil)
   }
 
   /** The floor went above it. */

@@ -3,9 +3,11 @@
  *
  * A cached value is handed to everybody who asks: one who changed it would
  * change it for all. So plain objects and arrays are frozen, all the way down,
- * in the same walk that measures them.
+ * in the same walk that measures them. The rest is copied (`../copies.ts`).
  */
+import { types } from 'node:util'
 import { HeadraceError } from '../../std/errors.ts'
+import { isBytes, isPlain, itemsOf } from '../copies.ts'
 
 /** What an entry costs besides its key and value: the node, its place in the map, and the slack of both. */
 export const entryBytes = 240
@@ -19,8 +21,19 @@ export function stringBytes(text: string): number {
   return 16 + (beyondLatin1.test(text) ? text.length * 2 : text.length)
 }
 
-/** Bytes of a value, as V8 lays it out on 64 bits, roughly. Freezes it when asked to. Throws 'cache-value-invalid' for functions, symbols and values without end. */
-export function measure(value: unknown, freeze: boolean): number {
+interface Measured {
+  /** As V8 lays the value out on 64 bits, roughly. */
+  readonly bytes: number
+  /** Whether it has only what can be frozen. */
+  readonly isPlain: boolean
+}
+
+/** Freezes the value when asked to. Throws 'cache-value-invalid' for functions, symbols and values without end. */
+export function measure(value: unknown, freeze: boolean): Measured {
+  return typeof value === 'object' && value !== null ? measureObject(value, freeze) : { bytes: primitiveBytes(value), isPlain: true }
+}
+
+function primitiveBytes(value: unknown): number {
   switch (typeof value) {
     case 'string':
       return stringBytes(value)
@@ -29,50 +42,37 @@ export function measure(value: unknown, freeze: boolean): number {
       return 16
     case 'boolean':
     case 'undefined':
-      return 8
     case 'object':
-      return value === null ? 8 : measureObject(value, freeze)
+      return 8
     default:
       throw new HeadraceError('cache-value-invalid', `A ${typeof value} cannot be cached: return plain data.`)
   }
 }
 
 /** Breadth first with a list of its own, so that a deep value does not end the stack. */
-function measureObject(root: object, freeze: boolean): number {
+function measureObject(root: object, freeze: boolean): Measured {
   let bytes = 0
+  let allPlain = true
   const seen = new Set<object>([root])
   for (const object of seen) {
     if (seen.size > objectsMax)
       throw new HeadraceError('cache-value-invalid', `The value has more than ${objectsMax} objects: cache smaller parts of it.`)
-    bytes += ownBytes(object)
-    const items: readonly unknown[] = children(object)
-    if (freeze && isPlain(object)) Object.freeze(object)
+    const plain = isPlain(object)
+    allPlain &&= plain
+    const items = plain && !Array.isArray(object) ? Object.values(object) : itemsOf(object)
+    bytes += plain ? (Array.isArray(object) ? 32 : 56) + items.length * 8 : ownBytes(object)
+    if (freeze && plain) Object.freeze(object)
     for (const item of items) {
       if (typeof item === 'object' && item !== null) seen.add(item)
-      else bytes += measure(item, false)
+      else bytes += primitiveBytes(item)
     }
   }
-  return bytes
-}
-
-function children(object: object): readonly unknown[] {
-  if (Array.isArray(object)) return object
-  if (object instanceof Map) return [...object.keys(), ...object.values()]
-  if (object instanceof Set) return [...object]
-  return ArrayBuffer.isView(object) || object instanceof ArrayBuffer || object instanceof Date ? [] : Object.values(object)
+  return { bytes, isPlain: allPlain }
 }
 
 function ownBytes(object: object): number {
-  if (ArrayBuffer.isView(object) || object instanceof ArrayBuffer) return 96 + object.byteLength
-  if (Array.isArray(object)) return 32 + object.length * 8
-  if (object instanceof Map) return 64 + object.size * 40
-  if (object instanceof Set) return 64 + object.size * 24
+  if (isBytes(object)) return 96 + object.byteLength
+  if (types.isMap(object)) return 64 + object.size * 40
+  if (types.isSet(object)) return 64 + object.size * 24
   return 56 + Object.keys(object).length * 8
-}
-
-function isPlain(object: object): boolean {
-  if (Array.isArray(object)) return true
-  const prototype: unknown = Object.getPrototypeOf(object)
-  // Every realm has an `Object.prototype` of its own, and nothing stands above it.
-  return prototype === null || Object.getPrototypeOf(prototype) === null
 }
