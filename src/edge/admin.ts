@@ -18,6 +18,7 @@
  *
  * `admin/guard.ts` says who is let in.
  */
+import { maxHeaderSize, type Server } from 'node:http'
 import type { FastifyPluginAsync } from 'fastify'
 import { guard, type GuardOptions } from '../admin/guard.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -30,13 +31,15 @@ export interface AdminOptions extends GuardOptions {
   readonly link: Link
   /** Inside the server of a user: the prefix of the app's routes there. By it a balancer knows which nodes serve the same. */
   readonly pluginPrefix?: string
+  /** The server of the callers, whose limit of header fields a balancer must let through. Default: the one that has these routes. */
+  readonly callers?: Server | undefined
 }
 
 /** Dead letters in one answer. */
 const listMax = 1_000
 
 /** Throws 'option-invalid' for a token that is too short. */
-export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, token }) => {
+export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, callers = fastify.server, token }) => {
   fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
   guard(fastify, { token })
   fastify.setErrorHandler((error, _request, reply) =>
@@ -81,7 +84,8 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     })
   }
   fastify.get('/blocked-keys', async () => ({ blockedKeys: await link.operations.blockedKeys() }))
-  fastify.get('/nodes', async () => ({ nodes: await link.operations.nodes(), pluginPrefix }))
+  const headerBytesMax = (callers as { readonly maxHeaderSize?: number }).maxHeaderSize || maxHeaderSize
+  fastify.get('/nodes', async () => ({ nodes: await link.operations.nodes(), pluginPrefix, headerBytesMax }))
   for (const done of ['drain', 'resume'] as const) {
     fastify.post<{ Params: { name: string } }>(`/nodes/:name/${done}`, async ({ params: { name } }) => {
       await link.operations.drain(name, done === 'drain')

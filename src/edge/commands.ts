@@ -21,6 +21,7 @@ import type { Edge } from './edge.ts'
 import type { NamedRequest, Reply } from './exchange.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
 import { LineBody } from './line-body.ts'
+import { prefixIn } from './prefix.ts'
 import { reported, sendProblem } from './problem.ts'
 
 export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sender: Sender): void {
@@ -91,7 +92,7 @@ class Answer implements Caller {
   kept(): void {
     if (!this.#begin()) return
     const { command, id } = this.#address
-    this.#reply.header('location', outcomePath(this.#edge.prefix, command, id))
+    this.#reply.header('location', outcomePath(prefixIn(this.#edge.prefix, this.#reply.request.url, 2), command, id))
     this.#reply.send(pendingReply(this.#reply, command, id))
   }
 

@@ -85,6 +85,11 @@ export function sweeperOf(server: Server, life: Lifetime): () => void {
     if (!server.listening && [...sockets].every(({ writableLength }) => writableLength === 0)) server.closeIdleConnections()
   }
   return () => {
-    if (server.listening) life.every(sweepMs, 'idle', sweep)
+    if (!server.listening) return
+    life.every(sweepMs, 'idle', sweep)
+    // A client that asks again at once never rests when the sweep looks.
+    server.prependListener('request', (_request, response) => {
+      if (!server.listening) response.shouldKeepAlive = false
+    })
   }
 }

@@ -51,7 +51,8 @@ export class ArrivingLines extends LineBody {
     for (const event of ['readable', 'end', 'close', 'error']) this.#stream.on(event, () => reader.wake())
     reply.raw?.once('finish', () => {
       // The answer is complete and the request is not: nobody will read the rest of it.
-      if (message.complete) return
+      // One that was made by `inject` has no connection, and never calls itself complete.
+      if (message.complete !== false) return
       if (reader.isDisplaced) linger(message)
       else message.socket.destroySoon()
     })

@@ -45,7 +45,7 @@ export function checkOperations(given: OperationsOptions): void {
 export async function openOperations(
   edge: Edge,
   { port, host = '127.0.0.1', token, exclusive = false }: OperationsOptions,
-  { headersTimeoutMs = requestMsMax, ...admin }: Pick<AdminOptions, 'pluginPrefix'> & { readonly headersTimeoutMs?: number },
+  { headersTimeoutMs = requestMsMax, ...admin }: Pick<AdminOptions, 'pluginPrefix' | 'callers'> & { readonly headersTimeoutMs?: number },
 ): Promise<OperationsPort> {
   const timeoutMs = Math.min(headersTimeoutMs, requestMsMax)
   const server = createFastify({
@@ -59,7 +59,7 @@ export async function openOperations(
   server.server.maxConnections = connectionsMax
   server.setErrorHandler(answerAllErrors)
   refuseUnknownRoutes(server)
-  registerOperatorRoutes(server, edge, exclusive)
+  registerOperatorRoutes(server, edge, exclusive ? 'only apart' : 'apart too')
   server.register(adminRoutes, { ...admin, link: edge.link, token, prefix: '/admin' })
   try {
     await server.ready()

@@ -80,7 +80,8 @@ async function mount(fastify: FastifyInstance, { served, life, limits, prefix, o
   if (served.apart) detach(follow(served, edge, life))
   const sweep = sweeperOf(fastify.server, life)
   fastify.addHook('preClose', async () => sweep())
-  const port = operations === undefined ? null : await openOperations(edge, operations, { pluginPrefix: edge.prefix })
+  const port =
+    operations === undefined ? null : await openOperations(edge, operations, { pluginPrefix: edge.prefix, callers: fastify.server })
   if (port !== null) fastify.addHook('onClose', () => port.close())
   onListening(fastify.server, (url) => served.listens(url + edge.prefix, port?.url ?? null))
 }

@@ -16,6 +16,7 @@ import { getLivez, getMetrics, getReadyz } from './health.ts'
 import { ArrivingLines, lineMediaType } from './line-body.ts'
 import type { EdgeLimits } from './options.ts'
 import { getOutcome } from './outcomes.ts'
+import { prefixIn, withOpenParameters } from './prefix.ts'
 import { foreignProblem, knownError, problemOf, reported, sendProblem } from './problem.ts'
 import { getQuery } from './queries.ts'
 import type { Served } from './contract.ts'
@@ -47,17 +48,20 @@ export function registerRoutes(fastify: FastifyInstance, { served, limits, bulkS
   get(fastify, '/outcomes/:command/*', counted(edge, getOutcome(edge)))
   get(fastify, '/queries/:name', counted(edge, getQuery(edge)))
   if (callersOnly) return edge
-  registerOperatorRoutes(fastify, edge, false)
+  registerOperatorRoutes(fastify, edge, 'beside callers')
   if (index) get(fastify, '/', getIndex(edge))
   return edge
 }
 
-/** Probes, metrics and the description. `apart` says that callers have none of these beside their routes. */
-export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, apart: boolean): void {
+/** Where operators are answered: under the prefix of the callers, on a port of their own too, or only there. */
+type OperatorPlace = 'beside callers' | 'apart too' | 'only apart'
+
+/** Probes, metrics and the description. */
+export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, place: OperatorPlace): void {
   get(fastify, '/livez', getLivez(edge))
   get(fastify, '/readyz', getReadyz(edge))
   get(fastify, '/metrics', getMetrics(edge))
-  get(fastify, '/openapi.json', getDescription(edge, apart))
+  get(fastify, '/openapi.json', getDescription(edge, place))
 }
 
 function get(fastify: FastifyInstance, url: string, handler: unknown): void {
@@ -164,17 +168,18 @@ function refuseOtherMethods(fastify: FastifyInstance, url: string, allowed: read
   })
 }
 
-function getDescription(edge: Edge, apart: boolean) {
-  return async (_request: FastifyRequest, reply: FastifyReply): Promise<string> => {
-    const text = await edge.link.operations.openapi(edge.prefix)
+function getDescription(edge: Edge, place: OperatorPlace) {
+  return async ({ url }: FastifyRequest, reply: FastifyReply): Promise<string> => {
+    const text = await edge.link.operations.openapi(place === 'beside callers' ? prefixIn(edge.prefix, url, 1) : edge.prefix)
     reply.header('content-type', jsonMediaType)
-    return apart ? withoutHealth(text) : text
+    if (place === 'beside callers') return text
+    return withOpenParameters(place === 'only apart' ? withoutHealth(text) : text, edge.prefix)
   }
 }
 
 function getIndex(edge: Edge) {
-  return async (_request: FastifyRequest, reply: FastifyReply): Promise<string> => {
-    const { prefix } = edge
+  return async ({ url }: FastifyRequest, reply: FastifyReply): Promise<string> => {
+    const prefix = prefixIn(edge.prefix, url, 0)
     const { name, commands, queries } = await edge.describe()
     reply.header('content-type', jsonMediaType)
     const document = {

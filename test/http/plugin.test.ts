@@ -4,7 +4,7 @@ import { fastify as createFastify, type FastifyInstance } from 'fastify'
 import { describe, expect, test } from 'vitest'
 import { askAdmin } from '../../src/admin/ask.ts'
 import type { AnyCommand, App } from '../../src/index.ts'
-import { headrace, type HeadraceOptions } from '../../src/edge/index.ts'
+import { closeOnSignals, headrace, type HeadraceOptions } from '../../src/edge/index.ts'
 import { pause } from '../../src/std/backoff.ts'
 import { deferred } from '../../src/std/deferred.ts'
 import { late, within } from '../../src/std/within.ts'
@@ -204,6 +204,61 @@ test('the server closes though a client keeps the connection of a command that w
   gates.open('g')
   await client.until(/"status":"committed"/)
   expect(await within(closing, 10_000)).not.toBe(late)
+})
+
+test.each(['Fastify', 'NestJS'])('closeOnSignals ends %s without the plugin, though its client keeps the connection', async (kind) => {
+  const server = createFastify()
+  const [asked, mayAnswer, ended] = [deferred<void>(), deferred<string>(), deferred<number>()]
+  server.get('/slow', () => {
+    asked.resolve()
+    return mayAnswer.promise
+  })
+  const nest = { close: () => server.close(), getHttpServer: () => server.server }
+  afterTest(closeOnSignals(kind === 'Fastify' ? server : nest, ended.resolve))
+  const client = await rawClient(await server.listen({ host: '127.0.0.1', port: 0 }))
+  client.send('GET /slow HTTP/1.1\r\nhost: a\r\n\r\n')
+  await asked.promise
+  process.emit('SIGTERM', 'SIGTERM')
+  await expect.poll(() => server.server.listening, { interval: 5 }).toBe(false)
+  mayAnswer.resolve('done')
+  await client.until(/done/)
+  expect(await within(ended.promise, 10_000)).toBe(0)
+})
+
+test('a bulk request is answered under inject, also when it is given up', async () => {
+  const server = createFastify()
+  afterTest(() => server.close())
+  await server.register(headrace, { app: await startedShop(), bulkIdleMs: 100 })
+  const send = async (payload: string | PassThrough): Promise<unknown[]> => {
+    const headers = { 'content-type': 'application/x-ndjson' }
+    const { body } = await server.inject({ method: 'POST', url: '/commands/echo.any', headers, payload })
+    return JSON.parse(`[${body.trim().replaceAll('\n', ',')}]`)
+  }
+  expect(await send('{"id":"a","input":1}\n{"id":"b","input":2}\n')).toMatchObject([{ result: 1 }, { result: 2 }])
+  const endless = new PassThrough()
+  endless.write('\n')
+  expect(await send(endless)).toMatchObject([{ code: 'request-timeout' }])
+})
+
+test('under a prefix with parameters, every path that is told leads back', async () => {
+  const port = await freePort()
+  const { url } = await userServer({ app: await startedShop(), prefix: '/shops/:shop/v:version(^\\d+)', operations: { port } })
+  const prefix = '/shops/t%C3%A9%2F1/v2'
+  const { headers } = await post(`${url}${prefix}/commands/echo.any?from=/a/b`, 1, { ...key, prefer: 'respond-async' })
+  expect(headers.get('location')).toBe(`${prefix}/outcomes/echo.any/k1`)
+  expect([200, 202]).toContain((await call(`${url}${headers.get('location')}`)).status)
+  for (const end of ['', '/']) expect((await call(`${url}${prefix}${end}`)).json['description']).toBe(`GET ${prefix}/openapi.json`)
+  expect((await call(`${url}${prefix}/openapi.json`)).json['servers']).toEqual([{ url: prefix }])
+  expect((await call(`http://127.0.0.1:${port}/openapi.json`)).json['servers']).toEqual([
+    { url: '/shops/{shop}/v{version}', variables: { shop: { default: 'shop' }, version: { default: 'version' } } },
+  ])
+})
+
+test('a port for operators tells balancers how large header fields may be in the server', async () => {
+  const [server, port] = [createFastify({ http: { maxHeaderSize: 50_000 } }), await freePort()]
+  afterTest(() => server.close())
+  await server.register(headrace, { app: await startedShop(), operations: { port } })
+  expect(await (await askAdmin(`http://127.0.0.1:${port}/admin/nodes`, {})).json()).toMatchObject({ headerBytesMax: 50_000 })
 })
 
 test('an answer of the server that is read late is not cut when the server closes', async () => {
