@@ -21,7 +21,12 @@ export interface Shape {
   /** The backend of HAProxy, or the upstream of nginx. */
   readonly name: string
   readonly algorithm: Algorithm
+  /** Bytes of the header fields of a request that the nodes take. */
+  readonly headerBytesMax: number
 }
+
+/** Bytes that hold the head of any request which the nodes take: they count neither separators nor what a balancer notes of each field. */
+export const headBytes = ({ headerBytesMax }: Shape): number => Math.ceil(headerBytesMax / 1024 + 16) * 1024
 
 /** Where something listens. */
 export interface Endpoint {

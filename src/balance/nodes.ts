@@ -33,6 +33,8 @@ export interface Listing {
   readonly nodes: readonly ListedNode[]
   /** Why nodes are left out, or why there is none. */
   readonly trouble: HeadraceError | null
+  /** Of the node that was asked; those of earlier versions do not tell it. */
+  readonly headerBytesMax: number | undefined
 }
 
 type Urls = Pick<NodeStatus, 'operationsUrl' | 'ownServer'> & { readonly url: string }
@@ -42,6 +44,7 @@ interface NodesDocument {
   readonly nodes: readonly Pick<NodeStatus, 'name' | 'url' | 'operationsUrl' | 'ownServer' | 'state'>[]
   /** Told by a node inside the server of a user. */
   readonly pluginPrefix?: string
+  readonly headerBytesMax?: unknown
 }
 
 export class Nodes {
@@ -63,7 +66,7 @@ export class Nodes {
 
   /** The nodes at this moment. Throws 'nodes-unreachable' when none answers, and 'admin-refused' when none may tell. */
   async list(): Promise<Listing> {
-    const { nodes: all, pluginPrefix } = await this.#ask()
+    const { nodes: all, pluginPrefix, headerBytesMax } = await this.#ask()
     const routes = pluginPrefix === undefined ? null : new URL(`http://host${pluginPrefix}`).pathname
     const told = all.flatMap(({ url, ...node }) => {
       const urls = url === null ? this.#learned.get(node.name) : { url }
@@ -79,7 +82,8 @@ export class Nodes {
     // Programs without HTTP are nodes too, and beside others no trouble.
     if (told.length === 0)
       troubles.push('No node tells where it listens, so every request gets 503. Inside Fastify, the server must listen on a TCP port.')
-    return { nodes, trouble: troubles.length === 0 ? null : new HeadraceError('nodes-unusable', troubles.sort().join(' ')) }
+    const trouble = troubles.length === 0 ? null : new HeadraceError('nodes-unusable', troubles.sort().join(' '))
+    return { nodes, trouble, headerBytesMax: typeof headerBytesMax === 'number' ? headerBytesMax : undefined }
   }
 
   /** The node, or why a balancer cannot use it. `routes` is the path of the plugin in the node that was asked; null for a server of our own. */

@@ -13,10 +13,12 @@ import { type AddressInfo, createServer } from 'node:net'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { addressOf, type Algorithm, type Balancer, type Endpoint, type Shape, type Target } from './contract.ts'
-import { type ListedNode, Nodes } from './nodes.ts'
+import { type ListedNode, type Listing, Nodes } from './nodes.ts'
 
 /** Between two looks at the list of the nodes, in milliseconds. */
 const lookMs = 500
+/** Header fields that are let through, in bytes: what a node takes by default, and what it can be told to take. */
+const headerBytes = { least: 16 * 1024, most: 1024 * 1024 }
 
 export interface BalanceOptions {
   readonly program: 'haproxy' | 'nginx'
@@ -53,9 +55,10 @@ export interface Balance {
 export async function startBalancer(options: BalanceOptions): Promise<Balance> {
   const { running, place: given } = options
   const nodes = new Nodes(options.nodes, options.adminToken)
-  const { nodes: first } = await nodes.list()
+  const listing = await nodes.list()
+  const first = listing.nodes
   const place = running === undefined ? (given ?? { host: '127.0.0.1', port: await freePort() }) : null
-  const balancer = await open(options, place, targetsOf(first, options.weights))
+  const balancer = await open(options, shapeOf(options, listing), place, targetsOf(first, options.weights))
   const life = new Lifetime()
   const close = (): Promise<void> => life.close(() => life.settled().then(() => balancer.close()))
   try {
@@ -74,8 +77,8 @@ export async function startBalancer(options: BalanceOptions): Promise<Balance> {
  */
 export async function configurationOf(options: BalanceOptions, place: Endpoint): Promise<string> {
   const { program, running, nodes, adminToken, weights } = options
-  const shape = shapeOf(options)
   const listing = nodes.length === 0 ? null : await new Nodes(nodes, adminToken).list()
+  const shape = shapeOf(options, listing)
   if (listing?.trouble) options.onTrouble?.(listing.trouble)
   const targets = targetsOf(listing?.nodes ?? [], weights)
   if (program === 'haproxy') {
@@ -92,11 +95,13 @@ export async function configurationOf(options: BalanceOptions, place: Endpoint):
   return `${include === null ? upstream(shape, targets) : `include ${include};\n`}\n${server(shape, place, include)}`
 }
 
-const shapeOf = ({ name = 'headrace', algorithm = 'least-connections' }: BalanceOptions): Shape => ({ name, algorithm })
+function shapeOf({ name = 'headrace', algorithm = 'least-connections' }: BalanceOptions, listing: Listing | null): Shape {
+  const { least, most } = headerBytes
+  return { name, algorithm, headerBytesMax: Math.min(Math.max(listing?.headerBytesMax ?? least, least), most) }
+}
 
-async function open(options: BalanceOptions, place: Endpoint | null, targets: readonly Target[]): Promise<Balancer> {
+async function open(options: BalanceOptions, shape: Shape, place: Endpoint | null, targets: readonly Target[]): Promise<Balancer> {
   const { program, running } = options
-  const shape = shapeOf(options)
   if (program === 'haproxy') {
     const { adoptHaproxy, startHaproxy } = await import('./haproxy/engine.ts')
     if (place !== null) return startHaproxy(shape, place, targets)

@@ -25,6 +25,7 @@ export class Answerers {
   readonly states = new Map<Answering, State>()
   /** As nodes inside Fastify tell it. */
   pluginPrefix: string | undefined
+  headerBytesMax: number | undefined
   /** Does not tell its address, as a node whose process was just started anew. */
   unnamed: Answering | null = null
 
@@ -35,7 +36,7 @@ export class Answerers {
   }
 
   async add(state: State = 'ready'): Promise<Answering> {
-    const server: Server = createServer(({ url, headers }, response) => {
+    const server: Server = createServer({ maxHeaderSize: this.headerBytesMax }, ({ url, headers }, response) => {
       response.setHeader('content-type', 'application/json')
       if (node.held !== null && url !== '/admin/nodes') {
         if (url !== '/readyz') node.held.push(() => response.end(JSON.stringify(node.address)))
@@ -46,6 +47,7 @@ export class Answerers {
         response.end(JSON.stringify(this.document()))
       } else {
         node.headers = headers
+        if (headers.cookie !== undefined) response.setHeader('set-cookie', headers.cookie.slice(0, 8_000))
         response.end(JSON.stringify(node.address))
       }
     })
@@ -73,6 +75,7 @@ export class Answerers {
   document(): object {
     return {
       pluginPrefix: this.pluginPrefix,
+      headerBytesMax: this.headerBytesMax,
       nodes: [...this.states].map(([node, state]) => ({
         name: node.address,
         url: node === this.unnamed ? null : node.url,

@@ -1,7 +1,7 @@
 /** HAProxy and nginx in front of servers that say who they are: who gets what, and what is refused. */
-import { readFileSync, statSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { Nodes } from '../../src/balance/nodes.ts'
 import { findProgram } from '../../src/balance/program.ts'
 import { type Balance, configurationOf, startBalancer } from '../../src/balance/start.ts'
@@ -51,6 +51,15 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
     // Nobody follows it any more: it goes on with what it has.
     await balance.close()
     expect((await answersOf(server.url, 20)).size).toBe(2)
+  })
+
+  it('says why it refuses its configuration', async () => {
+    const nodes = await Answerers.start(1)
+    const deep = join(temporaryFolder(), 'x'.repeat(120))
+    mkdirSync(deep)
+    vi.stubEnv('TMPDIR', deep)
+    afterTest(() => vi.unstubAllEnvs())
+    await expect(startBalancer({ program: 'haproxy', nodes: urls(nodes) })).rejects.toThrow(/socket path .* too long/)
   })
 
   it('leaves requests with the only node when that is too slow for its checks', async () => {

@@ -87,6 +87,17 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
         expect(nodes.all[0]?.headers['x-forwarded-for']).toBe('127.0.0.1')
       })
 
+      it.each([undefined, 100_000])('lets header fields through that a node takes, with headerBytesMax %s', async (headerBytesMax) => {
+        const nodes = Object.assign(new Answerers(), { headerBytesMax })
+        const node = await nodes.add()
+        const { url } = await balanced({ program, nodes: [node.url] })
+        const many = Object.fromEntries(Array.from({ length: 500 }, (_, index) => [`f${index}`, 'v']))
+        for (const headers of [{ cookie: 'x'.repeat((headerBytesMax ?? 16_384) - 400), 'x_api.key': 'k' }, many]) {
+          expect(await answersOf(url, 1, headers)).toEqual(new Map([[node.address, 1]]))
+          expect(node.headers).toMatchObject(headers)
+        }
+      })
+
       it('refuses a port that is taken, and says so', async () => {
         const nodes = await Answerers.start(1)
         const place = { host: '127.0.0.1', port: await freePort() }

@@ -3,7 +3,7 @@
  * take and leave at run time, and, where the program is started here, all that
  * stands around it.
  */
-import { addressOf, type Endpoint, type Shape, type Target } from '../contract.ts'
+import { addressOf, type Endpoint, headBytes, type Shape, type Target } from '../contract.ts'
 
 /** Nodes that a backend can hold at once. */
 const slotsMax = 64
@@ -22,7 +22,8 @@ const nowhere = '127.0.0.1:1'
  * when it was sent already, and when HAProxy itself ends the connection to a
  * node whose checks fail.
  */
-export function configuration({ name, algorithm }: Shape, place: Endpoint, socket: string, targets: readonly Target[]): string {
+export function configuration(shape: Shape, place: Endpoint, socket: string, targets: readonly Target[]): string {
+  const { name, algorithm } = shape
   const taken = targets.slice(0, slotsMax)
   const free = taken.length + 1
   const line = ({ check, weight, ...node }: Target): string =>
@@ -35,6 +36,9 @@ export function configuration({ name, algorithm }: Shape, place: Endpoint, socke
   # A second program on the port is refused, and does not take half of the requests.
   noreuseport
   hard-stop-after 30s
+  # Header fields as large and as many as the nodes take.
+  tune.bufsize ${headBytes(shape)}
+  tune.http.maxhdr 1024
 ${process.getuid?.() === 0 ? '  uid 65534\n  gid 65534\n' : ''}
 frontend ${name}
   mode http

@@ -31,7 +31,7 @@ export async function startHaproxy(shape: Shape, place: Endpoint, targets: reado
   try {
     const [file, socket] = [join(folder, 'haproxy.cfg'), join(folder, 'admin.sock')]
     writeFile(file, configuration(shape, place, socket, []))
-    await ask(path, ['-c', '-q', '-f', file], 'HAProxy refuses the configuration')
+    await ask(path, ['-c', '-f', file], 'HAProxy refuses the configuration')
     const program = new RunningProgram(path, 'haproxy', ['-db', '-f', file])
     started = program
     const runtime = new Runtime(socket, shape.name)

@@ -3,7 +3,7 @@
  * when the nodes change, and, where the program is started here, all that stands
  * around it.
  */
-import { addressOf, type Endpoint, type Shape, type Target } from '../contract.ts'
+import { addressOf, type Endpoint, headBytes, type Shape, type Target } from '../contract.ts'
 
 /** The file that is included where nginx has `http { … }`. */
 export function upstream({ name, algorithm }: Shape, targets: readonly Target[]): string {
@@ -36,7 +36,8 @@ export const leavingMark = (include: string): string => `${include}.loading`
  * its connection ends, and clients open new ones. Without an include nothing is
  * loaded anew by itself.
  */
-export function server({ name }: Shape, place: Endpoint, include: string | null): string {
+export function server(shape: Shape, place: Endpoint, include: string | null): string {
+  const { name } = shape
   const leave =
     include === null
       ? ''
@@ -53,6 +54,11 @@ export function server({ name }: Shape, place: Endpoint, include: string | null)
   return `server {
   listen ${addressOf(place)};
   client_max_body_size 0;
+  # Header fields as large as the nodes take, and with any name.
+  large_client_header_buffers 2 ${headBytes(shape) / 1024}k;
+  ignore_invalid_headers off;
+  proxy_buffer_size 16k;
+  proxy_buffers 4 16k;
   proxy_http_version 1.1;
   proxy_set_header Connection "";
   proxy_set_header Host $http_host;
