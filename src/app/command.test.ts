@@ -42,6 +42,11 @@ describe('a command', () => {
     }
   })
 
+  it('takes as constraints nothing but codes by names', () => {
+    for (const constraints of [null, 'item_pkey', ['item_pkey'], new Map(), { item_pkey: '' }, { item_pkey: true }])
+      expect(refusal(() => make({ ...good, run, constraints })).code).toBe('option-invalid')
+  })
+
   it.each([
     ['retries', [-1, 1.5, '3', 1001, Number.NaN], [0, 1000]],
     ['timeoutMs', [0, -1, '5', 3_600_001], [1, 3_600_000]],

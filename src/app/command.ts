@@ -98,7 +98,12 @@ export type Databases<H extends Handles> = { readonly [K in keyof H]: Database }
 /** What happens to the key of a command that was dead-lettered. */
 export type OnDeadLetter = 'skip' | 'block'
 
-export interface CommandOptions<Schema extends StandardSchemaV1, H extends Handles, Who extends StandardSchemaV1 = StandardSchemaV1> {
+export interface CommandOptions<
+  Schema extends StandardSchemaV1,
+  H extends Handles,
+  Who extends StandardSchemaV1 = StandardSchemaV1,
+  Code extends string = string,
+> {
   /** The shape of the input: any Standard Schema (zod, valibot, arktype …). */
   readonly input: Schema
   /** Who may send it: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
@@ -107,9 +112,14 @@ export interface CommandOptions<Schema extends StandardSchemaV1, H extends Handl
   readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => string | number
   /** The databases it changes; all of them or none. */
   readonly databases?: H | undefined
+  /**
+   * Rejection codes by the name of a constraint: `{ item_file_key: 'file-taken' }`. One `*` in a name stands for any text.
+   * A command that breaks another constraint becomes a dead letter at once, whose message has the name.
+   */
+  readonly constraints?: Readonly<Record<string, Code>> | undefined
   /** One line for /openapi.json. */
   readonly summary?: string | undefined
-  /** How often a command that fails alone is tried again before it is dead-lettered, at most 1000. Default: 3. */
+  /** How often a command that fails alone is tried again before it is dead-lettered, at most 1000; never when a database refuses its data. Default: 3. */
   readonly retries?: number | undefined
   /** What becomes of later commands of its key. Default: 'skip', they go on. */
   readonly onDeadLetter?: OnDeadLetter | undefined
@@ -207,17 +217,24 @@ export function command<
   Answer extends Decision,
   H extends Handles = Record<never, DatabaseHandle>,
   Who extends StandardSchemaV1 = StandardSchemaV1,
+  Code extends string = never,
 >(
   name: Name,
   // One signature: of two, the compiler tells what is wrong with either, and buries a missing key.
-  definition: CommandOptions<Schema, H, Who> &
+  definition: CommandOptions<Schema, H, Who, Code> &
     (
       | (BatchHandlers<StandardSchemaV1.InferOutput<Schema>, H, State, Answer, StandardSchemaV1.InferOutput<Who>> & {
           readonly run?: undefined
         })
       | (RunHandler<StandardSchemaV1.InferOutput<Schema>, H, Answer, StandardSchemaV1.InferOutput<Who>> & { readonly load?: undefined })
     ),
-): Command<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, ResultOf<Answer>, CodeOf<Answer>>
+): Command<
+  Name,
+  StandardSchemaV1.InferInput<Schema>,
+  StandardSchemaV1.InferOutput<Schema>,
+  ResultOf<Answer>,
+  CodeOf<Answer> | NoInfer<Code>
+>
 export function command(
   name: string,
   definition: CommandOptions<StandardSchemaV1, Handles> &
@@ -236,6 +253,7 @@ export function command(
     )
   }
   checkCommandOptions(name, options)
+  checkConstraints(name, options.constraints)
   for (const [handler, given] of Object.entries({ load, decide, save, run })) {
     if (given !== undefined && typeof given !== 'function')
       throw new HeadraceError('app-invalid', `The ${handler} of command '${name}' is no function.`)
@@ -273,6 +291,16 @@ function checkCommandOptions(
     throw new HeadraceError('option-invalid', `invalidates of command '${name}' must be a function.`)
 }
 
+function checkConstraints(name: string, constraints: unknown): void {
+  if (constraints === undefined) return
+  const isPlain = Object.prototype.toString.call(constraints) === '[object Object]'
+  if (isPlain && Object.values(constraints as object).every((code) => typeof code === 'string' && code !== '')) return
+  throw new HeadraceError(
+    'option-invalid',
+    `constraints of command '${name}' must have a rejection code for each name, such as { item_file_key: 'file-taken' }.`,
+  )
+}
+
 /** Throws 'app-invalid' when something else than a schema was given. */
 export function checkCaller(owner: string, schema: StandardSchemaV1 | undefined): void {
   if (schema === undefined || typeof schema?.['~standard']?.validate === 'function') return
@@ -299,6 +327,7 @@ const commandOptionNames = [
   'caller',
   'key',
   'databases',
+  'constraints',
   'summary',
   'retries',
   'onDeadLetter',

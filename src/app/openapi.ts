@@ -83,15 +83,25 @@ function guardOf({ identify }: DescribedApp): Guard {
   }
 }
 
+/** The codes that handlers reject with are known to the compiler alone, so these are not all. */
+function outcomeResponse(rejections: readonly string[]): JsonSchema {
+  if (rejections.length === 0) return ref('responses', 'Outcome')
+  const codes = rejections.map((code) => `\`${code}\``).join(', ')
+  const description = `${responses.shared.Outcome.description} Among the codes of a rejection: ${codes}.`
+  return { ...ref('responses', 'Outcome'), description }
+}
+
 function commandPath(command: AnyCommand, { security, codes }: Guard): JsonSchema {
   const input = `${command.name}.input`
   const failed = responses.failed
+  const rejections = [...new Set(Object.values(command.options.constraints ?? {}))]
   return {
     post: {
       operationId: command.name,
       summary: command.options.summary ?? `Submit the command ${command.name}`,
       tags: ['commands'],
       ...security,
+      ...(rejections.length === 0 ? {} : { 'x-headrace-rejections': rejections }),
       parameters: [ref('parameters', 'IdempotencyKey'), ref('parameters', 'Prefer')],
       requestBody: {
         required: true,
@@ -101,7 +111,7 @@ function commandPath(command: AnyCommand, { security, codes }: Guard): JsonSchem
         },
       },
       responses: {
-        200: ref('responses', 'Outcome'),
+        200: outcomeResponse(rejections),
         202: ref('responses', 'Pending'),
         ...problems(
           'body-not-json',

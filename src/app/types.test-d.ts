@@ -223,6 +223,22 @@ describe('a query', () => {
   })
 })
 
+describe('constraints of a command', () => {
+  const common = { input: z.object({ file: z.string() }), key: () => 'k', run: () => (Math.random() < 1 ? accept() : reject('closed')) }
+  type CodesOf<C extends { readonly types?: { readonly code: string } }> = NonNullable<C['types']>['code']
+
+  it('add their codes to those of its handlers', () => {
+    const add = command('item.add', { ...common, constraints: { item_file_key: 'file-taken', item_pkey: 'id-taken' } })
+    expectTypeOf<CodesOf<typeof add>>().toEqualTypeOf<'closed' | 'file-taken' | 'id-taken'>()
+  })
+
+  it('add none where there are none, whatever is expected of the command', () => {
+    const listed = <C extends Command<string, { file: string }, { file: string }>>(commands: readonly C[]): C => commands[0] as C
+    const add = listed([command('item.add', common)])
+    expectTypeOf<CodesOf<typeof add>>().toEqualTypeOf<'closed'>()
+  })
+})
+
 describe('a database', () => {
   it('keeps its name in its type', () => {
     expectTypeOf(stock).toExtend<DatabaseHandle<'stock'>>()

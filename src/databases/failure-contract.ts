@@ -1,5 +1,6 @@
-/** What an error of a database tells of its server, beyond its code: no command is to blame for these. */
+/** What an error of a database tells beyond its code: of its server, which no command is to blame for, or of the data of a statement. */
 import { HeadraceError } from '../std/errors.ts'
+import { textFieldOf } from '../std/thrown.ts'
 
 /** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */
 const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
@@ -18,4 +19,25 @@ export function isCrowded(error: unknown): boolean {
 export function readOnlyDatabase(error: unknown): string | null {
   if (!HeadraceError.is(error)) return null
   return error.details?.['readOnly'] === true ? String(error.details['database']) : readOnlyDatabase(error.cause)
+}
+
+/** A database has refused the data of a statement, and would refuse it again. */
+export interface Violation {
+  readonly error: HeadraceError
+  /** Every name of the constraint, the usual one first. None for a value that does not fit its column. */
+  readonly names: readonly string[]
+  /** The key that is taken or missing, as the server prints it; null when it does not. */
+  readonly value: string | null
+  /** Whether others can write while a transaction is open. In SQLite they cannot. */
+  readonly mayBeRace: boolean
+}
+
+/** Null for any other error. */
+export function violationOf(error: unknown): Violation | null {
+  if (!HeadraceError.is(error) || error.code !== 'sql-failed') return null
+  const { violated: names, sqliteCode } = error.details ?? {}
+  if (!Array.isArray(names)) return null
+  // Not among the details, which hold no secrets: PostgreSQL has it in its own error, MySQL in its message.
+  const told = /\)=\((.*)\)/.exec(textFieldOf(error.cause, 'detail')) ?? /Duplicate entry '(.*)' for key/.exec(error.message)
+  return { error, names, value: told?.[1] ?? null, mayBeRace: sqliteCode === undefined }
 }

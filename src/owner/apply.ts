@@ -7,6 +7,8 @@
  *                     A command that only other nodes know waits for them.
  *   culprit unknown   the batch is split in half, until the command that breaks
  *                     it is alone.
+ *   data refused      the batch is repeated under savepoints, which find the culprits
+ *                     (violations.ts). Where they cannot, as at the commit, it is split.
  *   a locked row      the same, until those of one key are left: they are set
  *                     aside until the other program is done, and nobody is blamed.
  *   a promise that    the batch is repeated whole, and then it is known whether it
@@ -18,6 +20,7 @@
  * A command never passes another of its key: what comes after a parked command
  * is parked behind it.
  */
+import { violationOf } from '../databases/failure-contract.ts'
 import { isInstance } from '../std/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from './command.ts'
@@ -48,6 +51,7 @@ interface Whole {
 
 /** `due` says that the commands were parked, and that their keys are blocked by nothing but them. */
 export async function applyCommands(context: ApplyContext, commands: readonly Command[], due: boolean): Promise<void> {
+  context.violations.batchBegins()
   const blocked = new Set<string>()
   const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (!due && context.waiting.isBlocked(entry.key))
   const hopeless = commands.flatMap((command) => {
@@ -71,6 +75,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     try {
       result = await applyBatch(context, { ready, held, aside, failed, kept: whole.kept, calling: () => (wasCalled = true) })
     } catch (error) {
+      const violation = violationOf(error)
       let isAmongThem = false
       if (isInstance(error, Culprits)) {
         reportRetry(definition.name, error.failures.length, 'alone', error.failures[0]?.error)
@@ -91,12 +96,16 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
         throw error
       } else if (isRowLocked(error) && ready.every(({ entry }) => entry.key === ready[0]?.entry.key)) {
         for (const command of ready) whole.aside.add(command)
+      } else if (violation !== null && ready.length > 1) {
+        isAmongThem = !context.violations.guard(ready, violation)
       } else isAmongThem = true
 
       if (!isAmongThem) continue
       const why = isInstance(error, HandlerFailed) ? error.error : error
       if (ready.length === 1) {
-        const verdict = judge(ready[0] as Command, why, limits)
+        const alone = ready[0] as Command
+        const verdict = violation === null ? judge(alone, why, limits) : context.violations.judge(alone, violation)
+        if (verdict === null) continue
         failed = [...failed, verdict]
         rest = without(rest, [verdict])
       } else {

@@ -10,6 +10,7 @@
  * When it throws, nothing of the batch is true (but see `Batch.commit`), and
  * apply.ts knows by the error what to do.
  */
+import { violationOf } from '../databases/failure-contract.ts'
 import type { Batch, BatchRecord, Committed, Entry, Home, KnownId, StoredOutcome } from '../home/contract.ts'
 import { crashPoint } from '../std/crash-point.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -129,7 +130,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     await batch.abort()
     callers.committing = []
     // A handler may hide that the storage has failed, and it may throw the storage's own errors: only the batch tells.
-    throw isOfStorage(failure) || isRowLocked(failure) ? failure : error
+    throw isOfStorage(failure) || isRowLocked(failure) || violationOf(failure) !== null ? failure : error
   }
 }
 
@@ -196,6 +197,7 @@ async function inputsOf(
   // Side by side, as when they came: all of them may wait for one database that is away.
   const checkAgain = async (command: Command): Promise<void> => {
     const { definition, entry } = command
+    kept.delete(command)
     signs.alive(definition?.options.timeoutMs ?? handlerTimeoutMs)
     try {
       if (definition === null)

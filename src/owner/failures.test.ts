@@ -130,7 +130,7 @@ describe('a command whose save fails', () => {
     await started(n.app)
     const release = await n.hold()
     const retries = heard('headrace:retry')
-    // A number that the table refuses: only the statement finds it.
+    // A number that only save refuses.
     const outcomes = Array.from({ length: 32 }, (_, value) =>
       n.app.submit(n.batch, { key: `k${value}`, value: value === 21 ? 0.5 : value }),
     )

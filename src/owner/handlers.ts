@@ -8,12 +8,14 @@
  * - `Culprits` names the commands to blame: the batch is repeated without them.
  * - `HandlerFailed` blames nobody yet: the batch is split.
  * - A command written with `run` that throws is undone alone, and the rest goes on.
+ *   So is a guarded command of the fast form whose data is refused (violations.ts).
  */
 import type { Applied, BatchHandlers, Decision, Handles, RunHandler, Submitted } from '../app/command.ts'
 import type { Limits } from '../app/options.ts'
 import { withinTime } from '../app/within-time.ts'
 import { checkKey } from '../cache/options.ts'
 import type { Database } from '../databases/contract.ts'
+import { type Violation, violationOf } from '../databases/failure-contract.ts'
 import type { Batch, StoredEvent, StoredOutcome } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Given } from './accept.ts'
@@ -26,6 +28,7 @@ import { KeptInput, withLent } from './inputs.ts'
 import { isOfStorage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
 import { callerId, outcomeOf } from './outcome.ts'
 import { impureRejections, snapshot } from './purity.ts'
+import { partsOf, readsSnapshot, type Violations } from './violations.ts'
 
 /** A server that answers others within a quarter of a handler's time, or in so many milliseconds, does not stand still. */
 const answerMsMin = 100
@@ -60,6 +63,7 @@ export interface HandlerContext {
   /** Topics that commands may emit to. */
   readonly topics: ReadonlySet<string>
   readonly signs: Pick<BatchSigns, 'alive'>
+  readonly violations: Violations
 }
 
 /** What the handlers of a batch have done. */
@@ -90,6 +94,8 @@ interface Calls extends HandlerContext {
   readonly waitingKeys: Set<string>
 }
 
+type FastForm = BatchHandlers<unknown, Handles, unknown, Decision>
+
 interface Segment {
   readonly commands: readonly Command[]
   readonly submitted: readonly Submitted<unknown>[]
@@ -98,7 +104,7 @@ interface Segment {
 }
 
 export async function callHandlers(
-  { limits, topics, signs }: HandlerContext,
+  { limits, topics, signs, violations }: HandlerContext,
   batch: Batch,
   segments: readonly (readonly Command[])[],
   inputs: Inputs,
@@ -111,12 +117,16 @@ export async function callHandlers(
     invalidated: new Set(),
     times: { loadMs: 0, decideMs: 0, saveMs: 0 },
   }
-  const calls: Calls = { limits, topics, signs, batch, work, inputs, waitingKeys: new Set() }
+  const calls: Calls = { limits, topics, signs, violations, batch, work, inputs, waitingKeys: new Set() }
   for (const commands of segments) {
+    // A handler has caught it. A savepoint would take it for that of its own command, and go on with half of the work before it.
+    if (batch.failure !== null) throw new HandlerFailed(batch.failure)
     const segment = segmentOf(calls, commands)
-    const handlers = segment.commands[0]?.definition?.handlers
-    if (handlers === undefined) continue
+    const first = segment.commands[0]
+    if (first === undefined || first.definition === null) continue
+    const { handlers } = first.definition
     if ('run' in handlers) await runSegment(calls, segment, handlers)
+    else if (violations.isGuarded(first)) await decideInParts(calls, segment.commands, handlers, null)
     else await decideSegment(calls, segment, handlers)
   }
   return work
@@ -144,7 +154,7 @@ function standsBehind({ waitingKeys, work }: Calls, command: Command): boolean {
 
 function handOut({ checkedAgain, kept }: Inputs, command: Command): Given {
   const known = kept.get(command)
-  if (command.checked !== null && known !== undefined) return known.asBefore()
+  if (known !== undefined) return known.asBefore()
   const given = command.checked ?? (checkedAgain.get(command) as Given)
   kept.set(command, new KeptInput(given, command.entry))
   return given
@@ -155,7 +165,53 @@ function submittedOf({ entry }: Command, { value, caller }: Given): Submitted<un
   return { input: value, id: callerId(id), key, tenant, caller, position, acceptedAt }
 }
 
-async function decideSegment(calls: Calls, segment: Segment, handlers: BatchHandlers<unknown, Handles, unknown, Decision>): Promise<void> {
+/**
+ * Applies the commands but for those whose data is refused. Parts run in their order, and
+ * each loads what those before it have saved. `expected` spares a try that would fail.
+ * Resolves with whether nothing was refused.
+ */
+async function decideInParts(calls: Calls, given: readonly Command[], handlers: FastForm, expected: Violation | null): Promise<boolean> {
+  const commands = given.filter((command) => !standsBehind(calls, command))
+  const [first] = commands
+  if (first === undefined) return true
+  const violation = (commands.length > 1 ? expected : null) ?? (await decideOrUndo(calls, segmentOf(calls, commands), handlers))
+  if (violation === null) return true
+  if (commands.length === 1) {
+    const judged = calls.violations.judge(first, violation)
+    if (judged === null) await decideInParts(calls, commands, handlers, null)
+    else noteFailed(calls, judged)
+    return false
+  }
+  calls.violations.guard(commands, violation)
+  const parts = partsOf(commands, violation)
+  let left: Violation | null = violation
+  for (const part of parts) if (!(await decideInParts(calls, part, handlers, part === parts.at(-1) ? left : null))) left = null
+  return false
+}
+
+/** Under a savepoint. Resolves with what was refused, and then nothing of the segment is left. Any other failure ends the batch. */
+async function decideOrUndo(calls: Calls, segment: Segment, handlers: FastForm): Promise<Violation | null> {
+  const { batch, work } = calls
+  await batch.savepoint()
+  const handles = closable(segment.databases)
+  try {
+    await decideSegment(calls, { ...segment, databases: handles.databases }, handlers)
+    await batch.releaseSavepoint()
+    return null
+  } catch (error) {
+    const violation = violationOf(batch.failure)
+    if (violation === null) throw error
+    handles.close()
+    await batch.rollbackToSavepoint()
+    for (const command of segment.commands) {
+      work.outcomes.delete(command)
+      work.events.delete(command)
+    }
+    return violation
+  }
+}
+
+async function decideSegment(calls: Calls, segment: Segment, handlers: FastForm): Promise<void> {
   const { submitted, databases } = segment
   const { times } = calls.work
   const start = performance.now()
@@ -186,12 +242,7 @@ async function standstill({ batch }: Calls, error: unknown, timeoutMs: number): 
   return new HeadraceError('engine-unavailable', `A database stands still. ${error.message}`, { cause: error })
 }
 
-function decideAll(
-  calls: Calls,
-  { commands, submitted }: Segment,
-  state: unknown,
-  handlers: BatchHandlers<unknown, Handles, unknown, Decision>,
-): Applied<unknown, never>[] {
+function decideAll(calls: Calls, { commands, submitted }: Segment, state: unknown, handlers: FastForm): Applied<unknown, never>[] {
   const before = snapshot(state)
   const accepted: Applied<unknown, never>[] = []
   const verdicts: boolean[] = []
@@ -227,8 +278,9 @@ function impurity({ entry }: Command): HeadraceError {
 
 async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<unknown, Handles, Decision>): Promise<void> {
   const { commands, submitted, timeoutMs } = segment
-  const { batch, work, limits, waitingKeys } = calls
+  const { batch, work, limits, violations } = calls
   const start = performance.now()
+  const { saveMs } = work.times
   let handles: ClosableHandles | null = null
   const closeHandles = (): void => {
     handles?.close()
@@ -255,15 +307,26 @@ async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<un
       if (isOfStorage(batch.failure)) throw error
       if (HeadraceError.is(error) && error.code === 'handler-timeout')
         throw (await standstill(calls, error, timeoutMs)) ?? new Culprits([{ command, error }])
-      const judged = isRowLocked(batch.failure) ? postponed(command, limits) : judge(command, error, limits)
+      const violation = violationOf(batch.failure)
+      if (violation !== null && readsSnapshot(command)) throw error
+      const isLocked = isRowLocked(batch.failure)
       await batch.rollbackToSavepoint()
       work.outcomes.delete(command)
       work.events.delete(command)
-      work.failed.push(judged)
-      if (judged.blocks) waitingKeys.add(command.entry.key)
+      if (violation === null) noteFailed(calls, isLocked ? postponed(command, limits) : judge(command, error, limits))
+      else {
+        const judged = violations.judge(command, violation)
+        if (judged === null) await runSegment(calls, segmentOf(calls, [command]), { run })
+        else noteFailed(calls, judged)
+      }
     }
   }
-  work.times.saveMs += performance.now() - start
+  work.times.saveMs = saveMs + performance.now() - start
+}
+
+function noteFailed({ work, waitingKeys }: Calls, judged: Judged): void {
+  work.failed.push(judged)
+  if (judged.blocks) waitingKeys.add(judged.entry.key)
 }
 
 /** Notes what a decision brings. Throws 'result-invalid', 'cache-key-invalid', 'topic-unknown' and 'message-invalid'. */

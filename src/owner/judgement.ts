@@ -106,7 +106,7 @@ export interface Judged {
   readonly entry: Entry
   /** Whether its key waits, with everything behind it. */
   readonly blocks: boolean
-  /** When the key is tried again; null for a dead letter. */
+  /** When the key is tried again; null when the command has its outcome. */
   readonly retryAt: number | null
   /** Null while it is tried again. */
   readonly outcome: StoredOutcome | null
@@ -123,9 +123,14 @@ export function judge(command: Command, error: unknown, limits: Pick<Limits, 're
     const retryAt = Math.ceil(Date.now() + backoffMs(attempts - 1, limits.retryBaseMs, limits.retryMaxMs))
     return { command, entry, blocks: true, retryAt, outcome: null, letter: null }
   }
+  return deadLettered(command, entry, error)
+}
+
+/** `entry` has its last try counted. */
+export function deadLettered(command: Command, entry: Entry, error: unknown): Judged {
   const code: ErrorCode = HeadraceError.is(error) ? error.code : 'handler-failed'
   const message = errorMessage(error, messageMax)
-  const blocks = definition?.options.onDeadLetter === 'block'
+  const blocks = command.definition?.options.onDeadLetter === 'block'
   const { suspect: _, ...kept } = entry
   const letter = { ...kept, code, message, diedAt: Date.now(), blocks }
   return { command, entry, blocks, retryAt: null, outcome: failedOutcome(entry, code), letter }

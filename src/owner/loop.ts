@@ -33,6 +33,7 @@ import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
 import { reportBatch, reportRefusal } from './report.ts'
+import { Violations } from './violations.ts'
 import type { Waiting } from './waiting.ts'
 
 export interface LoopParts {
@@ -69,6 +70,7 @@ export class Loop {
       impairment,
       signs: this.#signs,
       hasQueue: queues.commands !== null,
+      violations: new Violations(),
       givenUpAt: new Map(),
       stopped: this.#life.signal,
       committed: (result, ms) => this.#committed(result, ms),

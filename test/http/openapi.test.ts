@@ -45,6 +45,17 @@ async function expectValid(document: unknown): Promise<void> {
 }
 
 describe('/openapi.json', () => {
+  test('names the codes that the constraints of a command reject with', async () => {
+    const constraints = { item_file_key: 'file-taken', 'item.file': 'file-taken', item_pkey: 'id-taken' }
+    const add = command('item.add', { input: z.object({}), key: () => 'k', constraints, run: () => accept() })
+    const document = describeApp({ name: 'shop', commands: new Map([[add.name, add]]), queries: new Map(), identify: null }, '')
+    await expectValid(document)
+    expect(resolve(document, '#/paths/~1commands~1item.add/post')).toMatchObject({
+      'x-headrace-rejections': ['file-taken', 'id-taken'],
+      responses: { 200: { description: expect.stringContaining('`file-taken`, `id-taken`') } },
+    })
+  })
+
   test('is valid OpenAPI 3.1, and every reference leads somewhere', async () => {
     const { url } = await startShop()
     const answer = await call(`${url}/openapi.json`)

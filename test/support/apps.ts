@@ -211,7 +211,7 @@ export function notes({
 }: NotesOptions = {}) {
   const gates = new Gates()
   const book = sqlite('book', {
-    schema: `create table if not exists effect (n integer primary key, id text not null, key text not null, value integer not null check (typeof(value) = 'integer'), position integer not null)`,
+    schema: `create table if not exists effect (n integer primary key, id text not null, key text not null, value integer not null, position integer not null)`,
   })
   const sums = sqlite('sums', { schema: 'create table if not exists total (key text primary key not null, total integer not null)' })
   const shared = {
@@ -249,6 +249,7 @@ export function notes({
         'effect',
         accepted.map(({ id, key, input, position }) => ({ id, key, value: input.value, position })),
       )
+      if (accepted.some(({ input }) => !Number.isInteger(input.value))) throw new Error('a value is not whole')
       await sums.upsertMany(
         'total',
         'key',

@@ -6,6 +6,7 @@
  * `mysqlError` hands none of them on, not even as a cause. Passwords are in none.
  */
 import { tlsFailure } from '../tls.ts'
+import { notNullNames, violated } from '../violated.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage, fieldOf, isError } from '../../std/thrown.ts'
@@ -137,6 +138,7 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
     ...(number === 0 ? {} : { errno: number }),
     ...(client.sqlState === undefined ? {} : { sqlState: client.sqlState }),
     ...(context.connecting === true ? { connecting: true } : {}),
+    ...violated(context.own === true ? null : violatedNames(number, client)),
   }
   const failure = number === 0 ? tlsFailure(`MySQL '${name}' at ${address}`, errorMessage(error), details) : null
   if (failure !== null) return failure
@@ -175,6 +177,41 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
       { details },
     )
   return new HeadraceError('engine-failed', `MySQL '${name}' at ${address}: ${said}${inStatement(context.statement)}`, { details })
+}
+
+/** Names stand in the message alone, in the same order in every language. */
+function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: MysqlClientError): string[] | null {
+  // The last one: the value stands before it.
+  const quoted = /'([^']*)'[^']*$/.exec(sqlMessage)?.[1] ?? ''
+  switch (number) {
+    case errno.duplicateKey:
+    case 1586:
+      // MySQL puts the table before the key, MariaDB does not.
+      return [...new Set([quoted, quoted.slice(quoted.indexOf('.') + 1)])]
+    // Null, and no value for a column without a default.
+    case 1048:
+    case 1364:
+      return notNullNames('', quoted)
+    // A check of MySQL.
+    case 3819:
+      return [quoted]
+    // SIGNAL.
+    case 1644:
+      if (sqlState.startsWith('23')) return [sqlMessage]
+      break
+    // An ambiguous column, which has the SQLSTATE of a constraint.
+    case 1052:
+      return null
+    // A text that is no value of the type or the character set, without class 22.
+    case 1265:
+    case 1366:
+    case 1411:
+    case 3988:
+      return []
+  }
+  // Foreign keys, and checks of MariaDB.
+  if (sqlState.startsWith('23')) return /CONSTRAINT `([^`]+)`/.exec(sqlMessage)?.slice(1) ?? []
+  return sqlState.startsWith('22') ? [] : null
 }
 
 /** The server is there, and the client will not log in as it asks: what it asks, and the remedy. */

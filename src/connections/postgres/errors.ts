@@ -10,6 +10,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage, textFieldOf } from '../../std/thrown.ts'
 import { stepsRefused } from './steps.ts'
 import { tlsFailure } from '../tls.ts'
+import { notNullNames, violated } from '../violated.ts'
 
 /** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
 export type Doing = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
@@ -116,6 +117,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
         database: name,
         ...(code === '' ? {} : { sqlState: code }),
         ...(constraint === '' ? {} : { constraint }),
+        ...violated(violatedNames(error, doing)),
         ...(doing === 'connect' ? { connecting: true } : {}),
       },
       cause: error,
@@ -210,6 +212,16 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
 export function lostInCommit(name: string, error: unknown): unknown {
   if (!HeadraceError.is(error) || error.code === 'gid-taken' || error.code === 'transaction-unknown') return error
   return postgresError(name, new Error(errorMessage(error.cause ?? error), { cause: error }), 'commit')
+}
+
+/** Class 23, also of a constraint that is deferred, and class 22 but for a wrong setting and a sequence at its end. */
+function violatedNames(error: unknown, doing: Doing): string[] | null {
+  const code = sqlState(error)
+  // With COMMIT and PREPARE go statements of Headrace, and the fence divides by zero.
+  if (code.startsWith('22')) return doing === 'statement' && code !== '22023' && code !== '2200H' ? [] : null
+  const [constraint, table, column] = [textFieldOf(error, 'constraint'), textFieldOf(error, 'table'), textFieldOf(error, 'column')]
+  if (!code.startsWith('23') || constraint.startsWith('headrace_') || table.startsWith('headrace_')) return null
+  return [...(code === '23502' && column !== '' ? notNullNames(table, column) : []), ...(constraint === '' ? [] : [constraint])]
 }
 
 const ownTable = (message: string): boolean => message.includes('headrace_')

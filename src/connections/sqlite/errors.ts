@@ -2,6 +2,7 @@
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
+import { notNullNames, violated } from '../violated.ts'
 
 interface SqliteError extends Error {
   readonly errcode?: number
@@ -52,8 +53,33 @@ export function sqliteError(name: string, error: unknown, statement?: string): H
   const extended = sqliteExtendedCode ?? errcode ?? messages[message] ?? 0
   const code = codeOf(extended & 0xff)
   const what = statement === undefined ? '' : ` in ${JSON.stringify(statement.length > 200 ? `${statement.slice(0, 200)}…` : statement)}`
-  return new HeadraceError(code, `SQLite '${name}': ${message}${what}`, { details: { database: name, sqliteCode: extended }, cause: error })
+  const details = { database: name, sqliteCode: extended, ...violated(violatedNames(extended, message)) }
+  return new HeadraceError(code, `SQLite '${name}': ${message}${what}`, { details, cause: error })
 }
+
+/** SQLITE_CONSTRAINT_TRIGGER: the message is that of `raise`. */
+const raised = 1_811
+const unfitValue = /^(?:datatype mismatch|string or blob too big|integer overflow|malformed JSON|cannot store \w+ value in )/
+
+/** By the message, which is all that some errors have. */
+function violatedNames(extended: number, message: string): string[] | null {
+  if (extended === raised) return [message]
+  const [, kind, what = ''] = /^(UNIQUE|NOT NULL|CHECK|FOREIGN KEY) constraint failed(?:: (.*))?$/s.exec(message) ?? []
+  if (kind === undefined) return unfitValue.test(message) ? [] : null
+  if (kind === 'FOREIGN KEY') return [kind]
+  if (kind === 'CHECK') return [what]
+  const index = /^index '(.*)'$/.exec(what)
+  if (index !== null) return index.slice(1)
+  const table = what.slice(0, what.indexOf('.'))
+  if (table.startsWith('headrace_')) return null
+  const columns = what.split(', ').map((column) => column.slice(table.length + 1))
+  if (kind === 'NOT NULL') return notNullNames(table, columns.join())
+  // SQLite tells the columns of a key, never its name. The second is the name that PostgreSQL and Prisma would give it.
+  return [what, primaryKeys.includes(extended) ? `${table}_pkey` : `${table}_${columns.join('_')}_key`]
+}
+
+/** SQLITE_CONSTRAINT_PRIMARYKEY and SQLITE_CONSTRAINT_ROWID. */
+const primaryKeys = [1_555, 2_579]
 
 /** SQLITE_IOERR_FSYNC, SQLITE_IOERR_DIR_FSYNC, and an I/O error of which the driver tells no more. */
 const syncFailures: readonly unknown[] = [1_034, 1_290, primary.ioerr]

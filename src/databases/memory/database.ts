@@ -153,7 +153,9 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
             store.write(session, table, keyOf(key, row), row)
             inserted += 1
           } else if (options.onConflict !== 'ignore') {
-            throw new HeadraceError('sql-failed', `Table '${table}' of memory '${store.name}' has a row with this key.`)
+            throw new HeadraceError('sql-failed', `Table '${table}' of memory '${store.name}' has a row with this key.`, {
+              details: { violated: [`${table}_pkey`] },
+            })
           }
         }
         return inserted

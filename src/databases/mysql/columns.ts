@@ -8,6 +8,7 @@
  * and a key that no row can have is written as null, which is equal to nothing.
  */
 import { isDate } from '../../std/date.ts'
+import { unfitValue } from '../../connections/violated.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { SqlValue } from '../contract.ts'
 import type { Holds } from './charsets.ts'
@@ -59,7 +60,7 @@ export function valueFor(column: Column, value: SqlValue | undefined, quote: Quo
     case 'exact':
     case 'bit': {
       const text = numberOf(column, value, quote)
-      if (isTooLarge(text)) throw new HeadraceError('sql-failed', `The number for '${name}' has more than ${digitsMax} digits.`)
+      if (isTooLarge(text)) throw unfitValue(`The number for '${name}' has more than ${digitsMax} digits.`)
       return text.includes('e') ? Number(text).toFixed(placesMax) : text
     }
     case 'double':
@@ -105,7 +106,7 @@ function textOf(value: SqlValue, name: string): SqlValue {
 function numberOf({ name, kind }: Column, value: SqlValue, quote: Quote): string {
   if (typeof value === 'string') {
     const [, sign, whole, places = ''] = /^(-?)(\d+)(?:\.(\d+))?$/.exec(checkText(value, name).trim()) ?? []
-    if (whole === undefined) throw new HeadraceError('sql-failed', `The text for '${name}' is no number, and its column takes numbers.`)
+    if (whole === undefined) throw unfitValue(`The text for '${name}' is no number, and its column takes numbers.`)
     const lastDigit = places.split('').findLastIndex((digit) => digit !== '0')
     const digits = `${BigInt(whole)}${lastDigit < 0 ? '' : `.${places.slice(0, lastDigit + 1)}`}`
     return digits === '0' ? digits : `${sign}${digits}`

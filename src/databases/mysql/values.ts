@@ -7,7 +7,7 @@
  */
 import type { SqlValue } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { unfitValue } from '../../connections/violated.ts'
 import { valueRefused } from '../sql/rules.ts'
 
 /** Escapes a text and puts it in quotes; of the client library. */
@@ -44,7 +44,7 @@ export const bytesLiteral = (bytes: Uint8Array): string => `_binary ${hexLiteral
 
 export function checkText(text: string, where: string): string {
   if (!(text as string & { isWellFormed(): boolean }).isWellFormed())
-    throw new HeadraceError('sql-failed', `The text for '${where}' has half a surrogate pair, which MySQL cannot keep.`)
+    throw unfitValue(`The text for '${where}' has half a surrogate pair, which MySQL cannot keep.`)
   return text
 }
 

@@ -9,7 +9,7 @@
  */
 import type { SqlValue } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import { unfitValue } from '../../connections/violated.ts'
 import { valueRefused } from '../sql/rules.ts'
 import { isStorable } from '../../std/text.ts'
 
@@ -58,10 +58,7 @@ export function asText(value: SqlValue | undefined, column: string): string | nu
   switch (typeof value) {
     case 'string':
       if (!isStorable(value))
-        throw new HeadraceError(
-          'sql-failed',
-          `The text for '${column}' has a zero character or half a surrogate pair, which PostgreSQL cannot keep.`,
-        )
+        throw unfitValue(`The text for '${column}' has a zero character or half a surrogate pair, which PostgreSQL cannot keep.`)
       return value
     case 'number':
       if (Number.isNaN(value)) throw valueRefused(value, column)

@@ -1,0 +1,127 @@
+/** An app whose commands write whatever row they are given, and what must hold on every engine when a database refuses one. */
+import { expect, it } from 'vitest'
+import { z } from 'zod'
+import { sqlite } from '../../src/entries/sqlite.ts'
+import { accept, command, type Database, type DatabaseHandle, defineApp, type Row, reject } from '../../src/index.ts'
+import { heard, started, temporaryFolder } from './apps.ts'
+
+const input = z.object({ table: z.string(), row: z.record(z.string(), z.union([z.string(), z.number(), z.null()])) })
+type Input = z.infer<typeof input>
+
+export interface ShopOptions {
+  readonly constraints?: Readonly<Record<string, string>>
+  readonly onDeadLetter?: 'block'
+  /** Each command also writes to a file, which is home then. */
+  readonly withFile?: boolean
+  /** Called between the read and the write; with it, a command rejects an id that it has read. */
+  readonly between?: () => Promise<void>
+  readonly write?: (shop: Database, table: string, rows: readonly Row[]) => Promise<unknown>
+}
+
+/** A command answers how many items there are with its own. A retry would come too late for any test. */
+export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}) {
+  const { constraints = {}, onDeadLetter = 'skip', withFile = false, between } = options
+  const { write = (shop, table, rows) => shop.insertMany(table, rows) } = options
+  const file = sqlite('file', { schema: 'create table if not exists seen (id text primary key not null)' })
+  const databases: Record<string, DatabaseHandle> = withFile ? { shop: handle, file } : { shop: handle }
+  const common = { input, key: () => 'hot', databases, constraints, onDeadLetter }
+  const load = async (shop: Database | undefined): Promise<Set<unknown>> => {
+    const rows = await (shop as Database).sql`select id from item`
+    await between?.()
+    return new Set(rows.map(({ id }) => id))
+  }
+  const decide = (ids: Set<unknown>, { row }: Input) =>
+    between !== undefined && ids.has(row['id']) ? reject('known') : accept(ids.add(row['id']).size)
+  const save = async (given: readonly { id: string; input: Input }[], { shop, file }: Record<string, Database>): Promise<void> => {
+    const seen = given.map(({ id }) => ({ id }))
+    await file?.insertMany('seen', seen)
+    const rows = given.map(({ input }) => input.row)
+    await write(shop as Database, given[0]?.input.table ?? '', rows)
+  }
+  const fast = command('add.fast', {
+    ...common,
+    load: (_batch, { shop }) => load(shop),
+    decide,
+    save: (_ids, accepted, databases) => save(accepted, databases),
+  })
+  const run = command('add.run', {
+    ...common,
+    async run(context) {
+      const decision = decide(await load(context.databases['shop']), context.input)
+      if (decision.accepted) await save([context], context.databases)
+      return decision
+    },
+  })
+  const dataDir = temporaryFolder()
+  const app = await started(defineApp({ name: 'shop', commands: [fast, run], dataDir, retryBaseMs: 60_000, retryMaxMs: 60_000 }))
+  /** All in one batch. Of each, the result or the code. */
+  const add = async (form: Form, rows: readonly Input['row'][], table = 'item'): Promise<unknown[]> => {
+    const outcomes = await Promise.all(rows.map((row) => app.submit({ fast, run }[form], { table, row })))
+    return outcomes.map((outcome) => (outcome.status === 'committed' ? outcome.result : outcome.code))
+  }
+  return { app, fast, run, add, dataDir }
+}
+
+export const forms = ['fast', 'run'] as const
+type Form = (typeof forms)[number]
+
+export const item = (id: string, more: Input['row'] = {}): Input['row'] => ({ id, file: `file-${id}`, n: 1, parent: null, ...more })
+
+/** The same on every engine, but for the end of its last statement. */
+export const itemSchema = `create table if not exists item (
+  id varchar(20) not null primary key, file varchar(20) not null, n integer, parent varchar(20),
+  constraint item_file_key unique (file),
+  constraint item_n_check check (n > 0),
+  constraint item_parent_fkey foreign key (parent) references item (id))`
+
+export interface Engine {
+  readonly open: () => Promise<DatabaseHandle>
+  readonly withFile?: boolean
+  /** What it calls the primary key and the foreign key. */
+  readonly primary: string
+  readonly foreign: string
+  /** Values that their columns refuse. */
+  readonly unfit: readonly Input['row'][]
+}
+
+export function violationsOn({ open, withFile = false, primary, foreign, unfit }: Engine): void {
+  it('answers each refused command at once and alone, and decides the later ones without it', async () => {
+    const constraints = { item_file_key: 'file-taken', item_n_check: 'too-few', 'file not null': 'no-file', [foreign]: 'no-parent' }
+    const { app, add, fast } = await openShop(await open(), { constraints, withFile })
+    const batches = heard('headrace:batch')
+    const retries = heard('headrace:retry')
+    let count = 0
+    for (const form of forms) {
+      const rows = [
+        item(`${form}1`),
+        item(`${form}2`, { file: `file-${form}1` }),
+        item(`${form}3`, { n: 0 }),
+        item(`${form}4`),
+        item(`${form}5`, { file: null }),
+        item(`${form}6`, { parent: `${form}2` }),
+        item(`${form}1`, { file: 'other' }),
+        ...unfit.map((more, place) => item(`${form}-${place}`, more)),
+        item(`${form}2`),
+      ]
+      const failed = ['sql-failed', ...unfit.map(() => 'sql-failed')]
+      expect(await add(form, rows)).toEqual([++count, 'file-taken', 'too-few', ++count, 'no-file', 'no-parent', ...failed, ++count])
+    }
+    expect([batches.length, retries]).toEqual([forms.length, []])
+    const letters = await app.deadLetters.list()
+    expect(letters.map(({ attempts }) => attempts)).toEqual(Array(forms.length * (1 + unfit.length)).fill(1))
+    expect(letters[0]?.message).toContain(`give command 'add.fast' constraints: { "${primary}": 'your-code' }`)
+    expect(letters[1]?.message).toContain("refuse it in the input schema of command 'add.fast'")
+
+    const again = () => app.submit(fast, { table: 'item', row: item('x', { file: 'file-run1' }) }, { id: 'again' })
+    const first = await again()
+    expect(first).toMatchObject({ status: 'rejected', code: 'file-taken' })
+    expect(await again()).toEqual(first)
+  })
+}
+
+/** Ways to hide that a statement has failed. */
+export const hiding: Readonly<Record<string, NonNullable<ShopOptions['write']>>> = {
+  wraps: (shop, table, rows) => shop.insertMany(table, rows).catch(() => Promise.reject(new Error('Failed query'))),
+  swallows: (shop, table, rows) => shop.insertMany(table, rows).catch(() => undefined),
+  'does not await': async (shop, table, rows) => [shop.insertMany(table, rows)],
+}
