@@ -5,6 +5,8 @@
  * What others have locked is shown only to accounts with more rights than an app
  * has. So each session of a branch keeps a named lock, with its own number in the
  * name: anybody may ask who has one, and end the sessions of his own account.
+ * Such locks are those of the whole server, where a copy of the database may have
+ * an owner of the same name: only sessions in this database count.
  */
 import { createHash } from 'node:crypto'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
@@ -29,7 +31,8 @@ export async function markSession(connection: Connection, deployment: string, op
 
 /** The statement that answers the `id` of each session of a deployment that the account can see. */
 export const sessionsOf = (deployment: string): string =>
-  `select id from information_schema.processlist where id <> connection_id() and id = is_used_lock(${lockOf(deployment, 'id')})`
+  `select id from information_schema.processlist
+  where id <> connection_id() and cast(db as binary) = cast(database() as binary) and id = is_used_lock(${lockOf(deployment, 'id')})`
 
 /** Answers whether there were any that could be ended. */
 export async function endSessions(connection: Connection, deployment: string, options: RunOptions): Promise<boolean> {

@@ -14,6 +14,10 @@
  *   … and a marker to come       it is on its way, or MariaDB has forgotten it: see
  *                                forgotten-branch.ts
  *
+ * The server lists the branches of all its databases, and lets anybody end them. A
+ * copy of this database has the same deployment and the same participant. So a
+ * branch counts as listed only when it has written its marker into this database.
+ *
  * A rollback takes the marker of a branch that is not listed as 'aborted': a
  * prepare that arrives late finds it taken.
  */
@@ -102,9 +106,9 @@ export class PreparedBranches {
   /** Of a whole gid it knows also whether the server has forgotten it. */
   list(prefix: string): Promise<PreparedBranch[]> {
     return this.#host.aside(async (connection) => {
-      const gids = (await this.#listed(connection))
-        .filter(({ gid, participant }) => participant === this.#host.name && gid.startsWith(prefix))
-        .map(({ gid }) => gid)
+      const gids: string[] = []
+      for (const gid of await this.#onServer(connection))
+        if (gid.startsWith(prefix) && (await this.#isHere(connection, gid))) gids.push(gid)
       const isWhole = gidPattern.test(prefix) && !prefix.endsWith('_')
       if (isWhole && !gids.includes(prefix) && (await this.#isOpen(connection, prefix))) gids.push(prefix)
       return gids.map((gid) => ({ gid, preparedAt: null }))
@@ -253,11 +257,17 @@ export class PreparedBranches {
   }
 
   async #isListed(connection: Connection, gid: string): Promise<boolean> {
-    return (await this.#listed(connection)).some((branch) => branch.gid === gid && branch.participant === this.#host.name)
+    return (await this.#onServer(connection)).includes(gid) && this.#isHere(connection, gid)
   }
 
-  async #listed(connection: Connection): Promise<{ gid: string; participant: string }[]> {
-    return preparedOn(await this.#run(connection, 'xa recover'))
+  /** Of a branch on the server's list. Other programs name theirs as they like. */
+  async #isHere(connection: Connection, gid: string): Promise<boolean> {
+    return this.#recalled.has(gid) || (gidPattern.test(gid) && (await this.#look(connection, gid)) !== null)
+  }
+
+  async #onServer(connection: Connection): Promise<string[]> {
+    const prepared = preparedOn(await this.#run(connection, 'xa recover'))
+    return prepared.filter(({ participant }) => participant === this.#host.name).map(({ gid }) => gid)
   }
 
   async #run(connection: Connection, text: string) {

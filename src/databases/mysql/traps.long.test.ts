@@ -127,6 +127,31 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await hasty.raiseEpochs(owned(4), true)
   })
 
+  it('branches and named locks are those of the whole server: a copy of the database ends nothing of the original', async () => {
+    await admin.query('create database staging')
+    const url = `mysql://root@127.0.0.1:${server.port}/staging`
+    const [original, dead, copy] = [await open(), await open({ url }), await open({ url })]
+    await copy.migrate()
+    const [gid, id] = [newGid(), newId()]
+    const prepared = await begin(original, gid)
+    await prepared.database.insertMany('item', [{ id, n: 1 }])
+    await prepared.prepare()
+    await original.close()
+    expect([await copy.prepared('t_'), await copy.prepared(gid)]).toEqual([[], []])
+    expect(await codeOf(copy.commitPrepared(gid))).toBe('transaction-heuristic')
+    await copy.rollbackPrepared(gid)
+    const next = await open()
+    expect(await next.prepared('t_')).toMatchObject([{ gid }])
+    await insist(() => next.commitPrepared(gid))
+    expect(await numberOf(id)).toBe(1)
+
+    const owned = (epoch: number) => [{ deployment: 'copied', partition: 0, epoch }]
+    const living = await begin(next, newGid(), { epochs: owned(1) })
+    await begin(dead, newGid(), { epochs: owned(1) })
+    await copy.raiseEpochs(owned(2), true)
+    await living.commit()
+  })
+
   it('a deadlock undoes the branch: no savepoint rescues it, it cannot be prepared, and its connection serves on', async () => {
     const one = await open({ poolMax: 2 })
     const [a, b] = [newId(), newId()]

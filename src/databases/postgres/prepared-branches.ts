@@ -99,7 +99,8 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
       return true
     } catch (error) {
       const state = sqlState((error as HeadraceError).cause)
-      if (state === '42704') return false
+      // Or it is that of another database on this server, of which this one is a copy.
+      if (state === '42704' || state === '0A000') return false
       // Somebody else is at it, or the session that prepared has not let go yet.
       if (state === '55000') throw this.#busy(gid)
       throw error

@@ -160,6 +160,8 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     // A namesake in another database sees nothing of it.
     const namesake = await open('left', { url: urlOf(server, 'other') })
     expect(await namesake.prepared(gid)).toEqual([])
+    await expect(namesake.commitPrepared(gid)).rejects.toMatchObject({ code: 'transaction-heuristic' })
+    await namesake.rollbackPrepared(gid)
     expect((await left.prepared(gid)).length).toBe(1)
     await right.rollbackPrepared(gid)
     await left.commitPrepared(gid)
