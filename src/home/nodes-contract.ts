@@ -36,6 +36,9 @@ export interface NodeAbout {
   readonly fit: boolean
   /** It has commands that the owner may not have heard of yet. Nodes of earlier versions do not say so. */
   readonly sends?: boolean
+  /** Made up by its process, and those that it has read of the others: see `nodes/proofs.ts`. Nodes of 65c8e7d have neither. */
+  readonly challenge?: string
+  readonly repeats?: readonly string[]
 }
 
 /** A node, as home has it. */
@@ -75,9 +78,11 @@ export interface Census {
   readonly batch: number
   /** The one that home is on: another name for each server, and for each of its starts. */
   readonly server: string
-  /** The key of the links between nodes. */
+  /** What the keys of the links between nodes are made of. */
   readonly secret: string
   readonly nodes: readonly NodeRow[]
+  /** Told while a node without a challenge is listed: the rows of the nodes may come from another database, by logical replication. */
+  readonly isSubscriber?: boolean
   /** Set when home does not have all that this node has committed as its owner: a standby that was behind took the place of the server. */
   readonly lost?: HeadraceError
 }

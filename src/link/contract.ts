@@ -130,7 +130,7 @@ export type NodeAddress = readonly [url: string, operationsUrl?: string | null, 
 /** A node, as operators and balancers are told of it. */
 export interface NodeStatus {
   readonly name: string
-  /** Where clients reach it, with the prefix of its routes; null while it listens for none. */
+  /** Where clients reach it, with the prefix of its routes; null while it listens for none, or has not shown that it uses this database. */
   readonly url: string | null
   /** Its port for /readyz and /admin, where that is another one. Null inside the server of a user that has none. */
   readonly operationsUrl?: string | null

@@ -2,6 +2,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Census, NodeAbout, SharedHome } from '../home/nodes-contract.ts'
 import { deferred } from '../std/deferred.ts'
 import { Beats } from './beats.ts'
+import { Proofs } from './proofs.ts'
 
 it('a look that is asked for while one is under way follows it at once', async () => {
   vi.useFakeTimers()
@@ -10,7 +11,7 @@ it('a look that is asked for while one is under way follows it at once', async (
   const slow = deferred<Census>()
   let looks = 0
   const home = { beat: async () => (++looks === 2 ? slow.promise : census) } as unknown as SharedHome
-  const beats = await Beats.begin({ home, about: () => ({}) as NodeAbout, heard: () => {}, hurry: () => false })
+  const beats = await Beats.begin({ home, proofs: new Proofs(), about: () => ({}) as NodeAbout, heard: () => {}, hurry: () => false })
   onTestFinished(() => beats.stop())
   beats.start()
   await vi.advanceTimersToNextTimerAsync()

@@ -4,6 +4,7 @@ import { detach, tellDefect } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import { type Moment, now } from './current-answer.ts'
+import type { Proofs } from './proofs.ts'
 import { Signs } from './signs.ts'
 
 /** Between two signs of life, and while the owner is looked for, in milliseconds. */
@@ -12,6 +13,7 @@ const hurryMs = 25
 
 export interface BeatsParts {
   readonly home: SharedHome
+  readonly proofs: Proofs
   readonly about: () => NodeAbout
   /** This node was as home says at some time since `asked`. */
   readonly heard: (census: Census, asked: Moment) => void
@@ -36,7 +38,11 @@ export class Beats {
   private constructor(parts: BeatsParts, census: Census) {
     this.#parts = parts
     this.#census = census
-    this.signs.hear(census)
+    this.#hear(census)
+  }
+
+  get proofs(): Proofs {
+    return this.#parts.proofs
   }
 
   get census(): Census {
@@ -66,13 +72,18 @@ export class Beats {
     }
   }
 
+  #hear(census: Census): void {
+    this.signs.hear(census)
+    if (this.proofs.hear(census)) this.look()
+  }
+
   async #beat(): Promise<void> {
     const { home, about, heard } = this.#parts
     const asked = now()
     try {
       this.#census = await home.beat(about())
       this.trouble = null
-      this.signs.hear(this.#census)
+      this.#hear(this.#census)
     } catch (error) {
       this.trouble = error
       this.signs.miss()

@@ -40,6 +40,7 @@ import { Wakeup } from '../std/wakeup.ts'
 import { unless, within } from '../std/within.ts'
 import type { Beats } from './beats.ts'
 import { HeldCommand, HeldCommands, type Holder, waitingMax } from './held.ts'
+import { provenMsMax } from './proofs.ts'
 import { isNewer, successorOf } from './succession.ts'
 import { Tenure, type TenureParts } from './tenure.ts'
 
@@ -51,6 +52,8 @@ const cutOffMs = 1_000
 const unfitMsMax = 5_000
 /** A node is shown as gone after so long without a sign, in milliseconds. */
 const silentMsMax = 2_000
+/** Between two looks while the list of nodes waits for a proof, in milliseconds. */
+const proofPauseMs = 25
 
 /** Errors by which an owner says that it is none any more. */
 const leaving: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed'])
@@ -287,6 +290,17 @@ export class NodeLink implements Link, Holder {
     this.#tenure.flush()
   }
 
+  /** A node that has just started is not taken for gone, and does not take the others for gone. */
+  async #nodes(): Promise<NodeStatus[]> {
+    const { beats } = this.#tenure
+    const until = performance.now() + provenMsMax
+    while (beats.proofs.isAwaited && performance.now() < until && !this.#life.isOver) {
+      beats.look()
+      await pause(proofPauseMs, this.#life.signal)
+    }
+    return nodesOf(beats)
+  }
+
   #operations(): Required<Operations> {
     const { home, services, host } = this.#parts
     const { metrics, openapi } = { ...noServices, ...services }
@@ -297,7 +311,7 @@ export class NodeLink implements Link, Holder {
       status: () => this.status(),
       metrics,
       openapi,
-      nodes: async () => nodesOf(this.#tenure.beats),
+      nodes: () => this.#nodes(),
       drain: async (node, draining) => {
         const { census, signs } = this.#tenure.beats
         if (draining && successorOf({ self: node, census, signs }) === null) throw new HeadraceError('node-alone')
@@ -339,8 +353,13 @@ function mayBeDone(error: unknown): never {
   throw HeadraceError.is(error) && (error.code === 'fenced' || error.code === 'storage-failed') ? endedBefore() : error
 }
 
-function nodesOf({ census: { ownership, batch, nodes }, signs }: Beats): NodeStatus[] {
-  return nodes.map(({ name, draining, about: { url, operationsUrl, ownServer, version, seen } }) => {
+/** Balancers and load runs go to the urls, so a node that may be one of another database has none. */
+function nodesOf({ census: { ownership, batch, nodes }, signs, proofs }: Beats): NodeStatus[] {
+  return nodes.map((node) => {
+    const { name, draining, about } = node
+    const { version, seen } = about
+    const isProven = proofs.isProven(node)
+    const { url, operationsUrl, ownServer }: Tenure['urls'] = isProven ? about : { url: null }
     const silentMs = Math.round(signs.silentMs(name))
     const owner = ownership?.node === name && !ownership.closed
     return {
@@ -348,7 +367,7 @@ function nodesOf({ census: { ownership, batch, nodes }, signs }: Beats): NodeSta
       url,
       ...(operationsUrl === undefined ? {} : { operationsUrl }),
       ...(ownServer && { ownServer }),
-      state: silentMs > silentMsMax ? 'gone' : draining ? 'draining' : 'ready',
+      state: !isProven || silentMs > silentMsMax ? 'gone' : draining ? 'draining' : 'ready',
       owner,
       epoch: owner ? ownership.epoch : null,
       lag: owner || seen === 0 ? 0 : Math.max(0, batch - seen),

@@ -9,7 +9,7 @@ import { temporaryFolder } from '../../test/support/apps.ts'
 import type { Link } from '../link/contract.ts'
 import { connectToPeer, listenForPeers } from './peers.ts'
 
-const secret = Buffer.alloc(32, 1).toString('base64url')
+const pass = { identity: 'b', psk: Buffer.alloc(32, 1) }
 const host = '127.0.0.1'
 
 /** A certificate for a name of the stranger's own, as if an authority that this machine trusts had signed it. */
@@ -39,7 +39,7 @@ it.each(['1', '0'])(
     })
     onTestFinished(() => void stranger.close())
     await once(stranger.listen(0, host), 'listening')
-    const socket = connectToPeer({ host, port: (stranger.address() as AddressInfo).port }, secret)
+    const socket = connectToPeer({ host, port: (stranger.address() as AddressInfo).port }, pass)
     onTestFinished(() => void socket.destroy())
     socket.on('data', (data) => (heard += String(data))).write('an order')
     await expect(once(socket, 'secureConnect')).rejects.toMatchObject({ code: 'link-broken' })
@@ -52,20 +52,21 @@ describe('a node that listens for others', () => {
   async function listening() {
     const isOpen = vi.fn(() => false)
     const link = { describe: async () => ({}) } as Link
-    const peers = await listenForPeers(link, { host, port: 0 }, { isOpen, secret: () => secret })
+    const peers = await listenForPeers(link, { host, port: 0 }, { isOpen, keyFor: (identity) => (identity === 'b' ? pass.psk : null) })
     onTestFinished(() => peers.close())
     return { port: peers.port, isOpen }
   }
 
   it('takes whoever has the key, and nobody with another key or a certificate', async () => {
     const { port, isOpen } = await listening()
-    await closed(connectToPeer({ host, port }, Buffer.alloc(32, 2).toString('base64url')))
-    await closed(connectToPeer({ host, port }, ''))
+    await closed(connectToPeer({ host, port }, { ...pass, psk: Buffer.alloc(32, 2) }))
+    await closed(connectToPeer({ host, port }, { ...pass, psk: Buffer.alloc(0) }))
+    await closed(connectToPeer({ host, port }, { ...pass, identity: 'c' }))
     const shown = trustedCertificate()
     for (const maxVersion of ['TLSv1.3', 'TLSv1.2'] as const)
       await closed(tls.connect({ host, port, ...shown, maxVersion, rejectUnauthorized: false }))
     expect(isOpen).not.toHaveBeenCalled()
-    await closed(connectToPeer({ host, port }, secret).resume())
+    await closed(connectToPeer({ host, port }, pass).resume())
     expect(isOpen).toHaveBeenCalledOnce()
   })
 

@@ -1,6 +1,6 @@
 /**
- * The links between nodes: TCP with TLS, opened by a key that home keeps. Who
- * cannot read home can neither listen in nor send anything.
+ * The links between nodes: TCP with TLS, opened by a key that is made of what home
+ * keeps (`proofs.ts`). Who cannot read home can neither listen in nor send anything.
  */
 import type { Socket } from 'node:net'
 import { connect, createServer } from 'node:tls'
@@ -23,7 +23,11 @@ export interface Address {
   readonly port: number
 }
 
-const keyOf = (secret: string): Buffer => Buffer.from(secret, 'base64url')
+/** Who connects, and with which key. */
+export interface Pass {
+  readonly identity: string
+  readonly psk: Buffer
+}
 
 /** Listens for other nodes. `link` is null while they are to look elsewhere. Throws 'listen-failed'. */
 export async function listenForPeers(
@@ -31,9 +35,9 @@ export async function listenForPeers(
   { host, port }: Address,
   {
     isOpen,
-    secret,
+    keyFor,
     ...options
-  }: Pick<LinkServerOptions, 'watch' | 'past'> & { readonly isOpen: () => boolean; readonly secret: () => string },
+  }: Pick<LinkServerOptions, 'watch' | 'past'> & { readonly isOpen: () => boolean; readonly keyFor: (identity: string) => Buffer | null },
 ): Promise<LinkServer> {
   const listen = (at: Partial<Address>): Promise<LinkServer> =>
     LinkServer.open(link, {
@@ -41,7 +45,7 @@ export async function listenForPeers(
       at,
       toNodes: true,
       make: (accept) =>
-        createServer({ ...serving, pskCallback: () => keyOf(secret()) }, (socket) => {
+        createServer({ ...serving, pskCallback: (_socket, identity) => keyFor(identity) }, (socket) => {
           socket.setNoDelay(true)
           if (isOpen()) accept(socket)
           else socket.destroy()
@@ -63,13 +67,13 @@ export async function listenForPeers(
   }
 }
 
-export function connectToPeer({ host, port }: Address, secret: string): Socket {
+export function connectToPeer({ host, port }: Address, pass: Pass): Socket {
   const socket = connect({
     host,
     port,
     ciphers,
     minVersion,
-    pskCallback: () => ({ psk: keyOf(secret), identity: 'headrace' }),
+    pskCallback: () => pass,
     // Whatever NODE_TLS_REJECT_UNAUTHORIZED says.
     rejectUnauthorized: true,
     // Asked only when the other side has shown a certificate in place of the key.

@@ -1,4 +1,4 @@
-/** The link of a standby to the node that owns home. It follows the owner that home names. */
+/** The link of a standby to the node that owns home. It follows the owner that home names, once that is proven to use this database. */
 import { LinkClient } from '../link/client.ts'
 import { awayMsMax } from '../link/contract.ts'
 import type { HeadraceError } from '../std/errors.ts'
@@ -46,13 +46,16 @@ export class StandbyLink {
   open(): void {
     this.#client ??= new LinkClient({
       connect: () => {
-        const { ownership, nodes, secret } = this.#beats().census
+        const { census, proofs } = this.#beats()
+        const { ownership, nodes } = census
         const owner = nodes.find(({ name }) => name === ownership?.node)
         this.#linked = null
         if (owner === undefined || ownership?.closed !== false || owner.name === this.#self) return null
+        const pass = proofs.passTo(owner)
+        if (pass === null) return null
         this.#linked = ownership.owner
         if (this.#sentTo !== ownership.owner) this.#sendTo(ownership.owner)
-        return connectToPeer(owner.about, secret)
+        return connectToPeer(owner.about, pass)
       },
       awayMsMax,
       waitingMax,
@@ -92,10 +95,12 @@ export class StandbyLink {
   /** Why this node has not reached the owner for long; null when it has, or may still. */
   get trouble(): string | null {
     if (!this.#isUnreached || performance.now() - this.#reachedAt < unreachedMsMax) return null
-    const { census, trouble } = this.#beats()
+    const { census, proofs, trouble } = this.#beats()
     if (trouble !== null) return `Home does not answer: ${errorMessage(trouble)}`
     const owner = census.nodes.find(({ name }) => name === census.ownership?.node)
     if (owner === undefined) return 'No node owns home.'
+    if (!proofs.isProven(owner))
+      return `The node '${owner.name}', which owns home, does not show that it uses this database. If this is a copy that still receives the rows of its original, leave the tables of Headrace out of the replication.`
     return `This node cannot reach the node '${owner.name}', which owns home, at ${owner.about.host}:${owner.about.port}. Let that one listen where others reach it: linkHost, linkPort.`
   }
 }

@@ -32,6 +32,7 @@ import { currentAnswer, type Moment } from './current-answer.ts'
 import { Fitness, reach, tryNeeds } from './fitness.ts'
 import type { Freshness } from './freshness.ts'
 import { listenForPeers } from './peers.ts'
+import { Proofs } from './proofs.ts'
 import { type Kept, StandbyLink } from './standby-link.ts'
 import { isNewer, mayTake, successorOf } from './succession.ts'
 
@@ -66,6 +67,7 @@ export class Tenure {
   readonly #parts: TenureParts
   readonly #kept: Kept
   readonly #standby: StandbyLink
+  readonly #proofs = new Proofs()
   #beats: Beats | null = null
   #peers: LinkServer | null = null
   readonly #looks = new Rounds(() => currentAnswer(async (asked) => this.#heard(await this.#tell(), asked)))
@@ -95,13 +97,14 @@ export class Tenure {
       { ...passOn(() => this.owner ?? noOwner()), describe, identity: null },
       { host, port },
       // Others may come before this node has joined. Nobody gets in without a key.
-      { ...links, isOpen: () => this.role === 'owner' && !this.#life.isOver, secret: () => this.#beats?.census.secret ?? '' },
+      { ...links, isOpen: () => this.role === 'owner' && !this.#life.isOver, keyFor: (identity) => this.#proofs.keyFor(identity) },
     )
     this.#peers = peers
     const about = (): NodeAbout => this.#about(peers.port)
     await home.join(about())
     this.#beats = await Beats.begin({
       home,
+      proofs: this.#proofs,
       about,
       heard: (census, asked) => this.#heard(census, asked),
       hurry: () => this.role === 'standby' && this.#standby.client?.state !== 'owned',
@@ -135,7 +138,8 @@ export class Tenure {
     const fit = this.role !== 'standby' || this.#fitness.isFit
     const { client } = this.#standby
     const sends = this.#kept.size > 0 || (client !== null && (this.role === 'changing' || client.isUnread))
-    return { host, port, ...this.urls, version, commands: [...definition.commands.keys()], seen: freshness.known, fit, sends }
+    const commands = [...definition.commands.keys()]
+    return { host, port, ...this.urls, ...this.#proofs.told, version, commands, seen: freshness.known, fit, sends }
   }
 
   #heard(census: Census, asked: Moment): void {

@@ -109,7 +109,7 @@ class PostgresNodes implements SharedHome {
       // First the sign, then the look: who takes home from this node has seen the one, or is seen by the other.
       const [present = [], seen = []] = await this.#tell(sql.sign(this.#self.name, this.#self.life, this.#stored(about)), sql.census())
       if (this.#owner !== null && !this.#isHeld) await this.#hold(this.#owner)
-      const census = sql.censusIn(seen)
+      const census = await this.#withSubscription(sql.censusIn(seen))
       if (present.length === 0) await this.join(about)
       else if (census.batch < known) return { ...census, lost: wentBack(this.#participant.name, known, census.batch) }
       else return census
@@ -178,6 +178,12 @@ class PostgresNodes implements SharedHome {
       this.#connection.destroy()
       await closeSoon(this.#participant)
     })
+  }
+
+  async #withSubscription(census: Census): Promise<Census> {
+    if (census.nodes.every(({ about }) => about.challenge !== undefined)) return census
+    const [found = []] = await this.#tell(sql.subscribed())
+    return { ...census, isSubscriber: found.length > 0 }
   }
 
   #stored(about: NodeAbout): sql.StoredAbout {

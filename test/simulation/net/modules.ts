@@ -42,7 +42,7 @@ class Server extends EventEmitter {
     if (pskCallback !== undefined) {
       let secret: Buffer | null | undefined
       try {
-        secret = pskCallback(socket, 'headrace')
+        secret = pskCallback(socket, socket.identity)
       } catch (error) {
         // Node.js ends the connection since January 2026; before that, the process.
         world.log(`${socket.process.name} threw in pskCallback: ${textOf(error).slice(0, 80)}`)
@@ -83,9 +83,15 @@ export const netModule = {
 }
 
 export const tlsModule = {
-  connect: (options: { readonly host: string; readonly port: number; readonly pskCallback?: () => { readonly psk: Buffer } | null }) => {
+  connect: (options: {
+    readonly host: string
+    readonly port: number
+    readonly pskCallback?: () => { readonly psk: Buffer; readonly identity: string } | null
+  }) => {
     const socket = new Socket()
-    socket.secret = options.pskCallback?.()?.psk
+    const pass = options.pskCallback?.()
+    socket.secret = pass?.psk
+    socket.identity = pass?.identity ?? ''
     return socket.connect({ host: options.host, port: options.port })
   },
   createServer: (options: ServerOptions, accept: (socket: Socket) => void) => new Server(options, accept),

@@ -18,6 +18,8 @@ export class Socket extends EventEmitter implements Side {
   localAddress = this.process.host
   /** The secret that this side of a TLS connection has. */
   secret: Buffer | undefined
+  /** The name under which it has that secret. */
+  identity = ''
   connection: Connection | null = null
   #pieces: Buffer[] = []
   #corked = 0
@@ -70,6 +72,7 @@ export class Socket extends EventEmitter implements Side {
       const other = as(listener.process, () => new Socket())
       other.writable = true
       other.secret = this.secret
+      other.identity = this.identity
       openSockets(listener.process).add(other)
       this.connection = other.connection = new Connection(this, other)
       this.connecting = false
