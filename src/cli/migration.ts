@@ -1,6 +1,6 @@
 /** Makes Headrace's tables in databases on servers, and looks at what would fail later: what `headrace migrate` does. */
 import { HeadraceError } from '../std/errors.ts'
-import type { Finding, FindingLevel, Participant, ParticipantHandle } from '../databases/participant-contract.ts'
+import type { ConnectOptions, Finding, FindingLevel, Participant, ParticipantHandle } from '../databases/participant-contract.ts'
 import { exitCodes } from './exit.ts'
 import { addressOf, chosenOf, givenDatabases } from './participants.ts'
 import { counted, table, type Terminal } from './terminal.ts'
@@ -10,6 +10,7 @@ export interface MigrateFlags {
   readonly only?: readonly string[]
   readonly print?: boolean
   readonly check?: boolean
+  readonly schema?: string
 }
 
 interface Migrated {
@@ -19,6 +20,8 @@ interface Migrated {
   readonly reached: boolean
   /** Null when only a look was asked for. */
   readonly migrated: boolean | null
+  /** What `--schema` has done, in sentences. */
+  readonly moved: readonly string[]
   readonly error: { readonly code: string; readonly message: string } | null
   readonly findings: readonly Finding[]
 }
@@ -31,12 +34,13 @@ export async function migrate(terminal: Terminal, flags: MigrateFlags, file: str
   const { app, participants, others } = await givenDatabases(file, flags.url)
   const chosen = chosenOf(participants, flags.only)
   const skipped = flags.only === undefined ? others.map(({ name, engine }) => ({ name, engine })) : []
-  if (flags.print === true) return print(terminal, chosen, skipped)
+  const connect: ConnectOptions = { branchesMax: 1, app: app?.definition.name }
+  if (flags.print === true) return print(terminal, chosen, connect, skipped)
   // One after the other: a person who reads along sees where it stands.
   const databases: Migrated[] = []
   const home = participants.some(({ name }) => name === app?.definition.home)
   for (const handle of chosen) {
-    const done = await migrateOne(handle, flags.check === true, home)
+    const done = await migrateOne(handle, connect, flags, home)
     databases.push(done)
     show(terminal, done)
   }
@@ -51,13 +55,21 @@ export async function migrate(terminal: Terminal, flags: MigrateFlags, file: str
 }
 
 /** `asHome`: the databases of the app are one, and its home. */
-async function migrateOne(handle: ParticipantHandle, onlyCheck: boolean, asHome: boolean): Promise<Migrated> {
+async function migrateOne(
+  handle: ParticipantHandle,
+  connect: ConnectOptions,
+  { check, schema }: MigrateFlags,
+  asHome: boolean,
+): Promise<Migrated> {
+  const onlyCheck = check === true
   const about = { name: handle.name, engine: handle.engine, address: addressOf(handle) }
   let participant: Participant | null = null
   let error: Migrated['error'] = null
+  let moved: readonly string[] = []
   let findings: readonly Finding[] = []
   try {
-    participant = await handle.connect({ branchesMax: 1 })
+    participant = await handle.connect(connect)
+    if (schema !== undefined) moved = (await participant.move?.(schema)) ?? []
     if (!onlyCheck) await participant.migrate()
   } catch (failure) {
     error = told(failure)
@@ -71,7 +83,7 @@ async function migrateOne(handle: ParticipantHandle, onlyCheck: boolean, asHome:
     else findings = found
   }
   await participant?.close()
-  return { ...about, reached, migrated: onlyCheck ? null : error === null, error, findings }
+  return { ...about, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }
 }
 
 /** A check that could not even connect says so as its only finding. */
@@ -88,11 +100,12 @@ function told(failure: unknown): { readonly code: string; readonly message: stri
 async function print(
   terminal: Terminal,
   chosen: readonly ParticipantHandle[],
+  connect: ConnectOptions,
   skipped: readonly { readonly name: string; readonly engine: string }[],
 ): Promise<number> {
   const databases = []
   for (const handle of chosen) {
-    const participant = await handle.connect({ branchesMax: 1 })
+    const participant = await handle.connect(connect)
     databases.push({ name: handle.name, engine: handle.engine, sql: participant.migration() })
     await participant.close()
   }
@@ -116,11 +129,12 @@ const marks: Readonly<Record<FindingLevel, readonly ['green' | 'yellow' | 'red',
   error: ['red', '✗'],
 }
 
-function show(terminal: Terminal, { name, engine, address, migrated, error, findings }: Migrated): void {
+function show(terminal: Terminal, { name, engine, address, migrated, moved, error, findings }: Migrated): void {
   terminal.print(
     `${terminal.style('bold', name)}  ${terminal.style('dim', [engine, address].filter((part) => part !== null).join(' at '))}`,
   )
   const lines: { level: FindingLevel; check: string; found: string; remedy?: string | undefined }[] = []
+  for (const found of moved) lines.push({ level: 'ok', check: 'move', found })
   if (error !== null) lines.push({ level: 'error', check: migrated === null ? 'check' : 'migrate', found: error.message })
   else if (migrated === true) lines.push({ level: 'ok', check: 'migrate', found: 'The tables are there and up to date.' })
   for (const finding of findings) lines.push({ level: finding.level, check: finding.name, found: finding.message, remedy: finding.remedy })

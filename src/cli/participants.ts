@@ -51,6 +51,9 @@ const engines: Readonly<Record<string, 'postgres' | 'mysql'>> = {
   'mariadb:': 'mysql',
 }
 
+/** The options of the app that hold for another url of its database, too. */
+const ofTables: ReadonlySet<string> = new Set(['schema', 'headraceSchema'])
+
 /** Throws 'usage' when neither names a database, and what is wrong with a file or a url; never with the url in it. */
 export async function givenDatabases(file: string | undefined, urls: readonly string[] = []): Promise<GivenDatabases> {
   if (file === undefined && urls.length === 0)
@@ -66,8 +69,10 @@ export async function givenDatabases(file: string | undefined, urls: readonly st
   const byName = new Map(handles.map((handle) => [handle.name, handle]))
   for (const given of urls) {
     const { name, url } = splitUrl(given)
-    const schema = byName.get(name)?.options['schema']
-    byName.set(name, await handleOf(name, url, typeof schema === 'string' ? schema : undefined))
+    const kept = Object.entries(byName.get(name)?.options ?? {}).filter(
+      ([option, value]) => ofTables.has(option) && typeof value === 'string',
+    )
+    byName.set(name, await handleOf(name, url, Object.fromEntries(kept)))
   }
   const all = [...byName.values()]
   const takesPart = (handle: DatabaseHandle): handle is ParticipantHandle => isParticipant(handle, app !== null)
@@ -132,7 +137,7 @@ function fromEnvironment(name: string, given: string): string {
   throw new CliError(exitCodes.usage, 'usage', `The variable ${variable} is not set.`, `Set it to the url of '${name}'.`)
 }
 
-async function handleOf(name: string, url: string, schema: string | undefined): Promise<ParticipantHandle> {
+async function handleOf(name: string, url: string, kept: object): Promise<ParticipantHandle> {
   const engine = URL.canParse(url) ? engines[new URL(url).protocol] : undefined
   if (engine === undefined)
     throw new CliError(
@@ -141,7 +146,7 @@ async function handleOf(name: string, url: string, schema: string | undefined): 
       `The url of '${name}' is none of a database on a server.`,
       'It begins with postgres:// or mysql:// (mariadb:// is the same).',
     )
-  const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...(schema === undefined ? {} : { schema }) }
+  const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...kept }
   if (engine === 'mysql') return (await loaded('mysql2', () => import('../entries/mysql.ts'))).mysql(name, options)
   return (await loaded('pg', () => import('../entries/postgres.ts'))).postgres(name, options)
 }

@@ -163,6 +163,8 @@ export interface Participant {
   /** The SQL that makes or upgrades Headrace's tables here, and then those of the user's `schema`; safe to run again. */
   migration(): string
   migrate(): Promise<void>
+  /** Moves Headrace's tables to this schema, where `migrate` and `check` then look. Gives what it has done, in sentences. */
+  move?(schema: string): Promise<string[]>
   /** Reachable, rights, settings, tables: what would fail later, said now. Errors come first. `asHome`: for the home of an app, which is its only database. */
   check(asHome?: boolean): Promise<Finding[]>
   /** Undoes open branches and refuses calls, also those under way. Waits for no server. Prepared branches stay. */
@@ -177,6 +179,8 @@ export interface ConnectOptions {
   readonly branchesMax?: number | undefined
   /** The caller may leave a branch without a statement for this long, in milliseconds: a lower idle limit of the server is raised to it. */
   readonly idleMsMin?: number | undefined
+  /** The name of the app: a migration tells its tables from those of other apps by it. */
+  readonly app?: string | undefined
 }
 
 /** The handle of a database that can take part: it knows how to connect. */

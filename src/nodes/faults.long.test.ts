@@ -25,7 +25,7 @@ const inFront = () => ({ queue: sqliteQueue({ file: join(temporaryFolder(), 'que
 /** The url for a role of its own. */
 async function as(role: string, url: string, client: Client): Promise<string> {
   await client.query(
-    `create role ${role} login; grant all on all tables in schema public to ${role}; grant all on all sequences in schema public to ${role}`,
+    `create role ${role} login; grant usage on schema headrace to ${role}; grant all on all tables in schema public, headrace to ${role}; grant all on all sequences in schema public to ${role}`,
   )
   const own = new URL(url)
   own.username = role
@@ -39,7 +39,7 @@ interface HomeRow {
 }
 
 const homeIn = async (client: Client): Promise<HomeRow> =>
-  (await client.query<HomeRow>('select node, epoch::int, closed from headrace_home')).rows[0] as HomeRow
+  (await client.query<HomeRow>('select node, epoch::int, closed from headrace.headrace_home')).rows[0] as HomeRow
 
 it.skipIf(missing !== null)('a start with a queue waits while home has no connection free', async () => {
   const url = await database()
@@ -94,14 +94,14 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const url = await database()
     const client = await connected(url)
     const aboutOf = async (name: string): Promise<{ readonly port: number; readonly sends: boolean }> =>
-      JSON.parse((await client.query('select about from headrace_node where name = $1', [name])).rows[0].about)
+      JSON.parse((await client.query('select about from headrace.headrace_node where name = $1', [name])).rows[0].about)
     const owner = await started(countingApp(url, { ...options, nodeName: 'a' }, extra))
     const proxy = await TcpProxy.to((await aboutOf('a')).port)
     onTestFinished(() => proxy.close())
     await client.query(`
       create function through() returns trigger language plpgsql as $$
       begin new.about := regexp_replace(new.about, '"port":\\d+', '"port":${proxy.port}'); return new; end $$;
-      create trigger through before update on headrace_node for each row when (new.name = 'a') execute function through()`)
+      create trigger through before update on headrace.headrace_node for each row when (new.name = 'a') execute function through()`)
     await expect.poll(() => aboutOf('a')).toMatchObject({ port: proxy.port })
     return { url, client, owner, proxy, aboutOf }
   }
@@ -156,7 +156,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const { app, pay } = await started(paying('a', way.href))
     const next = await started(paying('b', url))
     const { position } = await app.submit(pay, {})
-    await client.query('begin; lock table headrace_dead_letter in share row exclusive mode')
+    await client.query('begin; lock table headrace.headrace_dead_letter in share row exclusive mode')
     const redriven = codeOf((asked === 'a' ? app : next.app).deadLetters.redrive(position))
     await expect
       .poll(
@@ -197,7 +197,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const { app } = countingApp(url, { linkPort: port })
     onTestFinished(() => app.stop())
     // A start waits here for its row in the table of the nodes.
-    await client.query('begin; lock table headrace_node in exclusive mode')
+    await client.query('begin; lock table headrace.headrace_node in exclusive mode')
     const starting = app.start()
     const refusal = async (): Promise<string> => {
       const [error] = (await once(connectToPeer({ host: '127.0.0.1', port }, 'a key'), 'error')) as [NodeJS.ErrnoException]
@@ -243,7 +243,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const { app, add } = await started(countingApp(url, { nodeName: 'a', events: events() }))
     await started(countingApp(url, { nodeName: 'b', events: events() }))
     proxy.cut()
-    await client.query('update headrace_home set epoch = epoch + 1')
+    await client.query('update headrace.headrace_home set epoch = epoch + 1')
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
   })
 
@@ -323,7 +323,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
         sent.push(Number(id) % 2 === 0 ? app.submit(reset, {}, { id }) : app.submit(add, { id: 'reset' }, { id }))
     }, 1)
     onTestFinished(() => clearInterval(sending))
-    await client.query(`update headrace_home set successor = 'b'`)
+    await client.query(`update headrace.headrace_home set successor = 'b'`)
     await owned('b')
     await owned('a')
     clearInterval(sending)
@@ -356,7 +356,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
     // The owner hears that it is none any more, and may not read what it needs to be it again.
-    await client.query(`revoke select on headrace_event from unfit; update headrace_home set epoch = epoch + 1`)
+    await client.query(`revoke select on headrace.headrace_event from unfit; update headrace.headrace_home set epoch = epoch + 1`)
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed', result: { n: 2 } })
     expect(await homeIn(client)).toMatchObject({ node: 'b' })
   })
@@ -368,18 +368,18 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     // What a crash has left is marked before it runs, which asks whether home is still that of this node.
     const entry = { position: 1, id: 'left', key: 'one', command: 'counter.add', tenant: 'default', caller: '', input: '{"id":"one"}' }
     const counts = { digest: '', acceptedAt: 1, attempts: 0, kills: 0, suspect: false }
-    await client.query(`insert into headrace_command values (1, 'left', '"one"', false, '', 1, $1)`, [
+    await client.query(`insert into headrace.headrace_command values (1, 'left', '"one"', false, '', 1, $1)`, [
       JSON.stringify({ ...entry, ...counts }),
     ])
-    await client.query('update headrace_home set closed = false, position = 1')
-    await slow.query('begin; lock table headrace_stale in access exclusive mode')
+    await client.query('update headrace.headrace_home set closed = false, position = 1')
+    await slow.query('begin; lock table headrace.headrace_stale in access exclusive mode')
     const made = countingApp(url, { nodeName: 'a' })
     const starting = started(made)
     await expect.poll(async () => (await homeIn(client)).epoch).toBe(2)
-    const beat = async (): Promise<number> => Number((await client.query('select beat from headrace_node')).rows[0].beat)
+    const beat = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
     const seen = await beat()
     await expect.poll(beat).toBeGreaterThan(seen + 1)
-    await client.query(`update headrace_home set node = 'gone', owner = 'gone', epoch = epoch + 1`)
+    await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', epoch = epoch + 1`)
     await slow.query('commit')
     await starting
     expect(await made.app.submit(made.add, { id: 'one' })).toMatchObject({ status: 'committed', result: { n: 2 } })
@@ -404,15 +404,17 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const answer = codeOf(app.submit(slow, {}))
     await begun.promise
     const lost = next('headrace:notice', ({ message }) => message.includes('applies no commands any more'))
-    const beat = async (): Promise<number> => Number((await client.query('select beat from headrace_node')).rows[0].beat)
+    const beat = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
     // By then it has the key.
     await expect.poll(beat).toBeGreaterThan(3)
     const stopping = app.stop()
-    const [row] = (await client.query<{ about: string; secret: string }>('select about, secret from headrace_node, headrace_home')).rows
+    const [row] = (
+      await client.query<{ about: string; secret: string }>('select about, secret from headrace.headrace_node, headrace.headrace_home')
+    ).rows
     const { host, port } = JSON.parse(String(row?.about)) as { readonly host: string; readonly port: number }
     const late = connectToPeer({ host, port }, String(row?.secret)).resume()
     await new Promise((resolve) => late.on('error', () => {}).on('close', resolve))
-    await client.query(`update headrace_home set node = 'gone', owner = 'gone', epoch = epoch + 1`)
+    await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', epoch = epoch + 1`)
     await lost
     const seen = await beat()
     await expect.poll(beat).toBeGreaterThan(seen + 2)
@@ -432,8 +434,8 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await client.query(`
       create table taken (about text);
       create function note() returns trigger language plpgsql as $$
-      begin insert into taken select about from headrace_node where name = new.node; return null; end $$;
-      create trigger note after update on headrace_home for each row when (new.owner <> old.owner) execute function note()`)
+      begin insert into taken select about from headrace.headrace_node where name = new.node; return null; end $$;
+      create trigger note after update on headrace.headrace_home for each row when (new.owner <> old.owner) execute function note()`)
     // The other one can never serve it, and tries again and again when it is alone.
     await old.app.stop()
     const taken = async (): Promise<string[]> =>
@@ -459,7 +461,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
     // It refuses new connections, and keeps those that there are.
     gate.close()
-    await client.query(`update headrace_home set successor = 'b'`)
+    await client.query(`update headrace.headrace_home set successor = 'b'`)
     await expect.poll(async () => (await homeIn(client)).closed).toBe(true)
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed', result: { n: 2 } })
     expect(await homeIn(client)).toMatchObject({ node: 'a' })
@@ -469,13 +471,16 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const url = await database()
     await (await started(countingApp(url))).app.stop()
     const [client, other] = [await connected(url), await connected(url)]
-    await client.query(`update headrace_home set successor = 'gone'`)
+    await client.query(`update headrace.headrace_home set successor = 'gone'`)
     await started(countingApp(url, { nodeName: 'b' }))
-    await client.query(`begin; update headrace_home set successor = 'b'; commit; begin; select 1 from headrace_home for update`)
+    await client.query(
+      `begin; update headrace.headrace_home set successor = 'b'; commit; begin; select 1 from headrace.headrace_home for update`,
+    )
     const waiting = 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
     await expect.poll(async () => (await client.query(waiting)).rows).toHaveLength(1)
-    await client.query('update headrace_home set epoch = epoch + 1; commit')
-    const about = async (): Promise<string> => (await other.query(`select about from headrace_node where name = 'b'`)).rows[0].about
+    await client.query('update headrace.headrace_home set epoch = epoch + 1; commit')
+    const about = async (): Promise<string> =>
+      (await other.query(`select about from headrace.headrace_node where name = 'b'`)).rows[0].about
     await expect.poll(about, { interval: 10 }).toContain('"fit":false')
   })
 
@@ -484,19 +489,19 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await (await started(countingApp(url))).app.stop()
     const [home, beats] = [await connected(url), await connected(url)]
     const waiting = 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
-    await home.query(`update headrace_home set successor = 'gone'`)
+    await home.query(`update headrace.headrace_home set successor = 'gone'`)
     const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
-    await home.query('begin; select 1 from headrace_home for update')
+    await home.query('begin; select 1 from headrace.headrace_home for update')
     await expect.poll(async () => (await home.query(waiting)).rows).toHaveLength(1)
     // A sign of life is asked before this node owns home, and answered after that.
-    await beats.query('begin; select 1 from headrace_node for update')
+    await beats.query('begin; select 1 from headrace.headrace_node for update')
     await expect.poll(async () => (await beats.query(waiting)).rows).toHaveLength(1)
     await home.query('commit')
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
     await beats.query('commit')
-    const beat = async (): Promise<number> => Number((await beats.query('select beat from headrace_node')).rows[0].beat)
+    const beat = async (): Promise<number> => Number((await beats.query('select beat from headrace.headrace_node')).rows[0].beat)
     const seen = await beat()
     await expect.poll(beat).toBeGreaterThan(seen + 2)
-    expect((await home.query('select node, epoch::int from headrace_home')).rows).toEqual([{ node: 'b', epoch: 2 }])
+    expect((await home.query('select node, epoch::int from headrace.headrace_home')).rows).toEqual([{ node: 'b', epoch: 2 }])
   })
 })

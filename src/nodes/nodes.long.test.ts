@@ -61,11 +61,11 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     const url = await database()
     await (await started(countingApp(url))).app.stop()
     const client = await connected(url)
-    await client.query(`update headrace_home set successor = 'gone'`)
+    await client.query(`update headrace.headrace_home set successor = 'gone'`)
     const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
     const answer = app.submit(add, { id: 'one' })
     const stopped = app.stop()
-    await client.query(`update headrace_home set successor = 'b'`)
+    await client.query(`update headrace.headrace_home set successor = 'b'`)
     expect(await answer).toMatchObject({ status: 'committed' })
     await stopped
   })
@@ -75,9 +75,9 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     const client = await connected(url)
     const { app } = await started(countingApp(url, { nodeName: 'a' }))
     // As if another one had taken home, and left at once.
-    await client.query(`update headrace_home set node = 'gone'`)
+    await client.query(`update headrace.headrace_home set node = 'gone'`)
     expect(await app.link.outcome({ command: 'counter.add', tenant: 'default', id: 'x' })).toEqual({ state: 'unknown' })
-    expect((await client.query('select node from headrace_home')).rows).toEqual([{ node: 'a' }])
+    expect((await client.query('select node from headrace.headrace_home')).rows).toEqual([{ node: 'a' }])
   })
 
   it('never answer a query with what a write made old, wherever both were sent', async () => {
@@ -126,7 +126,7 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     ])
     // A standby that was ten batches behind takes the place of the server.
     const client = await connected(url)
-    await client.query(`update headrace_home set batch = batch - 10; delete from counter where id = 'one'`)
+    await client.query(`update headrace.headrace_home set batch = batch - 10; delete from counter where id = 'one'`)
     await app.submit(add, { id: 'two' })
     expect([await ask('one'), await ask('two')]).toEqual([
       [0, 0],
@@ -146,7 +146,7 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     const ask = (): Promise<unknown[]> => Promise.all(all.map((each) => each.app.query(each.count, { id: 'one' })))
     expect(await ask()).toEqual([2, 2])
     const said = next('headrace:notice', ({ message }) => message.includes('ends at batch 1, but batch 2 was committed and answered'))
-    await (await connected(url)).query(`update headrace_home set batch = batch - 1; update counter set n = 1`)
+    await (await connected(url)).query(`update headrace.headrace_home set batch = batch - 1; update counter set n = 1`)
     await expect.poll(ask, { timeout: 5_000 }).toEqual([1, 1])
     await said
   })
@@ -158,13 +158,13 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     // The owner hears late of the next one.
     await client.query(`
       create function stay() returns trigger language plpgsql as $$ begin new.successor := null; return new; end $$;
-      create trigger stay before update on headrace_home for each row execute function stay()`)
+      create trigger stay before update on headrace.headrace_home for each row execute function stay()`)
     const next = await started(countingApp(url, {}, true))
     const address = { command: 'counter.reset', tenant: 'default', id: 'x' }
     const answer = next.app.submit(next.reset, {}, { id: 'x' })
     expect(await next.app.link.outcome(address)).toEqual({ state: 'pending' })
     const outcome = next.app.link.awaitOutcome(address, AbortSignal.timeout(60_000))
-    await client.query('drop trigger stay on headrace_home')
+    await client.query('drop trigger stay on headrace.headrace_home')
     expect(await outcome).toMatchObject({ status: 'committed' })
     expect(await answer).toMatchObject({ status: 'committed', result: 'done' })
     expect(await old.app.submit(old.add, { id: 'one' })).toMatchObject({ status: 'committed' })
@@ -313,8 +313,8 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     await client.query(`
       create function astray() returns trigger language plpgsql as $$
       begin new.about := regexp_replace(new.about, '"port":\\d+', '"port":1'); return new; end $$;
-      create trigger astray before update on headrace_node for each row when (new.name = 'a') execute function astray()`)
-    await expect.poll(async () => (await client.query('select about from headrace_node')).rows[0].about).toContain('"port":1,')
+      create trigger astray before update on headrace.headrace_node for each row when (new.name = 'a') execute function astray()`)
+    await expect.poll(async () => (await client.query('select about from headrace.headrace_node')).rows[0].about).toContain('"port":1,')
     const { app } = await started(countingApp(url, { nodeName: 'b' }))
     await expect.poll(async () => (await app.status()).reason).toContain("cannot reach the node 'a'")
   })

@@ -25,10 +25,10 @@ it.skipIf(missing !== null)(`a node whose queue is silent leaves home to others 
   const { app } = countingApp(url, { nodeName: 'a', ...inFront(silent.href) })
   onTestFinished(() => app.stop())
   const start = codeOf(app.start())
-  await expect.poll(async () => (await client.query('select name from headrace_node')).rows).toEqual([{ name: 'a' }])
+  await expect.poll(async () => (await client.query('select name from headrace.headrace_node')).rows).toEqual([{ name: 'a' }])
   const b = await started(countingApp(url, { nodeName: 'b', ...inFront(direct) }))
   expect((await b.app.submit(b.add, { id: 'one' })).status).toBe('committed')
-  expect((await client.query('select node, epoch::int from headrace_home')).rows).toEqual([{ node: 'b', epoch: 1 }])
+  expect((await client.query('select node, epoch::int from headrace.headrace_home')).rows).toEqual([{ node: 'b', epoch: 1 }])
   expect(await start).not.toBe('nothing')
 })
 
@@ -37,10 +37,10 @@ it.skipIf(missing !== null)(`a node stops in time while it counts what waits in 
   const client = await connected(url)
   const a = await started(countingApp(url, { nodeName: 'a' }))
   const b = await started(countingApp(url, { nodeName: 'b', stopTimeoutMs: 200 }))
-  await client.query(`alter table headrace_event rename to slow;
-    create view headrace_event as select n, event from slow, pg_sleep(25)`)
+  await client.query(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;
+    create view headrace.headrace_event as select n, event from slow, pg_sleep(25)`)
   await a.app.stop()
-  const home = async (): Promise<unknown> => (await client.query('select node, closed from headrace_home')).rows[0]
+  const home = async (): Promise<unknown> => (await client.query('select node, closed from headrace.headrace_home')).rows[0]
   await expect.poll(home, { timeout: 5_000 }).toEqual({ node: 'b', closed: false })
   await b.app.stop()
 })
@@ -61,8 +61,8 @@ it.skipIf(missing !== null)(`an owner drains though its own request for home cam
   const a = await started(countingApp(url, { nodeName: 'a' }))
   await started(countingApp(url, { nodeName: 'b' }))
   const client = await connected(url)
-  await client.query(`update headrace_home set successor = 'a'`)
+  await client.query(`update headrace.headrace_home set successor = 'a'`)
   await expect.poll(() => nodes(a.app)).toHaveLength(2)
   await a.app.link.operations.drain('a', true)
-  await expect.poll(async () => (await client.query('select node from headrace_home')).rows).toEqual([{ node: 'b' }])
+  await expect.poll(async () => (await client.query('select node from headrace.headrace_home')).rows).toEqual([{ node: 'b' }])
 })

@@ -192,6 +192,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     [['nowhere.ts'], 'no file'],
     [['--url', `a=postgres://${nowhere}/x`, '--release'], 'file of the app'],
     [['--release', '--check', '--yes'], 'cannot be used with'],
+    [['--schema', 'ops', '--check'], 'cannot be used with'],
     [['--release', '--print', '--yes'], 'cannot be used with'],
   ])('ends with 2 for %j', async (args, words) => {
     const ended = await headrace(['migrate', ...args])

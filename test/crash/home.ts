@@ -49,7 +49,7 @@ export function serverHome(places: Places = {}): string | null {
 export async function epochOf(dataDir: string, places: Places = {}): Promise<number> {
   const url = serverHome(places)
   if (url === null) return markOf(dataDir, homeOf(places))?.epoch ?? 0
-  const [row] = await readServer<{ epoch: string }>(url, 'select epoch from headrace_home')
+  const [row] = await readServer<{ epoch: string }>(url, 'select epoch from headrace.headrace_home')
   return Number(row?.epoch ?? 0)
 }
 
@@ -63,7 +63,7 @@ export interface OutcomeRow {
 export async function outcomesIn(dataDir: string, places: Places = {}): Promise<OutcomeRow[]> {
   const url = serverHome(places)
   if (url !== null)
-    return readServer(url, [0, 1, 2].map((table) => `select id, status, body from headrace_outcome_${table}`).join(' union all '))
+    return readServer(url, [0, 1, 2].map((table) => `select id, status, body from headrace.headrace_outcome_${table}`).join(' union all '))
   const home = homeOf(places)
   if (!hasTable(dataDir, home, 'headrace_outcome')) return []
   const found = new Map<string, OutcomeRow[]>()
@@ -78,7 +78,7 @@ export async function outcomesIn(dataDir: string, places: Places = {}): Promise<
 /** Commands that wait in home. */
 export async function waitingIn(dataDir: string, places: Places = {}): Promise<{ readonly id: string; readonly parked: number }[]> {
   const url = serverHome(places)
-  if (url !== null) return readServer(url, 'select id, parked::int as parked from headrace_command')
+  if (url !== null) return readServer(url, 'select id, parked::int as parked from headrace.headrace_command')
   const home = homeOf(places)
   return hasTable(dataDir, home, 'headrace_command')
     ? readRows(dataDir, home, "select entry ->> 'id' as id, parked from headrace_command")

@@ -15,6 +15,7 @@ import {
   type DatabaseSet,
   type Engine,
   newPlaces,
+  ownTable,
   preparedIn,
   readServer,
   type Servers,
@@ -310,7 +311,7 @@ async function goesOn(places: Places, load: Load, process: AppProcess, what: str
 }
 
 async function preparedHere(url: string): Promise<string[]> {
-  const rows = await readServer<{ deployment: string | Buffer }>(url, 'select deployment from headrace_epoch')
+  const rows = await readServer<{ deployment: string | Buffer }>(url, `select deployment from ${ownTable(url, 'epoch')}`)
   const lists = await Promise.all(rows.map(({ deployment }) => preparedIn(url, String(deployment))))
   return lists.flat()
 }

@@ -169,17 +169,17 @@ export async function leftOnServers(
   for (const url of urls) {
     const where = new URL(url).pathname.slice(1)
     for (const gid of await preparedIn(url, deployment)) broken(`${gid} is still prepared in ${where}`)
-    const markers = await readServer<{ gid: string }>(url, 'select gid from headrace_branch')
+    const markers = await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'branch')}`)
     const ofLast = markers.filter(({ gid }) => parseGid(gid)?.epoch === epoch)
     if (ofLast.length > 0) broken(`${where} keeps ${ofLast.length} markers of the process that stopped gently: ${ofLast[0]?.gid}`)
     const deaths = new Set(markers.map(({ gid }) => parseGid(gid)?.epoch)).size
     if (markers.length > leftPerDeath * deaths) broken(`${where} keeps ${markers.length} markers of ${deaths} processes`)
-    for (const { gid } of await readServer<{ gid: string }>(url, 'select gid from headrace_decision'))
+    for (const { gid } of await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'decision')}`))
       if (!gid.startsWith('claim_')) broken(`${where} has a decision, though home decides: ${gid}`)
     const partitions = await readServer<{ epoch: number | string }>(
       url,
       // In MySQL each handle has rows of its own.
-      `select epoch from headrace_epoch where deployment = '${deployment}' or deployment like '${deployment}/%'`,
+      `select epoch from ${ownTable(url, 'epoch')} where deployment = '${deployment}' or deployment like '${deployment}/%'`,
     )
     for (const each of partitions)
       if (Number(each.epoch) !== epoch) found.push(`4 only the owner commits: ${where} is under epoch ${each.epoch}, home under ${epoch}`)
@@ -188,3 +188,6 @@ export async function leftOnServers(
   for (const { gid, verdict } of decisions) broken(`home still keeps the decision to ${verdict} ${gid}`)
   return found
 }
+
+/** A table of Headrace where a migration makes it. */
+export const ownTable = (url: string, name: string): string => `${url.startsWith('postgres:') ? 'headrace.' : ''}headrace_${name}`

@@ -7,10 +7,14 @@ import type { ReleaseFlags } from '../release.ts'
 import { gathered, urlOption } from '../participants.ts'
 
 const help = `
-Makes or upgrades Headrace's four tables in each PostgreSQL and MySQL database
-of the app, runs the schema that the app gives for it, and then looks at what
+Makes or upgrades Headrace's tables in each PostgreSQL and MySQL database of
+the app, runs the schema that the app gives for it, and then looks at what
 would fail later: settings, rights, version. A second run changes nothing.
 SQLite files are left out: the app makes their tables when it starts.
+
+In PostgreSQL new tables go into the schema headrace, or the one that the option
+headraceSchema names. Tables that exist stay where they are until --schema moves
+them, in one transaction. Stop the nodes first.
 
 It needs an account that may create tables; the app itself needs much less
 (docs/postgres.md and docs/mysql.md list the rights). Migrate with the one, then
@@ -26,6 +30,7 @@ Examples:
   headrace migrate app.ts --url stock=postgres://admin@db/shop
   headrace migrate app.ts --url stock=env:ADMIN_URL
   headrace migrate app.ts --check          as the account of the app
+  headrace migrate app.ts --schema headrace
   headrace migrate app.ts --print --only stock >stock.sql
   headrace migrate --url stock=postgres://db/shop --url wallet=mysql://db/wallet
 
@@ -45,6 +50,7 @@ export function addMigrate(program: Command): void {
     .option('--only <name>', 'only this database; may be given several times', gathered)
     .option('--print', 'show the SQL and change nothing; connects to nothing')
     .option('--check', 'only check; changes nothing')
+    .addOption(new Option('--schema <name>', "move Headrace's tables to this schema").conflicts(['check', 'print', 'release']))
     .addOption(
       new Option('--release', 'let another home take the databases; only when theirs is gone for good').conflicts(['check', 'print']),
     )

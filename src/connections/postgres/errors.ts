@@ -164,6 +164,8 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
     case '25006':
       return make('engine-refused', `is read-only: ${said}. Use the url of the primary.`)
     case '42501':
+      if (ownTable(said) && (error as PostgresError).routine === 'ExecWithCheckOptions')
+        return make('engine-refused', `has row-level security on a table of Headrace: ${said}. headrace migrate --check says what to do.`)
       return make(
         'engine-refused',
         `does not allow ${what[doing]}: ${said}. Grant the right to the user of its url (docs/postgres.md)${at}.`,

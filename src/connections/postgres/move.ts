@@ -49,7 +49,7 @@ export async function moveTables(run: Run, movable: Movable, { to, named, databa
     throw refusal(`has ${name} in ${sets.join(' and ')}, and those of another app in ${to}. Name another schema.`)
 
   const found: Found[] = []
-  for (const schema of sets) found.push(await locked(run, movable, schema, schema !== to))
+  for (const schema of sets) found.push(await locked(run, movable, schema, to, sets.length === 1))
   const used = found.filter(({ isUsed }) => isUsed)
   if (used.length > 1)
     throw refusal(
@@ -77,7 +77,7 @@ interface Found {
   readonly accounts: readonly string[]
 }
 
-async function locked(run: Run, movable: Movable, schema: string, mayGo: boolean): Promise<Found> {
+async function locked(run: Run, movable: Movable, schema: string, to: string, isOnly: boolean): Promise<Found> {
   const { relations, telling, functions = '' } = movable
   const here = `(select oid from pg_namespace where nspname = ${nameText(schema)})`
   const own = `relnamespace = ${here} and relname in (${relations.map(nameText).join(', ')})`
@@ -87,17 +87,21 @@ union all select 'function', format('%I(%s)', proname, pg_get_function_identity_
 where pronamespace = ${here} and proname like '${functions}' order by 1 desc, 2`,
   )) as unknown as Found['objects']
   const tables = objects.flatMap(({ kind, name }) => (kind === 'function' ? [] : [name]))
-  if (mayGo) await movable.refuseInUse?.(run, schema)
-  await run(`lock table ${tables.map((name) => inSchema(schema, name)).join(', ')}`)
-  if (mayGo) await movable.refuseInUse?.(run, schema)
   const holds = telling.filter((name) => tables.includes(name)).map((name) => `exists (select from ${inSchema(schema, name)})`)
-  // With row-level security a hidden row is an error, and not a missing one.
-  const [{ used } = {}] = await run(`set local row_security = off; select ${holds.join(' or ') || 'false'} as used`)
+  const look = async (): Promise<boolean> => {
+    // With row-level security a hidden row is an error, and not a missing one.
+    const [{ used } = {}] = await run(`set local row_security = off; select ${holds.join(' or ') || 'false'} as used`)
+    if (schema !== to && (isOnly || used === true)) await movable.refuseInUse?.(run, schema)
+    return used === true
+  }
+  await look()
+  await run(`lock table ${tables.map((name) => inSchema(schema, name)).join(', ')}`)
+  const isUsed = await look()
   const accounts = await run(
     `select distinct quote_ident(rolname) as account from pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))), pg_roles r
 where ${own} and r.oid = grantee and rolname not in ${strangers} and has_schema_privilege(r.oid, relnamespace, 'usage')`,
   )
-  return { schema, isUsed: used === true, objects, accounts: accounts.map(({ account }) => String(account)) }
+  return { schema, isUsed, objects, accounts: accounts.map(({ account }) => String(account)) }
 }
 
 function dropSql({ schema, objects }: Found): string {

@@ -97,7 +97,13 @@ const policyCommands: Readonly<Record<string, string>> = { select: 'r', insert: 
  * An expression: the tables of which row-level security may hide or refuse rows to this account,
  * with commas between them; null if there are none. Only a policy that is plainly `true` lets it through.
  */
-export function rowSecuritySql(schema: string, rights: Readonly<Record<string, readonly string[]>>): string {
+export const rowSecuritySql = (schema: string, rights: Rights): string => hiddenIn(nameText(schema), rights)
+
+/** What the account needs on each table. */
+export type Rights = Readonly<Record<string, readonly string[]>>
+
+/** As `rowSecuritySql`, for a schema that an expression gives. */
+export function hiddenIn(schema: string, rights: Rights): string {
   const needed = Object.entries(rights).flatMap(([table, all]) =>
     all.flatMap((right) => (right in policyCommands ? [`('${table}', '${policyCommands[right]}')`] : [])),
   )
@@ -108,7 +114,7 @@ export function rowSecuritySql(schema: string, rights: Readonly<Record<string, r
   return `(select string_agg(distinct format('%I.%I', n.nspname, c.relname), ', ')
   from (values ${needed.join(', ')}) as needed (name, command)
   join pg_class c on c.relname = needed.name join pg_namespace n on n.oid = c.relnamespace
-  where n.nspname = ${nameText(schema)} and c.relrowsecurity and row_security_active(c.oid)
+  where n.nspname = ${schema} and c.relrowsecurity and row_security_active(c.oid)
     and (not exists (${policies} and p.polpermissive and ${isOpen})
       or exists (${policies} and not p.polpermissive and not (${isOpen}))))`
 }

@@ -15,7 +15,19 @@ import {
   unknownMessage,
   type VersionRecord,
 } from '../steps.ts'
-import { defaultSchema, hasTables, nameText, notePrefix, type Placed, schemaForNew, schemasFor, twiceMessage } from './schema.ts'
+import {
+  defaultSchema,
+  hasTables,
+  hiddenIn,
+  type Rights,
+  rowSecurityWords,
+  nameText,
+  notePrefix,
+  type Placed,
+  schemaForNew,
+  schemasFor,
+  twiceMessage,
+} from './schema.ts'
 
 /** The advisory locks under which steps run. Releases take them, too. */
 export const stepLocks = {
@@ -43,7 +55,8 @@ export function postgresRecord(tables: Tables): VersionRecord {
   }
 }
 
-const raise = (message: string, ...values: string[]): string =>
+/** A statement that refuses the script: each % of the message is one of the values. */
+export const raise = (message: string, ...values: string[]): string =>
   `raise exception ${[sqlText(message), ...values].join(', ')} using errcode = '${stepsRefused}';`
 
 /** Lets a script find or make the schema of its tables (`schema.ts`). Steps that name no schema run in that one. */
@@ -52,6 +65,8 @@ export interface Placing extends Placed {
   readonly schema: string | undefined
   /** Statements that run before new tables are made in `headrace_schema`, while the search path has others in `headrace_found[1]`. */
   readonly beforeSecond?: string
+  /** What the script itself reads and writes: row-level security on that is refused. */
+  readonly rights?: Rights
 }
 
 /** Statements that make the schema which the variable `headrace_schema` names, unless it exists. */
@@ -66,7 +81,7 @@ end if;`
 
 /** The search path is another only between the two: a failure takes that back with the transaction. */
 function placingSql(placing: Placing): { readonly declare: string; readonly enter: string; readonly leave: string } {
-  const { name, table, column, option, schema, beforeSecond } = placing
+  const { name, table, column, option, schema, beforeSecond, rights } = placing
   const isMade = hasTables(placing, 'headrace_schema')
   const find = `if cardinality(headrace_found) > 1 then ${raise(`The database has ${twiceMessage(placing, '%')}`, "array_to_string(headrace_found, ' and ')")} end if;
 if headrace_base is null then ${raise(`No schema of the search path exists. Make one, or name the schema for ${name} by the option '${option}'.`)} end if;
@@ -74,17 +89,25 @@ if headrace_found = '{}' and ${hasTables(placing, defaultSchema)} then ${raise(`
 headrace_schema := coalesce(headrace_found[1], ${schemaForNew});`
   const take = (named: string): string =>
     `headrace_schema := ${nameText(named)};${beforeSecond === undefined ? '' : `\nif headrace_found <> '{}' and not ${isMade} then\n${beforeSecond}\nend if;`}`
+  const { problem } = rowSecurityWords('%')
+  const unhidden =
+    rights === undefined
+      ? ''
+      : `headrace_hidden := ${hiddenIn('headrace_schema', rights)};
+if headrace_hidden is not null then ${raise(`The database ${problem} Migrate with an account that bypasses it, or turn it off: ALTER TABLE … DISABLE ROW LEVEL SECURITY.`, 'headrace_hidden')} end if;
+`
   return {
     declare: `
   headrace_path text := current_setting('search_path');
   headrace_base text := current_schema();
   headrace_found text[];
+  headrace_hidden text;
   headrace_schema text;`,
     enter: `headrace_found := ${schemasFor(placing, 'headrace_base')};
 ${schema === undefined ? find : take(schema)}
 ${makeSchema}
 if not has_schema_privilege(headrace_schema, 'usage') then ${raise('The account may not use the schema %. Let its owner run: GRANT USAGE, CREATE ON SCHEMA % TO %;', 'headrace_schema', 'quote_ident(headrace_schema)', 'quote_ident(current_user)')} end if;
-perform set_config('search_path', quote_ident(headrace_schema), true);
+${unhidden}perform set_config('search_path', quote_ident(headrace_schema), true);
 `,
     leave: `
 if headrace_found = '{}' and headrace_schema <> headrace_base and col_description('${table}'::regclass, 1) is null then

@@ -27,6 +27,7 @@ import { lostInCommit, sqlState } from '../../connections/postgres/errors.ts'
 import { type Catalog, mayBeOutdated } from './catalog.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres/flight.ts'
+import type { OwnSchema } from './own-schema.ts'
 import { decisionPart, durably, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
 import { backTo, forSession, forTransaction, forTransactionAtOnce, inUtc } from './settings.ts'
 import type { Statement, Verbs } from './verbs.ts'
@@ -39,6 +40,7 @@ type State = 'open' | 'closing' | 'ending' | 'prepared' | 'committed' | 'aborted
 export interface BranchContext {
   readonly name: string
   readonly connection: PostgresConnection
+  readonly own: OwnSchema
   readonly catalog: Catalog
   readonly verbs: Verbs
   readonly start: BranchStart
@@ -62,6 +64,7 @@ export class PostgresBranch implements Branch {
   readonly gid: string
   readonly database: Database
   readonly #connection: PostgresConnection
+  readonly #own: OwnSchema
   readonly #catalog: Catalog
   readonly #verbs: Verbs
   readonly #deadlineMs: number
@@ -89,6 +92,7 @@ export class PostgresBranch implements Branch {
     this.participant = name
     this.gid = start.gid
     this.#connection = connection
+    this.#own = context.own
     this.#catalog = catalog
     this.#verbs = verbs
     this.#deadlineMs = start.statementTimeoutMs + deadlineGraceMs
@@ -119,7 +123,7 @@ export class PostgresBranch implements Branch {
         await connection.settle([...times, ...(connection.wasLent ? [forSession] : [])].join('; '), branch.#deadlineMs)
       }
       if (epochs.length > 0) {
-        const parts = heldEpochs(epochs)
+        const parts = context.own.placed(heldEpochs(epochs))
         const results = await connection.flight([...branch.#takeAhead(), ...parts], 'statement', branch.#deadlineMs)
         await branch.#raiseWhereBelow(
           epochs,
@@ -129,7 +133,7 @@ export class PostgresBranch implements Branch {
       if (branch.#stopped !== null) throw branch.#stopped
       return branch
     } catch (error) {
-      const why = branch.#stopped ?? error
+      const why = branch.#stopped ?? context.own.judged(error)
       await branch.abort()
       throw why
     }
@@ -172,8 +176,13 @@ export class PostgresBranch implements Branch {
   async ask(parts: readonly Part[]): Promise<readonly Result[]> {
     this.#mustBeOpen()
     this.#mustGoOn('a statement')
+    const placed = this.#own.placed(parts)
     const ahead = this.#takeAhead()
-    return (await this.#connection.flight([...ahead, ...parts], 'statement', this.#deadlineMs)).slice(ahead.length)
+    try {
+      return (await this.#connection.flight([...ahead, ...placed], 'statement', this.#deadlineMs)).slice(ahead.length)
+    } catch (error) {
+      throw this.#own.judged(error)
+    }
   }
 
   async savepoint(): Promise<void> {
@@ -232,11 +241,12 @@ export class PostgresBranch implements Branch {
     const connection = this.#connection
     try {
       this.#mustGoOn(doing)
+      const placed = this.#own.placed(parts)
       // From here on nothing is given up: nobody would know how the branch ended.
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#stop)
       const ahead = [...this.#takeAhead(), durably]
-      const results = await connection.flight([...ahead, ...parts], doing, this.#deadlineMs)
+      const results = await connection.flight([...ahead, ...placed], doing, this.#deadlineMs)
       const command = results.at(-1)?.command
       // In a transaction that has failed, both succeed with ROLLBACK.
       if (command !== doing.toUpperCase())
@@ -251,7 +261,7 @@ export class PostgresBranch implements Branch {
       const isSent = this.#state === 'ending'
       this.#state = 'aborted'
       if (!(await this.#undo()) && isSent && doing === 'commit') throw lostInCommit(this.participant, error)
-      throw error
+      throw isSent ? this.#own.judged(error) : error
     }
   }
 
@@ -299,7 +309,7 @@ export class PostgresBranch implements Branch {
     })
     if (below.length === 0) return
     const { text, values } = raisedEpochs(below)
-    const { rowCount } = await this.#connection.query(text, values, 'statement', this.#deadlineMs)
+    const { rowCount } = await this.#connection.query(this.#own.text(text), values, 'statement', this.#deadlineMs)
     const [first] = below
     if (first !== undefined && rowCount !== below.length) throw epochOutdated(`PostgreSQL '${this.participant}'`, first)
   }

@@ -1,11 +1,8 @@
 /** What would go wrong later with a PostgreSQL database, said now. */
 import type { Finding } from '../participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
-import { tableRights } from '../sql/own-tables.ts'
-import { homeTableRights } from './home-tables.ts'
-import { isFirstLayout, upgradeProblem, upgradeRemedy } from './upgrade.ts'
-import { ownTables } from './tables.ts'
-import { versionRefusal } from '../../connections/steps.ts'
+import { checkTables } from './check-tables.ts'
+import type { OwnSchema } from './own-schema.ts'
 
 /** The oldest server that the statements here are written for. */
 const versionMin = 120_000
@@ -17,12 +14,7 @@ const orphanMinutes = 5
 const settingsQuery = `select current_setting('server_version') as version, current_setting('server_version_num')::int as version_num,
   current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
   current_setting('default_transaction_read_only') = 'on' as read_only, current_setting('fsync') = 'off' as no_fsync,
-  current_database() as database, current_user as account,
-  ${isFirstLayout} as is_first, has_schema_privilege(current_schema(), 'create') as may_create`
-
-const tablesQuery = `select wanted.name, to_regclass(wanted.name) is not null as present,
-  coalesce(has_table_privilege(to_regclass(wanted.name), wanted.rights), true) as allowed
-from unnest($1::text[], $2::text[]) as wanted (name, rights)`
+  current_database() as database, current_user as account`
 
 export const checkOrphans = `select count(*)::int as number, min(gid) as gid, min(owner) as owner from pg_prepared_xacts
 where database = current_database() and prepared < now() - make_interval(mins => $1::int)`
@@ -33,7 +25,13 @@ from pg_settings zone, pg_attribute a join pg_class c on c.oid = a.attrelid
 where zone.name = 'TimeZone' and zone.reset_val !~* '^(Etc/)?(UTC|UCT|GMT|Universal|Zulu|Greenwich)[+-]?0?$'
   and a.atttypid = 'timestamp'::regtype and c.relkind in ('r', 'p') and pg_table_is_visible(c.oid) limit 1`
 
-export async function checkPostgres(name: string, connection: PostgresConnection, deadlineMs: number, asHome: boolean): Promise<Finding[]> {
+export async function checkPostgres(
+  name: string,
+  connection: PostgresConnection,
+  own: OwnSchema,
+  deadlineMs: number,
+  asHome: boolean,
+): Promise<Finding[]> {
   const findings: Finding[] = []
   const say = (finding: string, level: Finding['level'], message: string, remedy?: string): void => {
     findings.push({ name: finding, level, message: `PostgreSQL '${name}' ${message}`, ...(remedy === undefined ? {} : { remedy }) })
@@ -42,7 +40,7 @@ export async function checkPostgres(name: string, connection: PostgresConnection
     (await connection.query(text, values, 'call', deadlineMs)).rows as Record<string, string | number | boolean | null>[]
 
   const [server] = await query(settingsQuery)
-  const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account, is_first, may_create } = server ?? {}
+  const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account } = server ?? {}
   if (Number(version_num) < versionMin) say('version', 'error', `is of version ${version}.`, 'Use PostgreSQL 12 or newer.')
   else say('version', 'ok', `answers: version ${version}, database ${database}, user ${account}.`)
 
@@ -80,13 +78,7 @@ export async function checkPostgres(name: string, connection: PostgresConnection
       `Make the columns timestamptz, or let all programs work in UTC: ALTER DATABASE "${database}" SET timezone = 'UTC'.`,
     )
 
-  if (is_first !== true) await checkTables(query, say, asHome ? { ...tableRights, ...homeTableRights } : tableRights, String(account))
-  else if (may_create !== true) say('tables', 'error', upgradeProblem, upgradeRemedy)
-  else {
-    say('upgrade', 'ok', 'has the tables of an earlier Headrace. They are upgraded when they are used, or by headrace migrate.')
-    const { headrace_epoch: headrace_partition, ...others } = tableRights
-    await checkTables(query, say, { ...others, headrace_partition }, String(account))
-  }
+  await checkTables({ own, connection, query, say, account: String(account) }, asHome)
 
   const [orphans] = await query(checkOrphans, [orphanMinutes])
   if (Number(orphans?.['number'] ?? 0) > 0)
@@ -98,44 +90,4 @@ export async function checkPostgres(name: string, connection: PostgresConnection
     )
   const order = { error: 0, warning: 1, ok: 2 }
   return findings.sort((a, b) => order[a.level] - order[b.level])
-}
-
-async function checkTables(
-  query: (text: string, values?: readonly unknown[]) => Promise<Record<string, string | number | boolean | null>[]>,
-  say: (finding: string, level: Finding['level'], message: string, remedy?: string) => void,
-  rightsOf: Readonly<Record<string, readonly string[]>>,
-  account: string,
-): Promise<void> {
-  const wanted = Object.entries(rightsOf).flatMap(([table, rights]) => rights.map((right) => [table, right] as const))
-  const rows = await query(tablesQuery, [wanted.map(([table]) => table), wanted.map(([, right]) => right)])
-  const missing = Object.keys(rightsOf).filter((table) => rows.some((row) => row['name'] === table && row['present'] === false))
-  if (missing.length > 0) {
-    say('tables', 'error', `lacks ${missing.join(', ')}.`, 'Run headrace migrate with an account that may create tables.')
-    return
-  }
-  const refused = wanted.filter((_, place) => rows[place]?.['allowed'] === false)
-  if (refused.length > 0) {
-    say(
-      'rights',
-      'error',
-      `does not allow its user all that is needed on ${[...new Set(refused.map(([table]) => table))].join(', ')}.`,
-      grantsOf(refused, account),
-    )
-    if (refused.some(([table]) => table === 'headrace_meta')) return
-  }
-  const [meta] = await query(`select value from headrace_meta where name = 'tables'`)
-  const found = Number(meta?.['value'] ?? 0)
-  const refusal = versionRefusal(ownTables, 'this database', found)
-  if (refusal !== null) say('tables', 'error', `cannot be used as it is. ${refusal.message}`)
-  else if (refused.length === 0) say('tables', 'ok', `has Headrace's tables, version ${found}, and its user may use them.`)
-}
-
-/** One statement for all tables that lack the same rights. */
-function grantsOf(refused: readonly (readonly [table: string, right: string])[], account: string): string {
-  const tables = new Map<string, string[]>()
-  for (const table of new Set(refused.map(([name]) => name))) {
-    const rights = refused.flatMap(([name, right]) => (name === table ? [right.toUpperCase()] : [])).join(', ')
-    tables.set(rights, [...(tables.get(rights) ?? []), table])
-  }
-  return [...tables].map(([rights, names]) => `GRANT ${rights} ON ${names.join(', ')} TO "${account}";`).join(' ')
 }

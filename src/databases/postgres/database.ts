@@ -23,8 +23,8 @@ export function postgres<const Name extends string>(name: Name, options: Postgre
   })
 }
 
-async function connect(name: string, known: KnownOptions, { branchesMax, idleMsMin = 0 }: ConnectOptions): Promise<Participant> {
-  const options = { ...known, idleTimeoutMs: Math.max(known.idleTimeoutMs, idleMsMin) }
+async function connect(name: string, known: KnownOptions, { branchesMax, idleMsMin = 0, app }: ConnectOptions): Promise<Participant> {
+  const options = { ...known, app, idleTimeoutMs: Math.max(known.idleTimeoutMs, idleMsMin) }
   const { settings, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
   const alike = { name, connectTimeoutMs, types: columnTypes, statementsMax: options.preparedStatementsMax }
   if (pool !== undefined)

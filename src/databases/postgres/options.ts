@@ -1,6 +1,7 @@
 /** The options of `postgres(name, …)`: checked when the handle is made. */
 import type { ClientConfig, Pool } from 'pg'
 import { preparedStatementsMax } from '../../connections/postgres/prepared.ts'
+import { checkSchemaName } from '../../connections/postgres/schema.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
 import { shownUrl } from '../../connections/url.ts'
 import { checkWhole } from '../../std/bounds.ts'
@@ -17,6 +18,11 @@ export interface PostgresOptions {
    * that a second run changes nothing (`create table if not exists …`).
    */
   readonly schema?: string | undefined
+  /**
+   * The PostgreSQL schema of Headrace's own tables. Default: where they are; `headrace migrate`
+   * makes new ones in `headrace`. Apps that share a database name one each.
+   */
+  readonly headraceSchema?: string | undefined
   /** Connections for transactions. Default: 10. Not with a pool of your own. */
   readonly poolMax?: number | undefined
   /** Connections for reads outside of transactions, which are never kept waiting by transactions. Default: 4. Not with a pool of your own. */
@@ -56,11 +62,12 @@ export interface KnownOptions extends Bounds {
   readonly settings: (() => ClientConfig) | undefined
   readonly pool: Pool | undefined
   readonly schema: string | undefined
+  readonly headraceSchema: string | undefined
   readonly isolation: string
   readonly pipeline: boolean
 }
 
-const optionNames = ['url', 'pool', 'schema', 'isolation', 'pipeline', ...Object.keys(bounds)]
+const optionNames = ['url', 'pool', 'schema', 'headraceSchema', 'isolation', 'pipeline', ...Object.keys(bounds)]
 const onlyOwnPool = ['poolMax', 'readersMax', 'pipeline'] as const
 const isolations = ['read committed', 'repeatable read', 'serializable']
 
@@ -68,7 +75,7 @@ export function knownOptions(name: string, options: PostgresOptions): KnownOptio
   checkHandle('PostgreSQL', name, options, optionNames)
   const invalid = (message: string): HeadraceError => new HeadraceError('option-invalid', message)
   const of = `of PostgreSQL '${name}'`
-  const { url, pool, schema, isolation = 'read committed', pipeline = true } = options
+  const { url, pool, schema, headraceSchema, isolation = 'read committed', pipeline = true } = options
   if ((url === undefined) === (pool === undefined)) throw invalid(`Give the url ${of}, or a pool of your own: one of them.`)
   if (url !== undefined && !isPostgresUrl(url))
     throw invalid(`The url ${of} is not valid: use postgres://user:password@host:port/database.`)
@@ -79,6 +86,7 @@ export function knownOptions(name: string, options: PostgresOptions): KnownOptio
       if (options[option] !== undefined) throw invalid(`The option '${option}' ${of} is set by your pool: leave it out.`)
     }
   }
+  if (headraceSchema !== undefined) checkSchemaName(`The option 'headraceSchema' ${of}`, headraceSchema)
   if (!isolations.includes(isolation)) throw invalid(`The option 'isolation' ${of} must be one of: ${isolations.join(', ')}.`)
   if (typeof pipeline !== 'boolean') throw invalid(`The option 'pipeline' ${of} must be true or false.`)
   const numbers = Object.entries(bounds).map(([option, [standard, min, max]]) => {
@@ -87,7 +95,7 @@ export function knownOptions(name: string, options: PostgresOptions): KnownOptio
     return [option, value]
   })
   const settings = url === undefined ? undefined : postgresSettings(`PostgreSQL '${name}'`, url)
-  return { ...(Object.fromEntries(numbers) as Bounds), settings, pool, schema, isolation, pipeline }
+  return { ...(Object.fromEntries(numbers) as Bounds), settings, pool, schema, headraceSchema, isolation, pipeline }
 }
 
 /** The options as others may see them: a password is not shown. */

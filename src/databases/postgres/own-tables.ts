@@ -22,14 +22,14 @@ export const durably: Part = {
 export const preparedName = (gid: string, participant: string): string => `${gid}.${participant}`
 
 export const markerPart = (gid: string, participant: string): Part => ({
-  text: 'insert into headrace_branch (gid, participant, committed) values ($1, $2, true)',
+  text: 'insert into headrace.headrace_branch (gid, participant, committed) values ($1, $2, true)',
   values: [gid, participant],
   keep: true,
   rows: false,
 })
 
 export const decisionPart = ({ gid, verdict, participants, decidedAt }: Decision): Part => ({
-  text: `insert into headrace_decision (${decisionColumns}) values ($1, $2, $3, $4)`,
+  text: `insert into headrace.headrace_decision (${decisionColumns}) values ($1, $2, $3, $4)`,
   values: [gid, verdict, JSON.stringify(participants), String(Math.trunc(decidedAt))],
   keep: true,
   rows: false,
@@ -37,16 +37,16 @@ export const decisionPart = ({ gid, verdict, participants, decidedAt }: Decision
 
 /** Refuses a branch for good, unless it has its marker; answers with the marker that holds. */
 export function refuseBranch(gid: string, participant: string): string {
-  return `insert into headrace_branch (gid, participant, committed) values ('${gid}', ${literal(participant)}, false) on conflict (gid, participant) do nothing; ${selectMarker(gid, participant)}`
+  return `insert into headrace.headrace_branch (gid, participant, committed) values ('${gid}', ${literal(participant)}, false) on conflict (gid, participant) do nothing; ${selectMarker(gid, participant)}`
 }
 
 export function selectMarker(gid: string, participant: string): string {
-  return `select committed from headrace_branch where gid = '${gid}' and participant = ${literal(participant)}`
+  return `select committed from headrace.headrace_branch where gid = '${gid}' and participant = ${literal(participant)}`
 }
 
 /** Inserts a decision unless there is one; answers with the one that holds. */
 export function decideFirst({ gid, verdict, participants, decidedAt }: Decision): string {
-  return `insert into headrace_decision (${decisionColumns}) values ('${gid}', '${verdict}', ${literal(JSON.stringify(participants))}, ${Math.trunc(decidedAt)}) on conflict (gid) do nothing; select ${decisionColumns} from headrace_decision where gid = '${gid}'`
+  return `insert into headrace.headrace_decision (${decisionColumns}) values ('${gid}', '${verdict}', ${literal(JSON.stringify(participants))}, ${Math.trunc(decidedAt)}) on conflict (gid) do nothing; select ${decisionColumns} from headrace.headrace_decision where gid = '${gid}'`
 }
 
 /**
@@ -58,7 +58,7 @@ export function heldEpochs(epochs: readonly PartitionEpoch[]): Part[] {
   return [...new Set(epochs.map(({ deployment }) => deployment))].map((deployment) => {
     const owned = epochs.filter((each) => each.deployment === deployment)
     return {
-      text: `select deployment, part, epoch from headrace_epoch
+      text: `select deployment, part, epoch from headrace.headrace_epoch
 where deployment = $1 and part = any($2::bigint[]) and (select pg_advisory_xact_lock_shared($3::int, $4::int)) is not null
 order by part for share`,
       values: [
@@ -74,10 +74,10 @@ order by part for share`,
 
 /** Makes and raises epochs. Changes as many rows as there are epochs, or none when one of them is too low: that is told at once, whoever holds them. */
 export const raisedEpochs = (epochs: readonly PartitionEpoch[]): Part => ({
-  text: `insert into headrace_epoch as seen (deployment, part, epoch)
+  text: `insert into headrace.headrace_epoch as seen (deployment, part, epoch)
 with asked as (select * from unnest($1::text[], $2::bigint[], $3::bigint[]) as each (deployment, part, epoch))
 select deployment, part, epoch from asked
-where not exists (select from headrace_epoch as known join asked using (deployment, part) where known.epoch > asked.epoch) order by 1, 2
+where not exists (select from headrace.headrace_epoch as known join asked using (deployment, part) where known.epoch > asked.epoch) order by 1, 2
 on conflict (deployment, part) do update set epoch = excluded.epoch where seen.epoch <= excluded.epoch`,
   values: [
     arrayOf(

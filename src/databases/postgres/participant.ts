@@ -21,12 +21,16 @@ import type { Connections } from './connections.ts'
 import { endOlder, lockOf } from './epoch-locks.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres/flight.ts'
 import type { KnownOptions } from './options.ts'
+import { type Movable, moveTables, type Run } from '../../connections/postgres/move.ts'
+import { checkSchemaName } from '../../connections/postgres/schema.ts'
+import { ownMovable } from './move.ts'
+import { OwnSchema } from './own-schema.ts'
 import { decideFirst, once, plain, raisedEpochs } from './own-tables.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { postgresReader } from './reader.ts'
-import { isFirstLayout, namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
+import { namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 import { Verbs } from './verbs.ts'
-import { migrationSql, ownTables, upgradeScript } from './tables.ts'
+import { inTurn, type MigrationOf, migrationSql, ownTables, upgradeScript } from './tables.ts'
 import { versionRefusal } from '../../connections/steps.ts'
 
 const timeoutMsMax = 3_600_000
@@ -42,7 +46,9 @@ export class PostgresParticipant implements Participant {
   readonly engine = 'postgres'
   readonly canDecide = true
   readonly reader: ReadDatabase
-  readonly #options: KnownOptions
+  /** Statements on a connection of `keep` go through it. */
+  readonly own: OwnSchema
+  readonly #options: KnownOptions & MigrationOf
   readonly #branches: Connections
   readonly #readers: Connections | null
   readonly #catalog = new Catalog()
@@ -51,19 +57,20 @@ export class PostgresParticipant implements Participant {
   readonly #callDeadlineMs: number
   #preparedMax: number | null = null
   #isVerified = false
-  #isFirstLayout = false
 
   /** `readers`: connections that only read; null when the pool is the user's own. */
-  constructor(name: string, options: KnownOptions, branches: Connections, readers: Connections | null) {
+  constructor(name: string, options: KnownOptions & MigrationOf, branches: Connections, readers: Connections | null) {
     this.name = name
     this.#options = options
     this.#branches = branches
     this.#readers = readers
     this.#callDeadlineMs = options.statementTimeoutMs + deadlineGraceMs
+    this.own = new OwnSchema(name, options.headraceSchema, this.#callDeadlineMs)
     this.#verbs = new Verbs(name)
     this.#prepared = new PreparedBranches({
       name,
       deadlineMs: this.#callDeadlineMs,
+      own: this.own,
       aside: (run) => this.#with(run),
       rows: (text, values) => this.#rows(text, values),
       locking: (connection, text) => this.#locking(connection, text),
@@ -94,13 +101,13 @@ export class PostgresParticipant implements Participant {
     const connection = await this.#branches.takeForBranch(start.signal)
     this.#preparedMax = connection.greeting.preparedMax
     try {
-      if (!this.#isVerified) await this.#verify(connection)
-      if (this.#isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
+      if (!this.#isVerified || !this.own.isKnown) await this.#verify(connection)
+      if (this.own.isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
       // The signal may have been given meanwhile.
       refuseAborted(this.name, start.signal)
     } catch (error) {
       connection.release()
-      throw error
+      throw this.own.judged(error)
     }
     const { isolation, idleTimeoutMs, lockTimeoutMs } = this.#options
     const isShared = !this.#branches.pool.isOwn || connection.greeting.pooled
@@ -109,6 +116,7 @@ export class PostgresParticipant implements Participant {
     return PostgresBranch.begin({
       name: this.name,
       connection,
+      own: this.own,
       catalog: this.#catalog,
       verbs: this.#verbs,
       start,
@@ -122,7 +130,7 @@ export class PostgresParticipant implements Participant {
 
   /** Reads what a home in this database keeps, committed. */
   async ask(parts: readonly Part[]): Promise<readonly Result[]> {
-    return (await this.#with((connection) => connection.read(parts, 'call', this.#callDeadlineMs))) ?? this.ask(parts)
+    return (await this.#with((connection) => connection.read(this.own.placed(parts), 'call', this.#callDeadlineMs))) ?? this.ask(parts)
   }
 
   /** A connection that is kept for long: its session is that of its owner alone, unless a pooler is between. */
@@ -180,8 +188,8 @@ export class PostgresParticipant implements Participant {
     await this.#with(async (connection) => {
       for (let from = 0; from < gids.length; from += forgetMax) {
         await connection.query(
-          `with forgotten as (delete from headrace_decision where gid = any($1::text[]))
-delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
+          this.own.text(`with forgotten as (delete from headrace.headrace_decision where gid = any($1::text[]))
+delete from headrace.headrace_branch where gid = any($1::text[]) and participant = $2`),
           [gids.slice(from, from + forgetMax), this.name],
           'call',
           this.#callDeadlineMs,
@@ -215,7 +223,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
       plain('commit'),
     ]
     await this.#with(async (connection) => {
-      const results = await connection.flight(parts, 'call', this.#callDeadlineMs).catch(async (error: unknown) => {
+      const results = await connection.flight(this.own.placed(parts), 'call', this.#callDeadlineMs).catch(async (error: unknown) => {
         await connection.rollBack(this.#callDeadlineMs)
         throw error
       })
@@ -224,25 +232,53 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 
   migration(): string {
-    return migrationSql(this.#options.schema)
+    return migrationSql(this.#options)
   }
 
   async migrate(): Promise<void> {
-    const migrate = async (connection: PostgresConnection): Promise<void> => {
+    const script = migrationSql({ ...this.#options, headraceSchema: this.own.named }, migrationLockWaitMs)
+    await this.#change((connection) => connection.script(script, 'call', migrationMsMax))
+    this.own.changed()
+  }
+
+  /** `beside`: tables of other subjects, which go along in the same transaction. */
+  async move(to: string, beside: readonly Movable[] = []): Promise<string[]> {
+    checkSchemaName('--schema', to)
+    const database = `PostgreSQL '${this.name}'`
+    const { named } = this.own
+    let done: string[] = []
+    await this.#change(async (connection) => {
+      const run: Run = async (text) => (await connection.script(text, 'call', migrationMsMax)).at(-1)?.rows ?? []
+      await run(`begin; ${inTurn} set local lock_timeout = ${migrationLockWaitMs}; set local synchronous_commit = on`)
+      done = await moveTables(run, ownMovable(this.name, this.#options.app), { to, named, database })
+      for (const movable of beside) done.push(...(await moveTables(run, movable, { to, named: undefined, database })))
+      await run('commit')
+    })
+    this.own.changed(to)
+    return named === undefined || named === to ? done : [...done, `Set headraceSchema to '${to}' before you start the app.`]
+  }
+
+  /** A transaction that changes tables, again while others have them. */
+  async #change(change: (connection: PostgresConnection) => Promise<unknown>): Promise<void> {
+    const attempt = async (): Promise<void> => {
+      const connection = await this.#branches.take()
+      this.#preparedMax = connection.greeting.preparedMax
       try {
         if (!connection.greeting.pooled)
           await connection.settle(
             'reset statement_timeout; reset lock_timeout; reset idle_in_transaction_session_timeout',
             this.#callDeadlineMs,
           )
-        await connection.script(migrationSql(this.#options.schema, migrationLockWaitMs), 'call', migrationMsMax)
+        await change(connection)
       } catch (error) {
         await connection.rollBack(this.#callDeadlineMs)
         throw error
+      } finally {
+        connection.release()
       }
     }
     const tries = { lockWaitMs: migrationLockWaitMs, patienceMs: migrationMsMax }
-    await whenUnlocked(() => this.#with(migrate), { database: `PostgreSQL '${this.name}'`, life: this.#branches.pool.life, ...tries })
+    await whenUnlocked(attempt, { database: `PostgreSQL '${this.name}'`, life: this.#branches.pool.life, ...tries })
     this.#isVerified = false
   }
 
@@ -255,7 +291,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
       return [{ name: 'connection', level: 'error', message: error.message }]
     }
     try {
-      return await checkPostgres(this.name, connection, this.#callDeadlineMs, asHome)
+      return await checkPostgres(this.name, connection, this.own, this.#callDeadlineMs, asHome)
     } catch (error) {
       if (!HeadraceError.is(error)) throw error
       return [{ name: 'check', level: 'error', message: error.message }]
@@ -276,7 +312,7 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   /** Statements as one transaction, on disk when it resolves; a lock that others hold is waited for only for a moment. */
   #locking(connection: PostgresConnection, text: string): Promise<Result[]> {
     return connection.script(
-      `set local lock_timeout = ${this.#options.lockTimeoutMs}; set local synchronous_commit = on; ${text}`,
+      `set local lock_timeout = ${this.#options.lockTimeoutMs}; set local synchronous_commit = on; ${this.own.text(text)}`,
       'call',
       this.#callDeadlineMs,
     )
@@ -284,10 +320,10 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
 
   /** That the tables are of the version that is worked with here. Each branch asks for itself until one knows: the connection of another may be silent. */
   async #verify(connection: PostgresConnection): Promise<void> {
-    const { rows } = await connection.query(selectVersion, [], 'call', this.#callDeadlineMs)
+    if (!this.own.isKnown) await this.own.find(connection)
+    const { rows } = await connection.query(this.own.text(selectVersion), [], 'call', this.#callDeadlineMs)
     const refusal = versionRefusal(ownTables, `PostgreSQL '${this.name}'`, Number(rows[0]?.['value'] ?? 0))
     if (refusal !== null) throw refusal
-    this.#isFirstLayout = rows[0]?.['is_first'] === true
     this.#isVerified = true
   }
 
@@ -295,11 +331,11 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   async #upgrade(connection: PostgresConnection): Promise<void> {
     try {
       await connection.script(
-        `set local statement_timeout = ${this.#options.statementTimeoutMs}; ${upgradeScript}`,
+        `set local statement_timeout = ${this.#options.statementTimeoutMs}; ${upgradeScript(this.own.schema)}`,
         'call',
         this.#callDeadlineMs,
       )
-      this.#isFirstLayout = false
+      this.own.isFirstLayout = false
     } catch (error) {
       const state = HeadraceError.is(error) ? error.details?.['sqlState'] : undefined
       if (state === '57014' || state === '55P03')
@@ -316,12 +352,15 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   async #with<T>(use: (connection: PostgresConnection) => Promise<T>): Promise<T> {
     const connection = await this.#branches.take()
     this.#preparedMax = connection.greeting.preparedMax
+    const { own } = this
     try {
+      if (!own.isKnown) await own.find(connection)
       return await use(connection)
     } catch (error) {
-      if (!HeadraceError.is(error) || error.code !== 'tables-missing' || !namesAddedTable(error.message)) throw error
-      // The upgrade adds it, or another process has added it since.
-      await this.#upgrade(connection)
+      if (!HeadraceError.is(error) || error.code !== 'tables-missing' || error.cause === undefined) throw error
+      // The tables were moved, or the upgrade adds this one, or another process has added it since.
+      await own.find(connection)
+      if (own.isFirstLayout && namesAddedTable(error.message)) await this.#upgrade(connection)
       return await use(connection)
     } finally {
       connection.release()
@@ -329,8 +368,8 @@ delete from headrace_branch where gid = any($1::text[]) and participant = $2`,
   }
 }
 
-const selectVersion = `select value, ${isFirstLayout} as is_first from headrace_meta where name = 'tables'`
-const selectDecision = `select ${decisionColumns} from headrace_decision`
+const selectVersion = `select value from headrace.headrace_meta where name = 'tables'`
+const selectDecision = `select ${decisionColumns} from headrace.headrace_decision`
 
 function refuseAborted(name: string, signal: AbortSignal | undefined): void {
   if (signal?.aborted === true) throw givenUp(`PostgreSQL '${name}'`, signal)

@@ -18,11 +18,13 @@ import { sqlState } from '../../connections/postgres/errors.ts'
 import { checkGid, endOf } from '../sql/own-tables.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { Part, Result } from '../../connections/postgres/flight.ts'
+import type { OwnSchema } from './own-schema.ts'
 import { preparedName, refuseBranch, selectMarker } from './own-tables.ts'
 
 export interface PreparedHost {
   readonly name: string
   readonly deadlineMs: number
+  readonly own: OwnSchema
   /** On a connection outside of any branch. */
   aside<T>(run: (connection: PostgresConnection) => Promise<T>): Promise<T>
   /** A read outside of any branch, and not over a connection whose server has turned read-only. */
@@ -119,7 +121,8 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
   }
 
   async #markerOf(connection: PostgresConnection, gid: string): Promise<BranchEnd | null> {
-    const [result] = await connection.script(selectMarker(gid, this.#host.name), 'call', this.#host.deadlineMs)
+    const { name, own, deadlineMs } = this.#host
+    const [result] = await connection.script(own.text(selectMarker(gid, name)), 'call', deadlineMs)
     return endOf(result?.rows[0])
   }
 

@@ -107,7 +107,9 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
   it('asks a pool of the app for a password whenever it is opened, so that passwords may change', async () => {
     const file = join(server.directory, 'pg_hba.conf')
     writeFileSync(file, `host all changing 127.0.0.1/32 scram-sha-256\n${readFileSync(file, 'utf8')}`)
-    await admin.query(`create role changing login password 'first'; grant select on headrace_branch to changing; select pg_reload_conf()`)
+    await admin.query(
+      `create role changing login password 'first'; grant usage on schema headrace to changing; grant select on headrace.headrace_branch to changing; select pg_reload_conf()`,
+    )
     const url = server.url.replace('postgres@', 'changing@')
     await using({ url }, async (participant) => {
       expect(await codeOf(participant.marker('none'))).toBe('engine-refused')

@@ -108,7 +108,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const gid = newGid()
     const branch = await one.begin({ gid, ...start })
     await branch.database.insertMany('item', [{ id: gid, n: 1 }])
-    await admin.query(`insert into headrace_branch (gid, participant, committed) values ('${gid}', 'left', false)`)
+    await admin.query(`insert into headrace.headrace_branch (gid, participant, committed) values ('${gid}', 'left', false)`)
     expect((await refusal(branch.prepare())).code).toBe('gid-taken')
     expect((await admin.query('select from pg_prepared_xacts')).rowCount).toBe(0)
     expect(await one.reader.selectIn('item', 'id', [gid])).toEqual([])
@@ -651,7 +651,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect((await refusal(last.commit())).retryable).toBe(true)
 
     const person = await admin.connect()
-    await person.query('begin; select from headrace_epoch for update')
+    await person.query('begin; select from headrace.headrace_epoch for update')
     expect((await refusal(next.raiseEpochs(owned(3), true))).code).toBe('sql-busy')
 
     // The way to the server may also be lost while an owner raises its epoch: it tries again under the same one.
@@ -659,7 +659,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const starting = await ready({ url: `postgres://postgres@127.0.0.1:${proxy.port}/shop`, lockTimeoutMs: 60_000 })
     const raising = refusal(starting.raiseEpochs(owned(4)))
     const waiting =
-      "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock' and query like 'insert into headrace_epoch%'"
+      "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock' and query like 'insert into headrace.headrace_epoch%'"
     await expect.poll(async () => (await admin.query(waiting)).rowCount).toBe(1)
     proxy.hold()
     await person.query('rollback')
@@ -672,11 +672,11 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
 
   it('tables of another version are refused by name', async () => {
     const one = await ready()
-    await admin.query("update headrace_meta set value = 99 where name = 'tables'")
+    await admin.query("update headrace.headrace_meta set value = 99 where name = 'tables'")
     const other = await open('left', { url: urlOf(server, 'shop') })
     expect((await refusal(other.begin({ gid: newGid(), ...start }))).code).toBe('tables-outdated')
     expect((await other.check())[0]).toMatchObject({ level: 'error', name: 'tables' })
-    await admin.query("update headrace_meta set value = 0 where name = 'tables'")
+    await admin.query("update headrace.headrace_meta set value = 0 where name = 'tables'")
     expect((await refusal(other.begin({ gid: newGid(), ...start }))).code).toBe('tables-outdated')
     await one.migrate()
     await (await other.begin({ gid: newGid(), ...start })).abort()
@@ -684,9 +684,10 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
 
   describe('who may not', () => {
     const grants = (account: string): string => `
-      grant select, insert, delete on headrace_branch, headrace_decision to ${account};
-      grant select, insert, update on headrace_epoch to ${account};
-      grant select on headrace_meta to ${account};
+      grant select, insert, delete on headrace.headrace_branch, headrace.headrace_decision to ${account};
+      grant select, insert, update on headrace.headrace_epoch to ${account};
+      grant usage on schema headrace to ${account};
+      grant select on headrace.headrace_meta to ${account};
       grant select, insert, update, delete on item to ${account}`
 
     it('the rights of the documentation are enough, and migrate needs more', async () => {
@@ -714,15 +715,17 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
 
     it('a missing right is named with the grant that gives it', async () => {
       await ready()
-      await admin.query('create role guest login; grant select on headrace_meta, headrace_branch to guest')
+      await admin.query(
+        'create role guest login; grant usage on schema headrace to guest; grant select on headrace.headrace_meta, headrace.headrace_branch to guest',
+      )
       const guest = await open('left', { url: urlOf(server, 'shop', 'guest') })
       const finding = (await guest.check()).find(({ name }) => name === 'rights')
       expect(finding?.level).toBe('error')
-      expect(finding?.remedy).toContain('GRANT INSERT, DELETE ON headrace_branch TO "guest";')
+      expect(finding?.remedy).toContain('GRANT INSERT, DELETE ON headrace.headrace_branch TO "guest";')
       const branch = await guest.begin({ gid: newGid(), ...start })
       const error = await refusal(branch.commit())
       expect(error.code).toBe('engine-refused')
-      expect(error.message).toContain('headrace_branch')
+      expect(error.message).toContain('headrace.headrace_branch')
     })
 
     it('a prepared branch of another account is refused, and says so', async () => {
@@ -730,7 +733,9 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       const gid = newGid()
       const branch = await one.begin({ gid, ...start })
       await branch.prepare()
-      await admin.query('create role stranger login; grant select on headrace_branch to stranger')
+      await admin.query(
+        'create role stranger login; grant usage on schema headrace to stranger; grant select on headrace.headrace_branch to stranger',
+      )
       const stranger = await open('left', { url: urlOf(server, 'shop', 'stranger') })
       expect((await refusal(stranger.commitPrepared(gid))).code).toBe('engine-refused')
       await one.commitPrepared(gid)

@@ -11,14 +11,14 @@ import { homeTableRights, homeTablesSql } from './home-tables.ts'
 
 const hasTable = (name: string): string => `exists (select from pg_class where relname = '${name}' and pg_table_is_visible(oid))`
 
-/** A condition in SQL. */
+/** A condition in SQL, where the search path is the schema of the tables. */
 export const isFirstLayout = `(${hasTable('headrace_partition')} and not ${hasTable('headrace_epoch')})`
 
 /** What the account of the app needs on the tables that the upgrade adds. */
 const addedRights: Readonly<Record<string, readonly string[]>> = { headrace_epoch: tableRights.headrace_epoch, ...homeTableRights }
 
 /** Whether the message of an error names one of them. */
-export const namesAddedTable = (message: string): boolean => message.split(/[^\w.]+/).some((word) => Object.hasOwn(addedRights, word))
+export const namesAddedTable = (message: string): boolean => message.split(/\W+/).some((word) => Object.hasOwn(addedRights, word))
 
 const grants = Object.entries(addedRights).map(([table, rights]) => `    execute 'grant ${rights.join(', ')} on ${table} to ' || account;`)
 

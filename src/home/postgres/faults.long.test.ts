@@ -41,7 +41,7 @@ async function put(home: Home, number: number): Promise<void> {
 
 const idsIn = async (of: DatabaseStore): Promise<unknown[]> => (await of.sql('select id from item order by n')).map(({ id }) => id)
 const outcomesIn = async (of: DatabaseStore): Promise<unknown[]> =>
-  (await of.sql('select id from headrace_outcome_0 order by position')).map(({ id }) => id)
+  (await of.sql('select id from headrace.headrace_outcome_0 order by position')).map(({ id }) => id)
 
 describe.skipIf(missing !== null)(`an owner that another one has followed${because(missing)}`, () => {
   it('holds no rows any more, and can write nothing', async () => {
@@ -72,7 +72,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${becau
     const person = new pg.Client(at.url)
     await person.connect()
     onTestFinished(() => person.end())
-    await person.query('begin; select from headrace_command for update')
+    await person.query('begin; select from headrace.headrace_command for update')
     const writing = codeOf(first.suspect([1]))
     const waiting = "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
     await expect.poll(() => at.sql(waiting)).toHaveLength(1)
@@ -87,7 +87,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${becau
     const home = await opened(at.open())
     const batch = await home.begin(['left'], [])
     await batch.database('left').insertMany('item', [{ id: 'late', n: 1, note: null }])
-    await at.sql(`update headrace_home set owner = 'another', epoch = epoch + 1`)
+    await at.sql(`update headrace.headrace_home set owner = 'another', epoch = epoch + 1`)
     expect(await codeOf(batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] })))).toBe('fenced')
     expect([await idsIn(at), await outcomesIn(at)]).toEqual([[], []])
   })
@@ -122,8 +122,8 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
   it('is known to be true, however long it takes to count what waits', async () => {
     const at = await store()
     const { proxy, home } = await behindProxy(at, {}, { statementTimeoutMs: 100 })
-    await at.sql(`alter table headrace_event rename to slow;
-      create view headrace_event as select * from slow where pg_sleep(0.7) is not null;
+    await at.sql(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;
+      create view headrace.headrace_event as select * from slow where pg_sleep(0.7) is not null;
       insert into slow values (1, '{}')`)
     const batch = await home.begin(['left'], [])
     await batch.database('left').insertMany('item', [{ id: 'id-1', n: 1, note: null }])
@@ -144,7 +144,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
     await home.forgetEvents(published.slice(0, 1))
     proxy.hold('down')
     const forgetting = home.forgetEvents(published.slice(1))
-    await expect.poll(() => at.sql('select n from headrace_event')).toEqual([])
+    await expect.poll(() => at.sql('select n from headrace.headrace_event')).toEqual([])
     proxy.drop()
     proxy.heal()
     await forgetting
@@ -158,12 +158,12 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
     const admin = new pg.Client(at.url)
     await admin.connect()
     onTestFinished(() => admin.end())
-    const epoch = async (): Promise<number> => Number((await at.sql('select epoch from headrace_home'))[0]?.['epoch'])
+    const epoch = async (): Promise<number> => Number((await at.sql('select epoch from headrace.headrace_home'))[0]?.['epoch'])
     const waits = `select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`
     /** The code that a call ends with when home raises the epoch for it, and the answer is lost. */
     const unheard = async (call: () => Promise<unknown>): Promise<string> => {
       const before = await epoch()
-      await admin.query('begin; select 1 from headrace_home for update')
+      await admin.query('begin; select 1 from headrace.headrace_home for update')
       const code = codeOf(call())
       await expect.poll(() => at.sql(waits)).toHaveLength(1)
       proxy.hold('down')
@@ -222,7 +222,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     for (const number of [1, 2, 3]) await put(home, number)
     // As a standby that was two batches behind.
     await at.sql(
-      `update headrace_home set batch = batch - 2; delete from item where n > 1; delete from headrace_outcome_0 where position > 1`,
+      `update headrace.headrace_home set batch = batch - 2; delete from item where n > 1; delete from headrace.headrace_outcome_0 where position > 1`,
     )
     await expect(put(home, 4)).rejects.toMatchObject({ code: 'fenced', message: expect.stringContaining('ends at batch 1, but batch 3') })
     expect(await idsIn(at)).toEqual(['id-1'])
@@ -242,15 +242,15 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
 
   it('is refused where its tables are missing, with what to do', async () => {
     const at = await store()
-    await at.sql('drop table headrace_event')
+    await at.sql('drop table headrace.headrace_event')
     await expect(at.open()).rejects.toMatchObject({ code: 'database-unfit', message: expect.stringContaining('headrace migrate') })
   })
 
   it('opens, however long it takes to count what waits', async () => {
     const at = await store()
     await (await at.open()).close()
-    await at.sql(`alter table headrace_event rename to slow;
-      create view headrace_event as select * from slow where pg_sleep(0.3) is not null;
+    await at.sql(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;
+      create view headrace.headrace_event as select * from slow where pg_sleep(0.3) is not null;
       insert into slow values (1, '{}')`)
     await opened(at.openWith({ statementTimeoutMs: 200, databaseWaitMs: 0 }))
   })
@@ -260,9 +260,9 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const client = new pg.Client(at.url)
     await client.connect()
     onTestFinished(() => client.end())
-    await client.query(`insert into headrace_outcome_0
+    await client.query(`insert into headrace.headrace_outcome_0
       select 'id-' || n, 'committed', 'digest', repeat('x', 200), n, 0 from generate_series(1, 50000) as n`)
-    await client.query(`analyze headrace_outcome_0`)
+    await client.query(`analyze headrace.headrace_outcome_0`)
     await client.query('set parallel_setup_cost = 0; set parallel_tuple_cost = 0; set min_parallel_table_scan_size = 0')
     const { text, values } = outcomesOf(Array.from({ length: 512 }, (_, n) => `id-${n * 97}`))
     const { rows } = await client.query(`explain ${text}`, values as string[])
@@ -320,7 +320,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const person = new pg.Client(at.url)
     await person.connect()
     onTestFinished(() => person.end())
-    await person.query('begin; lock table headrace_outcome_0')
+    await person.query('begin; lock table headrace.headrace_outcome_0')
     const begun = await codeOf(home.begin([], ['id-1']))
     const reading = codeOf(home.outcomes(['id-1']))
     await pause(4 * rowWaitMs)
@@ -341,9 +341,9 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const first = await at.open()
     await first.append([entryOf(1)])
     await first.close()
-    await at.sql(`update headrace_command set entry = 'damaged'`)
+    await at.sql(`update headrace.headrace_command set entry = 'damaged'`)
     await expect(at.open()).rejects.toThrow()
-    expect(await at.sql('select closed from headrace_home')).toEqual([{ closed: true }])
+    expect(await at.sql('select closed from headrace.headrace_home')).toEqual([{ closed: true }])
   })
 
   it('forgets no outcome because the clock on the wall jumps', async () => {
@@ -362,7 +362,9 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const at = await store()
     await (await at.open()).close()
     const full = { count: 1, since: 0, until: 1 }
-    await at.sql(`update headrace_home set open_ms = 1000000, turns = '${JSON.stringify({ current: 0, tables: [full, full, full] })}'`)
+    await at.sql(
+      `update headrace.headrace_home set open_ms = 1000000, turns = '${JSON.stringify({ current: 0, tables: [full, full, full] })}'`,
+    )
     const home = await opened(at.open({ outcomeRetentionMs: 60_000 }))
     const batch = await home.begin([], [])
     const forgetting = home.prune()
@@ -378,19 +380,19 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     await (await at.open()).close()
     const count = 1_200
     await at.sql(`
-      insert into headrace_outcome_1 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(1, ${count + 5}) n;
-      insert into headrace_dead_letter
+      insert into headrace.headrace_outcome_1 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(1, ${count + 5}) n;
+      insert into headrace.headrace_dead_letter
         select n, '"k"', false, '{"key":"k","id":"id-' || n || '"}' from generate_series(1, ${count}) n`)
     const turns = { current: 0, tables: [0, count + 5, 0].map((each) => ({ count: each, since: 0, until: each === 0 ? 0 : 1 })) }
-    await at.sql(`update headrace_home set open_ms = 1000000, position = 5000, turns = '${JSON.stringify(turns)}'`)
+    await at.sql(`update headrace.headrace_home set open_ms = 1000000, position = 5000, turns = '${JSON.stringify(turns)}'`)
     const home = await opened(at.open({ outcomeRetentionMs: 60_000 }))
     const reader = new pg.Client(at.url)
     await reader.connect()
     onTestFinished(() => reader.end())
-    await reader.query('begin; lock table headrace_dead_letter in access exclusive mode')
+    await reader.query('begin; lock table headrace.headrace_dead_letter in access exclusive mode')
     const forgetting = home.prune()
     await expect
-      .poll(() => at.sql(`select 1 from pg_locks where relation = 'headrace_dead_letter'::regclass and not granted`))
+      .poll(() => at.sql(`select 1 from pg_locks where relation = 'headrace.headrace_dead_letter'::regclass and not granted`))
       .toHaveLength(1)
     await put(home, 6_000)
     await reader.query('commit')
@@ -399,6 +401,6 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const known = await home.outcomes(['id-1', `id-${count}`, `id-${count + 1}`, 'id-6000'])
     expect([...known.keys()].sort()).toEqual(['id-1', `id-${count}`, 'id-6000'])
     expect((await home.counts()).outcomes).toBe(count + 1)
-    expect(await at.sql('select count(*)::int as n from headrace_outcome_1')).toEqual([{ n: 0 }])
+    expect(await at.sql('select count(*)::int as n from headrace.headrace_outcome_1')).toEqual([{ n: 0 }])
   })
 })

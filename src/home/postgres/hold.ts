@@ -191,7 +191,7 @@ export async function countWaiting(participant: PostgresParticipant): Promise<Co
   const connection = await participant.keep()
   try {
     const parts = [plain('begin'), plain(`set local statement_timeout = ${countMsMax}`), sql.counts(), plain('commit')]
-    const counting = connection.flight(parts, 'call', countMsMax + deadlineGraceMs)
+    const counting = connection.flight(participant.own.placed(parts), 'call', countMsMax + deadlineGraceMs)
     // Only a server that is there gets all that time.
     while ((await within(counting, countLookMs)) === late)
       if (!(await answers(participant)) && connection.pending > 0)

@@ -12,7 +12,7 @@ const ask = (text: string, ...values: readonly (string | number | boolean)[]): P
   rows: true,
 })
 
-export const selectOwner = (): Part => ask('select app, queue from headrace_home')
+export const selectOwner = (): Part => ask('select app, queue from headrace.headrace_home')
 
 /** What a node says of itself, and whether its sessions are its own, so that a lock tells that it lives. */
 export type StoredAbout = NodeAbout & { readonly pooled: boolean }
@@ -20,8 +20,8 @@ export type StoredAbout = NodeAbout & { readonly pooled: boolean }
 /** A row when the node is in: it is new, or the one before it of this name gave no sign for so long. */
 export const enter = (name: string, life: string, about: StoredAbout, silentMsMin: number): Part =>
   ask(
-    `insert into headrace_node as known (name, life, joined, beat, beat_at, draining, about)
-values ($1, $2, (select coalesce(max(joined), 0) + 1 from headrace_node), 1, clock_timestamp(), false, $3)
+    `insert into headrace.headrace_node as known (name, life, joined, beat, beat_at, draining, about)
+values ($1, $2, (select coalesce(max(joined), 0) + 1 from headrace.headrace_node), 1, clock_timestamp(), false, $3)
 on conflict (name) do update set life = excluded.life, joined = excluded.joined, beat = known.beat + 1, beat_at = excluded.beat_at,
   draining = known.draining and known.life = excluded.life, about = excluded.about
 where known.life = excluded.life or abs(extract(epoch from excluded.beat_at - known.beat_at)) * 1000 > $4::int
@@ -42,14 +42,15 @@ export const dropLocks = (): Part => ask('select pg_advisory_unlock_all()')
 /** A sign of life: a row when the node is in. It waits for whoever takes home from this node. */
 export const sign = (name: string, life: string, about: StoredAbout): Part =>
   ask(
-    'update headrace_node set beat = beat + 1, beat_at = clock_timestamp(), about = $3 where name = $1 and life = $2 returning 1',
+    'update headrace.headrace_node set beat = beat + 1, beat_at = clock_timestamp(), about = $3 where name = $1 and life = $2 returning 1',
     name,
     life,
     JSON.stringify(about),
   )
 
 /** The last sign of the node that owns home. It gives no other until this transaction has ended. */
-export const holdSigns = (): Part => ask('select beat, about from headrace_node where name = (select node from headrace_home) for share')
+export const holdSigns = (): Part =>
+  ask('select beat, about from headrace.headrace_node where name = (select node from headrace.headrace_home) for share')
 
 /** When the server was started: that of a standby differs from that of the server whose place it takes. */
 const serverStart = '(extract(epoch from pg_postmaster_start_time()) * 1000)::bigint as server'
@@ -60,7 +61,7 @@ export const census = (): Part =>
   pg_try_advisory_xact_lock_shared(${ownerLock('home.owner')}) as free,
   known.name, known.joined, known.beat, known.draining, known.about,
   extract(epoch from clock_timestamp() - known.beat_at) * 1000 as silent_ms
-from (select 1) as always left join headrace_home as home on true left join headrace_node as known on true`)
+from (select 1) as always left join headrace.headrace_home as home on true left join headrace.headrace_node as known on true`)
 
 /** A row when logical replication writes to a table of nodes in this database. Not every role may read `pg_subscription.oid`. */
 export const subscribed = (): Part =>
@@ -102,16 +103,17 @@ function nodeIn(row: Row): NodeRow {
   return { name: String(row['name']), joined: Number(row['joined']), beat: Number(row['beat']), draining: row['draining'] === true, about }
 }
 
-export const propose = (successor: string): Part => ask('update headrace_home set successor = $1 where not closed returning 1', successor)
+export const propose = (successor: string): Part =>
+  ask('update headrace.headrace_home set successor = $1 where not closed returning 1', successor)
 
 export const drain = (name: string, draining: boolean): Part =>
-  ask('update headrace_node set draining = $2::boolean where name = $1 returning 1', name, draining)
+  ask('update headrace.headrace_node set draining = $2::boolean where name = $1 returning 1', name, draining)
 
 export const forget = (name: string, seenBeat: number): Part =>
-  ask('delete from headrace_node where name = $1 and beat = $2::bigint returning 1', name, seenBeat)
+  ask('delete from headrace.headrace_node where name = $1 and beat = $2::bigint returning 1', name, seenBeat)
 
 export const leave = (name: string, life: string): Part =>
-  ask('delete from headrace_node where name = $1 and life = $2 returning 1', name, life)
+  ask('delete from headrace.headrace_node where name = $1 and life = $2 returning 1', name, life)
 
 /**
  * The name of an opening of home. It also names the reign before it, when that
@@ -125,9 +127,9 @@ const reignOf = ({ owner, epoch }: Row): string => `${String(owner).split(' ')[0
 /** One snapshot: how far home is, and what the batches since then made old. */
 export const staleSince = (since: number): Part =>
   ask(
-    `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, stale.keys from headrace_home as home
+    `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, stale.keys from headrace.headrace_home as home
 left join generate_series(greatest($1::bigint + 1, home.batch - ${stalePlaces - 1}), home.batch) as later (n) on true
-left join headrace_stale as stale on stale.place = later.n % ${stalePlaces} and stale.batch = later.n`,
+left join headrace.headrace_stale as stale on stale.place = later.n % ${stalePlaces} and stale.batch = later.n`,
     since,
   )
 

@@ -68,7 +68,7 @@ const waiting = `select 1 from pg_stat_activity where datname = current_database
 async function holdTaking(admin: pg.Client): Promise<{ goOn(): Promise<unknown> }> {
   await admin.query(`
     create function hold_taking() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return null; end $$;
-    create constraint trigger hold_taking after update on headrace_home deferrable initially deferred
+    create constraint trigger hold_taking after update on headrace.headrace_home deferrable initially deferred
       for each row when (new.owner <> old.owner) execute function hold_taking();
     select pg_advisory_lock(1)`)
   return { goOn: () => admin.query('select pg_advisory_unlock(1)') }
@@ -112,7 +112,7 @@ describe.skipIf(missing !== null)(`an owner that comes back while another node t
 
   it('keeps it when its sign came first', async () => {
     const { owner, admin, take } = await owned()
-    await admin.query('begin; select 1 from headrace_home for update')
+    await admin.query('begin; select 1 from headrace.headrace_home for update')
     const taking = codeOf(take())
     await expect.poll(async () => (await admin.query(waits)).rows).toHaveLength(1)
     expect((await owner.beat(about)).ownership?.node).toBe('a')
@@ -145,7 +145,7 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
     const [frozen, other] = [await joined(homeAt(url), 'a'), await joined(options, 'b')]
     await (await other.open(options, await other.beat(about))).close()
     const admin = await connected(direct)
-    await admin.query('begin; select 1 from headrace_home for update')
+    await admin.query('begin; select 1 from headrace.headrace_home for update')
     const taking = codeOf(frozen.open(homeAt(url), await frozen.beat(about)))
     await expect.poll(async () => (await admin.query(waits)).rows).toHaveLength(1)
     proxy.hold()
@@ -164,7 +164,7 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
     await (await node.open(options, await node.beat(about))).close()
     const admin = await connected(direct)
     const begun = `select 1 from pg_stat_activity where datname = current_database() and state <> 'idle' and pid <> pg_backend_pid()`
-    await admin.query('begin; select 1 from headrace_home for update')
+    await admin.query('begin; select 1 from headrace.headrace_home for update')
     const taking = node.open({ ...homeAt(url), databaseWaitMs: 0 }, await node.beat(about))
     await expect.poll(async () => (await admin.query(waits)).rows).toHaveLength(1)
     proxy.hold()
@@ -213,7 +213,7 @@ describe.skipIf(missing !== null)(`a node that takes home${because(missing)}`, (
     const options = { ...homeAt(url), databaseWaitMs: 0 }
     const node = await joined(options, 'a')
     await (await node.open(options, await node.beat(about))).close()
-    await (await connected(url)).query('begin; select 1 from headrace_home for update')
+    await (await connected(url)).query('begin; select 1 from headrace.headrace_home for update')
     expect(await codeOf(node.open(options, await node.beat(about)))).toBe('home-taken')
   })
 })
@@ -232,7 +232,7 @@ describe.skipIf(missing !== null)(`an owner that has lost its session${because(m
       `select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and mode = 'ExclusiveLock' and database = ${here}`,
     )
     await looking.query('begin')
-    const look = `select pg_try_advisory_xact_lock_shared(hashtextextended(owner, 4712)) as free from headrace_home`
+    const look = `select pg_try_advisory_xact_lock_shared(hashtextextended(owner, 4712)) as free from headrace.headrace_home`
     await expect.poll(async () => (await looking.query(look)).rows).toEqual([{ free: true }])
     await owner.beat(about).catch(() => owner.beat(about))
     await looking.query('commit')
@@ -251,7 +251,7 @@ describe.skipIf(missing !== null)(`an owner after a failover that lost its last 
     const { seen } = await owner.stale(null)
     await (await home.begin([], [])).commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] }))
     expect((await owner.stale(seen)).keys).toEqual([])
-    await (await connected(url)).query('update headrace_home set batch = batch - 1')
+    await (await connected(url)).query('update headrace.headrace_home set batch = batch - 1')
     expect((await owner.stale(seen)).keys).toBeNull()
     // The cache could not be emptied, and asks as before.
     const lost = await owner.stale(seen)

@@ -174,7 +174,7 @@ class PostgresNodes implements SharedHome {
     return this.#life.close(async () => {
       const { name, life } = this.#self
       // Behind all that this session was told; and nothing follows it, which would enter the node again.
-      await within(this.#connection.flight([sql.leave(name, life)], 'call', beatTimeoutMs), leaveMsMax).catch(() => undefined)
+      await within(this.#send(sql.leave(name, life)), leaveMsMax).catch(() => undefined)
       this.#connection.destroy()
       await closeSoon(this.#participant)
     })
@@ -203,8 +203,18 @@ class PostgresNodes implements SharedHome {
       await this.#renewing
       this.#life.check()
     }
-    const results = await Promise.all(parts.map((part) => this.#connection.flight([part], 'call', beatTimeoutMs)))
-    return results.map(([result]) => result?.rows ?? [])
+    const { own } = this.#participant
+    if (!own.isKnown) await this.#life.during(own.find(this.#connection))
+    return Promise.all(parts.map((part) => this.#send(part)))
+  }
+
+  async #send(part: Part): Promise<Row[]> {
+    const { own } = this.#participant
+    try {
+      return (await this.#connection.flight(own.placed([part]), 'call', beatTimeoutMs))[0]?.rows ?? []
+    } catch (error) {
+      throw own.judged(error)
+    }
   }
 
   /** A new session takes the lock again. */

@@ -74,7 +74,7 @@ export function refuseOtherHome(name: string, row: Row | undefined, { app, queue
   if (row !== undefined && row['app'] !== app)
     throw new HeadraceError(
       'database-claimed',
-      `${where} is the home of the app '${row['app']}'. Give the app '${app}' a database of its own, or a schema of its own by the search_path in its url.`,
+      `${where} is the home of the app '${row['app']}'. Give the app '${app}' a database of its own, or a schema of its own by the option headraceSchema.`,
       { details: { database: name, owner: String(row['app']) } },
     )
   refuseOtherQueue(where, (row?.['queue'] ?? null) as string | null, queue)

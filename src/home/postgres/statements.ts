@@ -1,12 +1,17 @@
-/** The statements of a home in PostgreSQL, as parts of a message. Keys stand in the tables as JSON, since PostgreSQL keeps no zero character. */
+/**
+ * The statements of a home in PostgreSQL, as parts of a message. Keys stand in the tables as JSON, since PostgreSQL
+ * keeps no zero character. `databases/postgres/own-schema.ts` puts the schema that the tables have in place of `headrace`.
+ */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
-import { outcomeTables } from '../../databases/postgres/home-tables.ts'
+import { outcomeTables as outcomeNames } from '../../databases/postgres/home-tables.ts'
 import { arrayOf } from '../../databases/postgres/values.ts'
 import type { DeadItem } from '../../queue/feed-contract.ts'
 import type { BlockedKey, DeadLetter, Entry, KnownId, QueuedEvent, StoredEvent, StoredOutcome } from '../contract.ts'
 import { type DeadEvent, deadItemOf, isDeadIn, keptEvent } from '../dead-events.ts'
 import type { Turns } from './turns.ts'
+
+const outcomeTables = outcomeNames.map((name) => `headrace.${name}`)
 
 type Value = string | number | boolean | null
 
@@ -43,7 +48,7 @@ export interface HomeRow {
 export function moveHome({ owner, epoch, batch }: HomeRow, { position, openMs, turns, tried, closed }: HomeRow): Part {
   return ask(
     `with held as (
-  update headrace_home set batch = batch + 1, position = $4, open_ms = $5, turns = $6, tried = $7, closed = $8
+  update headrace.headrace_home set batch = batch + 1, position = $4, open_ms = $5, turns = $6, tried = $7, closed = $8
   where owner = $1 and epoch = $2 and batch = $3 returning 1
 ) select 1 / count(*) from held`,
     owner,
@@ -62,7 +67,7 @@ export const endIfIdle = (ms: number): Part => write(`set local idle_in_transact
 
 /** As it is committed, and without waiting for whoever has it. */
 export const seeHome = (): Part =>
-  ask('select app, identity, node, owner, epoch, batch, position, open_ms, turns, tried, closed, queue from headrace_home')
+  ask('select app, identity, node, owner, epoch, batch, position, open_ms, turns, tried, closed, queue from headrace.headrace_home')
 export const selectHome = (): Part => ask(`${seeHome().text} for update`)
 
 export const insertHome = (
@@ -74,7 +79,7 @@ export const insertHome = (
   queue: string | null,
 ): Part =>
   write(
-    `insert into headrace_home (app, identity, secret, node, owner, epoch, batch, position, open_ms, turns, closed, queue)
+    `insert into headrace.headrace_home (app, identity, secret, node, owner, epoch, batch, position, open_ms, turns, closed, queue)
 values ($1, $2, $3, $4, $5, 1, 0, $8, 0, $6, $9, $7)`,
     app,
     identity,
@@ -89,14 +94,14 @@ values ($1, $2, $3, $4, $5, 1, 0, $8, 0, $6, $9, $7)`,
 
 export const takeHome = (node: string, { owner, epoch }: HomeRow, queue: string | null): Part =>
   write(
-    'update headrace_home set node = $1, owner = $2, epoch = $3, closed = false, successor = null, queue = $4',
+    'update headrace.headrace_home set node = $1, owner = $2, epoch = $3, closed = false, successor = null, queue = $4',
     node,
     owner,
     epoch,
     queue,
   )
 
-export const nameSuccessor = (node: string | null): Part => write('update headrace_home set successor = $1', node)
+export const nameSuccessor = (node: string | null): Part => write('update headrace.headrace_home set successor = $1', node)
 
 /**
  * Waits for a commit that may be under way, and shuts it out if it comes later:
@@ -104,7 +109,7 @@ export const nameSuccessor = (node: string | null): Part => write('update headra
  * for, so that one that comes late changes nothing.
  */
 export const raiseEpoch = (owner: string, epoch: number): Part =>
-  ask('update headrace_home set epoch = $2 where owner = $1 and epoch < $2 returning batch', owner, epoch)
+  ask('update headrace.headrace_home set epoch = $2 where owner = $1 and epoch < $2 returning batch', owner, epoch)
 
 // Outcomes.
 
@@ -150,7 +155,7 @@ export const forgetOutcome = (id: string): Part[] => outcomeTables.map((table) =
  */
 export const deadIn = (table: number, after: number, limit: number): Part => ({
   ...ask(
-    `select dead.position, known.id from (select * from headrace_dead_letter where position > $1 order by position limit $2) as dead
+    `select dead.position, known.id from (select * from headrace.headrace_dead_letter where position > $1 order by position limit $2) as dead
 left join lateral (select id from ${outcomeTables[table]}
   where id = substring(dead.letter from E'"id":("(?:[^"\\\\\\\\]|\\\\\\\\.)*")')::json #>> '{}' and position = dead.position limit 1) as known on true
 order by dead.position`,
@@ -175,7 +180,7 @@ export const emptyOutcomes = (table: number): Part[] => [
 
 // Commands that wait.
 
-export const knownAmong = (ids: readonly string[]): Part => foundIn(['headrace_command'], 'id, position, digest', ids)
+export const knownAmong = (ids: readonly string[]): Part => foundIn(['headrace.headrace_command'], 'id, position, digest', ids)
 
 export function knownIn(rows: readonly Row[]): Map<string, KnownId & { readonly position: number }> {
   return new Map(
@@ -189,7 +194,7 @@ export function knownIn(rows: readonly Row[]): Map<string, KnownId & { readonly 
 /** The first of them, up to a number and a size, and at least one. */
 const upTo = (where: string): string => `select entry from (
   select entry, position, units, sum(units) over (order by position) as sum
-  from (select entry, position, units from headrace_command where ${where} order by position limit $2) as first
+  from (select entry, position, units from headrace.headrace_command where ${where} order by position limit $2) as first
 ) as summed where sum <= $3 or sum = units order by position`
 
 export const waitingPast = (after: number, limit: number, bytesMax: number): Part =>
@@ -198,22 +203,22 @@ export const waitingPast = (after: number, limit: number, bytesMax: number): Par
 export const parkedOf = (keys: readonly string[], limit: number, bytesMax: number): Part =>
   ask(upTo('key = any($1::text[]) and parked'), list(keys.map(keyText)), limit, bytesMax)
 
-export const oldest = (): Part => ask('select entry from headrace_command order by position limit 1')
+export const oldest = (): Part => ask('select entry from headrace.headrace_command order by position limit 1')
 
 /** By the names of `Counts`. */
 export const counts = (): Part =>
   ask(`select
-  (select count(*) from headrace_command) as "waiting",
-  (select coalesce(sum(units), 0)::bigint from headrace_command) as "waitingBytes",
-  (select count(*) from headrace_command where parked) as "parked",
-  (select count(*) from headrace_dead_letter) as "dead",
+  (select count(*) from headrace.headrace_command) as "waiting",
+  (select coalesce(sum(units), 0)::bigint from headrace.headrace_command) as "waitingBytes",
+  (select count(*) from headrace.headrace_command where parked) as "parked",
+  (select count(*) from headrace.headrace_dead_letter) as "dead",
   count(*) filter (where not (${isDeadIn('event')})) as "events",
   count(*) filter (where ${isDeadIn('event')}) as "deadEvents",
-  (select coalesce(max(n), 0) from headrace_event) as "lastEvent"
-from headrace_event`)
+  (select coalesce(max(n), 0) from headrace.headrace_event) as "lastEvent"
+from headrace.headrace_event`)
 
 export const commandsAt = (positions: readonly number[]): Part =>
-  ask('select entry from headrace_command where position = any($1::bigint[]) order by position', list(positions))
+  ask('select entry from headrace.headrace_command where position = any($1::bigint[]) order by position', list(positions))
 
 export function entriesIn(rows: readonly Row[]): Entry[] {
   return rows.map(({ entry }) => JSON.parse(String(entry)) as Entry)
@@ -221,7 +226,7 @@ export function entriesIn(rows: readonly Row[]): Entry[] {
 
 export const insertCommands = (entries: readonly Entry[], parked: boolean): Part =>
   write(
-    `insert into headrace_command (position, id, key, parked, digest, units, entry)
+    `insert into headrace.headrace_command (position, id, key, parked, digest, units, entry)
 select n, id, key, $4::boolean, digest, units, entry
 from unnest($1::bigint[], $2::text[], $3::text[], $5::text[], $6::bigint[], $7::text[]) as given (n, id, key, digest, units, entry)`,
     listOf(entries, ({ position }) => position),
@@ -234,7 +239,7 @@ from unnest($1::bigint[], $2::text[], $3::text[], $5::text[], $6::bigint[], $7::
   )
 
 export const takeCommands = (positions: readonly number[]): Part =>
-  ask('delete from headrace_command where position = any($1::bigint[]) returning parked, units', list(positions))
+  ask('delete from headrace.headrace_command where position = any($1::bigint[]) returning parked, units', list(positions))
 
 // Blocked keys.
 
@@ -242,7 +247,7 @@ const keyText = (key: string): string => JSON.stringify(key)
 
 export const block = (blocked: readonly { readonly key: string; readonly retryAt: number | null }[]): Part =>
   write(
-    `insert into headrace_blocked_key select * from unnest($1::text[], $2::bigint[])
+    `insert into headrace.headrace_blocked_key select * from unnest($1::text[], $2::bigint[])
 on conflict (key) do update set retry_at = excluded.retry_at`,
     listOf(blocked, ({ key }) => keyText(key)),
     listOf(blocked, ({ retryAt }) => retryAt),
@@ -251,18 +256,18 @@ on conflict (key) do update set retry_at = excluded.retry_at`,
 /** Blocks keys for the commands that were parked now, unless they wait already. */
 export const blockFor = (keys: Iterable<string>): Part =>
   write(
-    'insert into headrace_blocked_key select key, 0 from unnest($1::text[]) as given (key) on conflict (key) do nothing',
+    'insert into headrace.headrace_blocked_key select key, 0 from unnest($1::text[]) as given (key) on conflict (key) do nothing',
     list([...new Set(keys)].map(keyText)),
   )
 
 /** A key whose last parked command is gone is free, unless a dead letter blocks it. */
 export const freeEmpty = (): Part =>
-  write(`delete from headrace_blocked_key as blocked where retry_at is not null
-  and not exists (select 1 from headrace_command where key = blocked.key and parked)`)
+  write(`delete from headrace.headrace_blocked_key as blocked where retry_at is not null
+  and not exists (select 1 from headrace.headrace_command where key = blocked.key and parked)`)
 
 export const blockedKeys = (): Part =>
-  ask(`select key, retry_at, (select count(*) from headrace_command where key = blocked.key and parked) as parked
-from headrace_blocked_key as blocked order by key`)
+  ask(`select key, retry_at, (select count(*) from headrace.headrace_command where key = blocked.key and parked) as parked
+from headrace.headrace_blocked_key as blocked order by key`)
 
 export function blockedIn(rows: readonly Row[]): BlockedKey[] {
   return rows.map(({ key, retry_at: retryAt, parked }) => ({
@@ -276,7 +281,7 @@ export function blockedIn(rows: readonly Row[]): BlockedKey[] {
 
 export const insertLetters = (letters: readonly DeadLetter[]): Part =>
   write(
-    'insert into headrace_dead_letter select * from unnest($1::bigint[], $2::text[], $3::boolean[], $4::text[])',
+    'insert into headrace.headrace_dead_letter select * from unnest($1::bigint[], $2::text[], $3::boolean[], $4::text[])',
     listOf(letters, ({ position }) => position),
     listOf(letters, ({ key }) => keyText(key)),
     listOf(letters, ({ blocks }) => blocks),
@@ -284,14 +289,14 @@ export const insertLetters = (letters: readonly DeadLetter[]): Part =>
   )
 
 export const letters = (after: number, limit: number): Part =>
-  ask('select letter from headrace_dead_letter where position > $1 order by position limit $2', after, limit)
+  ask('select letter from headrace.headrace_dead_letter where position > $1 order by position limit $2', after, limit)
 
-export const letterAt = (position: number): Part => ask('select letter from headrace_dead_letter where position = $1', position)
+export const letterAt = (position: number): Part => ask('select letter from headrace.headrace_dead_letter where position = $1', position)
 
 export const blockingLetters = (key: string): Part =>
-  ask('select position from headrace_dead_letter where key = $1 and blocks', keyText(key))
+  ask('select position from headrace.headrace_dead_letter where key = $1 and blocks', keyText(key))
 
-export const deleteLetter = (position: number): Part => write('delete from headrace_dead_letter where position = $1', position)
+export const deleteLetter = (position: number): Part => write('delete from headrace.headrace_dead_letter where position = $1', position)
 
 export function lettersIn(rows: readonly Row[]): DeadLetter[] {
   return rows.map(({ letter }) => JSON.parse(String(letter)) as DeadLetter)
@@ -299,23 +304,23 @@ export function lettersIn(rows: readonly Row[]): DeadLetter[] {
 
 export const insertEvents = (first: number, events: readonly StoredEvent[]): Part =>
   write(
-    'insert into headrace_event select $1 + place - 1, event from unnest($2::text[]) with ordinality as given (event, place)',
+    'insert into headrace.headrace_event select $1 + place - 1, event from unnest($2::text[]) with ordinality as given (event, place)',
     first,
     listOf(events, (event) => JSON.stringify(event)),
   )
 
 export const firstEvents = (limit: number, after: number): Part =>
-  ask('select n, event from headrace_event where n > $2 order by n limit $1', limit, after)
+  ask('select n, event from headrace.headrace_event where n > $2 order by n limit $1', limit, after)
 
 export const forgetEvents = (numbers: readonly number[]): Part =>
-  ask('delete from headrace_event where n = any($1::bigint[]) returning 1', list(numbers))
+  ask('delete from headrace.headrace_event where n = any($1::bigint[]) returning 1', list(numbers))
 
 export function eventsIn(rows: readonly Row[]): QueuedEvent[] {
   return rows.map(({ n, event }) => ({ n: Number(n), ...(JSON.parse(String(event)) as StoredEvent) }))
 }
 
 export const eventsAt = (numbers: readonly number[]): Part =>
-  ask(`select n, ${isDeadIn('event')} as dead from headrace_event where n = any($1::bigint[])`, list(numbers))
+  ask(`select n, ${isDeadIn('event')} as dead from headrace.headrace_event where n = any($1::bigint[])`, list(numbers))
 
 /** Those of the events that home has on the other side than they are given on, by the rows of `eventsAt`. */
 export function markable(events: readonly QueuedEvent[], rows: readonly Row[]): QueuedEvent[] {
@@ -325,7 +330,7 @@ export function markable(events: readonly QueuedEvent[], rows: readonly Row[]): 
 
 export const reinsertEvents = (events: readonly QueuedEvent[]): Part =>
   write(
-    'insert into headrace_event select * from unnest($1::bigint[], $2::text[])',
+    'insert into headrace.headrace_event select * from unnest($1::bigint[], $2::text[])',
     listOf(events, ({ n }) => n),
     listOf(events, (event) => JSON.stringify(keptEvent(event))),
   )
@@ -333,7 +338,7 @@ export const reinsertEvents = (events: readonly QueuedEvent[]): Part =>
 /** Without their bodies, which may be large. Within a text of JSON every quote is escaped. */
 export const deadEvents = (after: number, limit: number): Part =>
   ask(
-    `select n, split_part(event, ',"headers":', 1) || '}' as head from headrace_event where n > $1 and ${isDeadIn('event')} order by n limit $2`,
+    `select n, split_part(event, ',"headers":', 1) || '}' as head from headrace.headrace_event where n > $1 and ${isDeadIn('event')} order by n limit $2`,
     after,
     limit,
   )
@@ -352,7 +357,7 @@ const staleKeysMax = 10_000
 
 export const insertStale = (batch: number, keys: readonly string[]): Part =>
   write(
-    'insert into headrace_stale (place, batch, keys) values ($1, $2, $3) on conflict (place) do update set batch = excluded.batch, keys = excluded.keys',
+    'insert into headrace.headrace_stale (place, batch, keys) values ($1, $2, $3) on conflict (place) do update set batch = excluded.batch, keys = excluded.keys',
     batch % stalePlaces,
     batch,
     JSON.stringify(keys.length > staleKeysMax ? null : keys),

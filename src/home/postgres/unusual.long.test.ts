@@ -40,8 +40,8 @@ describe.skipIf(withoutPostgres !== null)(`a server that falls silent${because(w
   it('while it is counted what waits holds the start no longer than at any other step', { timeout: 30_000 }, async () => {
     const at = await store()
     await (await at.open()).close()
-    await at.sql(`alter table headrace_event rename to slow;
-      create view headrace_event as select * from slow where pg_sleep(20) is not null;
+    await at.sql(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;
+      create view headrace.headrace_event as select * from slow where pg_sleep(20) is not null;
       insert into slow values (1, '{}')`)
     const url = new URL(at.url)
     const proxy = await TcpProxy.to(Number(url.port))

@@ -118,7 +118,7 @@ it.skipIf(missing !== null)(`the next owner gets what waits, though the last one
   await app.submit(add, { id: 'one' })
   home.hold()
   expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
-  const owner = (await (await connected(url)).query('select node from headrace_home')).rows
+  const owner = (await (await connected(url)).query('select node from headrace.headrace_home')).rows
   expect(owner).toEqual([{ node: 'b' }])
   home.heal()
   expect(await first.app.submit(first.add, { id: 'one' })).toMatchObject({ result: { n: 3 } })

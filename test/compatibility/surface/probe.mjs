@@ -259,7 +259,7 @@ if (postgresUrl === undefined) {
   await addServerTables('PostgreSQL', 'postgres', postgresUrl, async (sql) => {
     const client = new (require('pg').Client)(postgresUrl)
     await client.connect()
-    return (await client.query(sql('current_schema()')).finally(() => client.end())).rows
+    return (await client.query(sql("any(array[current_schema(), 'headrace'])")).finally(() => client.end())).rows
   })
   await addServerTables('MySQL', 'mysql', mysqlUrl, async (sql) => {
     const connection = await require('mysql2/promise').createConnection(mysqlUrl)

@@ -39,7 +39,7 @@ async function databases(admin: pg.Client, url: string): Promise<Record<string, 
     const connectionString = url.replace(/postgres$/, name)
     const client = new pg.Client({ connectionString })
     await client.connect()
-    for (const sql of [clock, migrationSql(undefined), inHistory(postgresQueueSql('public')), tables]) await client.query(sql)
+    for (const sql of [clock, migrationSql({}), inHistory(postgresQueueSql('public')), tables]) await client.query(sql)
     await client.end()
     urls[name] = connectionString
   }

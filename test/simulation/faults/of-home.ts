@@ -9,13 +9,13 @@ const homeFault = (run: Fault['run']): Fault => ({ at: 'home', run })
 /** Statements that change who owns home, or what it holds; and any other. */
 const moments = [
   /for update$/,
-  /^update headrace_home set node/,
-  /^update headrace_home set epoch/,
-  /^update headrace_home set successor/,
+  /^update headrace.headrace_home set node/,
+  /^update headrace.headrace_home set epoch/,
+  /^update headrace.headrace_home set successor/,
   /^with held as/,
   /pg_terminate_backend/,
-  /^insert into headrace_command/,
-  /^insert into headrace_node/,
+  /^insert into headrace.headrace_command/,
+  /^insert into headrace.headrace_node/,
   /./,
 ]
 
@@ -23,9 +23,9 @@ const moments = [
 const branchMoments = [
   /^prepare transaction/,
   /^(commit|rollback) prepared/,
-  /^insert into headrace_branch/,
-  /^insert into headrace_epoch/,
-  /from headrace_epoch/,
+  /^insert into headrace.headrace_branch/,
+  /^insert into headrace.headrace_epoch/,
+  /from headrace.headrace_epoch/,
   /from pg_prepared_xacts/,
   /./,
 ]

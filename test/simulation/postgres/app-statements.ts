@@ -24,7 +24,13 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
       ]),
   ],
   [
-    /^select wanted.name, to_regclass/,
+    /^select false as is_named/,
+    () => rowsOf('is_named:bool for_new:text base:text schemas:text', [{ is_named: false, base: 'public', schemas: '["headrace"]' }]),
+  ],
+  [/^select case when not has_schema_privilege/, () => rowsOf('usage:text isFirstLayout:bool hidden:text', [{ isFirstLayout: false }])],
+  [/^select \(case when current_schema\(\)/, () => rowsOf('strangers:text', [{}])],
+  [
+    /^select wanted.name, format/,
     (_, [names]) =>
       rowsOf(
         'name:text present:bool allowed:bool',
@@ -32,7 +38,7 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
       ),
   ],
   [/^select count\(\*\)::int as number, min\(gid\)/, () => rowsOf('number:int gid:text owner:text', [{ number: 0 }])],
-  [/^select value.* from headrace_meta/, () => rowsOf('value:int', [{ value: lastVersion(ownTables) }])],
+  [/^select value from \S+headrace_meta/, () => rowsOf('value:int', [{ value: lastVersion(ownTables) }])],
   [/^select pg_is_in_recovery\(\) or set_config/, () => rowsOf('read_only:bool', [writable])],
   [/^select set_config\('synchronous_commit', coalesce/, () => rowsOf('set_config:text', [{ set_config: 'on' }])],
   [
@@ -68,7 +74,7 @@ export const tableOf = (schema: Readonly<Record<string, AppTable>>, name: string
 read((text) => {
   const found = first.find(([pattern]) => pattern.test(text))?.[1]
   if (found !== undefined) return atOnce(found)
-  if (!text.startsWith('insert into headrace_decision')) return null
+  if (!text.startsWith('insert into headrace.headrace_decision')) return null
   return function* (session, [gid]) {
     return done('INSERT 0', Number(yield* session.insert('headrace_decision', String(gid), { gid: String(gid) }, 'headrace_decision_key')))
   }

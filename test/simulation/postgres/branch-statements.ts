@@ -67,14 +67,14 @@ know(markerPart('', ''), function* (session, [gid, participant]) {
   return done('INSERT 0', Number(yield* session.insert(markers, `${gid}.${participant}`, row, 'headrace_branch_key')))
 })
 knowOnce(
-  /^insert into headrace_branch .* values \('(.*)', '(.*)', false\) on conflict .* do nothing$/,
+  /^insert into headrace.headrace_branch .* values \('(.*)', '(.*)', false\) on conflict .* do nothing$/,
   (gid, participant) =>
     function* (session) {
       const row = { gid, participant, committed: false }
       return done('INSERT 0', Number(yield* session.insert(markers, `${gid}.${participant}`, row, '', () => null)))
     },
 )
-knowOnce(/^select committed from headrace_branch where gid = '(.*)' and participant = '(.*)'$/, (gid, participant) =>
+knowOnce(/^select committed from headrace.headrace_branch where gid = '(.*)' and participant = '(.*)'$/, (gid, participant) =>
   atOnce((session) => marked(session, `${gid}.${participant}`)),
 )
 
@@ -89,7 +89,7 @@ const decided = (rows: readonly (Row | undefined)[]): Result =>
   )
 
 knowOnce(
-  /^insert into headrace_decision .* values \('(.*)', '(.*)', convert_from\(decode\('(.*)', 'hex'\), 'UTF8'\), (\d+)\) on conflict/,
+  /^insert into headrace.headrace_decision .* values \('(.*)', '(.*)', convert_from\(decode\('(.*)', 'hex'\), 'UTF8'\), (\d+)\) on conflict/,
   (gid, verdict, participants, at) =>
     function* (session) {
       const row = { gid, verdict, participants: Buffer.from(participants, 'hex').toString(), decided_at: whole(at) }
@@ -97,7 +97,7 @@ knowOnce(
     },
 )
 const withoutValues = (text: string): Statement | null => {
-  if (!text.includes('from headrace_decision where gid ')) return null
+  if (!text.includes('from headrace.headrace_decision where gid ')) return null
   if (text.endsWith(' where gid = $1')) return atOnce((session, [gid]) => decided([session.get(decisions, String(gid))]))
   if (text.startsWith('with forgotten as'))
     return function* (session, [gids, participant]) {
@@ -117,7 +117,9 @@ const withoutValues = (text: string): Statement | null => {
     ),
   )
 }
-knowOnce(/^select .* from headrace_decision where gid = '(.*)'$/, (gid) => atOnce((session) => decided([session.get(decisions, gid)])))
+knowOnce(/^select .* from headrace.headrace_decision where gid = '(.*)'$/, (gid) =>
+  atOnce((session) => decided([session.get(decisions, gid)])),
+)
 read(withoutValues)
 
 // Epochs.

@@ -1,0 +1,115 @@
+/** The findings about Headrace's own tables in PostgreSQL: where they are, their version, and who may use them. */
+import type { PostgresConnection } from '../../connections/postgres/connection.ts'
+import { strangers } from '../../connections/postgres/move.ts'
+import { defaultSchema, inSchema, rowSecurityWords, type Where } from '../../connections/postgres/schema.ts'
+import { versionRefusal } from '../../connections/steps.ts'
+import type { Finding } from '../participant-contract.ts'
+import { tableRights } from '../sql/own-tables.ts'
+import { homeTableRights } from './home-tables.ts'
+import { missingWords, type OwnSchema, usageProblem } from './own-schema.ts'
+import { allRights, ownTables } from './tables.ts'
+import { upgradeProblem, upgradeRemedy } from './upgrade.ts'
+
+export interface Checking {
+  readonly own: OwnSchema
+  readonly connection: PostgresConnection
+  readonly account: string
+  query(text: string, values?: readonly unknown[]): Promise<Record<string, string | number | boolean | null>[]>
+  say(finding: string, level: Finding['level'], message: string, remedy?: string): void
+}
+
+/** By the catalog: a name with a schema needs the right to use that. */
+const rightsQuery = `select wanted.name, format('%I.%I', $3::text, wanted.name) as shown, c.oid is not null as present,
+  coalesce(has_table_privilege(c.oid, wanted.rights), true) as allowed, has_schema_privilege($3::text, 'create') as may_create
+from unnest($1::text[], $2::text[]) with ordinality as wanted (name, rights, place)
+left join pg_class c on c.relname = wanted.name and c.relnamespace = (select oid from pg_namespace where nspname = $3::text) order by place`
+
+/** Reading counts, too: home has the secret of its nodes. Default privileges reach the tables that an upgrade adds. */
+const exposureQuery = `select ${defaultSchema} as apart, quote_ident($2::text) as schema,
+  string_agg(distinct who.name, ', ') as strangers, string_agg(distinct format('%I.%I', n.nspname, c.relname), ', ') as tables
+from (select 'public' as name, 0::oid as id union all select rolname::text, oid from pg_roles where rolname in ${strangers}) as who,
+  pg_class c join pg_namespace n on n.oid = c.relnamespace
+where n.nspname = $2::text and c.relname = any($1::text[]) and has_schema_privilege(who.name, n.oid, 'usage')
+  and (has_table_privilege(who.name, c.oid, 'select, insert, update, delete, truncate') or ($3::boolean and exists (
+    select from pg_default_acl, aclexplode(defaclacl)
+    where defaclrole = c.relowner and defaclobjtype = 'r' and defaclnamespace in (0, n.oid) and grantee = who.id)))`
+
+export async function checkTables(checking: Checking, asHome: boolean): Promise<void> {
+  const { own, connection, query, say, account } = checking
+  const where = await own.where(connection)
+  const { schema } = where
+  if (!where.isMade) {
+    const { problem, remedy } = missingWords(where)
+    return say('tables', 'error', problem, remedy)
+  }
+  const { usage, hidden, isFirstLayout } = await own.access(connection, schema)
+  if (usage !== null) say('rights', 'error', usageProblem(schema), usage)
+  if (hidden !== null) {
+    const { problem, remedy } = rowSecurityWords(hidden)
+    say('row security', 'error', problem, remedy)
+  }
+  await checkExposure(checking, where)
+
+  const { headrace_epoch: headrace_partition, ...others } = tableRights
+  const rightsOf = isFirstLayout ? { ...others, headrace_partition } : { ...tableRights, ...(asHome ? homeTableRights : {}) }
+  const wanted = Object.entries(rightsOf).flatMap(([table, rights]) => rights.map((right) => [table, right] as const))
+  const rows = await query(rightsQuery, [wanted.map(([table]) => table), wanted.map(([, right]) => right), schema])
+  if (isFirstLayout && rows[0]?.['may_create'] !== true) return say('tables', 'error', upgradeProblem, upgradeRemedy)
+  if (isFirstLayout)
+    say('upgrade', 'ok', 'has the tables of an earlier Headrace. They are upgraded when they are used, or by headrace migrate.')
+  const namesOf = (flag: string): string[] => [...new Set(rows.flatMap((row) => (row[flag] === false ? [String(row['name'])] : [])))]
+  const missing = namesOf('present')
+  if (missing.length > 0)
+    return say('tables', 'error', `lacks ${missing.join(', ')}.`, 'Run headrace migrate with an account that may create tables.')
+  const closed = namesOf('allowed')
+  if (closed.length > 0) {
+    const refused = wanted.flatMap(([, right], place) =>
+      rows[place]?.['allowed'] === false ? [[String(rows[place]['shown']), right] as const] : [],
+    )
+    say('rights', 'error', `does not allow its user all that is needed on ${closed.join(', ')}.`, grantsOf(refused, account))
+  }
+  if (usage !== null || hidden !== null || closed.includes('headrace_meta')) return
+  const [meta] = await query(`select value from ${inSchema(schema, 'headrace_meta')} where name = 'tables'`)
+  const found = Number(meta?.['value'] ?? 0)
+  const refusal = versionRefusal(ownTables, 'this database', found)
+  if (refusal !== null) say('tables', 'error', `cannot be used as it is. ${refusal.message}`)
+  else if (closed.length === 0)
+    say('tables', 'ok', `has Headrace's tables, version ${found}, in the schema ${schema}, and its user may use them.`)
+}
+
+async function checkExposure({ own, query, say }: Checking, { schema, base, byPath }: Where): Promise<void> {
+  const isShared = schema === base || schema === 'public'
+  const [row = {}] = await query(exposureQuery, [Object.keys(allRights), schema, !isShared])
+  if (isShared && own.named === undefined)
+    say(
+      'schema',
+      'warning',
+      `has the tables of Headrace in the schema ${schema}, where a migration tool may take them for its own, and drop them.`,
+      `Stop the nodes and run headrace migrate --schema ${row['apart']} with an account that may create schemas. To leave them there, set headraceSchema: '${schema}'.`,
+    )
+  if (byPath.length > 1 && byPath.includes(schema))
+    say(
+      'schema',
+      'warning',
+      `has the tables of Headrace in ${byPath.join(' and ')}: an older Headrace may run on others than those in ${schema}.`,
+      `Stop it, and run headrace migrate --schema ${schema}.`,
+    )
+  if (typeof row['strangers'] !== 'string') return
+  const who = row['strangers'].replace('public', 'PUBLIC')
+  say(
+    'strangers',
+    'warning',
+    `lets ${who} read or write the tables of Headrace, by grants or default privileges.`,
+    `Give the account of the app rights of its own, and run: REVOKE ALL ON ${isShared ? row['tables'] : `SCHEMA ${row['schema']}`} FROM ${isShared || who.includes('PUBLIC') ? who : `${who}, PUBLIC`};`,
+  )
+}
+
+/** One statement for all tables that lack the same rights. */
+function grantsOf(refused: readonly (readonly [table: string, right: string])[], account: string): string {
+  const tables = new Map<string, string[]>()
+  for (const table of new Set(refused.map(([name]) => name))) {
+    const rights = refused.flatMap(([name, right]) => (name === table ? [right.toUpperCase()] : [])).join(', ')
+    tables.set(rights, [...(tables.get(rights) ?? []), table])
+  }
+  return [...tables].map(([rights, names]) => `GRANT ${rights} ON ${names.join(', ')} TO "${account}";`).join(' ')
+}

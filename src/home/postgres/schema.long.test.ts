@@ -1,0 +1,184 @@
+import pg from 'pg'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { postgresScript } from '../../connections/postgres/steps.ts'
+import { postgres } from '../../databases/postgres/database.ts'
+import type { PostgresOptions } from '../../databases/postgres/options.ts'
+import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
+import { ownTables } from '../../databases/postgres/tables.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import type { Home, HomeOptions } from '../contract.ts'
+import type { NodeAbout } from '../nodes-contract.ts'
+import { openHome } from '../open.ts'
+import { opened } from './database-harness.ts'
+import { sharePostgresHome } from './nodes.ts'
+
+const missing = serverMissing('postgres')
+
+/** What a release does that knows no schema. */
+const olderMigration = postgresScript(ownTables)
+
+async function database() {
+  const url = await newDatabase('postgres')
+  const admin = new pg.Pool({ connectionString: url, max: 1 })
+  onTestFinished(() => admin.end())
+  const sql = async (text: string) => (await admin.query(text)).rows
+  const role = `${new URL(url).pathname.slice(1)}_app`
+  await sql(`create role ${role} login`)
+  const optionsOf = (of: PostgresOptions, app: string): HomeOptions => ({
+    app,
+    dataDir: '/nowhere',
+    databases: [postgres('left', { url, ...of })],
+    home: 'left',
+    databaseWaitMs: 60_000,
+    statementTimeoutMs: 30_000,
+    outcomeRetentionMs: 86_400_000,
+    queue: { name: null, leave: false },
+  })
+  async function using<T>(use: (one: PostgresParticipant) => Promise<T>, of: PostgresOptions = {}, app = 'shop'): Promise<T> {
+    const one = (await postgres('left', { url, ...of }).connect({ app })) as PostgresParticipant
+    return use(one).finally(() => one.close())
+  }
+  const open = (of: PostgresOptions = {}, app = 'shop') => opened(openHome(optionsOf(of, app)))
+  return {
+    url,
+    sql,
+    role,
+    using,
+    open,
+    asRole: { url: Object.assign(new URL(url), { username: role }).href },
+    share: () => sharePostgresHome(optionsOf({}, 'shop'), postgres('left', { url }), { name: 'a', life: 'one' }),
+    migrate: (of?: PostgresOptions, app?: string) => using((one) => one.migrate(), of, app),
+    move: (to: string, of?: PostgresOptions, app?: string) => using((one) => one.move(to), of, app),
+    troubles: (of?: PostgresOptions) => using(async (one) => (await one.check(true)).filter(({ level }) => level !== 'ok'), of),
+    schemas: async () =>
+      (await sql(`select schemaname from pg_tables where tablename = 'headrace_home' order by 1`)).map((row) => row.schemaname),
+    /** Opens home, and tells how many commits it has had. */
+    async visit(of?: PostgresOptions, app?: string): Promise<number> {
+      const home = await open(of, app)
+      await home.close()
+      return batchOf(home)
+    },
+  }
+}
+
+const batchOf = (home: Home): number => (home as Home & { readonly batch: number }).batch
+const says = (words: string) => expect.stringContaining(words)
+
+describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+  it('is one for each app that has a search path or a headraceSchema', async () => {
+    const { url, sql, migrate, move, visit, schemas, troubles } = await database()
+    const blog = { url: `${url}?options=-c%20search_path%3Dblog,public`, schema: 'create table if not exists post ()' }
+    await sql('create schema blog')
+    await migrate()
+    expect(await visit()).toBe(1)
+    await expect(move('theirs', blog, 'blog')).rejects.toThrow("has the home of the app 'shop'")
+    await migrate(blog, 'blog')
+    await migrate({ headraceSchema: 'Wiki' }, 'wiki')
+    expect([await visit(blog, 'blog'), await visit({ headraceSchema: 'Wiki' }, 'wiki')]).toEqual([1, 1])
+    await move('moved', blog, 'blog')
+    expect([await visit(), await visit(blog, 'blog')]).toEqual([2, 2])
+    expect(await schemas()).toEqual(['Wiki', 'headrace', 'moved'])
+    expect(await sql(`select schemaname from pg_tables where tablename !~ '^(headrace|pg|sql)_'`)).toEqual([{ schemaname: 'blog' }])
+    expect(await troubles()).toEqual([])
+  })
+
+  it('stays public until a move, and is never a second, empty one', async () => {
+    const { sql, role, asRole, open, migrate, move, visit, schemas, troubles } = await database()
+    const named = { headraceSchema: 'headrace' }
+    await sql(`${olderMigration} grant all on all tables in schema public to ${role}`)
+    await migrate()
+    expect(await visit(asRole)).toBe(1)
+    expect(await troubles()).toMatchObject([{ name: 'schema', level: 'warning', remedy: says('migrate --schema headrace ') }])
+    expect(await troubles({ headraceSchema: 'public' })).toEqual([])
+    await expect(migrate(named)).rejects.toThrow('migrate --schema headrace,')
+    await expect(open(named)).rejects.toThrow('migrate --schema headrace,')
+    expect(await schemas()).toEqual(['public'])
+
+    await move('headrace', named)
+    expect([await visit(asRole), await visit(named)]).toEqual([2, 3])
+    for (const headraceSchema of ['public', 'other'])
+      await expect(migrate({ headraceSchema })).rejects.toThrow(`--schema ${headraceSchema},`)
+    await sql(olderMigration)
+    await expect(open()).rejects.toThrow('twice, in the schemas headrace and public')
+    expect(await troubles(named)).toMatchObject([{ level: 'warning', message: says('an older Headrace') }])
+    await move('public')
+    expect(await schemas()).toEqual(['public'])
+    expect(await visit(asRole)).toBe(4)
+  })
+
+  it('is not changed under a node or a prepared branch', async () => {
+    const { using, migrate, move, share, schemas } = await database()
+    await migrate()
+    await using(async (one) => {
+      await (await one.begin({ gid: 'moving', statementTimeoutMs: 30_000 })).prepare()
+      await expect(move('ops')).rejects.toThrow('is in use by nodes: session')
+    })
+    await expect.poll(() => move('ops').catch(String)).toContain('has prepared branches: moving.left.')
+    await using((one) => one.rollbackPrepared('moving'))
+    const node = await share()
+    onTestFinished(() => node.close())
+    await node.join({} as NodeAbout)
+    await expect(move('ops')).rejects.toThrow('is in use by nodes: a')
+    expect(await schemas()).toEqual(['headrace'])
+  })
+
+  it('is followed by whoever a move has not seen, and nobody is blamed meanwhile', async () => {
+    const { sql, open, using, migrate, move, share } = await database()
+    await migrate()
+    const home = await open()
+    const node = await share()
+    onTestFinished(() => node.close())
+    const away = { code: 'engine-unavailable' }
+    await move('one')
+    await expect(home.probe()).rejects.toMatchObject(away)
+    await home.probe()
+    await using(async (one) => {
+      await one.marker('none')
+      await move('two')
+      expect(await one.marker('none')).toBeNull()
+    })
+    await expect(home.begin(['left'], ['id'])).rejects.toMatchObject(away)
+    await (await home.begin(['left'], ['id'])).abort()
+    await move('three')
+    await sql(olderMigration)
+    for (const _ of [1, 2]) await expect(home.begin(['left'], ['id'])).rejects.toMatchObject(away)
+    await move('three')
+    await home.probe()
+    await expect(node.beat({} as NodeAbout)).rejects.toMatchObject(away)
+    expect((await node.beat({} as NodeAbout)).batch).toBe(batchOf(home))
+  })
+
+  it('is checked for the rights of the account and of strangers', async () => {
+    const { sql, role, asRole, open, migrate, troubles } = await database()
+    await migrate()
+    await expect(open(asRole)).rejects.toThrow(`GRANT USAGE ON SCHEMA headrace TO ${role};`)
+    for (const { remedy = '' } of await troubles(asRole)) await sql(remedy)
+    expect(await troubles(asRole)).toEqual([])
+    await sql('alter default privileges grant all on tables to public')
+    expect(await troubles()).toEqual([])
+    await sql('grant usage on schema headrace to public')
+    const [found] = await troubles()
+    expect(found).toMatchObject({ name: 'strangers', level: 'warning', message: says('lets PUBLIC') })
+    await sql(found?.remedy?.split('run: ')[1] ?? '')
+    expect(await troubles(asRole)).toEqual([])
+  })
+
+  it('is not used while row-level security may hide an outcome', async () => {
+    const { sql, role, asRole, open, using, migrate, visit, troubles } = await database()
+    await sql(`grant create on schema public to ${role}`)
+    await migrate(asRole)
+    expect(await troubles(asRole)).toMatchObject([{ name: 'schema', level: 'warning' }])
+    await sql('alter table headrace_outcome_1 enable row level security')
+    expect(await visit(asRole)).toBe(1)
+    await sql('alter table headrace_outcome_1 force row level security')
+    const told = 'row-level security on public.headrace_outcome_1'
+    await expect(open(asRole)).rejects.toThrow(told)
+    await expect(using((one) => one.marker('none'), asRole)).rejects.toThrow(told)
+    expect(await troubles(asRole)).toMatchObject([{ level: 'error', message: says(told) }, { name: 'schema' }])
+    await sql(`create policy headrace on headrace_outcome_1 to ${role} using (true)`)
+    expect(await visit(asRole)).toBe(2)
+    await sql('alter table headrace_meta enable row level security, force row level security')
+    await expect(migrate(asRole)).rejects.toThrow('row-level security on public.headrace_meta')
+  })
+})
