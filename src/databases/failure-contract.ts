@@ -1,9 +1,20 @@
 /** What an error of a database tells beyond its code: of its server, which no command is to blame for, or of the data of a statement. */
 import { HeadraceError } from '../std/errors.ts'
 import { textFieldOf } from '../std/thrown.ts'
+import type { Database } from './contract.ts'
 
 /** How PostgreSQL and MySQL say that the server, or an account, has all the connections or statements that it may have. */
 const crowded: readonly unknown[] = ['53300', 1040, 1203, 1226]
+const deadlocked: readonly unknown[] = ['40P01', 1213, 1614]
+
+/** A call of a handler, with its arguments. A statement of a query builder stands as one of `sql`. */
+export interface Call {
+  readonly method: Exclude<keyof Database, 'run'>
+  readonly given: readonly unknown[]
+}
+
+/** The calls that met another transaction, by their errors. An error goes to logs and callers, and must hold no values itself. */
+export const failedCalls = new WeakMap<HeadraceError, Call>()
 
 /** Whether the server has refused a connection, for its account or its database. A statement can end with the same codes, and then they are its own. */
 export function isShutOut({ code, details }: HeadraceError): boolean {
@@ -40,4 +51,14 @@ export function violationOf(error: unknown): Violation | null {
   // Not among the details, which hold no secrets: PostgreSQL has it in its own error, MySQL in its message.
   const told = /\)=\((.*)\)/.exec(textFieldOf(error.cause, 'detail')) ?? /Duplicate entry '(.*)' for key/.exec(error.message)
   return { error, names, value: told?.[1] ?? null, mayBeRace: sqliteCode === undefined }
+}
+
+/** Whether the server has ended a transaction since another one changed what it had seen, under an isolation above 'read committed'. */
+export function isOfSnapshot({ code, details }: HeadraceError): boolean {
+  // MySQL has this SQLSTATE for a deadlock.
+  return code === 'sql-conflict' && (details?.['errno'] === undefined ? details?.['sqlState'] === '40001' : details['errno'] === 1020)
+}
+
+export function isDeadlock({ code, details }: HeadraceError): boolean {
+  return code === 'sql-conflict' && deadlocked.includes(details?.['errno'] ?? details?.['sqlState'])
 }

@@ -70,6 +70,11 @@ export interface Branch {
   readonly client: unknown
   /** False only when nothing but plain reads were sent: then the branch may be dropped from the protocol. */
   readonly wrote: boolean
+  /**
+   * Changes `lockTimeoutMs` for the statements that follow. Not inside a savepoint. An engine that counts in seconds waits as
+   * little as it can below 100 ms. From there on it ends a statement that takes longer as 'row-locked', which no savepoint rescues.
+   */
+  waitForRows?(ms: number): Promise<void>
   /** One level: everything after it can be undone alone. */
   savepoint(): Promise<void>
   /** The savepoint stays, and can be rolled back again. */

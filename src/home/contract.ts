@@ -169,6 +169,8 @@ export interface Batch {
    * `ms`. A home in files has no such calls.
    */
   stalled?(ms: number): Promise<boolean>
+  /** As `Branch.waitForRows`, on all databases of the batch. A file has no locks on rows. */
+  waitForRows?(ms: number): Promise<void>
   /** Everything after `savepoint` can be undone alone, on all databases of the batch. */
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>

@@ -3,9 +3,10 @@
  * command is blamed for a database that does not answer: a statement that ran
  * out of time is the command's own only when the database answers others.
  */
-import type { Database } from '../databases/contract.ts'
-import { isCrowded } from '../databases/failure-contract.ts'
+import type { CompiledQuery, Database } from '../databases/contract.ts'
+import { failedCalls, isCrowded } from '../databases/failure-contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
+import { partsOf } from '../databases/sql/compiled.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { insist, isPassing } from '../std/insist.ts'
 import { within } from '../std/within.ts'
@@ -24,17 +25,23 @@ export class Failures {
   /** A database as handlers get it: whatever fails is noted, also when nobody looks. */
   watch(database: Database, server: Pick<Participant, 'reader'>): Database {
     this.#servers.add(server)
-    const noted = <T>(statement: Promise<T>): Promise<T> =>
-      this.note(statement.catch((error: unknown) => blameFairly(server, error)) as Promise<T>)
+    const noted = <T>(method: keyof Database, given: readonly unknown[], statement: Promise<T>): Promise<T> =>
+      this.note(
+        statement.catch((error: unknown) => {
+          const known = orLocked(error)
+          noteCall(known, method, given)
+          return blameFairly(server, known)
+        }),
+      )
     return {
-      sql: (text, ...values) => noted(database.sql(text, ...values)) as Promise<never>,
-      run: (query) => noted(database.run(query)) as Promise<never>,
-      selectIn: (...given) => noted(database.selectIn(...given)) as Promise<never>,
-      insertMany: (...given) => noted(database.insertMany(...given)),
-      updateMany: (...given) => noted(database.updateMany(...given)),
-      addMany: (...given) => noted(database.addMany(...given)),
-      upsertMany: (...given) => noted(database.upsertMany(...given)),
-      deleteIn: (...given) => noted(database.deleteIn(...given)),
+      sql: (...given) => noted('sql', given, database.sql(...given)) as Promise<never>,
+      run: (...given) => noted('run', given, database.run(...given)) as Promise<never>,
+      selectIn: (...given) => noted('selectIn', given, database.selectIn(...given)) as Promise<never>,
+      insertMany: (...given) => noted('insertMany', given, database.insertMany(...given)),
+      updateMany: (...given) => noted('updateMany', given, database.updateMany(...given)),
+      addMany: (...given) => noted('addMany', given, database.addMany(...given)),
+      upsertMany: (...given) => noted('upsertMany', given, database.upsertMany(...given)),
+      deleteIn: (...given) => noted('deleteIn', given, database.deleteIn(...given)),
     }
   }
 
@@ -146,6 +153,27 @@ export async function unlessClosed(dropped: Promise<number>): Promise<number> {
     if (HeadraceError.is(error) && error.code === 'stopping') return 0
     throw error
   }
+}
+
+/** Another transaction was in the way. The server has said so, and is not away. */
+export const isConflict = (error: unknown): boolean =>
+  HeadraceError.is(error) && (error.code === 'row-locked' || error.code === 'sql-conflict')
+
+function noteCall(error: unknown, method: keyof Database, given: readonly unknown[]): void {
+  // Calls behind a failed one may be refused with the same error.
+  if (!HeadraceError.is(error) || !isConflict(error) || failedCalls.has(error)) return
+  if (method !== 'run') failedCalls.set(error, { method, given })
+  else {
+    const { parts, values } = partsOf(given[0] as CompiledQuery)
+    failedCalls.set(error, { method: 'sql', given: [parts, ...values] })
+  }
+}
+
+/** A statement that was ended while it waited for a row: each wait may be short, where many take the row in turn. */
+function orLocked(error: unknown): unknown {
+  if (!HeadraceError.is(error) || error.details?.['lockedTable'] === undefined) return error
+  if (isConflict(error)) return error
+  return new HeadraceError('row-locked', error.message, { details: error.details, cause: error })
 }
 
 async function blameFairly(server: Pick<Participant, 'reader'>, error: unknown): Promise<never> {

@@ -27,7 +27,7 @@ import { Lifetime } from '../std/lifetime.ts'
 import { within } from '../std/within.ts'
 import { type CommitReceipt, type Coordinator, createCoordinator, type GlobalTransaction } from '../transaction/index.ts'
 import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from './contract.ts'
-import { awayRetryMs, Failures, homeClosed, markedAway, orAway, rowWaitMs } from './failures.ts'
+import { awayRetryMs, Failures, homeClosed, isConflict, markedAway, orAway, rowWaitMs } from './failures.ts'
 import { Presence } from './presence.ts'
 import { deploymentOf, takeOver } from './take-over.ts'
 
@@ -203,6 +203,10 @@ class WideBatch implements Batch {
     return this.#failures.watch(database, server)
   }
 
+  async waitForRows(ms: number): Promise<void> {
+    await this.#failures.own(this.#global.waitForRows?.(ms) ?? Promise.resolve())
+  }
+
   async savepoint(): Promise<void> {
     await bothOf(this.#inner.savepoint(), this.#failures.own(this.#global.savepoint()))
   }
@@ -250,13 +254,13 @@ class WideBatch implements Batch {
       return { ...decided, shown: decided.shown === null ? shown : bothOf(decided.shown, shown) }
     } catch (error) {
       await this.#inner.abort()
-      if (refused === null) this.#ends.troubled()
+      if (refused === null && !isConflict(error)) this.#ends.troubled()
       throw refused ?? this.#failures.orAway(error)
     }
   }
 
   async abort(): Promise<void> {
-    if (isPassing(this.#failures.first)) this.#ends.troubled()
+    if (isPassing(this.#failures.first) && !isConflict(this.#failures.first)) this.#ends.troubled()
     await Promise.all([this.#inner.abort(), this.#global.abort()])
   }
 }

@@ -120,6 +120,12 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
     'Batches that failed and were tried again: whole, split, or a command alone.',
     ['way'],
   )
+  const conflicts = new Counters(
+    registry,
+    'headrace_row_conflicts_total',
+    'Times that a command gave way to another transaction that held its rows.',
+    ['command'],
+  )
   const dead = new Counters(
     registry,
     'headrace_dead_lettered_commands_total',
@@ -152,6 +158,7 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
       queueWait.observe(event.waitMs / 1_000)
     }),
     on('headrace:retry', (event) => retries.add(1, event.way)),
+    on('headrace:conflict', (event) => conflicts.add(1, command(event.command))),
     on('headrace:dead-letter', (event) => dead.add(1, command(event.command), event.code)),
     on('headrace:append', (event) => {
       appendTime.observe(event.ms / 1_000)

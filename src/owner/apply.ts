@@ -9,8 +9,9 @@
  *                     it is alone.
  *   data refused      the batch is repeated under savepoints, which find the culprits
  *                     (violations.ts). Where they cannot, as at the commit, it is split.
- *   a locked row      the same, until those of one key are left: they are set
- *                     aside until the other program is done, and nobody is blamed.
+ *   a locked row,     the batch is repeated, and waits for its turn (neighbours.ts). If that
+ *   a deadlock        does not help, it is split until those of one key are left: they are
+ *                     set aside until the other program is done, and nobody is blamed.
  *   a promise that    the batch is repeated whole, and then it is known whether it
  *   nobody awaited    was its own (strays.ts).
  *   storage, passing  the batch is repeated whole, with pauses, unless others would
@@ -25,7 +26,7 @@ import { isInstance } from '../std/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from './command.ts'
 import { Culprits, type Failure, HandlerFailed, type Inputs } from './handlers.ts'
-import { hopelessSuspect, isClosed, isFatal, isForOthers, isOutage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
+import { hopelessSuspect, isClosed, isFatal, isForOthers, isOutage, type Judged, judge, postponed } from './judgement.ts'
 import { Outage, type OutageContext } from './outage.ts'
 import { reportRetry } from './report.ts'
 import { InDoubt } from './strays.ts'
@@ -64,9 +65,10 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
 
 async function applyPart(whole: Whole, commands: readonly Command[], failures: readonly Judged[], outage: Outage): Promise<void> {
   const { context } = whole
-  const { definition, limits } = context
+  const { definition, limits, neighbours } = context
   let rest = commands
   let failed = failures
+  let conflicts = 0
   while (rest.length + failed.length > 0) {
     const { ready, held, aside } = separate(rest, failed, whole)
     const startedAt = performance.now()
@@ -77,6 +79,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     } catch (error) {
       const violation = violationOf(error)
       let isAmongThem = false
+      const gaveWay = ready.length > 0 && neighbours.met(error, ready)
       if (isInstance(error, Culprits)) {
         reportRetry(definition.name, error.failures.length, 'alone', error.failures[0]?.error)
         rest = without(rest, error.failures)
@@ -86,6 +89,12 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
         failed = [...failed, ...verdicts]
       } else if (isInstance(error, InDoubt)) {
         reportRetry(definition.name, ready.length, 'whole', error.error)
+      } else if (gaveWay) {
+        if (neighbours.triesAgain(++conflicts)) continue
+        conflicts = 0
+        isAmongThem = ready.some(({ entry }) => entry.key !== ready[0]?.entry.key)
+        if (isAmongThem) neighbours.drop(ready)
+        else for (const command of ready) whole.aside.add(command)
       } else if (isOutage(error)) {
         const next = await outage.after(error, { ready, all: [...rest, ...failed.map(({ command }) => command)], wasCalled })
         isAmongThem = next.isAmongThem
@@ -94,8 +103,6 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
         for (const command of next.aside) whole.aside.add(command)
       } else if (isFatal(error) || isClosed(error) || ready.length === 0) {
         throw error
-      } else if (isRowLocked(error) && ready.every(({ entry }) => entry.key === ready[0]?.entry.key)) {
-        for (const command of ready) whole.aside.add(command)
       } else if (violation !== null && ready.length > 1) {
         isAmongThem = !context.violations.guard(ready, violation)
       } else isAmongThem = true
@@ -109,7 +116,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
         failed = [...failed, verdict]
         rest = without(rest, [verdict])
       } else {
-        reportRetry(definition.name, ready.length, 'split', why)
+        if (!gaveWay) reportRetry(definition.name, ready.length, 'split', why)
         const half = Math.ceil(rest.length / 2)
         // A verdict commits in its place in the order: it may block its key.
         const middle = (rest[half] as Command).entry.position

@@ -70,7 +70,7 @@ export interface BatchContext extends HandlerContext {
 }
 
 export async function applyBatch(context: BatchContext, plan: BatchPlan): Promise<BatchResult> {
-  const { home, signs } = context
+  const { home, signs, neighbours } = context
   const { callers } = context.waiting
   const { ready, held, aside } = plan
   crashPoint('apply.before-load')
@@ -84,7 +84,9 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     const { fresh, failed, outcomes, repeated, elsewhere, waiting, delayed } = lookUp(batch, plan)
     if (fresh.length > 0) plan.calling()
     const inputs = await inputsOf(context, fresh, plan.kept)
+    if (neighbours.areAbout) await neighbours.begin(batch, fresh)
     const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs))
+    if (neighbours.watchesHandlers) await neighbours.end(batch)
     callers.committing = fresh
     signs.waitsForDisk()
 
@@ -129,6 +131,8 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     const { failure } = batch
     await batch.abort()
     callers.committing = []
+    // The statement of a handler that ran out of time tells only when it is cancelled that it waited for a row.
+    if (failure === null && isRowLocked(batch.failure)) throw batch.failure
     // A handler may hide that the storage has failed, and it may throw the storage's own errors: only the batch tells.
     throw isOfStorage(failure) || isRowLocked(failure) || violationOf(failure) !== null ? failure : error
   }

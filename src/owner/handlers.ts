@@ -26,6 +26,7 @@ import { storedEvents } from './events.ts'
 import { type ClosableHandles, closable } from './handles.ts'
 import { KeptInput, withLent } from './inputs.ts'
 import { isOfStorage, isRowLocked, type Judged, judge, postponed } from './judgement.ts'
+import type { Neighbours } from './neighbours.ts'
 import { callerId, outcomeOf } from './outcome.ts'
 import { impureRejections, snapshot } from './purity.ts'
 import { partsOf, readsSnapshot, type Violations } from './violations.ts'
@@ -64,6 +65,7 @@ export interface HandlerContext {
   readonly topics: ReadonlySet<string>
   readonly signs: Pick<BatchSigns, 'alive'>
   readonly violations: Violations
+  readonly neighbours: Neighbours
 }
 
 /** What the handlers of a batch have done. */
@@ -104,7 +106,7 @@ interface Segment {
 }
 
 export async function callHandlers(
-  { limits, topics, signs, violations }: HandlerContext,
+  { limits, topics, signs, violations, neighbours }: HandlerContext,
   batch: Batch,
   segments: readonly (readonly Command[])[],
   inputs: Inputs,
@@ -117,7 +119,7 @@ export async function callHandlers(
     invalidated: new Set(),
     times: { loadMs: 0, decideMs: 0, saveMs: 0 },
   }
-  const calls: Calls = { limits, topics, signs, violations, batch, work, inputs, waitingKeys: new Set() }
+  const calls: Calls = { limits, topics, signs, violations, neighbours, batch, work, inputs, waitingKeys: new Set() }
   for (const commands of segments) {
     // A handler has caught it. A savepoint would take it for that of its own command, and go on with half of the work before it.
     if (batch.failure !== null) throw new HandlerFailed(batch.failure)
@@ -125,6 +127,7 @@ export async function callHandlers(
     const first = segment.commands[0]
     if (first === undefined || first.definition === null) continue
     const { handlers } = first.definition
+    if (neighbours.watchesHandlers && !('run' in handlers)) await neighbours.before(batch, segment.commands)
     if ('run' in handlers) await runSegment(calls, segment, handlers)
     else if (violations.isGuarded(first)) await decideInParts(calls, segment.commands, handlers, null)
     else await decideSegment(calls, segment, handlers)
@@ -231,13 +234,15 @@ async function call<T>(calls: Calls, { commands, timeoutMs }: Segment, name: 'lo
   try {
     return await withinTime(`${name} of command '${commands[0]?.entry.command}'`, timeoutMs, handler)
   } catch (error) {
+    calls.neighbours.met(calls.batch.failure, commands)
     throw (await standstill(calls, error, timeoutMs)) ?? new HandlerFailed(error)
   }
 }
 
-/** Why a handler ran out of time, if a server stands still and no command is to blame; else null. */
-async function standstill({ batch }: Calls, error: unknown, timeoutMs: number): Promise<HeadraceError | null> {
+/** Why a handler ran out of time, if it waited for its turn or a server stands still, and no command is to blame; else null. */
+async function standstill({ batch, neighbours }: Calls, error: unknown, timeoutMs: number): Promise<HeadraceError | null> {
   if (!HeadraceError.is(error) || error.code !== 'handler-timeout') return null
+  if (neighbours.isWaiting) return new HeadraceError('row-locked', error.message, { cause: error })
   if ((await batch.stalled?.(Math.max(timeoutMs / 4, answerMsMin))) !== true) return null
   return new HeadraceError('engine-unavailable', `A database stands still. ${error.message}`, { cause: error })
 }
@@ -278,7 +283,7 @@ function impurity({ entry }: Command): HeadraceError {
 
 async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<unknown, Handles, Decision>): Promise<void> {
   const { commands, submitted, timeoutMs } = segment
-  const { batch, work, limits, violations } = calls
+  const { batch, work, limits, violations, neighbours } = calls
   const start = performance.now()
   const { saveMs } = work.times
   let handles: ClosableHandles | null = null
@@ -289,6 +294,7 @@ async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<un
   for (const [index, command] of commands.entries()) {
     if (standsBehind(calls, command)) continue
     calls.signs.alive(timeoutMs)
+    if (neighbours.watchesHandlers) await neighbours.before(batch, [command])
     await batch.savepoint()
     handles ??= closable(segment.databases)
     const { databases } = handles
@@ -303,6 +309,9 @@ async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<un
       await (decision.accepted ? batch.releaseSavepoint() : batch.rollbackToSavepoint())
     } catch (error) {
       closeHandles()
+      const gaveWay = neighbours.met(batch.failure, [command])
+      // Nothing is lost by beginning again, with a turn: else each command would miss the same row.
+      if (gaveWay && index === 0 && work.outcomes.size === 0 && neighbours.mayTakeTurn) throw error
       // The storage itself failed, or the handler may still use the batch: it cannot go on.
       if (isOfStorage(batch.failure)) throw error
       if (HeadraceError.is(error) && error.code === 'handler-timeout')

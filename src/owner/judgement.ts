@@ -1,6 +1,6 @@
 /** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
 import type { Limits } from '../app/options.ts'
-import { isCrowded, isShutOut, readOnlyDatabase } from '../databases/failure-contract.ts'
+import { isCrowded, isDeadlock, isOfSnapshot, isShutOut, readOnlyDatabase } from '../databases/failure-contract.ts'
 import type { DeadLetter, Entry, Home, StoredOutcome } from '../home/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
@@ -67,6 +67,13 @@ export function isClosed(error: unknown): boolean {
 /** Another program holds a row. It is asked about errors of home and of the databases alone, like those above. */
 export function isRowLocked(error: unknown): boolean {
   return HeadraceError.is(error) && error.code === 'row-locked'
+}
+
+/** The error or its cause, when that says that another transaction was in the way; else null. Not for what a handler threw. */
+export function conflictIn(error: unknown): HeadraceError | null {
+  if (!HeadraceError.is(error)) return null
+  if (isRowLocked(error) || isDeadlock(error) || isOfSnapshot(error)) return error
+  return error.code === 'transaction-aborted' ? conflictIn(error.cause) : null
 }
 
 /** One statement has filled the disk with what it sorts or groups. Servers say so by the name of the file alone, which is the same in every language. */

@@ -28,6 +28,7 @@ import type { Command } from './command.ts'
 import { crowded } from './crowd.ts'
 import type { Impairment } from './impairment.ts'
 import { isClosed, isOutage } from './judgement.ts'
+import { Neighbours } from './neighbours.ts'
 import { Outage } from './outage.ts'
 import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
@@ -69,6 +70,7 @@ export class Loop {
       waiting,
       impairment,
       signs: this.#signs,
+      neighbours: new Neighbours(definition.name, definition.options.handlerTimeoutMs),
       hasQueue: queues.commands !== null,
       violations: new Violations(),
       givenUpAt: new Map(),

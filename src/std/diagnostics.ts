@@ -43,6 +43,8 @@ export interface DiagnosticEvents {
   }
   /** A batch failed and is repeated or split. */
   'headrace:retry': { readonly app: string; readonly commands: number; readonly way: 'whole' | 'split' | 'alone'; readonly error: unknown }
+  /** A batch with this command gave way to another transaction: for a locked row, a deadlock or a serialization failure. */
+  'headrace:conflict': { readonly app: string; readonly command: string }
   'headrace:dead-letter': {
     readonly app: string
     readonly command: string

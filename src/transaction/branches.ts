@@ -33,6 +33,8 @@ export class Branches {
   readonly #running = new Set<Promise<unknown>>()
   #open = true
   #undoing = false
+  /** The wait for rows, once it is another than at the start. */
+  #rowWaitMs: number | null = null
   #vote: Vote | null = null
   /** What was voted before the savepoint that is open; undefined when none is. */
   #voteBefore: Vote | null | undefined
@@ -95,6 +97,7 @@ export class Branches {
     const begin = async (): Promise<Branch> => {
       const branch = await this.#deployment.participant(name).begin(this.#start)
       this.#begun.set(name, branch)
+      if (this.#rowWaitMs !== null) await branch.waitForRows?.(this.#rowWaitMs)
       // What it will do belongs to the savepoint that is open.
       if (this.#voteBefore !== undefined) await branch.savepoint()
       return branch
@@ -103,6 +106,12 @@ export class Branches {
     beginning.catch(() => undefined)
     this.#beginning.set(name, beginning)
     return beginning
+  }
+
+  async waitForRows(ms: number): Promise<void> {
+    await this.#idle()
+    this.#rowWaitMs = ms
+    await this.#everywhere(async (branch) => branch.waitForRows?.(ms))
   }
 
   /** `isOwn` tells whether the running code belongs to the savepoint. Default: all code does. */

@@ -39,6 +39,8 @@ export interface GlobalTransaction extends AsyncDisposable {
   database(name: string): Database
   /** The client of the driver's library, inside the branch: counts as a write. */
   client(name: string): Promise<unknown>
+  /** Changes `lockTimeoutMs` for the statements that follow, as `Branch.waitForRows` does. Not inside a savepoint. */
+  waitForRows?(ms: number): Promise<void>
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
   /** Throws the error of a statement that failed since the savepoint; the savepoint then stays open. */

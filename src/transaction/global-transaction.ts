@@ -118,6 +118,11 @@ export class OpenTransaction implements GlobalTransaction {
     return this.#branches.client(name)
   }
 
+  async waitForRows(ms: number): Promise<void> {
+    this.#mustBeOpen()
+    await this.#branches.waitForRows(ms)
+  }
+
   async savepoint(isOwn?: () => boolean): Promise<void> {
     this.#mustBeOpen()
     await this.#branches.savepoint(isOwn)

@@ -98,6 +98,14 @@ function isTypeChange(error: unknown, statement: string | undefined): boolean {
   return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }
 
+/** The table at whose row a statement waited when it was ended: `while locking tuple (0,1) in relation "product"`, in any language. */
+function lockedTableOf(error: unknown): string | undefined {
+  if (!/^(55P03|57014|40P01)$/.test(sqlState(error))) return undefined
+  const [line = ''] = textFieldOf(error, 'where').split('\n')
+  const [, before = '', table, after = ''] = /^([^"«»]*)["«»]\s?([^"«»]+?)\s?["«»]([^"«»]*)$/.exec(line) ?? []
+  return /\(\d+, ?\d+\)/.test(before + after) ? table : undefined
+}
+
 /** Whether the server itself takes no write. A function or a foreign table can raise the same code on one that does. */
 export function isRefusedAsReadOnly(error: unknown): boolean {
   return sqlState(error) === '25006' && /^(?:PreventCommand|$)/.test(textFieldOf(error, 'routine'))
@@ -108,6 +116,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
   if (HeadraceError.is(error)) return error
   const constraint = textFieldOf(error, 'constraint')
   const code = sqlState(error)
+  const lockedTable = lockedTableOf(error)
   const said = shortened(errorMessage(error).split('\n')[0] ?? '', messageCharactersMax)
   const shown = statement?.replace(typesLine, (_, and) => (and === undefined ? ' ' : ' where'))
   const at = shown === undefined ? '' : ` in ${JSON.stringify(shortened(shown, statementCharactersMax))}`
@@ -118,6 +127,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
         ...(code === '' ? {} : { sqlState: code }),
         ...(constraint === '' ? {} : { constraint }),
         ...violated(violatedNames(error, doing)),
+        ...(lockedTable === undefined ? {} : { lockedTable }),
         ...(doing === 'connect' ? { connecting: true } : {}),
       },
       cause: error,

@@ -21,12 +21,12 @@
  * - Calls on the database are sent one after the other; the end of the branch
  *   waits for those that nobody awaited, and is held to their failures.
  */
-import type { Database } from '../contract.ts'
+import type { Database, Row } from '../contract.ts'
 import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
-import { databaseOf } from '../sql/calls.ts'
+import { databaseOf, type Verb } from '../sql/calls.ts'
 import { lentClient, mysqlMethods } from '../../connections/lend.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import type { Layout } from './layout.ts'
@@ -38,6 +38,8 @@ import { Verbs, type VerbsOptions } from './verbs.ts'
 
 /** How long the end of an aborted branch may take before its connection is closed, in milliseconds. */
 const abortMs = 2_000
+/** The shortest wait for a row that is worth a KILL and a new connection when it runs out, in milliseconds. */
+const rowWaitMsMin = 100
 
 /** Errors after which the server has undone the whole branch. */
 const undoneBy = new Set<number>([errno.xidTaken, errno.deadlock, errno.xaDeadlock, errno.xaTimedOut, errno.xaRolledBack])
@@ -101,6 +103,8 @@ export class MysqlBranch implements Branch {
   /** A failure that no savepoint rescues. */
   #undone: unknown = null
   #client: object | null = null
+  /** The server counts waits for rows in seconds: a finer one is the time limit of each statement of the app. */
+  #rowWaitMs: number | null = null
   #aborting: Promise<void> | undefined
 
   constructor(host: BranchHost, connection: Connection, start: BranchStart) {
@@ -115,7 +119,7 @@ export class MysqlBranch implements Branch {
         this.#wrote = true
       },
     })
-    this.database = databaseOf((verb) => this.#call((options) => this.#verbs.run(verb, connection, options)))
+    this.database = databaseOf((verb) => this.#call((options) => this.#run(verb, options)))
   }
 
   get wrote(): boolean {
@@ -135,6 +139,20 @@ export class MysqlBranch implements Branch {
     return lentClient(this.#connection.client, mysqlMethods, () => {
       this.#mustLend()
       return begun.then(() => this.#mustLend())
+    })
+  }
+
+  waitForRows(ms: number): Promise<void> {
+    return this.#call(async (options) => {
+      const { state } = this.#connection
+      this.#rowWaitMs = ms < rowWaitMsMin ? null : ms
+      const lockWaitS = this.#rowWaitMs === null ? 0 : Math.ceil(ms / 1_000)
+      if (state.lockWaitS === lockWaitS) return
+      // Unknown until the server has answered. The next user of the connection sets its own.
+      state.lockWaitS = null
+      const text = `set session innodb_lock_wait_timeout = ${Math.max(lockWaitS, this.#host.mariadb ? 0 : 1)}`
+      await this.#connection.run(text, { ...options, timeoutMs: this.#start.statementTimeoutMs, shape: text })
+      state.lockWaitS = lockWaitS
     })
   }
 
@@ -299,6 +317,16 @@ export class MysqlBranch implements Branch {
   #finalOptions(): RunOptions {
     const { statementTimeoutMs: timeoutMs } = this.#start
     return { timeoutMs, own: true, interruptible: false, shape: 'the end of a branch', mustGoOn: this.#mustGoOn }
+  }
+
+  #run(verb: Verb, options: RunOptions): Promise<readonly Row[] | number> {
+    const ms = this.#rowWaitMs
+    if (ms === null || ms >= options.timeoutMs) return this.#verbs.run(verb, this.#connection, options)
+    return this.#verbs.run(verb, this.#connection, { ...options, timeoutMs: ms }).catch((error: unknown) => {
+      if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
+      this.#undone ??= new HeadraceError('row-locked', error.message, { details: { database: this.participant }, cause: error })
+      throw this.#undone
+    })
   }
 
   /** One call after the other; the first failure is a vote to abort. */

@@ -185,6 +185,10 @@ export class PostgresBranch implements Branch {
     }
   }
 
+  waitForRows(ms: number): Promise<void> {
+    return this.#control(`set local lock_timeout = ${Math.ceil(ms)}`)
+  }
+
   async savepoint(): Promise<void> {
     // One level: the older one goes when a newer one is set.
     await this.#control(...(this.#savepoint ? ['release savepoint headrace'] : []), 'savepoint headrace')
@@ -388,7 +392,7 @@ export class PostgresBranch implements Branch {
 
   #fail(error: unknown, table: string | undefined): unknown {
     if (HeadraceError.is(error) && error.code === 'transaction-closed') return error
-    const known = this.#stopped ?? error
+    const known = this.#stopped === null ? error : withLockedTable(this.#stopped, error)
     this.#failed ??= HeadraceError.is(known) ? known : new HeadraceError('internal', String(known), { cause: known })
     if (table !== undefined && mayBeOutdated(error)) this.#catalog.forget(table)
     return known
@@ -428,6 +432,13 @@ export class PostgresBranch implements Branch {
       cause: this.#failed,
     })
   }
+}
+
+/** Why a statement was cancelled, with the table at which it was waiting then, if any. */
+function withLockedTable(why: HeadraceError, error: unknown): HeadraceError {
+  if (!HeadraceError.is(error) || error.details?.['lockedTable'] === undefined) return why
+  const { database, lockedTable } = error.details
+  return new HeadraceError(why.code, why.message, { details: { ...why.details, database, lockedTable }, cause: why.cause })
 }
 
 const timesOf = ({ statementTimeoutMs, lockTimeoutMs }: BranchStart, idleTimeoutMs: number): string[] => [

@@ -46,6 +46,10 @@ export class PostgresBatch implements Batch {
     throw new HeadraceError('internal', `The batch was begun without the database '${name}'.`)
   }
 
+  waitForRows(ms: number): Promise<void> {
+    return this.#failures.own(this.#parts.branch.waitForRows(ms))
+  }
+
   savepoint(): Promise<void> {
     return this.#failures.own(this.#parts.branch.savepoint())
   }

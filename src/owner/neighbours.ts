@@ -1,0 +1,240 @@
+/**
+ * How batches get their turn at rows that other programs lock, too, in any order.
+ *
+ * A batch that waits while it holds rows may be part of a deadlock: then everybody
+ * stands, and the database may end the other transaction. A batch that never waits
+ * never gets a row for which others stand in line. So it waits while it holds nothing:
+ *
+ *   give way    a statement does not get its rows. They are noted for the keys of its
+ *               commands, and for a while batches hardly wait for any row.
+ *   take a turn the next try of those keys begins by waiting in line for those rows, of
+ *               one table. Where they are not known, or were not enough, the handler
+ *               itself waits, for one command or segment.
+ *   rest        a turn that does not come has held up all other commands. The row may be
+ *               held for long: no turn is taken for a while. A turn waits long only for
+ *               rows that are seen to change.
+ *
+ * Commands that give way all the same are split or set aside (apply.ts), and lose no try.
+ * An app that meets nobody pays for none of this.
+ */
+import type { Batch } from '../home/contract.ts'
+import { HeadraceError } from '../std/errors.ts'
+import type { Command } from './command.ts'
+import { ConflictLog } from './conflict-log.ts'
+import { conflictIn, isClosed, isOfStorage } from './judgement.ts'
+import { type Access, accessTo, type Rows, type Wanted, wantedBy } from './wanted-rows.ts'
+
+/** How long a batch that may hold rows waits for another one, and for how long after a conflict, in milliseconds. */
+const giveWayMs = 10
+const givingWayMs = 1_000
+/** The wait for a turn, in milliseconds: at first, and for rows that stay as they are after `missesMin` misses. A handler waits for as long as it may take then. */
+const turnMs = { first: 125, later: 250 }
+const missesMin = 2
+/** The same for rows that have changed since the last look: their line moves. With several it may hold some, and PostgreSQL ends whoever has waited a second in a deadlock. */
+const movingMs = { one: 2_000, several: 800 }
+/** The rest after a turn that did not come, in times of its wait: so much more after each in a row, and at most. */
+const restStep = 2
+const restMax = 20
+/** Tries with a turn, until a batch is split: one for each of two tables. */
+const turnsMax = 2
+/** After so many milliseconds without a conflict all is forgotten. */
+const forgetMs = 60_000
+/** Keys whose rows are noted, and rows whose digests are, at most. */
+const keysMax = 10_000
+
+/** What the next try of a key waits for. */
+interface Want {
+  readonly first: (Wanted & { readonly table: string; readonly rows: Rows }) | null
+  /** The name of the command whose handler waits; null when none does. */
+  readonly inHandlerOf: string | null
+}
+
+export class Neighbours {
+  readonly #log: ConflictLog
+  readonly #handlerTimeoutMs: number
+  readonly #wants = new Map<string, Want>()
+  /** The last conflict, and when it was, on the monotonic clock; null when it is forgotten. */
+  #last: { readonly conflict: HeadraceError; readonly at: number } | null = null
+  /** Digests of rows, as they were before their last turn. */
+  readonly #seen = new Map<string, string>()
+  /** Turns that did not come: in a row, and since all was forgotten. */
+  #misses = { inRow: 0, all: 0 }
+  #restUntil = 0
+  /** Of the try under way: the wants that it serves, whether a handler is still to wait, and since when it waits for its turn. */
+  #served = new Map<string, Want>()
+  #isHandlerDue = false
+  #waitingSince: number | null = null
+  #hasMissed = false
+  /** Its transaction is set to the long wait, also after a turn that did not come. */
+  #isPatient = false
+
+  constructor(app: string, handlerTimeoutMs: number) {
+    this.#log = new ConflictLog(app)
+    this.#handlerTimeoutMs = handlerTimeoutMs
+  }
+
+  /** Whether a try must call `begin`. */
+  get areAbout(): boolean {
+    return this.#last !== null
+  }
+
+  /** Whether `before` must be called ahead of a handler. */
+  get watchesHandlers(): boolean {
+    return this.#isHandlerDue || this.#isPatient
+  }
+
+  /** Whether the handler under way waits for a turn: then its time is not its own. */
+  get isWaiting(): boolean {
+    return this.#waitingSince !== null
+  }
+
+  /** Whether the try under way had no turn, and the next one may have. */
+  get mayTakeTurn(): boolean {
+    return this.#served.size === 0 && performance.now() >= this.#restUntil
+  }
+
+  /** Before the handlers of a try. */
+  async begin(batch: Batch, commands: readonly Command[]): Promise<void> {
+    const quietMs = performance.now() - (this.#last?.at ?? 0)
+    this.#waitingSince = null
+    this.#hasMissed = false
+    this.#isPatient = false
+    this.#served = this.#takeWants(commands)
+    this.#isHandlerDue = [...this.#served.values()].some(({ inHandlerOf }) => inHandlerOf !== null)
+    if (this.#served.size > 0) await this.#lockFirst(batch, commands)
+    else if (quietMs > forgetMs) return this.#forget()
+    else if (quietMs > givingWayMs || commands.length === 0) return
+    await this.#giveWay(batch)
+  }
+
+  /** Before the handlers of one segment, or the `run` of one command, outside of its savepoint. */
+  async before(batch: Batch, commands: readonly Command[]): Promise<void> {
+    if (this.#isPatient) return this.#giveWay(batch)
+    if (!commands.some(({ entry }) => this.#served.get(entry.key)?.inHandlerOf === entry.command)) return
+    this.#isHandlerDue = false
+    const timeoutMs = commands[0]?.definition?.options.timeoutMs ?? this.#handlerTimeoutMs
+    await this.#wait(batch, this.#misses.all < missesMin ? turnMs.first : Math.max(turnMs.first, Math.min(timeoutMs, movingMs.several)))
+  }
+
+  /** After the last handler. */
+  async end(batch: Batch): Promise<void> {
+    this.#isHandlerDue = false
+    if (this.#isPatient) await this.#giveWay(batch)
+  }
+
+  /** Takes note, if the error is a conflict with another transaction, and says whether it is one. */
+  met(error: unknown, commands: readonly Command[]): boolean {
+    const conflict = conflictIn(error)
+    if (conflict === null) return false
+    if (conflict === this.#last?.conflict) return true
+    const now = performance.now()
+    this.#last = { conflict, at: now }
+    const wanted = wantedBy(conflict)
+    this.#log.note(conflict, wanted.table, commands)
+    const since = this.#waitingSince
+    if (since !== null) this.#rest(now, now - since)
+    if (this.#wants.size + commands.length > keysMax) this.#wants.clear()
+    const isAlone = commands.every(({ entry }) => entry.key === commands[0]?.entry.key)
+    const { table, rows } = wanted
+    const first = table === null || rows === null ? null : { ...wanted, table, rows }
+    for (const { entry } of commands) {
+      const had = this.#served.get(entry.key)
+      // It has had its rows. What it misses now is behind a trigger or a foreign key, or a second row with a line of its own.
+      const wasNotEnough = since === null && had?.first != null && had.inHandlerOf === null && (isAlone || had.first.table === table)
+      const inHandlerOf = wasNotEnough || first === null ? entry.command : null
+      this.#wants.set(entry.key, { first: wasNotEnough ? had.first : first, inHandlerOf })
+    }
+    return true
+  }
+
+  /** Whether a try that has given way so many times is repeated as it is. If not, it is too wide, or must wait. */
+  triesAgain(conflicts: number): boolean {
+    return conflicts <= turnsMax && (this.#hasMissed || performance.now() >= this.#restUntil)
+  }
+
+  /** Before a batch is split: each half finds out which rows it needs itself. */
+  drop(commands: readonly Command[]): void {
+    for (const { entry } of commands) this.#wants.delete(entry.key)
+  }
+
+  #takeWants(commands: readonly Command[]): Map<string, Want> {
+    const taken = new Map<string, Want>()
+    const rests = performance.now() < this.#restUntil
+    for (const { entry } of commands) {
+      const want = this.#wants.get(entry.key)
+      if (want !== undefined && !rests) taken.set(entry.key, want)
+      this.#wants.delete(entry.key)
+    }
+    return taken
+  }
+
+  /** Waits for the rows of the table that most keys want. Those of a second table it would wait for with rows in hand. */
+  async #lockFirst(batch: Batch, commands: readonly Command[]): Promise<void> {
+    const wanting = commands.flatMap((command) => {
+      const first = this.#served.get(command.entry.key)?.first
+      return first == null ? [] : [{ command, ...first, place: `${first.database} ${first.table}` }]
+    })
+    const counts = new Map<string, number>()
+    for (const { place } of wanting) counts.set(place, (counts.get(place) ?? 0) + 1)
+    const [most] = [...counts].sort((a, b) => b[1] - a[1])[0] ?? []
+    const chosen = wanting.filter(({ place }) => place === most)
+    for (const { command, place } of wanting) if (place !== most) this.#served.delete(command.entry.key)
+    const [one] = chosen
+    if (one === undefined) return
+    const theirs = chosen.map(({ command }) => command)
+    try {
+      const all = accessTo(batch.database(one.database), one.table, new Set(chosen.map(({ rows }) => rows)))
+      const ms = await this.#waitMsFor(all)
+      await this.#wait(batch, ms)
+      const until = performance.now() + ms
+      for (const access of all) {
+        await access.lock()
+        if (performance.now() > until) break
+      }
+    } catch (error) {
+      if (this.met(error, theirs) || isOfStorage(error) || isClosed(error)) throw error
+      // The statement is not the app's, so no command answers for it. Their handlers wait next time.
+      throw new HeadraceError('row-locked', `The rows of '${one.table}' could not be locked in advance.`, {
+        details: { database: one.database, lockedTable: one.table },
+        cause: error,
+      })
+    }
+  }
+
+  async #waitMsFor(all: readonly Access[]): Promise<number> {
+    const rows = (await Promise.all(all.map((access) => access.look()))).flat()
+    const moves = rows.length > 0 && rows.every(([name, digest]) => (this.#seen.get(name) ?? digest) !== digest)
+    if (this.#seen.size + rows.length > keysMax) this.#seen.clear()
+    for (const [name, digest] of rows.slice(0, keysMax)) this.#seen.set(name, digest)
+    if (moves) return rows.length === 1 ? movingMs.one : movingMs.several
+    return this.#misses.all < missesMin ? turnMs.first : turnMs.later
+  }
+
+  async #wait(batch: Batch, ms: number): Promise<void> {
+    await batch.waitForRows?.(ms)
+    this.#isPatient = true
+    this.#waitingSince = performance.now()
+  }
+
+  async #giveWay(batch: Batch): Promise<void> {
+    if (this.#waitingSince !== null) this.#misses.inRow = 0
+    this.#waitingSince = null
+    this.#isPatient = false
+    await batch.waitForRows?.(giveWayMs)
+  }
+
+  #rest(now: number, waitedMs: number): void {
+    this.#waitingSince = null
+    this.#hasMissed = true
+    this.#misses.inRow += 1
+    this.#misses.all += 1
+    this.#restUntil = now + Math.max(waitedMs, giveWayMs) * Math.min(restStep * this.#misses.inRow, restMax)
+  }
+
+  #forget(): void {
+    this.#last = null
+    this.#wants.clear()
+    this.#seen.clear()
+    this.#misses = { inRow: 0, all: 0 }
+  }
+}
