@@ -46,7 +46,9 @@ describe.skipIf(missing !== null)(`a copy of home${because(missing)}`, () => {
 
   it('gets an owner of its own, which neither reaches nor lists a node of the original or of another copy', async () => {
     const production = await original('shop')
-    await expect.poll(() => rows('shop', 'select about from headrace.headrace_node')).toEqual([{ about: expect.stringContaining('http://') }])
+    await expect
+      .poll(() => rows('shop', 'select about from headrace.headrace_node'))
+      .toEqual([{ about: expect.stringContaining('http://') }])
     await dump('shop', 'staging')
     for (const name of ['laptop', 'twin']) await rows('postgres', `create database ${name} template staging`)
     const run = async (database: string, nodeName: string, through: Server): Promise<void> => {

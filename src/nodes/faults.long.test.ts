@@ -200,7 +200,8 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await client.query('begin; lock table headrace.headrace_node in exclusive mode')
     const starting = app.start()
     const refusal = async (): Promise<string> => {
-      const [error] = (await once(connectToPeer({ host: '127.0.0.1', port }, 'a key'), 'error')) as [NodeJS.ErrnoException]
+      const pass = { identity: 'headrace', psk: Buffer.alloc(32, 1) }
+      const [error] = (await once(connectToPeer({ host: '127.0.0.1', port }, pass), 'error')) as [NodeJS.ErrnoException]
       return String(error.code)
     }
     let refused = await refusal()
