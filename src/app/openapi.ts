@@ -10,6 +10,7 @@ import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/sp
 import { type ErrorCode, errorTable } from '../std/error-table.ts'
 import type { AnyCommand } from './command.ts'
 import type { IdentifyOptions } from './identify.ts'
+import { queryParameters } from './openapi-query.ts'
 import { type AnyQuery, answerTtlMs } from './query.ts'
 import { parameters, responseHeaders, responses, schemas } from './openapi-parts.ts'
 
@@ -160,8 +161,6 @@ function lineSchema(command: AnyCommand): JsonSchema {
 
 function queryPath(query: AnyQuery, { security, codes }: Guard): JsonSchema {
   const schema = placed(inputSchema(query.definition.input), `#/components/schemas/${query.name}.input`)
-  const required = new Set(Array.isArray(schema['required']) ? schema['required'] : [])
-  const properties = typeof schema['properties'] === 'object' && schema['properties'] !== null ? schema['properties'] : {}
   return {
     get: {
       operationId: query.name,
@@ -170,15 +169,22 @@ function queryPath(query: AnyQuery, { security, codes }: Guard): JsonSchema {
       ...security,
       // For programs that compare what a cache does with what it should do.
       ...(query.definition.key === undefined ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? answerTtlMs } }),
-      parameters: Object.entries(properties).map(([name, of]) => ({
-        name,
-        in: 'query',
-        required: required.has(name),
-        schema: of as JsonSchema,
-      })),
+      parameters: queryParameters(schema),
       responses: {
         200: { description: 'The answer.', content: { 'application/json': { schema: {} } } },
-        ...problems('input-invalid', 'parameter-invalid', 'overloaded', 'query-failed', 'not-ready', 'query-timeout', ...codes),
+        ...problems(
+          'input-invalid',
+          'parameter-invalid',
+          'body-not-json',
+          'body-too-deep',
+          'body-forbidden-key',
+          'headers-too-large',
+          'overloaded',
+          'query-failed',
+          'not-ready',
+          'query-timeout',
+          ...codes,
+        ),
       },
     },
   }

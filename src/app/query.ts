@@ -12,7 +12,7 @@ export interface QueryDefinition<
   Result,
   Who extends StandardSchemaV1 = StandardSchemaV1,
 > {
-  /** The shape of the input: any Standard Schema. Over HTTP it comes from the query string, so its fields are strings unless coerced. */
+  /** The shape of the input: any Standard Schema. `headrace/client` sends what JSON can hold; in a plain address such as `?page=2` each field is a text. */
   readonly input: Schema
   /** Who may ask: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
   readonly caller?: Who | undefined

@@ -1,4 +1,5 @@
 /** What to try on a node that has just started: lines that can be copied into a shell. */
+import { parametersOf } from '../client/parameters.ts'
 import type { AppDescription } from '../link/contract.ts'
 import { shellWord } from '../std/shell.ts'
 import { sampleOf } from './sample.ts'
@@ -22,8 +23,7 @@ export function invitation(
     lines.push(`curl ${url}/outcomes/${command}/k1${who}`)
   }
   if (query !== undefined) {
-    const parameters = Object.entries(sample(query) ?? {}).map(([name, value]): [string, string] => [name, String(value)])
-    const search = new URLSearchParams(parameters).toString()
+    const search = parametersOf(sample(query) ?? {}).exact
     lines.push(`curl ${shellWord(`${url}/queries/${query}${search === '' ? '' : `?${search}`}`)}${who}`)
   }
   lines.push(`curl ${operationsUrl}/openapi.json`)

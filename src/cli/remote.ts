@@ -1,5 +1,6 @@
 /** Asks a running node over HTTP, for commands of the command line that look and repair. */
 import { askAdmin } from '../admin/ask.ts'
+import { type Redirect, redirectAdvice, redirectOf, spoils } from '../client/redirect.ts'
 import { errorMessage, fieldOf, textFieldOf } from '../std/thrown.ts'
 import { CliError, exitCodes } from './exit.ts'
 
@@ -11,6 +12,7 @@ export interface RemoteOptions {
 export interface RemoteReply {
   readonly status: number
   readonly text: string
+  readonly redirect?: Redirect | undefined
 }
 
 /** Longest wait for a reply, in milliseconds. */
@@ -18,19 +20,36 @@ const replyTimeoutMs = 10_000
 
 export const defaultUrl = 'http://127.0.0.1:8080'
 
-/** Sends one request. Ends the command with 'unavailable' when the node cannot be reached. */
+/** Sends one request. Ends the command with 'unavailable' when the node cannot be reached, or a redirect has spoilt the request. */
 export async function askNode(
   options: RemoteOptions,
   method: 'GET' | 'POST',
   path: string,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<RemoteReply> {
+  const reply = await replyOf(options, method, path, headers)
+  const hadCredentials = path.startsWith('/admin/') || Object.keys(headers).some((name) => /^(authorization|cookie)$/i.test(name))
+  if (reply.redirect !== undefined && spoils(reply.redirect, options.url, reply.status, hadCredentials))
+    throw redirected(reply.redirect, options.url, path)
+  return reply
+}
+
+export function redirected(redirect: Redirect, url: string, path: string): CliError {
+  return new CliError(exitCodes.unavailable, 'url-redirected', redirectAdvice(redirect, url, path))
+}
+
+async function replyOf(
+  options: RemoteOptions,
+  method: 'GET' | 'POST',
+  path: string,
+  headers: Readonly<Record<string, string>>,
+): Promise<RemoteReply> {
   try {
     const signal = AbortSignal.timeout(replyTimeoutMs)
     const response = path.startsWith('/admin/')
       ? await askAdmin(options.url + path, { method, token: options.adminToken, signal })
       : await fetch(options.url + path, { method, headers, signal })
-    return { status: response.status, text: await response.text() }
+    return { status: response.status, text: await response.text(), redirect: redirectOf(response, options.url + path) }
   } catch (error) {
     throw new CliError(
       exitCodes.unavailable,
@@ -54,11 +73,12 @@ export async function askNodeJson<T>(
   path: string,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<T> {
-  const { status, text } = await askNode(options, method, path, headers)
+  const { status, text, redirect } = await askNode(options, method, path, headers)
   let document: unknown
   try {
     document = JSON.parse(text)
   } catch {
+    if (redirect !== undefined) throw redirected(redirect, options.url, path)
     throw new CliError(
       exitCodes.unavailable,
       'answer-unreadable',

@@ -3,9 +3,11 @@ import type { Outcome } from '../app/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { ClientError, type ClientErrorOptions } from './error.ts'
 import type { Reply } from './exchange.ts'
-import { without } from './fields.ts'
+import { fieldIn, without } from './fields.ts'
 import { reasonOf } from './network-error.ts'
+import type { Parameters } from './parameters.ts'
 import { documentOf, type Problem, problemOf } from './problem.ts'
+import { redirectAdvice, spoils } from './redirect.ts'
 import type { Effort, Ended, Requests } from './requests.ts'
 import type { HeaderFields } from './types.ts'
 
@@ -13,10 +15,13 @@ export interface Call extends Effort {
   /** The name of the command or query. */
   readonly name: string
   readonly headers: HeaderFields
+  /** The `Idempotency-Key` among the header fields of this call alone. */
+  readonly key?: string | undefined
 }
 
 const pollMs = 1_000
-const bodyFields = ['content-type']
+/** What the client sets itself. */
+const commandFields = ['content-type', 'idempotency-key', 'prefer']
 
 /** `body` is the input as JSON. Throws ClientError. */
 export async function sendCommand(requests: Requests, call: Call, id: string, body: string | null): Promise<Outcome> {
@@ -24,11 +29,12 @@ export async function sendCommand(requests: Requests, call: Call, id: string, bo
   const storedId = unquoted(id)
   const read = (reply: Reply): ReturnType<typeof outcomeIn> => outcomeIn(reply, storedId)
   const endAt = performance.now() + timeoutMs
+  let path = `/commands/${name}`
   let ended = await requests.send(
     {
       method: 'POST',
-      path: `/commands/${name}`,
-      headers: { ...without(headers, bodyFields), 'content-type': 'application/json', 'idempotency-key': id },
+      path,
+      headers: { ...without(headers, commandFields), 'content-type': 'application/json', 'idempotency-key': id },
       body,
       read,
       prefersWait: true,
@@ -39,30 +45,45 @@ export async function sendCommand(requests: Requests, call: Call, id: string, bo
   const kept = ended.answer === 'pending'
   while (ended.answer === 'pending') {
     await pause(Math.min(ended.reply.retryAfterMs ?? pollMs, endAt - performance.now()), signal)
-    const request = { method: 'GET', path: `/outcomes/${name}/${encodeURIComponent(storedId)}`, headers, body: null, read } as const
     const left = endAt - performance.now()
     if (left <= 0 || signal?.aborted === true) break
-    ended = await requests.send(request, { timeoutMs: left, signal })
+    path = `/outcomes/${name}/${encodeURIComponent(storedId)}`
+    ended = await requests.send({ method: 'GET', path, headers, body: null, read }, { timeoutMs: left, signal })
   }
   if (typeof ended.answer === 'object') return ended.answer
-  throw errorOf(call, ended, id, kept)
+  throw errorOf(call, path, ended, id, kept)
 }
 
+/** A schema has refused the input, or has thrown at it. */
+const ofSchemas: ReadonlySet<unknown> = new Set(['input-invalid', 'handler-failed'])
+
 /** Throws ClientError. */
-export async function sendQuery(requests: Requests, call: Call, parameters: string): Promise<unknown> {
-  const ended = await requests.send(
-    {
-      method: 'GET',
-      path: `/queries/${call.name}${parameters === '' ? '' : `?${parameters}`}`,
-      headers: call.headers,
-      body: null,
-      read: answerIn,
-      lingers: true,
-    },
-    call,
-  )
+export async function sendQuery(requests: Requests, call: Call, { exact, asText }: Parameters): Promise<unknown> {
+  const endAt = performance.now() + call.timeoutMs
+  const path = `/queries/${call.name}`
+  const ask = (parameters: string, effort: Effort) => {
+    const address = parameters === '' ? path : `${path}?${parameters}`
+    return requests.send({ method: 'GET', path: address, headers: call.headers, body: null, read: answerIn, lingers: true }, effort)
+  }
+  const isOfSchema = ({ answer, reply }: Ended<unknown>): boolean => answer === 'refused' && ofSchemas.has(problemOf(reply)?.code)
+  if (exact.length > addressBytesMax) throw new ClientError('parameter-invalid', `${call.name}: ${tooLong(exact)}`)
+  let ended = await ask(exact, call)
+  // The schema may be written for text. Or it is strict, on a node of a release, which takes `$json` for a field.
+  if (asText !== null && isOfSchema(ended) && performance.now() < endAt) {
+    const second = await ask(asText, { ...call, timeoutMs: endAt - performance.now() })
+    if (!isOfSchema(second)) ended = second
+  }
   if (typeof ended.answer === 'object') return ended.answer.value
-  throw errorOf(call, ended)
+  const error = errorOf(call, path, ended)
+  const isTooLong = error.status === 414 || (error.status === 431 && exact.length > JSON.stringify(call.headers).length)
+  throw isTooLong ? new ClientError(error.code, `${call.name}: ${tooLong(exact)}`, error) : error
+}
+
+/** No node takes a longer address, whatever its `headerBytesMax`. */
+const addressBytesMax = 1024 ** 2
+
+function tooLong(parameters: string): string {
+  return `its input takes ${parameters.length} bytes in the address, which is too long. Ask for less at a time, or raise headerBytesMax of the node and the limit of each proxy.`
 }
 
 /** A node reads an id in quotation marks, such as an ETag, as the text between them. */
@@ -94,19 +115,34 @@ function refusalIn(reply: Reply): 'refused' | undefined {
   return reply.status >= 400 && (reply.status < 500 || problemOf(reply) !== null) ? 'refused' : undefined
 }
 
-/** `id` is that of a command, and `kept` says that a node has it on disk. */
-function errorOf({ name, signal }: Call, { reply, inDoubt }: Ended<unknown>, id?: string, kept = false): ClientError {
+/** `path` is that of the last request, `id` is that of a command, and `kept` says that a node has it on disk. */
+function errorOf(
+  { name, signal, headers }: Call,
+  path: string,
+  { reply, inDoubt }: Ended<unknown>,
+  id?: string,
+  kept = false,
+): ClientError {
   const problem = problemOf(reply)
-  const { status, error } = reply
+  const { url, status, error, redirect } = reply
   const options = { id, status, problem: problem ?? undefined, cause: error }
-  const why = reasonIn(reply, problem)
+  const hadCredentials = (fieldIn(headers, 'authorization') ?? fieldIn(headers, 'cookie')) !== undefined
+  // A page where an answer should be, such as that of a login.
+  const isPage = problem === null && status < 300
+  const isRedirected = redirect !== undefined && (isPage || spoils(redirect, url, status, hadCredentials))
+  const why = isRedirected ? redirectAdvice(redirect, url, path) : reasonIn(reply, problem)
   const again = 'Call it again with the same input and id to learn its outcome.'
   if (signal?.aborted === true) return waitAborted(name, signal, options)
   if (kept) return new ClientError('outcome-pending', `${name} is safe, and not applied yet. ${again} (${why})`, options)
   if (id !== undefined && inDoubt)
     return new ClientError('outcome-unknown', `${name} may have been applied or not: ${why} ${again}`, options)
-  const code = problem?.code ?? (status === 0 ? 'node-unreachable' : status < 500 && status >= 400 ? 'refused' : 'answer-unreadable')
-  return new ClientError(code, `${name}: ${why}`, options)
+  return new ClientError(isRedirected ? 'url-redirected' : (problem?.code ?? codeOf(reply)), `${name}: ${why}`, options)
+}
+
+/** Of a reply that is no problem document. */
+function codeOf({ status, unreadable }: Reply): ClientError['code'] {
+  if (status === 0 && unreadable !== true) return 'node-unreachable'
+  return status >= 400 && status < 500 ? 'refused' : 'answer-unreadable'
 }
 
 export function waitAborted(name: string, signal: AbortSignal, options: ClientErrorOptions): ClientError {
@@ -116,8 +152,9 @@ export function waitAborted(name: string, signal: AbortSignal, options: ClientEr
 /** Characters of a strange reply that an error quotes. */
 const quotedMax = 60
 
-function reasonIn({ url, status, text, error }: Reply, problem: Problem | null): string {
+function reasonIn({ url, status, text, error, unreadable }: Reply, problem: Problem | null): string {
   if (problem !== null) return `${String(problem['detail'] ?? problem.code)} (${url})`
+  if (unreadable === true) return `${url} answered, and the reply of fetch cannot be read: ${reasonOf(error)}.`
   if (status === 0) return `${url} gave no answer: ${reasonOf(error)}.`
   const quoted = error !== undefined ? ` with ${reasonOf(error)}` : text === '' ? '' : ` with ${JSON.stringify(text.slice(0, quotedMax))}`
   return `${url} answered ${status}${quoted}. Is it the address of a Headrace app?`

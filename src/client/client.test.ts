@@ -129,6 +129,30 @@ describe('header fields', () => {
     await client.do.it({}, { id: 'a', headers: { 'authorization': 'ann', 'X-Page': 'b' } })
     expect(Object.fromEntries(sent)).toMatchObject({ 'authorization': 'ann', 'x-page': 'b', 'content-type': 'application/json' })
   })
+
+  const pairs: [string, string][] = [
+    ['X-Page', 'b'],
+    ['Prefer', 'respond-async'],
+    ['Idempotency-Key', 'a'],
+  ]
+
+  test.each([
+    ['an object', { 'x-page': 'c', ...Object.fromEntries(pairs), 'authorization': undefined }],
+    ['a Headers', new Headers(pairs)],
+    ['pairs', pairs],
+    ['a function', async () => new Headers(pairs)],
+  ])('of %s are sent once, with commands and queries', async (_what, headers) => {
+    const sent: object[] = []
+    const seen: Fetch = async (_url, init) => {
+      sent.push(Object.fromEntries(new Headers(init.headers)))
+      return new Response('{"id":"a","status":"committed"}')
+    }
+    const client = createClient({ urls: `http://${nowhere}`, fetch: seen, headers: new Headers({ 'Authorization': 'ann', 'x-page': 'a' }) })
+    await client.do.it({}, { headers })
+    await client.query.it({}, { headers })
+    const both = { 'authorization': 'ann', 'x-page': 'b', 'idempotency-key': 'a' }
+    expect(sent).toMatchObject([{ ...both, prefer: expect.stringMatching(/^wait=\d+$/) }, both])
+  })
 })
 
 describe('wrong options', () => {
@@ -153,8 +177,7 @@ describe('wrong options', () => {
     expect(codeOf(() => createClient({ urls: 'http://a', ...{ url: 'http://a' } }))).toBe('option-unknown')
     const client = createClient({ urls: 'http://a', fetch: () => Promise.reject(new Error('it was sent')) })
     expect(await errorOf(client.a({}, { id: 'two words' }))).toMatchObject({ code: 'id-invalid' })
-    expect(await errorOf(client.query.a(7))).toMatchObject({ code: 'parameter-invalid' })
-    expect(await errorOf(client.query.a({ b: { c: 1 } }))).toMatchObject({ code: 'parameter-invalid' })
+    expect(await errorOf(client.query.a({ b: new Map() }))).toMatchObject({ code: 'parameter-invalid' })
   })
 })
 

@@ -1,21 +1,22 @@
 /** `createClient`: an app as an object, whose calls go to its nodes over HTTP. */
 import type { App } from '../app/contract.ts'
-import { errorMessage, fieldOf } from '../std/thrown.ts'
+import { fieldOf } from '../std/thrown.ts'
 import { type Call, sendCommand, sendQuery, waitAborted } from './call.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './exchange.ts'
-import { overridden } from './fields.ts'
+import { fieldIn, fieldsOf, overridden } from './fields.ts'
+import { checkedId, newId } from './ids.ts'
 import { Limit } from './limit.ts'
 import { parametersOf } from './parameters.ts'
 import { platformFetch } from './platform-fetch.ts'
 import { Requests } from './requests.ts'
-import type { CallOptions, Client, CommandOptions, HeaderFields } from './types.ts'
+import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption } from './types.ts'
 
 export interface ClientOptions {
   /** Where the app is, with the prefix of its routes: one url, or one for each node. In a browser a path such as '/shop' will do. */
   readonly urls: string | readonly string[]
   /** Header fields of every call, such as `authorization`; or a function that is asked before each call, within the time of that call. */
-  readonly headers?: HeaderFields | (() => HeaderFields | Promise<HeaderFields>) | undefined
+  readonly headers?: HeadersOption | undefined
   /** Longest time for a call, with all its tries, in milliseconds. Default: 30,000. */
   readonly timeoutMs?: number | undefined
   /** How much a client may add to the load of nodes that have no room: requests that are sent again, as a share of all calls. Default: 0.2. */
@@ -38,29 +39,31 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
   for (const name of Object.keys(options))
     if (!optionNames.includes(name))
       throw new ClientError('option-unknown', `A client has no option '${name}'. Known: ${optionNames.join(', ')}.`)
-  const { headers = {}, retryShare = 0.2, fetch = platformFetch() } = options
+  const { headers, retryShare = 0.2, fetch = platformFetch() } = options
   const timeoutMsDefault = checked('timeoutMs', options.timeoutMs ?? 30_000, 1, timeoutMsMax)
   const requests = new Requests({
     urls: urlsOf(options.urls),
     retryShare: checked('retryShare', retryShare, 0, Number.POSITIVE_INFINITY),
     fetch,
   })
-  if (typeof headers === 'object') checkHeaders(headers)
+  if (typeof headers !== 'function') fieldsOf(headers)
 
   const callOf = async (name: string, { timeoutMs, signal, headers: given }: CallOptions, id?: string): Promise<Call> => {
-    const own = given === undefined ? undefined : { ...given }
+    const own = given === undefined || typeof given === 'function' ? given : fieldsOf(given)
     const limitMs = timeoutMs === undefined ? timeoutMsDefault : checked('timeoutMs', timeoutMs, 1, timeoutMsMax)
     const bounds = { name, timeoutMs: limitMs, signal }
-    const call = typeof headers === 'function' ? await withAskedHeaders(headers, bounds, id) : { ...bounds, headers }
-    const fields = own === undefined ? call.headers : overridden(call.headers, own)
-    if (fields !== headers) checkHeaders(fields)
-    return own === undefined ? call : { ...call, headers: fields }
+    const call = typeof headers === 'function' ? await withAskedHeaders(headers, bounds, id) : { ...bounds, headers: fieldsOf(headers) }
+    if (own === undefined) return call
+    const later = typeof own === 'function' ? await withAskedHeaders(own, call, id) : { ...call, headers: own }
+    return { ...later, headers: overridden(call.headers, later.headers), key: fieldIn(later.headers, 'idempotency-key') }
   }
   // Input and options are read before the first await: the caller may change them for its next call.
   const command = async (name: string, input: unknown, options: CommandOptions = {}): Promise<unknown> => {
+    const isNamed = options.id !== undefined
     const id = options.id === undefined ? newId() : checkedId(options.id)
     const body = JSON.stringify(input) ?? null
-    return sendCommand(requests, await callOf(name, options, id), id, body)
+    const call = await callOf(name, options, id)
+    return sendCommand(requests, call, isNamed || call.key === undefined ? id : checkedId(call.key), body)
   }
   const query = async (name: string, input: unknown, options: CallOptions = {}): Promise<unknown> => {
     const parameters = parametersOf(input)
@@ -70,14 +73,14 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
 }
 
 /** The call with the fields that `ask` gives, and the time that is left then. Throws 'request-timeout', 'wait-aborted', and what `ask` does. */
-async function withAskedHeaders(ask: () => HeaderFields | Promise<HeaderFields>, call: Omit<Call, 'headers'>, id?: string): Promise<Call> {
+async function withAskedHeaders(ask: () => GivenHeaders | Promise<GivenHeaders>, call: Omit<Call, 'headers'>, id?: string): Promise<Call> {
   const { name, timeoutMs, signal } = call
   const asked = ask()
-  if (!isThenable(asked)) return { ...call, headers: asked }
+  if (!isThenable(asked)) return { ...call, headers: fieldsOf(asked) }
   const endAt = performance.now() + timeoutMs
   const limit = new Limit(timeoutMs, signal)
   try {
-    const headers = await limit.on(asked)
+    const headers = fieldsOf(await limit.on(asked))
     return { ...call, headers, timeoutMs: Math.max(1, endAt - performance.now()) }
   } catch (error) {
     if (signal?.aborted === true) throw waitAborted(name, signal, { id })
@@ -88,7 +91,7 @@ async function withAskedHeaders(ask: () => HeaderFields | Promise<HeaderFields>,
   }
 }
 
-function isThenable(fields: HeaderFields | Promise<HeaderFields>): fields is Promise<HeaderFields> {
+function isThenable(fields: GivenHeaders | Promise<GivenHeaders>): fields is Promise<GivenHeaders> {
   return typeof fieldOf(fields, 'then') === 'function'
 }
 
@@ -129,32 +132,4 @@ function urlsOf(given: string | readonly string[]): string[] {
 function checked(name: string, value: number, min: number, max: number): number {
   if (typeof value === 'number' && value >= min && value <= max) return value
   throw new ClientError('option-invalid', `${name} must be a number from ${min} to ${max}, not ${String(value)}.`)
-}
-
-/** What `fetch` would refuse looks to it like a broken connection, and would be tried again. */
-function checkHeaders(fields: HeaderFields): void {
-  try {
-    new Headers(fields)
-  } catch (error) {
-    throw new ClientError('option-invalid', `The headers cannot be sent: ${errorMessage(error)}.`, { cause: error })
-  }
-}
-
-function checkedId(id: string): string {
-  if (/^[\x21-\x7e]{1,128}$/.test(id)) return id
-  throw new ClientError('id-invalid', 'The id of a command must be 1 to 128 visible ASCII characters.')
-}
-
-/** Asked for many at a time: a call takes about 15 µs, however few are wanted. */
-const random = new Uint32Array(1_024)
-let used = random.length
-
-/** 128 random bits. (`randomUUID` is missing on pages that came without TLS.) */
-function newId(): string {
-  if (used === random.length) {
-    crypto.getRandomValues(random)
-    used = 0
-  }
-  used += 4
-  return random.subarray(used - 4, used).join('-')
 }

@@ -1,6 +1,8 @@
 /** One request, and one whole reply within limits of time and length. Never rejects: what went wrong is in the reply. */
 import { Limit } from './limit.ts'
 import { withheldIn } from './network-error.ts'
+import { type Redirect, type Redirectable, redirectOf } from './redirect.ts'
+import { type ReplyBody, replyBytesMax, textOf } from './reply-text.ts'
 
 /** As much of `fetch` as the client needs, so that another one may take its place. */
 export type Fetch = (url: string, init: FetchInit) => Promise<FetchReply>
@@ -13,19 +15,9 @@ export interface FetchInit {
   readonly signal: AbortSignal | null
 }
 
-export interface FetchReply {
-  readonly status: number
-  readonly headers: { get(name: string): string | null }
-  /** Null when `text` gives a reply whose length is limited already. */
-  readonly body: { getReader(): FetchReader } | null
-  text(): Promise<string>
+export interface FetchReply extends Redirectable, ReplyBody {
   /** The request went out more than once. */
   readonly repeated?: boolean | undefined
-}
-
-interface FetchReader {
-  read(): Promise<{ readonly done: boolean; readonly value?: Uint8Array | undefined }>
-  cancel(): Promise<void>
 }
 
 export interface Reply {
@@ -46,6 +38,10 @@ export interface Reply {
   readonly repeated?: boolean
   /** It had the outcome of a command, and a dispatcher has dropped its text. */
   readonly hadOutcome?: boolean
+  /** A reply has come, and reading it has failed: it broke off, or the `fetch` has a defect. */
+  readonly unreadable?: boolean
+  /** `url` has sent the request elsewhere. */
+  readonly redirect?: Redirect | undefined
 }
 
 export interface Lingering {
@@ -53,9 +49,6 @@ export interface Lingering {
   readonly reply: Promise<Reply>
   readonly abort: () => void
 }
-
-/** Longest reply that is taken, in bytes. */
-export const replyBytesMax = 64 * 1024 ** 2
 
 /** `limitMs` may be infinite. With `lingers` a request that is late goes on. */
 export async function exchange(
@@ -69,7 +62,7 @@ export async function exchange(
   const limit = limitMs === Number.POSITIVE_INFINITY && outer === undefined ? null : new Limit(limitMs, outer, lingers)
   let reply: Promise<Reply> | undefined
   try {
-    reply = replyOf(fetch(url + path, { method, headers, body, signal: limit?.signal ?? null }), url)
+    reply = replyOf(fetch(url + path, { method, headers, body, signal: limit?.signal ?? null }), url, path)
     return await (limit?.on(reply) ?? reply)
   } catch (error) {
     if (limit?.late === true) {
@@ -83,34 +76,18 @@ export async function exchange(
   }
 }
 
-async function replyOf(fetched: Promise<FetchReply>, url: string): Promise<Reply> {
+async function replyOf(fetched: Promise<FetchReply>, url: string, path: string): Promise<Reply> {
   const reply = await fetched
-  const { status } = reply
-  const text = await textOf(reply)
-  if (text === null) return { url, status, text: '', retryAfterMs: null, error: new Error(`more than ${replyBytesMax} bytes`) }
-  const retryAfterMs = status === 200 ? null : retryAfterOf(reply.headers.get('retry-after'))
-  return { url, status, text, retryAfterMs, repeated: reply.repeated === true }
-}
-
-/** Piece by piece, since a reply may have no end. Null when it is too long. */
-async function textOf(reply: FetchReply): Promise<string | null> {
-  if (reply.body === null) return reply.text()
-  const reader = reply.body.getReader()
-  const pieces: Uint8Array[] = []
-  let bytes = 0
-  for (;;) {
-    const { done, value } = await reader.read()
-    if (done || value === undefined) break
-    pieces.push(value)
-    bytes += value.length
-    if (bytes <= replyBytesMax) continue
-    reader.cancel().catch(() => undefined)
-    return null
+  try {
+    const { status } = reply
+    const redirect = redirectOf(reply, url + path)
+    const text = await textOf(reply)
+    if (text === null) return { url, status, text: '', retryAfterMs: null, error: new Error(`more than ${replyBytesMax} bytes`) }
+    const retryAfterMs = status === 200 ? null : retryAfterOf(reply.headers.get('retry-after'))
+    return { url, status, text, retryAfterMs, repeated: reply.repeated === true, redirect }
+  } catch (error) {
+    return { url, status: 0, text: '', retryAfterMs: null, error, unreadable: true }
   }
-  const decoder = new TextDecoder()
-  let text = ''
-  for (const piece of pieces) text += decoder.decode(piece, { stream: true })
-  return text + decoder.decode()
 }
 
 /** Retry-After in seconds; the form with a date is taken as well (RFC 9110, section 10.2.3). */

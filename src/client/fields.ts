@@ -1,5 +1,54 @@
 /** Header fields, whose names are the same however they are spelt: `fetch` would join two spellings to one value. */
-import type { HeaderFields } from './types.ts'
+import { fieldOf } from '../std/thrown.ts'
+import { ClientError } from './error.ts'
+import type { GivenHeaders, HeaderFields } from './types.ts'
+
+const validName = /^[\w!#$%&'*+.^`|~-]+$/
+const invalidValue = /[\0\n\r\u0100-\uffff]/
+const none: HeaderFields = Object.freeze({})
+
+/**
+ * A copy with each name once: the last one counts, and one without a value is not given.
+ * Throws 'option-invalid' for what `fetch` would refuse, which would look like a broken connection.
+ */
+export function fieldsOf(given: GivenHeaders | undefined): HeaderFields {
+  if (given === undefined || given === null) return none
+  const fields: Record<string, string> = {}
+  const spellings = new Map<string, string>()
+  for (const [name, value] of pairsOf(given)) {
+    if (value === undefined || value === null) continue
+    const text = String(value)
+    if (typeof name !== 'string' || !validName.test(name)) throw refusal(`${JSON.stringify(name)} is no name of a field`)
+    // `fetch` drops the blanks around a value, such as the line end of a token from a file.
+    if (invalidValue.test(text.trim())) throw refusal(`the value of ${name} has a line break, or a character past Latin-1`)
+    const before = spellings.get(name.toLowerCase())
+    if (before !== undefined) delete fields[before]
+    spellings.set(name.toLowerCase(), name)
+    fields[name] = text
+  }
+  return fields
+}
+
+type Pair = readonly (string | undefined | null)[]
+
+function pairsOf(given: GivenHeaders): readonly Pair[] {
+  if (typeof given !== 'object' || (Array.isArray(given) && !given.every((pair) => Array.isArray(pair) && pair.length === 2)))
+    throw refusal('give an object, a Headers, or a list of [name, value]')
+  if (Array.isArray(given)) return given
+  // Not by its class: each library and each realm has a `Headers` of its own.
+  if (typeof fieldOf(given, 'forEach') !== 'function') return Object.entries(given)
+  const pairs: Pair[] = []
+  ;(given as ReadonlyMap<string, string>).forEach((value, name) => void pairs.push([name, value]))
+  return pairs
+}
+
+const refusal = (why: string): ClientError => new ClientError('option-invalid', `The headers cannot be sent: ${why}.`)
+
+/** `name` is in lower case. */
+export function fieldIn(fields: HeaderFields, name: string): string | undefined {
+  for (const each in fields) if (each.toLowerCase() === name) return fields[each]
+  return undefined
+}
 
 /** The fields but those with these names, which are in lower case. The same object when it has none of them. */
 export function without(fields: HeaderFields, names: readonly string[]): HeaderFields {

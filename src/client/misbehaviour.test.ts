@@ -194,7 +194,7 @@ test('input and options are sent as they were at the call', async () => {
   await Promise.all(calls)
   expect(sent).toEqual([
     ['a', '{"n":1}'],
-    [undefined, '?n=1'],
+    [undefined, '?n=1&$json=n'],
   ])
 })
 
@@ -214,7 +214,7 @@ describe('a query that takes more than half of its time', () => {
     const send = requests.send.bind(requests)
     // The first try is late soon, and the call has time for a busy machine.
     requests.send = (request, effort) => send({ ...request, replyMsMax: 200 }, effort)
-    expect(await sendQuery(requests, { name: 'it', headers: {}, timeoutMs: 3_000 }, '')).toBe(42)
+    expect(await sendQuery(requests, { name: 'it', headers: {}, timeoutMs: 3_000 }, { exact: '', asText: null })).toBe(42)
   })
 
   test('leaves no request behind when a later try is answered', async () => {

@@ -30,8 +30,8 @@ const explained: ReadonlyMap<string, string> = new Map([
   ['ERR_SSL_WRONG_VERSION_NUMBER', 'it speaks http, not https (ERR_SSL_WRONG_VERSION_NUMBER)'],
 ])
 
-/** Another try will find the same: there is no such host, nobody can trust it, or no browser asks that port. */
-const lasting = /ENOTFOUND|bad port|CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER/
+/** Another try will find the same: there is no such host, nobody can trust it, no browser asks that port, or it redirects in a ring. */
+const lasting = /ENOTFOUND|bad port|CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|redirect count exceeded|maximum redirect|TooManyRedirects/
 /** No connection was made, so no request was sent. */
 const unconnected = /ECONNREFUSED|EAI_AGAIN|CONNECT_TIMEOUT|ConnectionRefused|\(Connect\)/
 

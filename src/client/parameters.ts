@@ -1,23 +1,88 @@
-/** The input of a query as the parameters of its address, where everything is text. */
-import { isDate } from '../std/date.ts'
+/**
+ * The input of a query as the parameters of its address; `edge/query-input.ts` reads them.
+ *
+ * Each field is a parameter, and a list is a parameter for each member. All of that is
+ * text, so two more parameters name the fields that are something else: `$json` and `$list`.
+ * A node of a release knows neither, and still finds the parameters that it always got.
+ * An input that has no such fields is `$input`, as JSON.
+ */
+import { errorMessage, isInstance } from '../std/thrown.ts'
 import { ClientError } from './error.ts'
 
-/** A list becomes a parameter for each member; what is undefined or null is left out. Throws 'parameter-invalid'. */
-export function parametersOf(input: unknown): string {
-  if (typeof input !== 'object' || input === null || Array.isArray(input))
-    throw new ClientError('parameter-invalid', 'The input of a query must be an object, such as {"sku":"a"}.')
-  const parameters = new URLSearchParams()
-  for (const [name, value] of Object.entries(input)) {
-    for (const each of Array.isArray(value) ? (value as unknown[]) : [value]) {
-      const text = isDate(each) ? each.toJSON() : each
-      if (text === undefined || text === null) continue
-      if (typeof text === 'object')
-        throw new ClientError(
-          'parameter-invalid',
-          `The parameter ${name} of a query must be text or a number, not ${JSON.stringify(text)}.`,
-        )
-      parameters.append(name, String(text as string | number | boolean))
+export interface Parameters {
+  /** Gives the schema what `app.query` would. */
+  readonly exact: string
+  /** Everything as text, and null left out, for a schema that parses text. Null when that is no other input, or would lose a part. */
+  readonly asText: string | null
+}
+
+/** Names that `$json` and `$list` cannot hold, and their own. */
+const unfitName = /^$|,|^\$(?:json|list|input)$/
+
+/** Throws 'parameter-invalid'. */
+export function parametersOf(input: unknown): Parameters {
+  const value = jsonValueOf(input)
+  if (!isObject(value) || Array.isArray(value)) return whole(value)
+  const exact: string[] = []
+  const asText: string[] = []
+  const json: string[] = []
+  const list: string[] = []
+  let fitsText = true
+  for (const [name, field] of Object.entries(value)) {
+    const members: readonly unknown[] = Array.isArray(field) ? field : [field]
+    const isJson = !members.every(isText)
+    const isList = Array.isArray(field) && members.length < 2
+    if (!isText(name) || (unfitName.test(name) && (isJson || isList || name.startsWith('$')))) return whole(value)
+    const key = escaped(name)
+    if (isJson) json.push(key)
+    if (isList) list.push(key)
+    // A filter whose empty list is left out would let everything through.
+    if (members.length === 0 || members.some(isObject)) fitsText = false
+    for (const member of field === null ? [] : members) {
+      const parameter = `${key}=${escaped(isJson ? JSON.stringify(member) : (member as string))}`
+      exact.push(parameter)
+      if (member !== null) asText.push(isText(member) ? `${key}=${escaped(member)}` : parameter)
     }
   }
-  return parameters.toString()
+  if (json.length > 0) exact.push(`$json=${json.join(',')}`)
+  if (list.length > 0) exact.push(`$list=${list.join(',')}`)
+  return { exact: exact.join('&'), asText: fitsText && json.length + list.length > 0 ? asText.join('&') : null }
+}
+
+const whole = (value: unknown): Parameters => ({ exact: `$input=${escaped(JSON.stringify(value))}`, asText: null })
+
+const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
+
+/** Half of a surrogate pair has no form in an address, and JSON has an escape for it. */
+function isText(value: unknown): value is string {
+  return typeof value === 'string' && !/[\ud800-\udfff]/.test(value.replace(/[\ud800-\udbff][\udc00-\udfff]/g, ''))
+}
+
+/** As `URLSearchParams` writes it, which React Native has only in part. */
+function escaped(text: string): string {
+  return encodeURIComponent(text).replace(/%20|[!'()]/g, (found) => (found === '%20' ? '+' : `%${found.charCodeAt(0).toString(16)}`))
+}
+
+/** What is left of the input in JSON. What JSON would drop or change without a word is refused. */
+function jsonValueOf(input: unknown): unknown {
+  if (input === undefined) throw new ClientError('parameter-invalid', 'A query needs an input: give {} when it has no fields.')
+  const paths = new Map<unknown, string>()
+  function checked(this: unknown, name: string, value: unknown): unknown {
+    const above = paths.get(this)
+    const path = above === undefined ? 'input' : `${above}.${name}`
+    // The schema can coerce their text.
+    if (typeof value === 'bigint' || (typeof value === 'number' && !Number.isFinite(value))) return String(value)
+    if (typeof value !== 'function' && typeof value !== 'symbol' && !isObject(value)) return value
+    const kind = Object.prototype.toString.call(value).slice('[object '.length, -1)
+    if (kind !== 'Object' && kind !== 'Array')
+      throw new ClientError('parameter-invalid', `The query cannot be sent: ${path} is a ${kind}. Give plain objects, lists and values.`)
+    paths.set(value, path)
+    return value
+  }
+  try {
+    return JSON.parse(JSON.stringify(input, checked))
+  } catch (error) {
+    if (isInstance(error, ClientError)) throw error
+    throw new ClientError('parameter-invalid', `The query cannot be sent: its input is no JSON. ${errorMessage(error)}`, { cause: error })
+  }
 }

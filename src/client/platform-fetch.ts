@@ -12,7 +12,8 @@
  */
 import { fieldOf, textFieldOf } from '../std/thrown.ts'
 import { type Dispatcher, dispatch } from './dispatch.ts'
-import { type Fetch, type FetchInit, replyBytesMax } from './exchange.ts'
+import type { Fetch, FetchInit } from './exchange.ts'
+import { replyBytesMax } from './reply-text.ts'
 
 /** Where `fetch` finds its dispatcher, by the version of undici in Node.js. With another version nothing is passed by. */
 const dispatcherKeys: Readonly<Record<number, symbol>> = {

@@ -27,7 +27,9 @@ const unwritten: ReadonlySet<unknown> = new Set(['queue-full', 'queue-slow', 'ke
 /** Whether a request that brought this reply, and no outcome, may have had its effect all the same. */
 export function leavesDoubt(reply: Reply): boolean {
   const { status, error } = reply
-  if (reply.repeated === true) return true
+  if (reply.repeated === true || reply.unreadable === true) return true
+  // 303 alone points to the result of a request that was carried out.
+  if (reply.redirect?.followed === false) return status === 303
   if (status === 0) return !wasNeverSent(error)
   return status < 400 || (status >= 500 && !unwritten.has(problemOf(reply)?.code))
 }

@@ -67,7 +67,7 @@ const replyMsMaxDefault = 20_000
 const trialMsMax = 3_000
 const pauseMsMin = 20
 const pauseMsMax = 1_000
-/** Replies that are no answers, until the url must be wrong. */
+/** Replies that are no answers, or cannot be read, until the url or the `fetch` must be wrong. */
 const strangeRepliesMax = 3
 
 /** After these the same request may be answered otherwise. */
@@ -127,7 +127,7 @@ export class Requests {
       else this.#nodes.failed(node, reply)
       if (reply.lingering !== undefined) return this.#beside(reply.lingering, request, effort, endAt, reply)
 
-      if (status !== 0 && !isPassingStatus(status)) strange += 1
+      if (status === 0 ? reply.unreadable === true || reply.redirect !== undefined : !isPassingStatus(status)) strange += 1
       const pauseMs = (refused ? retryAfterMs : 0) + (tries === 0 && !refused ? 0 : this.#backoffMs(tries))
       const goesOn = strange < strangeRepliesMax && now() + pauseMs < endAt && signal?.aborted !== true
       // While it is not known whether the command was applied, giving up helps nobody.

@@ -3,9 +3,18 @@ import type { App, Outcome } from '../app/contract.ts'
 
 export type HeaderFields = Readonly<Record<string, string>>
 
+/** Header fields as `fetch` takes them: an object, a `Headers`, or a list of names and values. */
+export type GivenHeaders =
+  | Readonly<Record<string, string | undefined>>
+  | readonly (readonly string[])[]
+  | { forEach(each: (value: string, name: string) => void): void }
+
+/** The fields, or a function that is asked for them before each call, within the time of that call. */
+export type HeadersOption = GivenHeaders | (() => GivenHeaders | Promise<GivenHeaders>)
+
 export interface CallOptions {
-  /** Header fields of this call alone. */
-  readonly headers?: HeaderFields | undefined
+  /** Header fields of this call alone. They replace those of the client that have the same name. */
+  readonly headers?: HeadersOption | undefined
   /** Ends the wait for the answer. A command that was sent may take effect all the same. */
   readonly signal?: AbortSignal | undefined
   /** Instead of the `timeoutMs` of the client. */

@@ -50,7 +50,7 @@ export const edgeTable = Object.freeze({
 /** Limits of a server of our own. */
 export const serverTable = Object.freeze({
   port: number(8080, 0, 65_535, 'The TCP port; 0 takes a free one.'),
-  headerBytesMax: number(16 * KiB, KiB, MiB, 'Bytes of the header fields of a request; past it 431 headers-too-large.'),
+  headerBytesMax: number(16 * KiB, KiB, MiB, 'Bytes of the address and the header fields of a request; past it 431 headers-too-large.'),
   connectionsMax: number(10_000, 1, 1_000_000, 'Connections at once; past it new ones are closed.'),
   headersTimeoutMs: number(10_000, 10, timerMsMax, 'Longest time for the header fields to arrive; past it 408 request-timeout.'),
   requestTimeoutMs: number(

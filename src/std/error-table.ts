@@ -55,7 +55,12 @@ export const errorTable = Object.freeze({
   'route-unknown': entry(404, false, 'There is no such route', 'See /openapi.json for the routes of this app.'),
   'method-not-allowed': entry(405, false, 'The method is not allowed here', 'Use the method that the Allow header names.'),
   'outcome-missing': entry(404, false, 'There is no such outcome', 'The id was never accepted, or its outcome is past its retention.'),
-  'headers-too-large': entry(431, false, 'The header fields are too large', 'Send fewer or shorter header fields.'),
+  'headers-too-large': entry(
+    431,
+    false,
+    'The address and the header fields are too large',
+    'Send fewer or shorter header fields, or a query with a shorter input.',
+  ),
   'request-malformed': entry(400, false, 'The request is not valid HTTP', 'Correct the request; no part of it was used.'),
   'request-timeout': entry(408, true, 'The request did not arrive in time', 'Send it again, faster.'),
   'line-too-long': entry(413, false, 'A line of the bulk request is too long', 'Send shorter lines, or raise the limit of the server.'),
@@ -373,6 +378,7 @@ export const errorTable = Object.freeze({
 
   // The client.
   'node-unreachable': entry(503, true, 'No node could be reached', 'Correct the url that the message names, or start the node.'),
+  'url-redirected': entry(502, false, 'The url of the app redirects', 'Give the address that the message names.'),
   'answer-unreadable': entry(502, true, 'The answer is not one of Headrace', 'Give the address of an app, with the prefix of its routes.'),
 
   // Set-up and operation.

@@ -81,7 +81,9 @@ describe('/openapi.json', () => {
     expect(left?.parameters).toMatchObject([
       { name: 'sku', required: true },
       { name: 'least', required: false },
+      { name: '$json', schema: { items: { enum: ['least'] } } },
     ])
+    expect(paths['/queries/stock.many']?.['get']?.parameters).toMatchObject([{ name: 'sku' }, { name: '$list' }])
   })
 
   test('names no route that the server does not have', async () => {

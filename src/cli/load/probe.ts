@@ -3,6 +3,7 @@ import { reasonOf } from '../../client/network-error.ts'
 import { documentOf } from '../../client/problem.ts'
 import { nearest } from '../../std/nearest.ts'
 import { CliError, exitCodes } from '../exit.ts'
+import { redirected } from '../remote.ts'
 import type { Transport } from './transport.ts'
 
 /** A query as the node describes it. */
@@ -32,6 +33,7 @@ export async function probe(transport: Transport, url: string, { command, query 
       `Cannot reach ${url}: ${reasonOf(reply.error)}.`,
       'Start the node (headrace start app.ts), or name its address: --url http://…',
     )
+  if (reply.redirect?.to.endsWith('/openapi.json') === true) throw redirected(reply.redirect, reply.url, '/openapi.json')
   const described = documentOf(reply.text)?.['paths']
   // A node behind something that hides the description is taken as it is.
   const paths = reply.status === 200 && typeof described === 'object' && described !== null ? (described as Paths) : {}
@@ -64,7 +66,7 @@ interface Parameter {
 
 function describedQuery(name: string, get: Readonly<Record<string, unknown>> | undefined): DescribedQuery {
   const list = Array.isArray(get?.['parameters']) ? (get['parameters'] as Parameter[]) : []
-  const parameters = list.filter((each) => each.in === 'query' && typeof each.name === 'string')
+  const parameters = list.filter((each) => each.in === 'query' && typeof each.name === 'string' && each.name !== '$input')
   const cache = get?.['x-headrace-cache'] as { readonly ttlMs?: unknown } | undefined
   // A schema library that cannot describe itself leaves the list empty.
   const known = parameters.length > 0

@@ -27,8 +27,8 @@ export interface PlainLimits {
 const headEnd = Buffer.from('\r\n\r\n')
 /** No other line ends, no folded lines, no tabs, no bytes past ASCII, and fewer fields than Node would drop. */
 const plainHead =
-  /^(?:POST \/commands\/\w[\w.-]{0,63}|GET \/queries\/\w[\w.-]{0,63}(?:\?[\w.~*+%=&-]+)?) HTTP\/1\.1\r\n(?:[\w-]+:[\x20-\x7e]*\r\n){1,100}$/
-const plainParameter = /^(\w+)=([^=]*)$/
+  /^(?:POST \/commands\/\w[\w.-]{0,63}|GET \/queries\/\w[\w.-]{0,63}(?:\?[\w.~*+%=&$,-]+)?) HTTP\/1\.1\r\n(?:[\w-]+:[\x20-\x7e]*\r\n){1,100}$/
+const plainParameter = /^(\$?\w+)=([^=]*)$/
 const plainLength = /^[1-9]\d{0,8}$/
 const plainType = /^application\/(json|x-ndjson)(?:; ?charset=utf-8)?$/i
 

@@ -131,7 +131,7 @@ const requestLines = [
   ...['OPTIONS *', 'GET /livez', 'GET /nothing', 'CONNECT x:1', 'POST  /commands/order.buy', 'POST\t/commands/order.buy'],
 ]
 const parameters = words(
-  'sku=a sku=b a=1 a= a =a a=b=c 0=1 7=x a=b+c a=%20 a=%2B a=%26 a=%C3%A4 a=%E4 a=%F0%9F%98%80 a=%ED%A0%80 a=%C0%80 a=%00 a=% a=%z1 a=%2 a=%25 a=~*-_. a+b=1 a%20b=1 a[]=1 a=1;b=2 a=? __proto__=1 constructor=1 ',
+  'sku=a sku=b a=1 a= a =a a=b=c 0=1 7=x a=b+c a=%20 a=%2B a=%26 a=%C3%A4 a=%E4 a=%F0%9F%98%80 a=%ED%A0%80 a=%C0%80 a=%00 a=% a=%z1 a=%2 a=%25 a=~*-_. a+b=1 a%20b=1 a[]=1 a=1;b=2 a=? __proto__=1 constructor=1 $json=a $json=a,sku $list=sku $list=__proto__ $list=, $input=1 $input=%7B%7D %24json=a $=1 a=$, ',
 )
 const bodies = [
   ...words('{} [] null 1 "" {"sku" {"__proto__":1} 1e999 \0 "h\xe4t" "h\xc3\xa4t" "\xf0\x9f\x98\x80" \xff\xfe1\0 '),

@@ -1,0 +1,67 @@
+/** The client on platforms that lack what browsers and Node.js have, such as React Native. */
+import { Readable } from 'node:stream'
+import { expect, test, vi } from 'vitest'
+import { afterTest } from '../../test/support/apps.ts'
+import { nowhere } from '../../test/support/nowhere.ts'
+import { createClient, type FetchReply } from './index.ts'
+import { replyBytesMax } from './reply-text.ts'
+
+const urls = `http://${nowhere}`
+const outcome = '{"id":"1","status":"committed","result":"ä"}'
+
+function answered(parts: Partial<FetchReply>) {
+  const fetch = vi.fn(async () => ({ status: 200, headers: { get: () => null }, text: async () => outcome, ...parts }))
+  return { fetch, client: createClient({ urls, fetch }) }
+}
+
+test.each<[string, () => Partial<FetchReply>]>([
+  ['no body', () => ({})],
+  ['bytes as its body', () => ({ body: Buffer.from(outcome) })],
+  ['a stream of Node.js', () => ({ body: Readable.from([...Buffer.from(outcome)].map((byte) => Buffer.of(byte))) })],
+])('a reply with %s is read', async (_what, parts) => {
+  expect(await answered(parts()).client.a({}, { id: '1' })).toMatchObject({ result: 'ä' })
+})
+
+test('a reply without a web stream is held to the limit of length', async () => {
+  const streams: Readable[] = []
+  const piece = 'x'.repeat(2 ** 24)
+  const endless = async (): Promise<FetchReply> => {
+    const body = new Readable({ objectMode: true, read: () => void body.push(piece) })
+    streams.push(body)
+    return { status: 200, headers: new Headers(), text: async () => '1', body }
+  }
+  await expect(createClient({ urls, fetch: endless }).query.a({})).rejects.toThrow(`more than ${replyBytesMax} bytes`)
+  await expect.poll(() => streams.every(({ destroyed }) => destroyed)).toBe(true)
+  const announced = answered({ headers: new Headers({ 'content-length': String(replyBytesMax + 1) }) })
+  await expect(announced.client.query.a({})).rejects.toThrow(`more than ${replyBytesMax} bytes`)
+})
+
+test('a reply that cannot be read is asked for three times, and the error says why', async () => {
+  const broken = () => answered({ text: () => Promise.reject(new TypeError('body used already')) })
+  const { client, fetch } = broken()
+  await expect(client.a({})).rejects.toMatchObject({ code: 'outcome-unknown', message: expect.stringContaining('body used already') })
+  expect(fetch).toHaveBeenCalledTimes(3)
+  await expect(broken().client.query.a({})).rejects.toMatchObject({ code: 'answer-unreadable' })
+})
+
+test('calls need no crypto, TextDecoder, URL or Headers, and ids differ even when chance repeats itself', async () => {
+  const random = vi.spyOn(Math, 'random').mockReturnValue(0.5)
+  afterTest(() => random.mockRestore())
+  afterTest(() => vi.unstubAllGlobals())
+  for (const name of ['crypto', 'TextDecoder', 'URL', 'URLSearchParams', 'Headers']) vi.stubGlobal(name, undefined)
+  const client = createClient({
+    urls,
+    headers: { a: 'b' },
+    fetch: async (url, { headers }) => ({
+      status: 200,
+      headers: { get: () => null },
+      text: async () => JSON.stringify({ id: headers['idempotency-key'], status: 'committed', url }),
+    }),
+  })
+  // More than are drawn at a time.
+  const outcomes = await Promise.all(Array.from({ length: 400 }, () => client.a({})))
+  const { url } = await client.query.a({ b: 'c d' })
+  vi.unstubAllGlobals()
+  expect(new Set(outcomes.map(({ id }) => id)).size).toBe(400)
+  expect(url).toBe(`${urls}/queries/a?b=c+d`)
+})
