@@ -42,7 +42,7 @@ export interface HeadraceOptions extends EdgeOptions {
   /** The app, or the path of the file that exports it. */
   readonly app: App | string
   /** The path that the routes lie under, such as '/hr'. Default: none. */
-  readonly prefix?: string | undefined
+  readonly prefix?: string
   /** Answers operators on a port of their own, beside your server: /livez, /readyz, /metrics, /openapi.json, and /admin for `headrace dlq` and `headrace balance`. Default: nowhere. */
   readonly operations?: OperationsOptions | undefined
 }

@@ -25,7 +25,9 @@ const found = publicTypes({ got: [...engines, ...internal], passed: [...engines,
 
 test('every optional member of what users pass takes undefined: write `| undefined`, and `Optional` for `Partial`', () => {
   expect([...found.followed]).toEqual(expect.arrayContaining(['SubmitOptions', 'AcquireOptions', 'EmittedEvent', 'PostgresOptions']))
-  expect([...found.exact.values()]).toEqual([])
+  // It must fit the `prefix` of Fastify's `register`, which refuses undefined.
+  const ofFastify = 'dist/edge/plugin.d.ts HeadraceOptions: readonly prefix?: string;'
+  expect([...found.exact.values()]).toEqual([ofFastify])
 })
 
 test('every type that users get is exported, and what a function returns by the entry of that function', () => {
