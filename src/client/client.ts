@@ -10,7 +10,7 @@ import { Limit } from './limit.ts'
 import { parametersOf } from './parameters.ts'
 import { platformFetch } from './platform-fetch.ts'
 import { Requests } from './requests.ts'
-import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption } from './types.ts'
+import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption, WithAnyHeaders } from './types.ts'
 
 export interface ClientOptions {
   /** Where the app is, with the prefix of its routes: one url, or one for each node. In a browser a path such as '/shop' will do. */
@@ -48,7 +48,7 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
   })
   if (typeof headers !== 'function') fieldsOf(headers)
 
-  const callOf = async (name: string, { timeoutMs, signal, headers: given }: CallOptions, id?: string): Promise<Call> => {
+  const callOf = async (name: string, { timeoutMs, signal, headers: given }: WithAnyHeaders<CallOptions>, id?: string): Promise<Call> => {
     const own = given === undefined || typeof given === 'function' ? given : fieldsOf(given)
     const limitMs = timeoutMs === undefined ? timeoutMsDefault : checked('timeoutMs', timeoutMs, 1, timeoutMsMax)
     const bounds = { name, timeoutMs: limitMs, signal }
@@ -58,14 +58,14 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
     return { ...later, headers: overridden(call.headers, later.headers), key: fieldIn(later.headers, 'idempotency-key') }
   }
   // Input and options are read before the first await: the caller may change them for its next call.
-  const command = async (name: string, input: unknown, options: CommandOptions = {}): Promise<unknown> => {
+  const command = async (name: string, input: unknown, options: WithAnyHeaders<CommandOptions> = {}): Promise<unknown> => {
     const isNamed = options.id !== undefined
     const id = options.id === undefined ? newId() : checkedId(options.id)
     const body = JSON.stringify(input) ?? null
     const call = await callOf(name, options, id)
     return sendCommand(requests, call, isNamed || call.key === undefined ? id : checkedId(call.key), body)
   }
-  const query = async (name: string, input: unknown, options: CallOptions = {}): Promise<unknown> => {
+  const query = async (name: string, input: unknown, options: WithAnyHeaders<CallOptions> = {}): Promise<unknown> => {
     const parameters = parametersOf(input)
     return sendQuery(requests, await callOf(name, options), parameters)
   }
@@ -95,14 +95,14 @@ function isThenable(fields: GivenHeaders | Promise<GivenHeaders>): fields is Pro
   return typeof fieldOf(fields, 'then') === 'function'
 }
 
-type Send = (name: string, input: unknown, options?: CallOptions) => Promise<unknown>
+type Send = (name: string, input: unknown, options?: WithAnyHeaders<CallOptions>) => Promise<unknown>
 
 /** A word of a name. Others are asked for by the language and by tools, such as `toJSON`. */
 const word = /^[a-z0-9_-]+$/
 
 /** `calls.order.buy(input)` sends 'order.buy'. */
 function callsOf(send: Send, name: string, known = new Map<string, unknown>()): unknown {
-  const call = (input: unknown, options?: CallOptions): Promise<unknown> => send(name, input, options)
+  const call = (input: unknown, options?: WithAnyHeaders<CallOptions>): Promise<unknown> => send(name, input, options)
   return new Proxy(call, {
     get(_call, key) {
       // With a `then` it would pass for a promise.

@@ -2,5 +2,5 @@
 export { createClient, type ClientOptions } from './client.ts'
 export { ClientError } from './error.ts'
 export type { Fetch, FetchInit, FetchReply } from './exchange.ts'
-export type { CallOptions, Client, CommandOptions, GivenHeaders, HeaderFields, HeadersOption, Received } from './types.ts'
+export type { CallOptions, Client, CommandOptions, GivenHeaders, HeaderFields, HeadersOption, Received, WithAnyHeaders } from './types.ts'
 export type { Outcome } from '../app/contract.ts'

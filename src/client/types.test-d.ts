@@ -36,6 +36,7 @@ describe('a client of an app', () => {
     void client.order.buy({ sku: 'a', colour: 'red' })
     // @ts-expect-error there is no such command
     void client.order.sell
+    void client.order.buy({ sku: 'a' }, { headers: new Headers(), signal: undefined })
     // @ts-expect-error there is no such option
     void client.order.buy({ sku: 'a' }, { ids: 'x' })
   })

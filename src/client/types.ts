@@ -14,7 +14,7 @@ export type HeadersOption = GivenHeaders | (() => GivenHeaders | Promise<GivenHe
 
 export interface CallOptions {
   /** Header fields of this call alone. They replace those of the client that have the same name. */
-  readonly headers?: HeadersOption | undefined
+  readonly headers?: HeaderFields | undefined
   /** Ends the wait for the answer. A command that was sent may take effect all the same. */
   readonly signal?: AbortSignal | undefined
   /** Instead of the `timeoutMs` of the client. */
@@ -25,6 +25,9 @@ export interface CommandOptions extends CallOptions {
   /** Names the command: whatever comes again under the same id is applied once. 1 to 128 visible ASCII characters. Default: a new one. */
   readonly id?: string | undefined
 }
+
+/** What a call takes: these options, with `headers` in any form. In `CallOptions` itself, programs read them as an object. */
+export type WithAnyHeaders<Options> = Omit<Options, 'headers'> & { readonly headers?: HeadersOption | undefined }
 
 /** What is left of a value that went through JSON: a Date is a text, and functions are gone. */
 export type Received<Value> = unknown extends Value
@@ -46,10 +49,13 @@ type TypesOf<Call extends Carried> = NonNullable<Call['types']>
 
 type CommandCall<Call extends Carried> = (
   input: TypesOf<Call>['input'],
-  options?: CommandOptions,
+  options?: WithAnyHeaders<CommandOptions>,
 ) => Promise<Outcome<Received<TypesOf<Call>['result']>, NonNullable<TypesOf<Call>['code']>>>
 
-type QueryCall<Call extends Carried> = (input: TypesOf<Call>['input'], options?: CallOptions) => Promise<Received<TypesOf<Call>['result']>>
+type QueryCall<Call extends Carried> = (
+  input: TypesOf<Call>['input'],
+  options?: WithAnyHeaders<CallOptions>,
+) => Promise<Received<TypesOf<Call>['result']>>
 
 type FirstWord<Name> = Name extends `${infer First}.${string}` ? First : Name
 /** Calls by their names with dots, as objects within objects. A name may be a call and have others under it. */
