@@ -90,7 +90,7 @@ async function shopOn(
 }
 
 /** The old endpoint: somebody always has the product, and then locks a customer. Resolves once they stand in line. */
-async function oldEndpoint(shop: Awaited<ReturnType<typeof shopOn>>) {
+async function oldEndpoint(shop: Awaited<ReturnType<typeof shopOn>>, holdMs = 10) {
   const done = { commits: 0, victims: 0 }
   let isOver = false
   const lanes = (await Promise.all([1, 2, 3, 4].map(shop.another))).map(async (ask, lane) => {
@@ -98,7 +98,7 @@ async function oldEndpoint(shop: Awaited<ReturnType<typeof shopOn>>) {
       try {
         await ask('begin')
         await ask('update product set sold = sold + 1 where id = 1')
-        await sleep(10)
+        await sleep(holdMs)
         await ask(`update customer set bought = bought + 1 where id = ${round % customers}`)
         await ask('commit')
         done.commits += 1
@@ -133,6 +133,12 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       const applied = batches.flatMap(({ outcomes }) => [...outcomes.keys()].map(({ entry }) => entry))
       const positions = applied.filter(({ key }) => key === '0').map(({ position }) => position)
       expect(positions).toEqual([...positions].sort((a, b) => a - b))
+    })
+
+    it('a line that is longer than any blind wait is waited out, since its row changes', async () => {
+      const shop = await shopOn(engine)
+      await oldEndpoint(shop, 100)
+      expect(await shop.app.submit(shop.fast, { customer: 1 })).toMatchObject({ status: 'committed' })
     })
 
     it('the log names tables and commands, once', async () => {

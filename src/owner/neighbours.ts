@@ -11,8 +11,8 @@
  *               one table. Where they are not known, or were not enough, the handler
  *               itself waits, for one command or segment.
  *   rest        a turn that does not come has held up all other commands. The row may be
- *               held for long: no turn is taken for a while. A turn waits long only for
- *               rows that are seen to change.
+ *               held for long: for a while turns are taken only for rows that are seen to
+ *               change, and if even such a turn has not come, for none.
  *
  * Commands that give way all the same are split or set aside (apply.ts), and lose no try.
  * An app that meets nobody pays for none of this.
@@ -27,10 +27,13 @@ import { type Access, accessTo, type Rows, type Wanted, wantedBy } from './wante
 /** How long a batch that may hold rows waits for another one, and for how long after a conflict, in milliseconds. */
 const giveWayMs = 10
 const givingWayMs = 1_000
-/** The wait for a turn, in milliseconds: at first, and for rows that stay as they are after `missesMin` misses. A handler waits for as long as it may take then. */
+/** The wait for a turn, in milliseconds: at first, and after `missesMin` misses. A handler then waits as long as it may take. */
 const turnMs = { first: 125, later: 250 }
 const missesMin = 2
-/** The same for rows that have changed since the last look: their line moves. With several it may hold some, and PostgreSQL ends whoever has waited a second in a deadlock. */
+/**
+ * The same for rows that have changed since the last look: their line moves. Of several it may hold
+ * some, and PostgreSQL ends a transaction that has waited a second in a deadlock.
+ */
 const movingMs = { one: 2_000, several: 800 }
 /** The rest after a turn that did not come, in times of its wait: so much more after each in a row, and at most. */
 const restStep = 2
@@ -49,6 +52,26 @@ interface Want {
   readonly inHandlerOf: string | null
 }
 
+/** The try under way: there is one at a time. */
+interface Try {
+  readonly served: Map<string, Want>
+  /** A handler is still to wait for its turn. */
+  isHandlerDue: boolean
+  /** Its transaction is set to the long wait, also after a turn that did not come. */
+  isPatient: boolean
+  waitingSince: number | null
+  /** The rows that it waits for were seen to change. */
+  rowsMove: boolean
+  /** It has locked rows before its handlers. */
+  hadTurn: boolean
+  hasMissed: boolean
+}
+
+function newTry(served: Try['served']): Try {
+  const isHandlerDue = [...served.values()].some(({ inHandlerOf }) => inHandlerOf !== null)
+  return { served, isHandlerDue, isPatient: false, waitingSince: null, rowsMove: false, hadTurn: false, hasMissed: false }
+}
+
 export class Neighbours {
   readonly #log: ConflictLog
   readonly #handlerTimeoutMs: number
@@ -59,14 +82,9 @@ export class Neighbours {
   readonly #seen = new Map<string, string>()
   /** Turns that did not come: in a row, and since all was forgotten. */
   #misses = { inRow: 0, all: 0 }
-  #restUntil = 0
-  /** Of the try under way: the wants that it serves, whether a handler is still to wait, and since when it waits for its turn. */
-  #served = new Map<string, Want>()
-  #isHandlerDue = false
-  #waitingSince: number | null = null
-  #hasMissed = false
-  /** Its transaction is set to the long wait, also after a turn that did not come. */
-  #isPatient = false
+  /** Until when no turn is taken for rows that are not seen to change, and until when for none. */
+  readonly #restUntil = { blind: 0, all: 0 }
+  #try = newTry(new Map())
 
   constructor(app: string, handlerTimeoutMs: number) {
     this.#log = new ConflictLog(app)
@@ -80,28 +98,24 @@ export class Neighbours {
 
   /** Whether `before` must be called ahead of a handler. */
   get watchesHandlers(): boolean {
-    return this.#isHandlerDue || this.#isPatient
+    return this.#try.isHandlerDue || this.#try.isPatient
   }
 
   /** Whether the handler under way waits for a turn: then its time is not its own. */
   get isWaiting(): boolean {
-    return this.#waitingSince !== null
+    return this.#try.waitingSince !== null
   }
 
   /** Whether the try under way had no turn, and the next one may have. */
   get mayTakeTurn(): boolean {
-    return this.#served.size === 0 && performance.now() >= this.#restUntil
+    return this.#try.served.size === 0 && performance.now() >= this.#restUntil.all
   }
 
   /** Before the handlers of a try. */
   async begin(batch: Batch, commands: readonly Command[]): Promise<void> {
     const quietMs = performance.now() - (this.#last?.at ?? 0)
-    this.#waitingSince = null
-    this.#hasMissed = false
-    this.#isPatient = false
-    this.#served = this.#takeWants(commands)
-    this.#isHandlerDue = [...this.#served.values()].some(({ inHandlerOf }) => inHandlerOf !== null)
-    if (this.#served.size > 0) await this.#lockFirst(batch, commands)
+    this.#try = newTry(this.#takeWants(commands))
+    if (this.#try.served.size > 0) await this.#lockFirst(batch, commands)
     else if (quietMs > forgetMs) return this.#forget()
     else if (quietMs > givingWayMs || commands.length === 0) return
     await this.#giveWay(batch)
@@ -109,17 +123,17 @@ export class Neighbours {
 
   /** Before the handlers of one segment, or the `run` of one command, outside of its savepoint. */
   async before(batch: Batch, commands: readonly Command[]): Promise<void> {
-    if (this.#isPatient) return this.#giveWay(batch)
-    if (!commands.some(({ entry }) => this.#served.get(entry.key)?.inHandlerOf === entry.command)) return
-    this.#isHandlerDue = false
+    if (this.#try.isPatient) return this.#giveWay(batch)
+    if (!commands.some(({ entry }) => this.#try.served.get(entry.key)?.inHandlerOf === entry.command)) return
+    this.#try.isHandlerDue = false
     const timeoutMs = commands[0]?.definition?.options.timeoutMs ?? this.#handlerTimeoutMs
     await this.#wait(batch, this.#misses.all < missesMin ? turnMs.first : Math.max(turnMs.first, Math.min(timeoutMs, movingMs.several)))
   }
 
   /** After the last handler. */
   async end(batch: Batch): Promise<void> {
-    this.#isHandlerDue = false
-    if (this.#isPatient) await this.#giveWay(batch)
+    this.#try.isHandlerDue = false
+    if (this.#try.isPatient) await this.#giveWay(batch)
   }
 
   /** Takes note, if the error is a conflict with another transaction, and says whether it is one. */
@@ -131,16 +145,15 @@ export class Neighbours {
     this.#last = { conflict, at: now }
     const wanted = wantedBy(conflict)
     this.#log.note(conflict, wanted.table, commands)
-    const since = this.#waitingSince
-    if (since !== null) this.#rest(now, now - since)
+    if (this.#try.waitingSince !== null) this.#rest(now, now - this.#try.waitingSince)
     if (this.#wants.size + commands.length > keysMax) this.#wants.clear()
     const isAlone = commands.every(({ entry }) => entry.key === commands[0]?.entry.key)
     const { table, rows } = wanted
     const first = table === null || rows === null ? null : { ...wanted, table, rows }
     for (const { entry } of commands) {
-      const had = this.#served.get(entry.key)
+      const had = this.#try.served.get(entry.key)
       // It has had its rows. What it misses now is behind a trigger or a foreign key, or a second row with a line of its own.
-      const wasNotEnough = since === null && had?.first != null && had.inHandlerOf === null && (isAlone || had.first.table === table)
+      const wasNotEnough = this.#try.hadTurn && had?.first != null && had.inHandlerOf === null && (isAlone || had.first.table === table)
       const inHandlerOf = wasNotEnough || first === null ? entry.command : null
       this.#wants.set(entry.key, { first: wasNotEnough ? had.first : first, inHandlerOf })
     }
@@ -149,7 +162,8 @@ export class Neighbours {
 
   /** Whether a try that has given way so many times is repeated as it is. If not, it is too wide, or must wait. */
   triesAgain(conflicts: number): boolean {
-    return conflicts <= turnsMax && (this.#hasMissed || performance.now() >= this.#restUntil)
+    if (conflicts > turnsMax) return false
+    return this.#try.hasMissed || this.mayTakeTurn || performance.now() >= this.#restUntil.blind
   }
 
   /** Before a batch is split: each half finds out which rows it needs itself. */
@@ -159,10 +173,11 @@ export class Neighbours {
 
   #takeWants(commands: readonly Command[]): Map<string, Want> {
     const taken = new Map<string, Want>()
-    const rests = performance.now() < this.#restUntil
+    const now = performance.now()
+    if (now < this.#restUntil.all) this.drop(commands)
     for (const { entry } of commands) {
       const want = this.#wants.get(entry.key)
-      if (want !== undefined && !rests) taken.set(entry.key, want)
+      if (want !== undefined) taken.set(entry.key, now < this.#restUntil.blind ? { ...want, inHandlerOf: null } : want)
       this.#wants.delete(entry.key)
     }
     return taken
@@ -171,26 +186,28 @@ export class Neighbours {
   /** Waits for the rows of the table that most keys want. Those of a second table it would wait for with rows in hand. */
   async #lockFirst(batch: Batch, commands: readonly Command[]): Promise<void> {
     const wanting = commands.flatMap((command) => {
-      const first = this.#served.get(command.entry.key)?.first
+      const first = this.#try.served.get(command.entry.key)?.first
       return first == null ? [] : [{ command, ...first, place: `${first.database} ${first.table}` }]
     })
     const counts = new Map<string, number>()
     for (const { place } of wanting) counts.set(place, (counts.get(place) ?? 0) + 1)
     const [most] = [...counts].sort((a, b) => b[1] - a[1])[0] ?? []
     const chosen = wanting.filter(({ place }) => place === most)
-    for (const { command, place } of wanting) if (place !== most) this.#served.delete(command.entry.key)
+    for (const { command, place } of wanting) if (place !== most) this.#try.served.delete(command.entry.key)
     const [one] = chosen
     if (one === undefined) return
     const theirs = chosen.map(({ command }) => command)
     try {
       const all = accessTo(batch.database(one.database), one.table, new Set(chosen.map(({ rows }) => rows)))
       const ms = await this.#waitMsFor(all)
+      if (ms === null) return
       await this.#wait(batch, ms)
       const until = performance.now() + ms
       for (const access of all) {
         await access.lock()
         if (performance.now() > until) break
       }
+      this.#try.hadTurn = true
     } catch (error) {
       if (this.met(error, theirs) || isOfStorage(error) || isClosed(error)) throw error
       // The statement is not the app's, so no command answers for it. Their handlers wait next time.
@@ -201,34 +218,40 @@ export class Neighbours {
     }
   }
 
-  async #waitMsFor(all: readonly Access[]): Promise<number> {
+  /** Null: no turn is taken. */
+  async #waitMsFor(all: readonly Access[]): Promise<number | null> {
     const rows = (await Promise.all(all.map((access) => access.look()))).flat()
-    const moves = rows.length > 0 && rows.every(([name, digest]) => (this.#seen.get(name) ?? digest) !== digest)
+    this.#try.rowsMove = rows.length > 0 && rows.every(([name, digest]) => (this.#seen.get(name) ?? digest) !== digest)
     if (this.#seen.size + rows.length > keysMax) this.#seen.clear()
     for (const [name, digest] of rows.slice(0, keysMax)) this.#seen.set(name, digest)
-    if (moves) return rows.length === 1 ? movingMs.one : movingMs.several
+    if (this.#try.rowsMove) return rows.length === 1 ? movingMs.one : movingMs.several
+    if (performance.now() < this.#restUntil.blind) return null
     return this.#misses.all < missesMin ? turnMs.first : turnMs.later
   }
 
   async #wait(batch: Batch, ms: number): Promise<void> {
     await batch.waitForRows?.(ms)
-    this.#isPatient = true
-    this.#waitingSince = performance.now()
+    this.#try.isPatient = true
+    this.#try.waitingSince = performance.now()
   }
 
   async #giveWay(batch: Batch): Promise<void> {
-    if (this.#waitingSince !== null) this.#misses.inRow = 0
-    this.#waitingSince = null
-    this.#isPatient = false
+    if (this.#try.waitingSince !== null) this.#misses.inRow = 0
+    this.#try.rowsMove = false
+    this.#try.waitingSince = null
+    this.#try.isPatient = false
     await batch.waitForRows?.(giveWayMs)
   }
 
   #rest(now: number, waitedMs: number): void {
-    this.#waitingSince = null
-    this.#hasMissed = true
+    this.#try.waitingSince = null
+    this.#try.hasMissed = true
     this.#misses.inRow += 1
     this.#misses.all += 1
-    this.#restUntil = now + Math.max(waitedMs, giveWayMs) * Math.min(restStep * this.#misses.inRow, restMax)
+    // The process may have stood still meanwhile.
+    const lostMs = Math.min(Math.max(waitedMs, giveWayMs), movingMs.one)
+    this.#restUntil.blind = now + lostMs * Math.min(restStep * this.#misses.inRow, restMax)
+    if (this.#try.rowsMove) this.#restUntil.all = this.#restUntil.blind
   }
 
   #forget(): void {
