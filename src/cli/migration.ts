@@ -1,6 +1,9 @@
 /** Makes Headrace's tables in databases on servers, and looks at what would fail later: what `headrace migrate` does. */
 import { HeadraceError } from '../std/errors.ts'
 import type { ConnectOptions, Finding, FindingLevel, Participant, ParticipantHandle } from '../databases/participant-contract.ts'
+import type { PostgresParticipant } from '../databases/postgres/participant.ts'
+import { sharedLocks } from '../lock/postgres/sql.ts'
+import { sharedQueue } from '../queue/postgres/sql.ts'
 import { exitCodes } from './exit.ts'
 import { addressOf, chosenOf, givenDatabases } from './participants.ts'
 import { counted, table, type Terminal } from './terminal.ts'
@@ -69,7 +72,7 @@ async function migrateOne(
   let findings: readonly Finding[] = []
   try {
     participant = await handle.connect(connect)
-    if (schema !== undefined) moved = (await participant.move?.(schema)) ?? []
+    if (schema !== undefined) moved = await move(participant, schema)
     if (!onlyCheck) await participant.migrate()
   } catch (failure) {
     error = told(failure)
@@ -84,6 +87,13 @@ async function migrateOne(
   }
   await participant?.close()
   return { ...about, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }
+}
+
+/** In PostgreSQL the queue and the locks of the database go along. */
+async function move(participant: Participant, schema: string): Promise<string[]> {
+  if (participant.engine === 'postgres')
+    return (await (participant as Partial<PostgresParticipant>).move?.(schema, [sharedQueue, sharedLocks])) ?? []
+  return (await participant.move?.(schema)) ?? []
 }
 
 /** A check that could not even connect says so as its only finding. */

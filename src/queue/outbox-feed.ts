@@ -8,12 +8,17 @@
  * A row that is set aside has its refusal as JSON in the column `refused`. A bare code
  * there is of a release that gave rows up for reasons that pass: such a row waits.
  */
+import { closedSql } from '../connections/postgres/row-security.ts'
+import { refuseRowSecurity } from '../connections/postgres/schema.ts'
 import type { Database, Row, SqlValue } from '../databases/contract.ts'
 import type { DeadItem, Feed, FeedItem, Page, Refusal, Refused } from './feed-contract.ts'
 import { template, type Transact } from './inbox.ts'
-import { RelayLease } from './relay-lease.ts'
+import { isPostgres, RelayLease } from './relay-lease.ts'
 
 export const outboxTable = 'message_outbox'
+
+/** How long a relay that finds no rows trusts that none are hidden from it, in milliseconds. */
+const trustMs = 60_000
 
 const isDead = "refused like '{%'"
 const selectDue = `select n, topic, id, key_text, headers, body, published_at from ${outboxTable} where (refused is null or not (${isDead})) and (available_at is null or available_at <= `
@@ -43,6 +48,8 @@ export class OutboxFeed implements Feed<OutboxItem> {
   readonly #transact: Transact
   readonly #limits: OutboxLimits
   readonly #lease: RelayLease
+  /** By `performance.now()`. */
+  #trustedUntil = 0
   /** Rows that were published. */
   forgotten = 0
 
@@ -56,9 +63,12 @@ export class OutboxFeed implements Feed<OutboxItem> {
     const between = passedOver.map((_, index) => (index === 0 ? ') and topic not in (' : ', '))
     const statement = template(selectDue, ...between, `) order by n limit ${this.#limits.batch}`)
     const until = performance.now() + this.#lease.heldMsMin
-    const rows = await this.#transact(async (database) =>
-      (await this.#lease.hold(database)) ? database.sql<OutboxRow>(statement, Date.now(), ...passedOver) : [],
-    )
+    const rows = await this.#transact(async (database) => {
+      if (!(await this.#lease.hold(database))) return []
+      const due = await database.sql<OutboxRow>(statement, Date.now(), ...passedOver)
+      if (due.length === 0 && performance.now() >= this.#trustedUntil) await this.#refuseHidden(database)
+      return due
+    })
     return { items: rows.map(itemOf), more: rows.length === this.#limits.batch, until }
   }
 
@@ -109,6 +119,11 @@ export class OutboxFeed implements Feed<OutboxItem> {
 
   drop(n: number): Promise<boolean> {
     return this.#ifDead(n, (database) => database.deleteIn(outboxTable, 'n', [n]))
+  }
+
+  async #refuseHidden(database: Database): Promise<void> {
+    if (await isPostgres(database)) refuseRowSecurity('PostgreSQL', (await database.sql(template(closedSql([outboxTable]))))[0]?.['hidden'])
+    this.#trustedUntil = performance.now() + trustMs
   }
 
   #ifDead(n: number, change: (database: Database) => Promise<unknown>): Promise<boolean> {

@@ -77,11 +77,19 @@ export class RelayLease {
   }
 }
 
-/** The database's time, in milliseconds since 1970; 0 when it is not told in the form of ISO 8601. Every database knows these words. */
-async function timeOf(database: Database): Promise<number> {
+/** Whether it is PostgreSQL, which alone tells its time with an offset. A relay is not told which database it has. */
+export const isPostgres = async (database: Database): Promise<boolean> => /[+-]\d\d(:\d\d)? *$/.test(await toldTime(database))
+
+/** Every database knows these words. */
+async function toldTime(database: Database): Promise<string> {
   const [row] = await database.sql<{ readonly told: string }>`select cast(current_timestamp as char(40)) as told`
+  return String(row?.told)
+}
+
+/** The database's time, in milliseconds since 1970; 0 when it is not told in the form of ISO 8601. */
+async function timeOf(database: Database): Promise<number> {
   // SQLite and Headrace's sessions of MySQL tell UTC, without an offset.
-  const [, day, time, hours = '+00', minutes = ':00'] = /^(\S+) ([\d:.]+)([+-]\d\d)?(:\d\d)? *$/.exec(String(row?.told)) ?? []
+  const [, day, time, hours = '+00', minutes = ':00'] = /^(\S+) ([\d:.]+)([+-]\d\d)?(:\d\d)? *$/.exec(await toldTime(database)) ?? []
   return Date.parse(`${day}T${time}${hours}${minutes}`) || 0
 }
 

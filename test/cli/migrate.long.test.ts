@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { mysql } from '../../src/entries/mysql.ts'
-import { postgres } from '../../src/entries/postgres.ts'
+import { postgres, postgresLocksSql, postgresQueueSql } from '../../src/entries/postgres.ts'
 import { createCoordinator } from '../../src/transaction/index.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { newDatabase, roleWithPassword } from '../support/shared-servers.ts'
@@ -165,11 +165,26 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(onlyDocument<Migration>(alone)).toMatchObject({ ok: true, databases: [{ name: 'a' }, { name: 'b' }] })
   })
 
+  it('moves the queue and the locks with --schema, and the tables in MySQL to the database of the option', async () => {
+    const [stock, wallet] = [await newDatabase('postgres'), await newDatabase('mariadb')]
+    const own = `${new URL(wallet).pathname.slice(1)}_own`
+    await onPostgres(stock, postgresQueueSql() + postgresLocksSql())
+    const before = await mysql('wallet', { url: wallet }).connect()
+    await before.migrate().finally(() => before.close())
+    const file = join(stage.folder, 'moved.ts')
+    const handle = `mysql('wallet', { url: 'mysql://u@${nowhere}/x', headraceSchema: '${own}' })`
+    writeFileSync(file, `import { mysql } from 'headrace/mysql'\nexport const wallet = ${handle}`)
+    const ended = await headrace(['migrate', file, '--url', `stock=${stock}`, '--url', `wallet=${wallet}`, '--schema', own])
+    expect(ended.code, ended.stdout).toBe(0)
+    expect(ended.stdout.match(/(?<=Moved the tables of ).*(?= from)/g)).toEqual(['Headrace', 'the queue', 'locks'])
+    expect(await onPostgres(stock, "select 1 from pg_class where relnamespace = 'public'::regnamespace")).toEqual([])
+  })
+
   it('takes a file that exports databases and no app', async () => {
     const exported = join(stage.folder, 'exported.ts')
     writeFileSync(
       exported,
-      "import { postgres } from 'headrace/postgres'\nexport const stock = postgres('stock', { url: process.env.STOCK_URL! })",
+      "import { postgres, postgresLocksSql, postgresQueueSql } from 'headrace/postgres'\nexport const stock = postgres('stock', { url: process.env.STOCK_URL! })",
     )
     const ended = await headrace(['migrate', exported, '--json'], { environment: stage.environment })
     expect(onlyDocument<Migration>(ended)).toMatchObject({ ok: true, databases: [{ name: 'stock', migrated: true }] })

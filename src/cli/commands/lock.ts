@@ -58,6 +58,6 @@ function placed(command: Command): Command {
   return command
     .addOption(new Option('--url <place>', 'where the locks are: redis://…, postgres://…, or a SQLite file').env('HEADRACE_LOCK_URL'))
     .option('--prefix <text>', 'redis: what its keys begin with (headrace:lock:)')
-    .option('--schema <name>', 'postgres: the schema of its tables (public)')
+    .option('--schema <name>', 'postgres: the schema of its tables, if the program names it by the option schema')
     .option('--json', 'JSON on standard output, one lock a line')
 }

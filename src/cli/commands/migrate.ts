@@ -14,7 +14,8 @@ SQLite files are left out: the app makes their tables when it starts.
 
 In PostgreSQL new tables go into the schema headrace, or the one that the option
 headraceSchema names. Tables that exist stay where they are until --schema moves
-them, in one transaction. Stop the nodes first.
+them, in one transaction, with those of the queue and of locks. Stop the nodes
+first. In MySQL --schema moves them to the database that headraceSchema names.
 
 It needs an account that may create tables; the app itself needs much less
 (docs/postgres.md and docs/mysql.md list the rights). Migrate with the one, then

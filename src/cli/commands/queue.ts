@@ -219,7 +219,7 @@ export function addQueue(program: Command): void {
 function placed(command: Command): Command {
   return command
     .addOption(new Option('--url <place>', 'where the queues are: postgres://…, amqp://…, or a SQLite file').env('HEADRACE_QUEUE_URL'))
-    .option('--schema <name>', 'postgres: the schema of its tables (public)')
+    .option('--schema <name>', 'postgres: the schema of its tables, if the program names it by the option schema')
     .option('--json', 'JSON on standard output, one line each')
 }
 

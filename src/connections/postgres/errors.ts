@@ -8,6 +8,8 @@
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage, textFieldOf } from '../../std/thrown.ts'
+import { refusedByPolicy } from './row-security.ts'
+import { rowSecurityWords } from './schema.ts'
 import { stepsRefused } from './steps.ts'
 import { tlsFailure } from '../tls.ts'
 import { notNullNames, violated } from '../violated.ts'
@@ -120,6 +122,8 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
   const said = shortened(errorMessage(error).split('\n')[0] ?? '', messageCharactersMax)
   const shown = statement?.replace(typesLine, (_, and) => (and === undefined ? ' ' : ' where'))
   const at = shown === undefined ? '' : ` in ${JSON.stringify(shortened(shown, statementCharactersMax))}`
+  const refusing = refusedByPolicy(error)
+  const guarded = refusing === null ? null : rowSecurityWords(refusing)
   const make = (entry: ErrorCode, message: string): HeadraceError =>
     new HeadraceError(entry, `PostgreSQL '${name}' ${message}`, {
       details: {
@@ -174,6 +178,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
     case '25006':
       return make('engine-refused', `is read-only: ${said}. Use the url of the primary.`)
     case '42501':
+      if (guarded !== null) return make('engine-refused', `${guarded.problem} ${guarded.remedy}`)
       if (ownTable(said) && (error as PostgresError).routine === 'ExecWithCheckOptions')
         return make('engine-refused', `has row-level security on a table of Headrace: ${said}. headrace migrate --check says what to do.`)
       return make(

@@ -12,7 +12,7 @@ export type Run = (text: string) => Promise<readonly Readonly<Record<string, unk
 export interface Movable extends Placed {
   /** Of `stepLocks`. */
   readonly lock: string
-  /** Tables and views. Those that are missing are passed over. */
+  /** Tables, views, and sequences of no table. Those that are missing are passed over. */
   readonly relations: readonly string[]
   /** The tables that are empty until somebody has used any. */
   readonly telling: readonly string[]
@@ -72,7 +72,7 @@ interface Found {
   readonly schema: string
   readonly isUsed: boolean
   /** Views come first, which depend on tables. */
-  readonly objects: readonly { readonly kind: 'view' | 'table' | 'function'; readonly name: string }[]
+  readonly objects: readonly { readonly kind: 'view' | 'table' | 'sequence' | 'function'; readonly name: string }[]
   /** Those with rights on the tables, as SQL names them. */
   readonly accounts: readonly string[]
 }
@@ -82,11 +82,11 @@ async function locked(run: Run, movable: Movable, schema: string, to: string, is
   const here = `(select oid from pg_namespace where nspname = ${nameText(schema)})`
   const own = `relnamespace = ${here} and relname in (${relations.map(nameText).join(', ')})`
   const objects = (await run(
-    `select case relkind when 'v' then 'view' else 'table' end as kind, relname::text as name from pg_class where ${own}
+    `select case relkind when 'v' then 'view' when 'S' then 'sequence' else 'table' end as kind, relname::text as name from pg_class where ${own}
 union all select 'function', format('%I(%s)', proname, pg_get_function_identity_arguments(oid)) from pg_proc
 where pronamespace = ${here} and proname like '${functions}' order by 1 desc, 2`,
   )) as unknown as Found['objects']
-  const tables = objects.flatMap(({ kind, name }) => (kind === 'function' ? [] : [name]))
+  const tables = objects.flatMap(({ kind, name }) => (kind === 'table' || kind === 'view' ? [name] : []))
   const holds = telling.filter((name) => tables.includes(name)).map((name) => `exists (select from ${inSchema(schema, name)})`)
   const look = async (): Promise<boolean> => {
     // With row-level security a hidden row is an error, and not a missing one.
@@ -105,7 +105,7 @@ where ${own} and r.oid = grantee and rolname not in ${strangers} and has_schema_
 }
 
 function dropSql({ schema, objects }: Found): string {
-  return (['function', 'view', 'table'] as const)
+  return (['function', 'view', 'table', 'sequence'] as const)
     .flatMap((wanted) => {
       const names = objects.flatMap(({ kind, name }) => (kind === wanted ? [inSchema(schema, name)] : []))
       return names.length === 0 ? [] : [`DROP ${wanted.toUpperCase()} ${names.join(', ')};`]

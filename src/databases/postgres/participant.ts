@@ -21,7 +21,8 @@ import type { Connections } from './connections.ts'
 import { endOlder, lockOf } from './epoch-locks.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres/flight.ts'
 import type { KnownOptions } from './options.ts'
-import { type Movable, moveTables, type Run } from '../../connections/postgres/move.ts'
+import { moveTables, type Run } from '../../connections/postgres/move.ts'
+import { moveSharedTables, type SharedTables } from '../../connections/postgres/shared-tables.ts'
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
 import { ownMovable } from './move.ts'
 import { OwnSchema } from './own-schema.ts'
@@ -242,7 +243,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
   }
 
   /** `beside`: tables of other subjects, which go along in the same transaction. */
-  async move(to: string, beside: readonly Movable[] = []): Promise<string[]> {
+  async move(to: string, beside: readonly SharedTables[] = []): Promise<string[]> {
     checkSchemaName('--schema', to)
     const database = `PostgreSQL '${this.name}'`
     const { named } = this.own
@@ -251,7 +252,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
       const run: Run = async (text) => (await connection.script(text, 'call', migrationMsMax)).at(-1)?.rows ?? []
       await run(`begin; ${inTurn} set local lock_timeout = ${migrationLockWaitMs}; set local synchronous_commit = on`)
       done = await moveTables(run, ownMovable(this.name, this.#options.app), { to, named, database })
-      for (const movable of beside) done.push(...(await moveTables(run, movable, { to, named: undefined, database })))
+      for (const tables of beside) done.push(...(await moveSharedTables(run, tables, to, database)))
       await run('commit')
     })
     this.own.changed(to)

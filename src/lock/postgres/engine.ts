@@ -12,6 +12,9 @@ import { PostgresListener } from '../../connections/postgres/listener.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import { preparedStatementsMax } from '../../connections/postgres/prepared.ts'
 import { postgresSettings } from '../../connections/postgres/url.ts'
+import { refusedByPolicy } from '../../connections/postgres/row-security.ts'
+import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
+import { checkSchemaOptions, hiddenSql, placeOf, placeSql, type SchemaOptions, setUpSql } from '../../connections/postgres/shared-tables.ts'
 import { stepsRefused } from '../../connections/postgres/steps.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { lastVersion, versionRefusal } from '../../connections/steps.ts'
@@ -24,7 +27,7 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import { Batch, byHolder, byKey } from './batch.ts'
-import { lockCalls, lockTables, postgresLocksSql } from './sql.ts'
+import { lockCalls, lockTables, sharedLocks } from './sql.ts'
 
 export interface PostgresQuery {
   readonly name?: string
@@ -45,13 +48,11 @@ export interface PostgresPool {
   connect(): Promise<PostgresClient & { release(destroy?: boolean): void }>
 }
 
-export interface PostgresLocksOptions {
+export interface PostgresLocksOptions extends SchemaOptions {
   /** `postgres://user:password@host:port/database`. */
   readonly url?: string | undefined
   /** A pool of your own instead (`pg`); one of its connections is kept from the first wait until `close()`. It is not closed here. */
   readonly pool?: PostgresPool | undefined
-  /** Where tables and functions live: a plain name. Default: 'public'. */
-  readonly schema?: string | undefined
   /** Creates what is missing at the first call. Default: true. Otherwise run `postgresLocksSql()` in a migration. */
   readonly setUp?: boolean | undefined
   /** Longest time for one call, in milliseconds. Default: 2000. */
@@ -66,7 +67,18 @@ export interface PostgresLocksOptions {
   readonly tokenMemoryMs?: number | undefined
 }
 
-const optionNames = ['url', 'pool', 'schema', 'setUp', 'timeoutMs', 'connectionsMax', 'waitersMax', 'durable', 'tokenMemoryMs']
+const optionNames = [
+  'url',
+  'pool',
+  'headraceSchema',
+  'schema',
+  'setUp',
+  'timeoutMs',
+  'connectionsMax',
+  'waitersMax',
+  'durable',
+  'tokenMemoryMs',
+]
 const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
 /** How long a renewal of the functions waits for a lock, in milliseconds: whoever holds it is renewing them. */
@@ -91,16 +103,17 @@ class PostgresLockEngine implements LockEngine {
   readonly #listenPool: ConnectionPool
   /** Gives the number of the session that listens. */
   readonly #listener: PostgresListener<string>
-  readonly #calls: ReturnType<typeof lockCalls>
   readonly #takings = new Batch<Taking, LockAnswer>(byKey, (calls) => this.#take(calls))
   readonly #extensions = new Batch<Extension, LockEnd>(byHolder, (calls) => this.#extend(calls))
   readonly #releases = new Batch<Release, LockEnd>(byHolder, (calls) => this.#release(calls))
-  readonly #schema: string
+  readonly #schemas: SchemaOptions
   readonly #timeoutMs: number
   readonly #waitersMax: number
   readonly #durable: boolean
   readonly #tokenMemoryMs: number
   readonly #setsUp: boolean
+  /** They name the schema of the tables, which the set-up finds. */
+  #calls = lockCalls('public')
   #events: LockEvents | null = null
   #setUp: Promise<void> | null = null
 
@@ -109,7 +122,8 @@ class PostgresLockEngine implements LockEngine {
     const {
       url,
       pool,
-      schema = 'public',
+      headraceSchema,
+      schema,
       setUp = true,
       timeoutMs = 2_000,
       connectionsMax = 4,
@@ -119,14 +133,12 @@ class PostgresLockEngine implements LockEngine {
     } = options
     if ((url === undefined) === (pool === undefined))
       throw new HeadraceError('option-invalid', 'Give the url of PostgreSQL or a pool of your own: one of them.')
-    if (!/^[a-z_][a-z0-9_]{0,62}$/.test(schema))
-      throw new HeadraceError('option-invalid', 'schema must be a plain name: lower-case letters, digits and underscores.')
+    checkSchemaOptions('postgresLocks', options)
     checkWhole('timeoutMs', timeoutMs, 10, 60_000)
     checkWhole('connectionsMax', connectionsMax, 1, 1_000)
     checkWhole('waitersMax', waitersMax, 1, 1_000_000)
     checkWhole('tokenMemoryMs', tokenMemoryMs, 1_000, 30 * 86_400_000)
-    this.#schema = schema
-    this.#calls = lockCalls(schema)
+    this.#schemas = { headraceSchema, schema }
     this.#timeoutMs = timeoutMs
     this.#waitersMax = waitersMax
     this.#durable = durable
@@ -135,7 +147,7 @@ class PostgresLockEngine implements LockEngine {
     const alike = { name: 'locks', connectTimeoutMs: timeoutMs, statementsMax: preparedStatementsMax }
     const config = {
       ...(url === undefined ? {} : postgresSettings('postgresLocks', url)()),
-      application_name: `headrace-lock:${this.client.slice(this.client.lastIndexOf(':') + 1)}`,
+      application_name: `${sharedLocks.sessions}${this.client.slice(this.client.lastIndexOf(':') + 1)}`,
     }
     const open = (max: number): ConnectionPool =>
       pool === undefined ? ConnectionPool.open({ ...config, max }, alike) : ConnectionPool.over(pool as unknown as Pool, alike)
@@ -229,17 +241,23 @@ class PostgresLockEngine implements LockEngine {
   }
 
   async #start(): Promise<void> {
+    const [found] = await this.#query('looking for its tables', placeSql(sharedLocks, this.#schemas), [])
+    const place = placeOf(sharedLocks, this.#schemas, found)
+    const { schema } = place
+    this.#calls = lockCalls(schema)
+    const [rights] = await this.#query('looking at its tables', hiddenSql(sharedLocks, schema), [])
+    refuseRowSecurity('PostgreSQL', rights?.['hidden'])
     // Several statements in one text are one transaction.
     const script = (waitMs: number): string =>
-      `set transaction isolation level read committed; set local lock_timeout = ${waitMs}; ${postgresLocksSql(this.#schema)}`
+      `set transaction isolation level read committed; set local lock_timeout = ${waitMs}; ${setUpSql(sharedLocks, this.#schemas, place)}`
     const [row] = await this.#query('looking for its functions', this.#calls.installed, [])
-    const tables = lockTables(this.#schema)
+    const tables = lockTables(schema)
     const version = Number(row?.['version'])
     if (row?.['installed'] !== true) {
       if (!this.#setsUp)
         throw new HeadraceError(
           'engine-refused',
-          `PostgreSQL has no functions for locks in the schema ${this.#schema}: run postgresLocksSql('${this.#schema}') in a migration, or leave setUp on.`,
+          `PostgreSQL has no functions for locks in the schema ${schema}: run postgresLocksSql('${schema}') in a migration, or leave setUp on.`,
         )
       await this.#query('creating its tables', script(this.#timeoutMs))
     } else if (version !== lastVersion(tables)) {
@@ -354,8 +372,12 @@ function asErrorOfLocks(error: HeadraceError): HeadraceError {
   const as = (other: ErrorCode, said: string): HeadraceError => new HeadraceError(other, said, { details, cause })
   if (details['sqlState'] === stepsRefused) return error
   if (code === 'tables-missing' || code === 'tables-outdated')
-    return as('engine-failed', `PostgreSQL lacks the tables of locks: ${errorMessage(cause)}. Run postgresLocksSql() in a migration.`)
-  if (details['sqlState'] === '42501') return as(code, `${message} Or run postgresLocksSql() as the owner.`)
+    return as(
+      'engine-failed',
+      `PostgreSQL lacks the tables of locks: ${errorMessage(cause)}. Run postgresLocksSql() in a migration. If they were moved, restart this program.`,
+    )
+  if (details['sqlState'] === '42501' && refusedByPolicy(cause) === null)
+    return as(code, `${message} Or run postgresLocksSql() as the owner.`)
   const other = engineCodes[code]
   return other === undefined ? error : as(other, message)
 }

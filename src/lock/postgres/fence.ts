@@ -11,6 +11,8 @@ import type { PoolClient } from 'pg'
 import { lend, postgresMethods } from '../../connections/lend.ts'
 import { connectionLost, isRefusedAsReadOnly } from '../../connections/postgres/errors.ts'
 import { hearClient, hearClients } from '../../connections/postgres/pool.ts'
+import { refusedByPolicy } from '../../connections/postgres/row-security.ts'
+import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { commitUnknown, FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../tables-contract.ts'
@@ -56,8 +58,12 @@ export async function postgresFence(client: PostgresFenceClient, lease: Fenceabl
       seen[0] === undefined ? undefined : Number(seen[0]['token']),
     )
   } catch (error) {
+    refuseRowSecurity('PostgreSQL', refusedByPolicy(error))
     if ((error as { code?: string }).code !== '42P01') throw error
-    throw new HeadraceError('sql-failed', 'The table headrace_fence is missing: run postgresFenceSql once, in a migration.')
+    throw new HeadraceError(
+      'sql-failed',
+      'The table headrace_fence is missing: run postgresFenceSql once, in a migration, or put its schema into the search path.',
+    )
   }
 }
 

@@ -15,6 +15,7 @@
  * the last token where that is higher.
  */
 import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/steps.ts'
+import { guardedScript, type SharedTables } from '../../connections/postgres/shared-tables.ts'
 import type { Tables } from '../../connections/steps.ts'
 
 /** Quotes a name that has been checked to be plain. */
@@ -24,7 +25,7 @@ const quoted = (name: string): string => `"${name}"`
 export function lockTables(schema: string): Tables {
   const s = quoted(schema)
   return {
-    name: 'the tables of locks',
+    name: sharedLocks.name,
     steps: [
       {
         version: 1,
@@ -65,7 +66,21 @@ create table if not exists ${s}.headrace_lock_waiter (
 
 /** What must exist, as one script that changes nothing when it does, and upgrades older tables. Schema names are plain: letters, digits, underscores. */
 export function postgresLocksSql(schema = 'public'): string {
-  return postgresScript(lockTables(schema), stepLocks.locks)
+  return guardedScript(sharedLocks, schema, postgresScript(lockTables(schema), stepLocks.locks))
+}
+
+export const sharedLocks: SharedTables = {
+  name: 'the tables of locks',
+  table: 'headrace_lock',
+  column: 'key',
+  option: 'schema',
+  lock: stepLocks.locks,
+  relations: ['headrace_lock', 'headrace_lock_holder', 'headrace_lock_waiter'],
+  telling: ['headrace_lock'],
+  functions: 'headrace_lock1%',
+  sessions: 'headrace-lock:',
+  scriptName: 'postgresLocksSql',
+  after: postgresLocksSql,
 }
 
 const functions = (s: string): string => `

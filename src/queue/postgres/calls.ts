@@ -1,7 +1,8 @@
 /** The statements that the engine sends; the functions that they call are in `sql.ts`. */
+import { hiddenSql } from '../../connections/postgres/shared-tables.ts'
 import { trackHeader } from '../partition.ts'
 import { isRedrivable } from '../repeated-id.ts'
-import { promotedMax, queueChannel, quoted } from './sql.ts'
+import { promotedMax, queueChannel, quoted, sharedQueue } from './sql.ts'
 import { outside } from './tables.ts'
 
 /** When the statement came, in milliseconds since 1970. Unlike the running clock it can bound the scan of an index. */
@@ -28,7 +29,7 @@ export function queueCalls(schema: string) {
   // As text: a client that knows the type of a parameter would make JSON of it again.
   const publish = `select * from ${s}.headrace_queue_publish($1, $2::text::json)`
   return {
-    version: `select case when to_regclass('${s}.headrace_queue_meta') is null then null else 0 end as found`,
+    hidden: hiddenSql(sharedQueue, schema),
     tables: `select * from ${s}.headrace_queue_meta`,
     declare: call('declare', 4),
     open: `select n, partitions, messages_max from ${s}.headrace_queue_topic where name = $1`,

@@ -14,17 +14,19 @@ import { sqlState } from '../../connections/postgres/errors.ts'
 import { noResult, type Result } from '../../connections/postgres/flight.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
+import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
+import { placeOf, placeSql, type SchemaOptions, setUpSql } from '../../connections/postgres/shared-tables.ts'
 import { lastVersion, versionRefusal } from '../../connections/steps.ts'
 import { queueClosed } from '../contract.ts'
 import { type QueueCalls, queueCalls } from './calls.ts'
-import { leaseOver, postgresQueueSql, queueTables, quoted } from './sql.ts'
+import { leaseOver, queueTables, quoted, sharedQueue } from './sql.ts'
 import { firstFormatVersion, queueSetUpLocks, setUpBlocked } from './upgrade.ts'
 import { Watchers } from './watchers.ts'
 
 export interface QueueClientOptions {
   /** What the url says. */
   readonly settings: () => ClientConfig
-  readonly schema: string
+  readonly schemas: SchemaOptions
   readonly setUp: boolean
   readonly timeoutMs: number
   readonly connectionsMax: number
@@ -52,7 +54,6 @@ const watchClient = `do $$ begin set local client_connection_check_interval = 10
 exception when undefined_object or invalid_parameter_value then null; end $$;`
 
 export class QueueClient {
-  readonly calls: QueueCalls
   readonly #options: QueueClientOptions
   readonly #life = new Lifetime(queueClosed)
   readonly #upgrading = new AbortController()
@@ -62,10 +63,11 @@ export class QueueClient {
   #listenPool: ConnectionPool | null = null
   #ready: Promise<void> | null = null
   #firstFormatTopics = 0
+  #schema = 'public'
+  #calls = queueCalls(this.#schema)
 
   constructor(options: QueueClientOptions) {
     this.#options = options
-    this.calls = queueCalls(options.schema)
     this.#watchers = new Watchers(this.#life, options.timeoutMs, () => {
       this.#listenPool ??= this.#open('listen', 1)
       return this.#listenPool.take()
@@ -80,6 +82,11 @@ export class QueueClient {
     return this.#options.timeoutMs
   }
 
+  /** They name the schema of the tables, which is known once `setUp` has resolved. */
+  get calls(): QueueCalls {
+    return this.#calls
+  }
+
   /** Of a topic by its number, after the first call. */
   isFirstFormat(topic: number): boolean {
     return topic <= this.#firstFormatTopics
@@ -87,14 +94,19 @@ export class QueueClient {
 
   /** One statement; its rows, and how many it changed. `next` follows on the same connection: if both are answered, the server lived on between them. */
   async query(text: string, values: readonly unknown[] = [], next?: string): Promise<QueueAnswer> {
-    await this.#setUp()
+    await this.setUp()
     return this.#within(text, values, { next })
   }
 
   /** A statement that only reads. No such statement fails on the old primary of a switchover, so the server is asked what it is. */
   async read(text: string, values: readonly (string | number)[] = []): Promise<QueueAnswer> {
-    await this.#setUp()
+    await this.setUp()
     return this.#within(text, values, { reads: true })
+  }
+
+  /** Throws 'engine-refused' when row-level security may be the reason why rows are missing. */
+  async refuseHidden(): Promise<void> {
+    refuseRowSecurity('PostgreSQL', (await this.#within(this.calls.hidden, [])).rows[0]?.['hidden'])
   }
 
   /** As `Watchers.watch`. */
@@ -114,7 +126,8 @@ export class QueueClient {
     })
   }
 
-  #setUp(): Promise<void> {
+  /** Finds, makes or upgrades the tables, once. */
+  setUp(): Promise<void> {
     if (this.#life.isOver) return Promise.reject(queueClosed())
     if (this.#ready === null) {
       const ready = this.#start()
@@ -128,10 +141,14 @@ export class QueueClient {
   }
 
   async #start(): Promise<void> {
-    const { schema, setUp, timeoutMs } = this.#options
+    const { schemas, setUp, timeoutMs } = this.#options
+    const place = placeOf(sharedQueue, schemas, (await this.#within(placeSql(sharedQueue, schemas), [])).rows[0])
+    const { schema, isMade } = place
+    this.#schema = schema
+    this.#calls = queueCalls(schema)
     const tables = queueTables(schema)
-    const { rows } = await this.#within(this.calls.version, [])
-    const found = rows[0]?.['found'] === null ? null : await this.#version()
+    if (isMade) await this.refuseHidden()
+    const found = isMade ? await this.#version() : null
     if (found === lastVersion(tables)) return
     if (found === null && !setUp)
       throw new HeadraceError(
@@ -145,7 +162,7 @@ export class QueueClient {
       // Several statements in one text are one transaction.
       await this.#within(
         `set transaction isolation level read committed; set local statement_timeout = ${timeoutMs}; ${watchClient} ${queueSetUpLocks(quoted(schema))}
-        set local statement_timeout = ${workMs}; set local lock_timeout = ${timeoutMs}; ${postgresQueueSql(schema)}`,
+        set local statement_timeout = ${workMs}; set local lock_timeout = ${timeoutMs}; ${setUpSql(sharedQueue, schemas, place)}`,
         null,
         { timeoutMs: timeoutMs + workMs, signal: found === null ? undefined : this.#upgrading.signal },
       )
@@ -200,7 +217,7 @@ export class QueueClient {
   #open(what: string, max: number): ConnectionPool {
     const { settings, timeoutMs } = this.#options
     return ConnectionPool.open(
-      { ...settings(), application_name: `headrace-queue:${what}:${clientName().slice(-12)}`, statement_timeout: timeoutMs, max },
+      { ...settings(), application_name: `${sharedQueue.sessions}${what}:${clientName().slice(-12)}`, statement_timeout: timeoutMs, max },
       { name: 'queue', connectTimeoutMs: timeoutMs, statementsMax: 0 },
     )
   }
@@ -228,7 +245,7 @@ export class QueueClient {
     if (code === '42P01' || code === '42883')
       return new HeadraceError(
         'tables-missing',
-        `PostgreSQL lacks tables or functions of the queue in the schema ${this.#options.schema}: run postgresQueueSql('${this.#options.schema}') in a migration.`,
+        `PostgreSQL lacks tables or functions of the queue in the schema ${this.#schema}: run postgresQueueSql('${this.#schema}') in a migration. If they were moved, restart this program.`,
         { cause: error },
       )
     return known

@@ -5,6 +5,7 @@
  * `synchronous_commit=on`. It needs one session of its own to listen with: not
  * through a pooler in transaction mode.
  */
+import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/shared-tables.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
 import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -36,11 +37,9 @@ import { appendedOf, messageIn, rowOf } from './rows.ts'
 import { callWithin } from './transaction.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
-export interface PostgresQueueOptions {
+export interface PostgresQueueOptions extends SchemaOptions {
   /** `postgres://user:password@host:port/database`. */
   readonly url: string | undefined
-  /** Where tables and functions live: a plain name. Default: 'public'. */
-  readonly schema?: string | undefined
   /** Creates what is missing at the first call. Default: true. Otherwise run `postgresQueueSql()` in a migration. */
   readonly setUp?: boolean | undefined
   /** Longest time for one call, in milliseconds. Default: 5000. */
@@ -68,22 +67,21 @@ interface KnownTopic {
   readonly messagesMax: number
 }
 
-const optionNames = ['url', 'schema', 'setUp', 'timeoutMs', 'connectionsMax']
+const optionNames = ['url', 'headraceSchema', 'schema', 'setUp', 'timeoutMs', 'connectionsMax']
 
 /** A message queue on PostgreSQL: `createQueue({ engine: postgresQueue({ url }) })`. Throws 'option-invalid' and 'option-unknown'. */
 export function postgresQueue(options: PostgresQueueOptions): QueueEngine {
   checkNames('postgresQueue', options, optionNames)
-  const { url, schema = 'public', setUp = true, timeoutMs = 5_000, connectionsMax = 8 } = options
+  const { url, headraceSchema, schema, setUp = true, timeoutMs = 5_000, connectionsMax = 8 } = options
   // The url itself is not shown: it may hold a password.
   if (!isPostgresUrl(url))
     throw new HeadraceError('option-invalid', 'The url of postgresQueue is not valid: use postgres://user:password@host:port/database.')
-  if (!/^[a-z_][a-z0-9_]{0,62}$/.test(schema))
-    throw new HeadraceError('option-invalid', 'schema must be a plain name: lower-case letters, digits and underscores.')
+  checkSchemaOptions('postgresQueue', options)
   if (typeof setUp !== 'boolean') throw new HeadraceError('option-invalid', 'setUp must be true or false.')
   checkWhole('timeoutMs', timeoutMs, 10, 600_000)
   checkWhole('connectionsMax', connectionsMax, 2, 1_000)
   const settings = postgresSettings('postgresQueue', url)
-  return new PostgresQueueEngine(new QueueClient({ settings, schema, setUp, timeoutMs, connectionsMax }))
+  return new PostgresQueueEngine(new QueueClient({ settings, schemas: { headraceSchema, schema }, setUp, timeoutMs, connectionsMax }))
 }
 
 class PostgresQueueEngine implements QueueEngine {
@@ -101,6 +99,7 @@ class PostgresQueueEngine implements QueueEngine {
     if (this.#client.closed) throw queueClosed()
     checkTopic(options)
     const { name, partitions, messagesMax, groups } = options
+    await this.#client.setUp()
     const { rows } = await this.#client.query(this.#client.calls.declare, [name, partitions, messagesMax, groups])
     const known = Number(rows[0]?.['partitions'])
     if (known !== partitions) throw partitionsDiffer(name, known, partitions)
@@ -109,14 +108,20 @@ class PostgresQueueEngine implements QueueEngine {
 
   async open(name: string): Promise<QueueTopic> {
     checkQueueName('topic', name)
+    await this.#client.setUp()
     const { rows } = await this.#client.read(this.#client.calls.open, [name])
-    if (rows[0] === undefined) throw topicUnknown(name)
+    if (rows[0] === undefined) {
+      await this.#client.refuseHidden()
+      throw topicUnknown(name)
+    }
     const { n, partitions, messages_max: messagesMax } = rows[0]
     return this.#topic({ n: Number(n), name, partitions: Number(partitions), messagesMax: Number(messagesMax) })
   }
 
   async topics(): Promise<string[]> {
+    await this.#client.setUp()
     const { rows } = await this.#client.read(this.#client.calls.topics)
+    if (rows.length === 0) await this.#client.refuseHidden()
     return rows.map((row) => String(row['name']))
   }
 
@@ -188,7 +193,7 @@ class PostgresTopic implements QueueTopic {
     checkWhole('partition', partition, sharedPartition, this.partitions - 1)
     checkWhole('ttlMs', ttlMs, leaseTtlMsMin, leaseTtlMsMax)
     const { rows } = await this.#client.query(this.#client.calls.lease, [this.#n, partition, group, ttlMs])
-    if (rows[0] === undefined) throw groupUnknown(this.name, group)
+    if (rows[0] === undefined) throw await this.#unknown(group)
     const { epoch = null } = rows[0]
     return epoch === null ? null : new PostgresLease(this.#client, { n: this.#n, name: this.name }, options, Number(epoch))
   }
@@ -205,7 +210,7 @@ class PostgresTopic implements QueueTopic {
 
   async counts(group: string): ReturnType<QueueTopic['counts']> {
     const { rows } = await this.#client.read(this.#client.calls.counts, [this.#n, group])
-    if (rows.length === 0) throw groupUnknown(this.name, group)
+    if (rows.length === 0) throw await this.#unknown(group)
     return rows.map((row) => ({
       partition: Number(row['partition']),
       depth: Number(row['depth']),
@@ -290,13 +295,18 @@ class PostgresTopic implements QueueTopic {
 
   async setPaused(group: string, paused: boolean): Promise<void> {
     const { rows } = await this.#client.query(this.#client.calls.setPaused, [this.#n, group, paused])
-    if (rows.length === 0) throw groupUnknown(this.name, group)
+    if (rows.length === 0) throw await this.#unknown(group)
   }
 
   async isPaused(group: string): Promise<boolean> {
     const { rows } = await this.#client.read(this.#client.calls.paused, [this.#n, group])
-    if (rows[0] === undefined) throw groupUnknown(this.name, group)
+    if (rows[0] === undefined) throw await this.#unknown(group)
     return rows[0]['paused'] === true
+  }
+
+  async #unknown(group: string): Promise<HeadraceError> {
+    await this.#client.refuseHidden()
+    return groupUnknown(this.name, group)
   }
 }
 

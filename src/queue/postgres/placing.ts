@@ -23,9 +23,11 @@ export class Placing {
   /** Sends a statement that appends, and that gives no row while it would pass messages that are due. */
   async append(text: string, values: readonly unknown[], partitions: readonly number[]): Promise<QueueRow[]> {
     const deadline = performance.now() + this.#client.timeoutMs
-    for (;;) {
+    for (let tries = 1; ; tries++) {
       const { rows } = await this.#client.query(text, values)
       if (rows.length > 0) return rows
+      // Neither does it give one when the partition is hidden.
+      if (tries === 2) await this.#client.refuseHidden()
       await this.placeDue(partitions, deadline)
     }
   }

@@ -17,6 +17,7 @@
  * A call under a lease that is over raises 'HR001'.
  */
 import { postgresScript, stepLocks } from '../../connections/postgres/steps.ts'
+import { guardedScript, type SharedTables } from '../../connections/postgres/shared-tables.ts'
 import type { Tables } from '../../connections/steps.ts'
 import { sharedPartition } from '../contract.ts'
 import { lowestPartition as lowest } from '../partition.ts'
@@ -43,7 +44,7 @@ export function queueTables(schema: string): Tables {
   const s = quoted(schema)
   const meta = `${s}.headrace_queue_meta`
   return {
-    name: 'the tables of the queue',
+    name: sharedQueue.name,
     fromFirstRelease: { found: isFirstFormat(s), sql: queueUpgrade(s) },
     // The first release has taken version 2, so the next is 3.
     steps: [{ version: 1, sql: tablesOfVersion1(s) }],
@@ -62,7 +63,24 @@ insert into ${meta} (version) select 0 where not exists (select from ${meta}); u
 
 /** What must exist, as one script that changes nothing when it does, and upgrades older tables. The schema is a plain name: letters, digits, underscores. */
 export function postgresQueueSql(schema = 'public'): string {
-  return postgresScript(queueTables(schema), stepLocks.queue)
+  return guardedScript(sharedQueue, schema, postgresScript(queueTables(schema), stepLocks.queue))
+}
+
+export const sharedQueue: SharedTables = {
+  name: 'the tables of the queue',
+  table: 'headrace_queue_meta',
+  column: 'version',
+  option: 'schema',
+  lock: stepLocks.queue,
+  // The last two are of the first format.
+  relations: 'meta topic group part place member message outside schedule status dead delayed trim'
+    .split(' ')
+    .map((name) => `headrace_queue_${name}`),
+  telling: ['headrace_queue_topic'],
+  functions: 'headrace_queue%',
+  sessions: 'headrace-queue:',
+  scriptName: 'postgresQueueSql',
+  after: postgresQueueSql,
 }
 
 function functions(s: string): string {

@@ -28,7 +28,7 @@ export async function callWithin(transaction: unknown, text: string, values: Val
     if (['42883', '42P01', '3F000'].includes(sqlState(error) ?? ''))
       throw new HeadraceError(
         'tables-missing',
-        'The database of this transaction has no queue. Publish within a transaction of the database that postgresQueue({ url }) names.',
+        'The database of this transaction has no queue. Publish within a transaction of the database that postgresQueue({ url }) names. If its tables were moved, restart this program.',
         { cause: error },
       )
     throw HeadraceError.is(error) ? error : postgresError('queue', error, 'statement')

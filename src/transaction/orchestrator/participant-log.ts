@@ -7,6 +7,8 @@
  * and change what they may, in a handful of statements. A commit whose answer is
  * lost is asked for by its marker, so that no write is told a guess.
  */
+import { closedSql } from '../../connections/postgres/row-security.ts'
+import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
@@ -45,6 +47,12 @@ export interface ParticipantSagaLogOptions {
 /** Writes of one commit. */
 const batchMax = 256
 
+/** How long a log that finds no rows trusts that none are hidden from it, in milliseconds. */
+const trustMs = 60_000
+const closed = [closedSql([runTable, recordTable])]
+/** As the tag of a template gets it. */
+const selectClosed = Object.assign([...closed], { raw: closed })
+
 type Answer = () => void
 
 interface Write {
@@ -78,6 +86,8 @@ class ParticipantLog implements SagaLog {
   #writes: Write[] = []
   readonly #rounds = new Rounds(() => this.#writeBatch())
   #claims = 0
+  /** By `performance.now()`. */
+  #trustedUntil = 0
 
   constructor(participant: Participant, options: ParticipantSagaLogOptions) {
     checkNames('participantSagaLog', options, ['statementTimeoutMs', 'settleWaitMs', 'writesMax'])
@@ -153,12 +163,15 @@ class ParticipantLog implements SagaLog {
   }
 
   async read(ids: readonly string[]): Promise<StoredRun[]> {
-    return (await this.#participant.reader.selectIn(runTable, 'id', ids.filter(canBeRun))).map(storedRun)
+    const rows = await this.#participant.reader.selectIn(runTable, 'id', ids.filter(canBeRun))
+    if (rows.length === 0 && ids.length > 0) await this.#refuseHidden()
+    return rows.map(storedRun)
   }
 
   async records(id: string): Promise<string[]> {
     if (!canBeRun(id)) return []
     const rows = await this.#participant.reader.sql<{ body: string }>`select body from saga_record where id = ${id} order by seq`
+    if (rows.length === 0) await this.#refuseHidden()
     return rows.map(({ body }) => body)
   }
 
@@ -172,6 +185,7 @@ class ParticipantLog implements SagaLog {
         status === undefined
           ? await reader.sql`select * from saga_run where id > ${from} order by id limit ${limit}`
           : await reader.sql`select * from saga_run where id > ${from} and status = ${status} order by id limit ${limit}`
+      if (rows.length === 0) await this.#refuseHidden()
       const page = rows.map(storedRun)
       found.push(...page.filter(({ name }) => names?.includes(name) ?? true))
       if (found.length >= limit || page.length < limit) return found.slice(0, limit)
@@ -182,8 +196,17 @@ class ParticipantLog implements SagaLog {
   async census(names?: readonly string[]): Promise<RunCensus[]> {
     const rows = await this.#participant.reader.sql`select name, status, count(*) as count, min(started_at) as oldest
       from saga_run where status in ('running', 'parked') group by name, status`
+    if (rows.length === 0) await this.#refuseHidden()
     // Names are few: those that were not asked for are left out here.
     return rows.map(runCensus).filter(({ name }) => names?.includes(name) ?? true)
+  }
+
+  /** Throws 'engine-refused' when row-level security is the reason why no rows are found. */
+  async #refuseHidden(): Promise<void> {
+    const { engine, name, reader } = this.#participant
+    if (engine !== 'postgres' || performance.now() < this.#trustedUntil) return
+    refuseRowSecurity(`PostgreSQL '${name}'`, (await reader.sql(selectClosed))[0]?.['hidden'])
+    this.#trustedUntil = performance.now() + trustMs
   }
 
   beat(owner: string): Promise<OwnerBeat[]> {

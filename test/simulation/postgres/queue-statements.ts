@@ -5,7 +5,8 @@
 import { queueCalls } from '../../../dist/queue/postgres/calls.js'
 import { leaseOver, queueChannel } from '../../../dist/queue/postgres/sql.js'
 import { lastVersion } from '../../../dist/connections/steps.js'
-import { queueTables } from '../../../dist/queue/postgres/sql.js'
+import { placeSql } from '../../../dist/connections/postgres/shared-tables.js'
+import { queueTables, sharedQueue } from '../../../dist/queue/postgres/sql.js'
 import { allPartitions } from '../../../dist/queue/partition.js'
 import { world } from '../world.ts'
 import type { Result, Session, Values, Wait } from './contract.ts'
@@ -99,8 +100,12 @@ function promote(session: Session, place: Place): void {
 }
 
 know(
-  calls.version,
-  atOnce(() => rowsOf('found:int', [{ found: 0 }])),
+  placeSql(sharedQueue, {}),
+  atOnce(() => rowsOf('wanted:text is_made:bool found:text', [{ wanted: 'public', is_made: true, found: '["public"]' }])),
+)
+know(
+  calls.hidden,
+  atOnce(() => rowsOf('hidden:text', [{ hidden: null }])),
 )
 know(
   calls.tables,

@@ -1,4 +1,5 @@
 /** The verbs and texts of a saga log and of barriers, in databases of their own. */
+import { closedSql } from '../../../dist/connections/postgres/row-security.js'
 import type { AppTable, Result, Session } from './contract.ts'
 import { atOnce, done, type Reader, read, rowsOf, whole } from './statement.ts'
 import { keyOf, shortOf, tableOf } from './app-statements.ts'
@@ -139,6 +140,7 @@ const templates: Readonly<Record<string, ReturnType<Reader>>> = {
       ),
     ),
   ),
+  [closedSql(['saga_run', 'saga_record']).replaceAll(/\s+/g, ' ')]: atOnce(() => rowsOf('hidden:text', [{ hidden: null }])),
   'select owner, beats from saga_owner': atOnce((session) => rowsOf('owner:text beats:int', session.all('saga_owner'))),
   "select distinct owner from saga_run where status = 'running' and owner <> ''": atOnce((session) =>
     rowsOf(

@@ -1,0 +1,153 @@
+/**
+ * The schema of tables that all programs on a database share, whatever their search paths: those of
+ * the queue and of locks. They belong to `public`, and are found from there as `schema.ts` tells.
+ *
+ * What must hold: there is one set. A second one means lost messages, or two holders of a lock.
+ * - Releases know `public` alone, and make there what they miss. So new tables go there as well, unless an
+ *   option names a schema, or `headrace migrate` has made one, which releases cannot use anyway.
+ * - While the tables are elsewhere, a domain has the name of their leading table in `public`. CREATE TABLE
+ *   fails on it, in every release and script. Migration tools pass domains over.
+ *
+ * The option `schema` is for a further set, apart from that one: it is neither found nor guarded.
+ */
+import { HeadraceError } from '../../std/errors.ts'
+import { sqlText } from '../steps.ts'
+import { type Movable, moveTables, type Run } from './move.ts'
+import { checkSchemaName, hasTables, inSchema, nameText, notePrefix, rowSecuritySql, schemasFor, twiceMessage } from './schema.ts'
+import { makeSchema, stepsRefused } from './steps.ts'
+
+export interface SharedTables extends Movable {
+  /** How the `application_name` of their users begins. */
+  readonly sessions: string
+  /** The exported function that gives their script, in messages. */
+  readonly scriptName: string
+  /** Makes or upgrades them, and writes the schema into their functions. */
+  after(schema: string): string
+}
+
+export interface SchemaOptions {
+  /**
+   * The schema for the tables and functions, which is made if it is missing. Default: where they are. New ones go to the
+   * schema that `headrace migrate` has made, if the account may create there, and else to `public`.
+   */
+  readonly headraceSchema?: string | undefined
+  /** In place of `headraceSchema`, for a further set of tables that only programs with this option use: a schema that exists. */
+  readonly schema?: string | undefined
+}
+
+/** Throws 'option-invalid'. `owner`: such as 'postgresQueue'. */
+export function checkSchemaOptions(owner: string, { headraceSchema, schema }: SchemaOptions): void {
+  if (headraceSchema !== undefined && schema !== undefined)
+    throw new HeadraceError('option-invalid', `Give ${owner} headraceSchema or schema, not both.`)
+  if (headraceSchema !== undefined) checkSchemaName(`headraceSchema of ${owner}`, headraceSchema)
+  if (schema !== undefined && !/^[a-z_][a-z0-9_]{0,62}$/.test(schema))
+    throw new HeadraceError('option-invalid', 'schema must be a plain name: lower-case letters, digits and underscores.')
+}
+
+const base = "'public'"
+const migrated = { name: 'the tables of Headrace', table: 'headrace_meta', column: 'name', option: 'headraceSchema' }
+
+/** One row, for `placeOf`. */
+export function placeSql(tables: SharedTables, { headraceSchema, schema = headraceSchema }: SchemaOptions): string {
+  const beside = `(select place from unnest(${schemasFor(migrated, base)}) as place
+  where ${hasTables(tables, 'place')} or has_schema_privilege(place, 'create') limit 1)`
+  return `select wanted, ${hasTables(tables, 'wanted')} as is_made, to_json(${schemasFor(tables, base)})::text as found
+from (select ${schema === undefined ? `coalesce(${beside}, ${base})` : nameText(schema)}::text as wanted) as chosen`
+}
+
+export interface Place {
+  /** Where the tables are, or are to be. A plain name. */
+  readonly schema: string
+  readonly isMade: boolean
+}
+
+/** Throws 'tables-outdated' where there are two sets, or would be. */
+export function placeOf(tables: SharedTables, options: SchemaOptions, row: Readonly<Record<string, unknown>> = {}): Place {
+  const wanted = { schema: String(row['wanted']), isMade: row['is_made'] === true }
+  if (options.schema !== undefined) return wanted
+  const found = JSON.parse(String(row['found'])) as string[]
+  const [first] = found
+  const named = options.headraceSchema
+  if (found.length > 1 && (named === undefined || found.includes(named)))
+    throw new HeadraceError('tables-outdated', `PostgreSQL has ${twiceMessage(tables, found.join(' and '))}`)
+  if (named !== undefined && first !== undefined && !wanted.isMade)
+    throw new HeadraceError(
+      'tables-outdated',
+      `PostgreSQL has ${tables.name} in the schema ${first}, not in ${named}. Leave headraceSchema out, or move them: headrace migrate --schema ${named}.`,
+    )
+  const place = named === undefined && first !== undefined ? { schema: first, isMade: true } : wanted
+  checkSchemaName(`The place of ${tables.name}`, place.schema)
+  return place
+}
+
+/** One row with `hidden`, for `refuseRowSecurity`. */
+export function hiddenSql({ relations }: SharedTables, schema: string): string {
+  const rights = Object.fromEntries(relations.map((table) => [table, ['select', 'insert', 'update', 'delete']]))
+  return `select ${rowSecuritySql(schema, rights)} as hidden`
+}
+
+const raise = (message: string, ...values: string[]): string =>
+  `raise exception ${[sqlText(message), ...values].join(', ')} using errcode = '${stepsRefused}';`
+
+const hasDomain = ({ table }: SharedTables): string =>
+  `exists (select from pg_type where typnamespace = to_regnamespace(${base}) and typname = '${table}' and typtype = 'd')`
+
+/** A statement. An account that may create nothing in `public` makes no second set there either. */
+const keepName = (tables: SharedTables): string => `do $name$ begin
+if ${schemasFor(tables, base)} <> '{}' and not ${hasTables(tables, base)} and not ${hasDomain(tables)}
+  and has_schema_privilege(to_regnamespace(${base})::oid, 'create') then
+  create domain public.${tables.table} as boolean;
+  comment on domain public.${tables.table} is 'Headrace has ${tables.name} in another schema. This keeps older programs from making them again.';
+end if; end $name$;`
+
+/** The script for a migration of the user: in `public`, it says why it makes no second set. One statement, as `script` is. */
+export function guardedScript(tables: SharedTables, schema: string, script: string): string {
+  if (schema !== 'public') return script
+  const { name, table, scriptName } = tables
+  return `do $guarded$
+declare headrace_found text;
+begin
+perform pg_advisory_xact_lock(${tables.lock});
+headrace_found := (${schemasFor(tables, base)})[1];
+if headrace_found is not null and not ${hasTables(tables, base)} then ${raise(`The database has ${name} in the schema %: run ${scriptName}('%'), and name no other schema.`, 'headrace_found', 'headrace_found')} end if;
+if ${hasDomain(tables)} then ${raise(`The database had ${name} in another schema. Name it by headraceSchema. If they are gone for good, run: DROP DOMAIN public.${table};`)} end if;
+${script}end $guarded$;
+`
+}
+
+/** Statements for one transaction, which make or upgrade the tables in their place. */
+export function setUpSql(tables: SharedTables, options: SchemaOptions, { schema, isMade }: Place): string {
+  if (isMade || schema === 'public' || options.schema !== undefined) return tables.after(schema)
+  return `do $place$ declare headrace_schema text := ${nameText(schema)}; begin
+perform pg_advisory_xact_lock(${tables.lock});
+if ${schemasFor(tables, base)} not in ('{}', array[headrace_schema]) then ${raise(`Another program has just made ${tables.name} in another schema than %. Try again.`, 'headrace_schema')} end if;
+${makeSchema}
+end $place$;
+${tables.after(schema)}
+comment on column ${inSchema(schema, tables.table)}.${tables.column} is '${notePrefix}public';
+${keepName(tables)}`
+}
+
+/** As `moveTables`, in its transaction. Throws 'engine-refused' while programs are connected that use the tables. */
+export async function moveSharedTables(run: Run, tables: SharedTables, to: string, database: string): Promise<string[]> {
+  const refuseInUse = async (): Promise<void> => {
+    const rows = await run(
+      `select pg_stat_clear_snapshot(); select pid from pg_stat_activity
+where datname = current_database() and starts_with(application_name, '${tables.sessions}') order by pid limit 10`,
+    )
+    if (rows.length === 0) return
+    throw new HeadraceError(
+      'engine-refused',
+      `${database} has sessions that use ${tables.name} (${rows.map(({ pid }) => pid).join(', ')}). Stop their programs, and run this again. Nothing was changed.`,
+    )
+  }
+  const [{ path } = {}] = await run("select current_setting('search_path') as path")
+  await run(`set local search_path = public; select pg_advisory_xact_lock(${tables.lock})`)
+  if (to === 'public')
+    await run(
+      `do $name$ begin if ${hasDomain(tables)} and ${schemasFor(tables, base)} <> '{}' then drop domain public.${tables.table}; end if; end $name$`,
+    )
+  const done = await moveTables(run, { ...tables, refuseInUse }, { to, named: undefined, database })
+  await run(`${keepName(tables)} select set_config('search_path', ${nameText(String(path))}, true)`)
+  return done
+}

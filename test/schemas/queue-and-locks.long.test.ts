@@ -1,0 +1,124 @@
+/** The schema of the queue and of locks in PostgreSQL: one set of tables, wherever it is, also beside a release. */
+import pg from 'pg'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import type { SchemaOptions } from '../../src/connections/postgres/shared-tables.ts'
+import type { PostgresParticipant } from '../../src/databases/postgres/participant.ts'
+import { postgres, postgresLocks, postgresQueue } from '../../src/entries/postgres.ts'
+import { lockTables, sharedLocks } from '../../src/lock/postgres/sql.ts'
+import { newMessage } from '../../src/queue/message.ts'
+import { queueTables, sharedQueue } from '../../src/queue/postgres/sql.ts'
+import { serverMissing } from '../../src/testing/servers/index.ts'
+import { newDatabase } from '../support/shared-servers.ts'
+
+const missing = serverMissing('postgres')
+const timeoutMs = 20_000
+
+const message = (id: string) => newMessage({}, { id, key: 'k' }, { partitions: 1 }, 1_000, Date.now())
+const declared = { name: 'mails', partitions: 1, messagesMax: 100, groups: ['default'] }
+
+/** `take` is true for the first who asks for a name, in all processes that share the tables. */
+const parts = [
+  {
+    part: 'the queue',
+    tables: sharedQueue,
+    released: queueTables('public').steps[0]?.sql ?? '',
+    open(url: string, options: SchemaOptions) {
+      const engine = postgresQueue({ url, timeoutMs, ...options })
+      const take = async (id: string) => (await (await engine.declare(declared)).append([message(id)]))[0] === 'kept'
+      return { take, close: () => engine.close() }
+    },
+  },
+  {
+    part: 'locks',
+    tables: sharedLocks,
+    released: lockTables('public').steps[0]?.sql ?? '',
+    open(url: string, options: SchemaOptions) {
+      const engine = postgresLocks({ url, timeoutMs, ...options })
+      const request = { permits: 1, limit: 1, ttlMs: 600_000, waitMs: 0, tokenFloor: 0 }
+      const take = async (key: string) => (await engine.acquire({ ...request, key, id: crypto.randomUUID() })).state === 'granted'
+      return { take, close: () => engine.close() }
+    },
+  },
+]
+
+describe.skipIf(missing !== null).each(parts)(
+  `the schema of $part${missing === null ? '' : ` (${missing})`}`,
+  ({ tables, released, open }) => {
+    async function database() {
+      const url = await newDatabase('postgres')
+      const admin = new pg.Client(url)
+      await admin.connect()
+      onTestFinished(() => admin.end())
+      const sql = async (text: string) => [await admin.query(text)].flat().at(-1)?.rows ?? []
+      return {
+        url,
+        sql,
+        async take(name: string, options: SchemaOptions = {}, at = url) {
+          const { take, close } = open(at, options)
+          return take(name).finally(close)
+        },
+        async schemas() {
+          const like = `like '${tables.table.replace('_meta', '')}%'`
+          const rows = await sql(`select relnamespace::regnamespace::text as name from pg_class where relname ${like}
+          union select pronamespace::regnamespace::text from pg_proc where proname ${like} order by 1`)
+          return rows.map(({ name }) => name)
+        },
+        async move(to: string) {
+          const participant = (await postgres('shop', { url }).connect()) as PostgresParticipant
+          return participant.move(to, [tables]).finally(() => participant.close())
+        },
+      }
+    }
+
+    it('is that of headraceSchema for every process, and a release makes no second set', async () => {
+      const { url, sql, take, schemas } = await database()
+      const named = { headraceSchema: 'ops' }
+      expect((await Promise.all([take('a', named), take('a', named)])).sort()).toEqual([false, true])
+      await sql('create schema shop')
+      expect(await take('a', {}, `${url}?options=-c%20search_path%3Dshop`)).toBe(false)
+      await expect(sql(released)).rejects.toThrow(`type "${tables.table}" already exists`)
+      await expect(sql(tables.after('public'))).rejects.toThrow(`${tables.scriptName}('ops')`)
+      await expect(take('a', { headraceSchema: 'other' })).rejects.toThrow('headrace migrate --schema other')
+      expect(await schemas()).toEqual(['ops'])
+      expect(await take('a', { schema: 'shop' })).toBe(true)
+    })
+
+    it('is that of headrace migrate, where row-level security is recognised', async () => {
+      const { url, sql, take, schemas } = await database()
+      const participant = await postgres('shop', { url }).connect()
+      await participant.migrate().finally(() => participant.close())
+      await take('a')
+      expect(await schemas()).toEqual(['headrace'])
+      const role = `${new URL(url).pathname.slice(1)}_app`
+      await sql(
+        `create role ${role} login; grant usage on schema headrace to ${role}; grant all on all tables in schema headrace to ${role}`,
+      )
+      const asApp = Object.assign(new URL(url), { username: role }).href
+      const running = open(asApp, {})
+      onTestFinished(running.close)
+      expect(await running.take('a')).toBe(false)
+      const table = tables === sharedQueue ? 'headrace_queue_part' : 'headrace_lock'
+      await sql(`alter table headrace.${table} enable row level security`)
+      const refusal = { code: 'engine-refused', message: expect.stringContaining(`${table} DISABLE ROW LEVEL SECURITY`) }
+      await expect(running.take('a')).rejects.toMatchObject(refusal)
+      await sql(`create policy writes on headrace.${table} for insert with check (true)`)
+      await expect(take('a', {}, asApp)).rejects.toMatchObject(refusal)
+      await sql(`create policy headrace on headrace.${table} to ${role} using (true)`)
+      expect(await take('a', {}, asApp)).toBe(false)
+    })
+
+    it('is public until the tables are moved, with all that they hold', async () => {
+      const { url, sql, take, schemas, move } = await database()
+      const running = open(url, {})
+      await running.take('a')
+      await expect(take('a', { headraceSchema: 'headrace' })).rejects.toThrow('headrace migrate --schema headrace')
+      await expect(move('headrace')).rejects.toThrow('Stop their programs')
+      await running.close()
+      for (const to of ['headrace', 'public']) {
+        await expect.poll(() => move(to)).toEqual([expect.stringContaining('Moved')])
+        expect([await schemas(), await take('a'), await take(to)]).toEqual([[to], false, true])
+        if (to !== 'public') await expect(sql(released)).rejects.toThrow('already exists')
+      }
+    })
+  },
+)
