@@ -58,10 +58,9 @@ export class PostgresBatch implements Batch {
     return this.#failures.undone(this.#parts.branch.rollbackToSavepoint())
   }
 
-  async releaseSavepoint(): Promise<void> {
-    // A release that fails leaves the savepoint open.
-    await this.#failures.check()
-    await this.#failures.own(this.#parts.branch.releaseSavepoint())
+  /** Sends nothing: the message of the next savepoint releases this one, and so does the commit. */
+  releaseSavepoint(): Promise<void> {
+    return this.#failures.check()
   }
 
   async commit(record: BatchRecord): Promise<Committed> {
