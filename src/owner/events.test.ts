@@ -14,7 +14,9 @@ const topic = 'order.placed'
 const order = z.object({ sku: z.string(), n: z.number(), how: z.enum(['take', 'reject', 'throw', 'elsewhere', 'bulky']).default('take') })
 
 function shop(dataDir: string, queue: QueueEngine | undefined): App {
-  const book = sqlite('book', { schema: 'create table if not exists sold (id text primary key not null, n integer not null)' })
+  const book = sqlite('book', {
+    schema: 'create table if not exists sold (id text primary key not null, n integer not null check (n >= 0))',
+  })
   const shared = { input: order, key: ({ sku }: { sku: string }) => sku, databases: { book }, retries: 0 }
   const emitted = ({ how, n, sku }: z.output<typeof order>) => ({
     emit: [
@@ -92,6 +94,13 @@ const empty = async (app: App): Promise<void> => {
 }
 
 describe('what a command emits', () => {
+  it('is not published when its save breaks a constraint, and once for the others of its batch', async () => {
+    const { app, published } = await site()
+    await Promise.all([1, 2, -1, 3].map((n) => send(app, 'order.batch', { sku: 'a', n })))
+    await empty(app)
+    expect((await published())['a']).toEqual([{ n: 1 }, { n: 2 }, { n: 3 }])
+  })
+
   it.each(['order.run', 'order.batch'])('is published when it has committed, in order per key (%s)', async (name) => {
     const { app, published } = await site()
     await Promise.all(Array.from({ length: 50 }, (_, n) => send(app, name, { sku: `s${n % 2}`, n })))

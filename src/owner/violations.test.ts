@@ -1,11 +1,12 @@
 /** Commands whose data is refused, on SQLite and in memory. `violations.long.test.ts` has the servers. */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { next, rowsOf } from '../../test/support/apps.ts'
+import { next, rowsOf, temporaryFolder } from '../../test/support/apps.ts'
 import { commandFor } from '../../test/support/commands.ts'
 import { forms, hiding, item, itemSchema, openShop, violationsOn } from '../../test/support/violations.ts'
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
+import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { partsOf } from './violations.ts'
 
@@ -67,6 +68,16 @@ describe('on SQLite', () => {
     }
   })
 
+  it('knows the message of a trigger, from a verb and from sql', async () => {
+    const more = `create trigger if not exists no_x before insert on item when new.id = 'x' begin select raise(abort, 'not x'); end`
+    const { add } = await openShop(shop(more), {
+      constraints: { 'not x': 'no-x' },
+      write: (shop, table, rows) =>
+        table === 'item' ? shop.insertMany(table, rows) : shop.sql`insert into item (id, file) values ('x', 'x')`,
+    })
+    expect([await add('run', [item('x')]), await add('run', [{}], 'by sql')]).toEqual([['no-x'], ['no-x']])
+  })
+
   it('makes dead letters of all when save breaks a constraint for each, in two tries a command', async () => {
     let saves = 0
     const { add } = await openShop(shop(), {
@@ -79,8 +90,16 @@ describe('on SQLite', () => {
     expect(saves).toBeLessThanOrEqual(80)
   })
 
-  it('blocks the key where the command asks for it, and then judges what has waited', async () => {
-    const { app, add, dataDir } = await openShop(shop(), { constraints, onDeadLetter: 'block' })
+  it('blocks the key where the command asks for it, and then judges what has waited, by its input as it came', async () => {
+    const { app, add, dataDir } = await openShop(shop(), {
+      constraints,
+      onDeadLetter: 'block',
+      write(shop, table, rows) {
+        // Twice would break the check.
+        for (const row of rows) Object.assign(row, { n: row['n'] === 1 ? 2 : 0 })
+        return shop.insertMany(table, rows)
+      },
+    })
     const died = next('headrace:dead-letter')
     const added = add('fast', [item('a'), item('b', { n: 0 }), ...twice('c')])
     const { position } = await died
@@ -88,6 +107,11 @@ describe('on SQLite', () => {
     await app.deadLetters.drop(position)
     expect(await added).toEqual([1, 'sql-failed', 2, 'file-taken', 3])
   })
+})
+
+it('answers the same through a queue', async () => {
+  const { add } = await openShop(shop(), { constraints, queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
+  expect(await add('fast', [...twice('a'), item('b', { n: 0 }), item('c')])).toEqual([1, 'file-taken', 2, 'sql-failed', 3])
 })
 
 it('names the primary key of a database in memory', async () => {

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
-import { accept, command, type Database, type DatabaseHandle, defineApp, type Row, reject } from '../../src/index.ts'
+import { type AppOptions, accept, command, type Database, type DatabaseHandle, defineApp, type Row, reject } from '../../src/index.ts'
 import { heard, started, temporaryFolder } from './apps.ts'
 
 const input = z.object({ table: z.string(), row: z.record(z.string(), z.union([z.string(), z.number(), z.null()])) })
@@ -13,6 +13,7 @@ export interface ShopOptions {
   readonly onDeadLetter?: 'block'
   /** Each command also writes to a file, which is home then. */
   readonly withFile?: boolean
+  readonly queue?: AppOptions['queue']
   /** Called between the read and the write; with it, a command rejects an id that it has read. */
   readonly between?: () => Promise<void>
   readonly write?: (shop: Database, table: string, rows: readonly Row[]) => Promise<unknown>
@@ -20,7 +21,7 @@ export interface ShopOptions {
 
 /** A command answers how many items there are with its own. A retry would come too late for any test. */
 export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}) {
-  const { constraints = {}, onDeadLetter = 'skip', withFile = false, between } = options
+  const { constraints = {}, onDeadLetter = 'skip', withFile = false, queue, between } = options
   const { write = (shop, table, rows) => shop.insertMany(table, rows) } = options
   const file = sqlite('file', { schema: 'create table if not exists seen (id text primary key not null)' })
   const databases: Record<string, DatabaseHandle> = withFile ? { shop: handle, file } : { shop: handle }
@@ -53,7 +54,7 @@ export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}
     },
   })
   const dataDir = temporaryFolder()
-  const app = await started(defineApp({ name: 'shop', commands: [fast, run], dataDir, retryBaseMs: 60_000, retryMaxMs: 60_000 }))
+  const app = await started(defineApp({ name: 'shop', commands: [fast, run], dataDir, queue, retryBaseMs: 60_000, retryMaxMs: 60_000 }))
   /** All in one batch. Of each, the result or the code. */
   const add = async (form: Form, rows: readonly Input['row'][], table = 'item'): Promise<unknown[]> => {
     const outcomes = await Promise.all(rows.map((row) => app.submit({ fast, run }[form], { table, row })))
@@ -67,7 +68,7 @@ type Form = (typeof forms)[number]
 
 export const item = (id: string, more: Input['row'] = {}): Input['row'] => ({ id, file: `file-${id}`, n: 1, parent: null, ...more })
 
-/** The same on every engine, but for the end of its last statement. */
+/** The same on every engine. */
 export const itemSchema = `create table if not exists item (
   id varchar(20) not null primary key, file varchar(20) not null, n integer, parent varchar(20),
   constraint item_file_key unique (file),

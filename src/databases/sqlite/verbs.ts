@@ -38,6 +38,7 @@ const refusedStatement =
   /^(?:\s|--[^\n]*\n|\/\*[\s\S]*?\*\/|;)*(begin|commit|end|rollback|savepoint|release|attach|detach|pragma|vacuum|create|alter|drop|reindex|analyze)\b/i
 /** What may hold a semicolon that ends nothing, and the semicolon that ends a statement. */
 const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
+const writesWithoutRows = /^\s*(?:insert|update|delete|replace)\b(?!.*returning)/is
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
 
 type Bound = string | number | bigint | null | Uint8Array
@@ -344,6 +345,11 @@ function rowsOf(statement: StatementSyncInstance, parameters: readonly Bound[]):
   }
   statement.setReadBigInts(true)
   try {
+    // The errors of `all` have no code, and nothing else tells that a trigger has refused a row.
+    if (writesWithoutRows.test(statement.sourceSQL)) {
+      statement.run(...parameters)
+      return rowSetOf([])
+    }
     const { columns, values } = rowSetOf(statement.all(...parameters) as Row[])
     return { columns, values: values.map((value) => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)), even: true }
   } finally {
