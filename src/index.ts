@@ -39,10 +39,13 @@ export type {
   DatabaseHandle,
   InsertOptions,
   ReadDatabase,
+  ReturningOptions,
   Row,
   RowOf,
   SelectOptions,
+  SqlParameter,
   SqlValue,
+  UpsertOptions,
 } from './databases/contract.ts'
 export type { AppStatus, Gateway, InPartition, LedgerCounts, OutcomeState, Receipt } from './deprecated/app/contract.ts'
 export type { OldLimits } from './deprecated/app/options.ts'

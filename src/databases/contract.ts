@@ -5,11 +5,15 @@
  * Every verb takes sets of rows and costs a bounded number of round trips,
  * whatever the number of rows. Column and table names are identifiers, never
  * input of a user: they are quoted, and refused when they are not plain names.
+ * A table of another schema is named `billing.Invoice`.
  *
  * Two values are one key when the column says so, by its type and its collation.
  * Rows count one by one, in their order. `key-conformance.ts` holds both.
  */
 export type SqlValue = string | number | bigint | boolean | null | Uint8Array | Date
+
+/** A value of `sql`. A list stands in `in (${ids})`; on PostgreSQL also wherever an array may. */
+export type SqlParameter = SqlValue | readonly SqlValue[]
 
 /** A row, by column. Integers beyond 2^53 arrive as bigint, blobs as Uint8Array. */
 export type Row = Readonly<Record<string, SqlValue>>
@@ -34,10 +38,35 @@ export interface InsertOptions {
   readonly onConflict?: 'fail' | 'ignore' | undefined
 }
 
+export interface UpsertOptions {
+  /** Columns that are added to those of a row that exists, instead of replacing them. */
+  readonly add?: readonly string[] | undefined
+  /** Columns that only a new row gets, such as `created_at`. Those of the primary key always are. */
+  readonly insertOnly?: readonly string[] | undefined
+}
+
+export interface ReturningOptions<R = Row> {
+  /** The verb resolves with these columns, as they are after the call: one row for each given row, in their order. */
+  readonly returning: readonly (keyof NoInfer<R> & string)[]
+}
+
+/**
+ * `Rows`, for a caller. The compiler checks an implementation of overloads with `any` for `R`, so
+ * one that only counts is a `Database`, too. Its arguments are typed if all overloads have the same type parameters.
+ */
+type Returned<R, Rows> = unknown extends R ? R : Rows
+
 /** Reads, as a query may do them. */
 export interface ReadDatabase {
-  /** Runs one statement; values are bound, never pasted in. Returns its rows. */
-  sql<R extends RowOf<R> = Row>(text: TemplateStringsArray, ...values: readonly SqlValue[]): Promise<R[]>
+  /**
+   * Runs one statement; values are bound, never pasted in. Returns its rows.
+   * Leave `Values` out: it lets an implementation that knows no lists compile.
+   */
+  // biome-ignore lint/suspicious/noExplicitAny: only an implementation sees the constraint; callers get the default.
+  sql<R extends RowOf<R> = Row, Values extends readonly any[] = readonly SqlParameter[]>(
+    text: TemplateStringsArray,
+    ...values: NoInfer<Values>
+  ): Promise<R[]>
   /** Runs a statement that a query builder has made. Returns its rows. */
   run<R extends RowOf<R> = Row>(query: CompiledQuery): Promise<R[]>
   /**
@@ -55,18 +84,37 @@ export interface ReadDatabase {
 
 /** Reads and writes inside the transaction of a batch. Write verbs return the number of rows changed. */
 export interface Database extends ReadDatabase {
+  /** Inserts rows, and returns columns of each, such as the id that the database has made. */
+  insertMany<R extends RowOf<R> = Row>(
+    table: string,
+    rows: readonly Row[],
+    options: ReturningOptions<R> & { readonly onConflict?: 'fail' | undefined },
+  ): Promise<Returned<R, R[]>>
+  /** Inserts rows, and returns columns of each; null for a row that was ignored. */
+  insertMany<R extends RowOf<R> = Row>(
+    table: string,
+    rows: readonly Row[],
+    options: ReturningOptions<R> & InsertOptions,
+  ): Promise<Returned<R, (R | null)[]>>
   /** Inserts rows that all have the same columns. */
-  insertMany(table: string, rows: readonly Row[], options?: InsertOptions): Promise<number>
+  insertMany<_R extends RowOf<_R> = Row>(table: string, rows: readonly Row[], options?: InsertOptions): Promise<number>
   /** Sets the other columns of the rows that `key` finds, to the values given. */
   updateMany(table: string, key: string | readonly string[], rows: readonly Row[]): Promise<number>
   /** Adds to the other columns of the rows that `key` finds: `{ sku: 'a', left: -3 }` takes three off. */
   addMany(table: string, key: string | readonly string[], rows: readonly Row[]): Promise<number>
-  /** Inserts, or sets the other columns where `key` exists (adds to those that `add` names). */
-  upsertMany(
+  /** Upserts rows, and returns columns of the row that each has made or met. */
+  upsertMany<R extends RowOf<R> = Row>(
     table: string,
     key: string | readonly string[],
     rows: readonly Row[],
-    options?: { readonly add?: readonly string[] | undefined },
+    options: ReturningOptions<R> & UpsertOptions,
+  ): Promise<Returned<R, R[]>>
+  /** Inserts, or sets the other columns where `key` exists: a unique key, which may be a partial index. A row keeps its primary key. */
+  upsertMany<_R extends RowOf<_R> = Row>(
+    table: string,
+    key: string | readonly string[],
+    rows: readonly Row[],
+    options?: UpsertOptions,
   ): Promise<number>
   /** Deletes the rows whose `column` has one of `values`. */
   deleteIn(table: string, column: string, values: readonly SqlValue[]): Promise<number>

@@ -1,11 +1,14 @@
 /** The verbs of a database in memory, over the session of a branch or over what is committed. */
-import type { Database, ReadDatabase, Row, SqlValue } from '../contract.ts'
+import type { Database, ReadDatabase, Row, SqlParameter, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Inserting, Upserting } from '../sql/calls.ts'
 import { partsOf } from '../sql/compiled.ts'
 import { keyText } from '../sql/key-text.ts'
+import { spreadLists } from '../sql/lists.ts'
+import { changedColumns, columnsBeside } from '../sql/rules.ts'
 import { keyOf, type MemoryStore, type Session, type StoredTable } from './store.ts'
 
-/** Stands in for SQL: gets the text with `?` for the values. */
+/** Stands in for SQL: gets the text with `?` for the values, also for each value of a list. */
 export type MemorySql = (text: string, values: readonly SqlValue[], database: MemoryTables) => readonly Row[]
 
 /** What the stand-in for SQL may use. `put` and `remove` are refused in reads. */
@@ -71,12 +74,12 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
     },
   }
   const names = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
-  /** Changes the rows that `key` finds; `change` gives the new row, or null for none. */
+  /** Changes the rows that `key` finds; `change` gives the new row. */
   const change = (
     table: string,
     key: string | readonly string[],
     rows: readonly Row[],
-    change: (old: Row | null, row: Row) => Row | null,
+    change: (old: Row, row: Row) => Row,
   ): Promise<number> =>
     runner.run(async (session, lock) => {
       const stored = store.table(table)
@@ -84,10 +87,10 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
       let changed = 0
       for (const row of rows) {
         for (const old of await found(stored, table, columns, row, session, lock)) {
+          if (old === null) continue
           const next = change(old, row)
-          if (next === null) continue
           // A row keeps its key as it was first written: 7 stays 7 when 7n finds it.
-          store.write(session, table, keyOf(stored.key, next), old === null ? next : { ...next, ...only(old, columns) })
+          store.write(session, table, keyOf(stored.key, next), { ...next, ...only(old, columns) })
           changed += 1
         }
       }
@@ -101,7 +104,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
     session: Session,
     lock: (table: string, key: string) => Promise<void>,
   ): Promise<(Row | null)[]> => {
-    if (stored.key.length === columns.length && stored.key.every((column) => columns.includes(column))) {
+    if (isKeyOf(stored, columns)) {
       const key = keyOf(stored.key, row)
       await lock(table, key)
       return [store.read(session, table, key)]
@@ -123,6 +126,29 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
     return keys.map((each) => store.read(session, table, each)).filter((row): row is Row => row !== null && fits(row))
   }
 
+  /** Answers the key of the new row; null: a row has it already. */
+  const insert = async (
+    table: string,
+    given: Row,
+    session: Session,
+    lock: (table: string, key: string) => Promise<void>,
+  ): Promise<string | null> => {
+    const { key: columns } = store.table(table)
+    const [id = ''] = columns
+    const row = columns.length === 1 && !(id in given) ? { [id]: store.nextId(session, table), ...given } : given
+    const key = keyOf(columns, row)
+    await lock(table, key)
+    if (store.read(session, table, key) !== null) return null
+    store.write(session, table, key, row)
+    return key
+  }
+  const taken = (table: string): HeadraceError =>
+    new HeadraceError('sql-failed', `Table '${table}' of memory '${store.name}' has a row with this key.`, {
+      details: { violated: [`${table}_pkey`] },
+    })
+  const returned = (table: string, keys: readonly (string | null)[], columns: readonly string[], session: Session): (Row | null)[] =>
+    keys.map((key) => (key === null ? null : only(store.read(session, table, key) ?? {}, columns)))
+
   const sqlOf: Database['sql'] = (text, ...values) =>
     runner.run(async (session) => {
       const stored = (table: string): StoredTable => store.table(table)
@@ -143,31 +169,46 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
         const hits = options.lock === false ? seen(store, session, table).filter(fits) : await locked(table, fits, session, lock)
         return hits.map((row) => pick(row, options.columns)) as never
       }),
-    insertMany: (table, rows, options = {}) =>
+    insertMany: (table: string, rows: readonly Row[], { onConflict, returning }: Inserting = {}) =>
       runner.run(async (session, lock) => {
-        const { key } = store.table(table)
-        let inserted = 0
+        store.table(table)
+        const keys: (string | null)[] = []
         for (const row of rows) {
-          await lock(table, keyOf(key, row))
-          if (store.read(session, table, keyOf(key, row)) === null) {
-            store.write(session, table, keyOf(key, row), row)
-            inserted += 1
-          } else if (options.onConflict !== 'ignore') {
-            throw new HeadraceError('sql-failed', `Table '${table}' of memory '${store.name}' has a row with this key.`, {
-              details: { violated: [`${table}_pkey`] },
-            })
+          keys.push(await insert(table, row, session, lock))
+          if (keys.at(-1) === null && onConflict !== 'ignore') throw taken(table)
+        }
+        return returning === undefined ? keys.filter((key) => key !== null).length : returned(table, keys, returning, session)
+      }) as Promise<never>,
+    updateMany: (table, key, rows) => change(table, key, rows, (old, row) => ({ ...old, ...row })),
+    addMany: (table, key, rows) => change(table, key, rows, (old, row) => added(old, row, names(key), null)),
+    upsertMany: (table: string, key: string | readonly string[], rows: readonly Row[], options: Upserting = {}) =>
+      runner.run(async (session, lock) => {
+        const { add = [], returning } = options
+        const stored = store.table(table)
+        const by = names(key)
+        const isPrimary = (column: string): boolean => stored.key.includes(column)
+        const keys: string[] = []
+        let count = 0
+        for (const row of rows) {
+          const changed = changedColumns(by, columnsBeside(by, Object.keys(row), store.name), options, isPrimary)
+          // As a unique index would, it keeps two sessions from both finding no row.
+          if (!isKeyOf(stored, by)) await lock(table, `${by.toSorted().join()}\0${keyOf(by.toSorted(), row)}`)
+          const met = (await found(stored, table, by, row, session, lock)).filter((old) => old !== null)
+          const written = met[0] === undefined ? await insert(table, row, session, lock) : keyOf(stored.key, met[0])
+          if (written === null) throw taken(table)
+          keys.push(written)
+          if (met.length === 0) count += 1
+          const replaced = only(
+            row,
+            changed.filter((column) => !add.includes(column)),
+          )
+          for (const old of changed.length === 0 ? [] : met) {
+            store.write(session, table, keyOf(stored.key, old), added({ ...old, ...replaced }, only(row, changed), by, add))
+            count += 1
           }
         }
-        return inserted
-      }),
-    updateMany: (table, key, rows) => change(table, key, rows, (old, row) => (old === null ? null : { ...old, ...row })),
-    addMany: (table, key, rows) => change(table, key, rows, (old, row) => (old === null ? null : added(old, row, names(key), null))),
-    upsertMany: (table, key, rows, { add = [] } = {}) =>
-      change(table, key, rows, (old, row) => {
-        if (old === null) return row
-        const isOnlyKey = Object.keys(row).every((column) => names(key).includes(column))
-        return isOnlyKey ? null : added({ ...old, ...row, ...only(old, add) }, row, names(key), add)
-      }),
+        return returning === undefined ? count : returned(table, keys, returning, session)
+      }) as Promise<never>,
     deleteIn: (table, column, values) =>
       runner.run(async (session, lock) => {
         const { key } = store.table(table)
@@ -178,6 +219,9 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
       }),
   }
 }
+
+const isKeyOf = ({ key }: StoredTable, columns: readonly string[]): boolean =>
+  key.length === columns.length && key.every((column) => columns.includes(column))
 
 /** The rows as the session sees them. */
 function seen(store: MemoryStore, session: Session, table: string): Row[] {
@@ -207,8 +251,14 @@ function pick(row: Row, columns: readonly string[] | undefined): Row {
   return columns === undefined ? { ...row } : only(row, columns)
 }
 
-function runSql(sql: MemorySql | undefined, text: TemplateStringsArray, values: readonly SqlValue[], tables: MemoryTables): readonly Row[] {
-  if (sql !== undefined) return sql(text.join('?'), values, tables)
+function runSql(
+  sql: MemorySql | undefined,
+  text: TemplateStringsArray,
+  given: readonly SqlParameter[],
+  tables: MemoryTables,
+): readonly Row[] {
+  const { parts, values } = spreadLists({ parts: text, values: given }, { empty: '' })
+  if (sql !== undefined) return sql(parts.join('?'), values, tables)
   throw new HeadraceError('statement-refused', 'A database in memory has no SQL: use the verbs, or give it an sql function.')
 }
 

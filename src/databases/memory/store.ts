@@ -13,7 +13,7 @@ import { keyText } from '../sql/key-text.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 
 export interface MemoryTable {
-  /** The columns of the primary key. */
+  /** The columns of the primary key. Where it is one column, a new row that lacks it gets the next number. */
   readonly key: string | readonly string[]
   readonly rows?: readonly Row[] | undefined
 }
@@ -50,6 +50,7 @@ export class MemoryStore {
   readonly #locks = new Map<string, Session>()
   /** Sessions that hold the epoch of a partition. */
   readonly #holders = new Map<string, Set<Session>>()
+  readonly #lastIds = new Map<string, number>()
   #freed: Deferred<void> = deferred()
   #down = false
 
@@ -86,6 +87,14 @@ export class MemoryStore {
     const table = this.tables.get(name)
     if (table === undefined) throw new HeadraceError('sql-failed', `Memory '${this.name}' has no table '${name}'.`)
     return table
+  }
+
+  /** The next number that no row of a table has as its key. As with a sequence, no number is given twice. */
+  nextId(session: Session, table: string): number {
+    let id = (this.#lastIds.get(table) ?? 0) + 1
+    while (this.read(session, table, keyText([id])) !== null) id += 1
+    this.#lastIds.set(table, id)
+    return id
   }
 
   /** The committed rows of a table. */

@@ -5,6 +5,7 @@
  *   be undone, so the first write to one is refused.
  * - The type, character set and collation of each column (`columns.ts`).
  * - The unique keys: an upsert under a key that is not unique would only insert.
+ * - What finds a row that was just written (`returning.ts`).
  *
  * Another program may change the table at any time, and the server would take a
  * statement that was made for the old one: '00123' as a number becomes 123. So the
@@ -13,6 +14,7 @@
 import type { Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
+import { schemaAndTable } from '../sql/rules.ts'
 import { Charsets } from './charsets.ts'
 import { type Column, isPrintedShort, kindOf } from './columns.ts'
 import type { Quote } from './values.ts'
@@ -28,6 +30,14 @@ export interface Table {
   readonly floats: readonly string[]
   /** Each a list of column names in lower case, sorted. */
   readonly uniqueKeys: readonly string[]
+  /** With those of expressions and prefixes, which `uniqueKeys` lacks. */
+  readonly uniqueIndexes: number
+  /** The columns of the primary key, in lower case. */
+  readonly primary: readonly string[]
+  /** The AUTO_INCREMENT column, in lower case. */
+  readonly counter: string | null
+  /** The defaults that are expressions, by the name of their column in lower case. */
+  readonly defaults: ReadonlyMap<string, string>
   /** The table as the server describes it; null: a view, or an account that may not see it. */
   readonly definition: string | null
 }
@@ -51,20 +61,23 @@ export class Catalog {
   async get(name: string, columns: readonly string[], connection: Connection, options: RunOptions): Promise<Table> {
     const known = this.#known.get(name)
     if (known !== undefined && columns.every((column) => known.columns.has(column.toLowerCase()))) return known
-    const where = `table_schema = database() and table_name = ${this.#quote(name)}`
+    const [schema, own] = schemaAndTable(name)
+    const where = `table_schema = ${schema === null ? 'database()' : this.#quote(schema)} and table_name = ${this.#quote(own)}`
     const ask = async (text: string) => rowsOf((await connection.run(text, { ...options, shape: `looking up the table ${name}` }))[0])
     // First: what changes after it is noticed behind the first statement.
     const definition = await ask(definitionQuery(name)).then(definitionOf, unseen)
     const [table] = await ask(`select engine as engine from information_schema.tables where ${where}`)
     if (table === undefined) throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)
     const columnRows = await ask(
-      `select column_name as name, data_type as type, coalesce(numeric_scale, datetime_precision) as places, character_set_name as charset, collation_name as collation, extra as extra from information_schema.columns where ${where}`,
+      `select column_name as name, data_type as type, coalesce(numeric_scale, datetime_precision) as places, character_set_name as charset, collation_name as collation, extra as extra, column_type as whole_type, column_default as otherwise from information_schema.columns where ${where}`,
     )
     const keys = await ask(
       `select index_name as name, column_name as col, sub_part as part from information_schema.statistics where ${where} and non_unique = 0`,
     )
     const described = new Map<string, Column>()
     for (const row of columnRows) described.set(String(row['name']).toLowerCase(), await this.#column(row, ask))
+    const parts = keys as unknown as KeyPart[]
+    const counter = columnRows.find((row) => /auto_increment/i.test(String(row['extra'])))
     const found: Table = {
       name,
       engine: table['engine'] === null ? null : String(table['engine']),
@@ -72,7 +85,11 @@ export class Catalog {
       floats: columnRows
         .filter((row) => isPrintedShort(described.get(String(row['name']).toLowerCase())) && !/invisible/i.test(String(row['extra'])))
         .map((row) => String(row['name'])),
-      uniqueKeys: uniqueKeys(keys as unknown as KeyPart[]),
+      uniqueKeys: uniqueKeys(parts),
+      uniqueIndexes: new Set(parts.map((part) => part.name)).size,
+      primary: parts.filter((part) => part.name === 'PRIMARY').map(({ col }) => String(col).toLowerCase()),
+      counter: counter === undefined ? null : String(counter['name']).toLowerCase(),
+      defaults: new Map(columnRows.flatMap(defaultOf)),
       definition,
     }
     this.#known.set(name, found)
@@ -120,6 +137,7 @@ export class Catalog {
       kind: kindOf(type),
       type,
       places: row['places'] === null ? null : Number(row['places']),
+      isUnsigned: /\bunsigned\b/.test(String(row['whole_type'])),
       charset,
       collation: row['collation'] === null ? null : String(row['collation']),
       holds: charset === null ? null : await this.#charsets.holds(charset, ask),
@@ -127,8 +145,17 @@ export class Catalog {
   }
 }
 
-/** `name`: a plain one. */
-export const definitionQuery = (name: string): string => `show create table \`${name}\``
+/** MySQL marks an expression, and escapes its quotes once more. MariaDB quotes what is none. */
+function defaultOf({ name, extra, otherwise }: Row): [name: string, expression: string][] {
+  const text = otherwise instanceof Uint8Array ? Buffer.from(otherwise).toString() : String(otherwise)
+  if (/default_generated/i.test(String(extra))) return [[String(name).toLowerCase(), text.replace(/\\(['\\])/g, '$1')]]
+  return /^\w+\(.*\)$/.test(text) ? [[String(name).toLowerCase(), text]] : []
+}
+
+/** A name that the server has given, or a plain one. */
+export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``
+
+export const definitionQuery = (name: string): string => `show create table ${quoted(name).replace('.', '`.`')}`
 
 /** Without the next value of a counter, which each insert changes. It stands behind the columns; their comments may speak of one. Names are quoted in one way, whatever the SQL mode of the session. */
 export function definitionOf([row]: readonly Row[]): string | null {

@@ -16,14 +16,17 @@ import { areDistinct, type Column, compared, constant, isOddMoment } from './col
 /** A literal for each column: first those of the key. */
 export type Literals = readonly string[]
 
-export interface Change {
-  readonly how: 'set' | 'add'
+interface Keyed {
   /** The name of the table, quoted. */
   readonly target: string
   readonly key: readonly Column[]
   /** The names of all columns, quoted: first those of the key. */
   readonly names: readonly string[]
   readonly mariadb: boolean
+}
+
+export interface Change extends Keyed {
+  readonly how: 'set' | 'add'
 }
 
 /** `count`, where keys may be given twice: how many rows of the table are `reached`, and how often one is found `again`. */
@@ -44,6 +47,10 @@ export function changeStatements(change: Change, rows: readonly Literals[]): [up
   if (how === 'add') return [updateFrom(change, sums(change, rows)), count]
   return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastOnes(change, [...last.values()])), count]
 }
+
+/** Selects `wanted` of the row that each of `rows` finds. Their own columns are those of `given`. */
+export const lookUp = (by: Keyed, rows: readonly Literals[], wanted: string): string =>
+  `select ${wanted} from (${given(by, by.names, rows)}) as given straight_join ${by.target} on ${joined(by)}`
 
 /** For messages. */
 export const changeShape = (change: Change): string => `update ${change.target} set ${assignments(change, () => '?')}`
@@ -70,16 +77,16 @@ function assignments({ how, target, key, names }: Change, value: (place: number)
     .join(', ')
 }
 
-const keysOf = ({ key, names }: Change, from: string): string[] => key.map((column, place) => compared(column, `${from}.${names[place]}`))
+const keysOf = ({ key, names }: Keyed, from: string): string[] => key.map((column, place) => compared(column, `${from}.${names[place]}`))
 
-function joined(change: Change): string {
+function joined(change: Keyed): string {
   return keysOf(change, 'given')
     .map((key, place) => `${change.target}.${change.names[place]} = ${key}`)
     .join(' and ')
 }
 
 /** Rows as a select. MySQL has no list of rows that both old and new versions take, so there it is a union. */
-function given({ mariadb }: Change, names: readonly string[], [first = [], ...others]: readonly Literals[]): string {
+function given({ mariadb }: Keyed, names: readonly string[], [first = [], ...others]: readonly Literals[]): string {
   const head = `select ${first.map((value, place) => `${value} as ${names[place]}`).join(', ')}`
   if (others.length === 0) return head
   if (!mariadb) return [head, ...others.map((values) => `select ${values.join(', ')}`)].join(' union all ')

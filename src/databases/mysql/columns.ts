@@ -23,6 +23,7 @@ export interface Column {
   readonly type: string
   /** Its digits behind the point, where its type has a number of them. */
   readonly places: number | null
+  readonly isUnsigned: boolean
   readonly charset: string | null
   readonly collation: string | null
   /** Whether its character set has all letters of a text; null: it has every letter. */

@@ -4,9 +4,10 @@
  * stand only where a literal may: inside quotes or a comment a value is refused,
  * since it could close them.
  */
-import type { SqlValue } from '../contract.ts'
+import type { SqlParameter } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { callsOf, isPlainRead } from '../../std/sql-text.ts'
+import { type Spreading, spreadLists } from '../sql/lists.ts'
 import { refuseOwnTables, statementRefused } from '../sql/rules.ts'
 import { hexLiteral, literal, type Quote } from './values.ts'
 
@@ -29,16 +30,19 @@ const locking = /\b(?:for\s+(?:update|share)|lock\s+in\s+share\s+mode)(?:\s+nowa
 /** Such as `_binary`: a literal takes only one. */
 const introducer = /\b_\w+\s*$/
 
+const lists: Spreading = { empty: 'select null from dual where false' }
+
 /** The one statement of a tagged template, checked. It is meant in `sqlMode`, which the session had before it was pinned. */
 export function statementOf(
   given: readonly string[],
-  values: readonly SqlValue[],
+  parameters: readonly SqlParameter[],
   database: string,
   quote: Quote,
   sqlMode: ReadonlySet<string>,
 ): Statement {
   const shape = given.join('?')
-  const { words, parts } = scan(given, database, sqlMode)
+  const { parts: between, values } = spreadLists({ parts: given, values: parameters }, lists)
+  const { words, parts } = scan(between, database, sqlMode)
   const first = /^[\s;(]*([a-z]+)/i.exec(words)?.[1] ?? ''
   if (refusedStatement.test(first)) throw statementRefused(first, database)
   if (first === '') throw new HeadraceError('sql-failed', `The statement for '${database}' is empty.`)
@@ -155,10 +159,10 @@ function onlyReads(words: string): boolean {
   ])
 }
 
+const changing =
+  /^[\s(;]*(?:(?:insert|replace)\s+(?:(?:low_priority|delayed|high_priority|ignore|into)\s+)*|update\s+(?:(?:low_priority|ignore)\s+)*|delete\s+(?:(?:low_priority|quick|ignore)\s+)*from\s+)(`[^`]+`|[\w$]+)(?:\s*\.\s*(`[^`]+`|[\w$]+))?/i
+
 function changedTable(words: string): string | null {
-  const match =
-    /^[\s(;]*(?:insert|replace)\s+(?:(?:low_priority|delayed|high_priority|ignore|into)\s+)*`?([\w$]+)`?/i.exec(words) ??
-    /^[\s(;]*update\s+(?:(?:low_priority|ignore)\s+)*`?([\w$]+)`?/i.exec(words) ??
-    /^[\s(;]*delete\s+(?:(?:low_priority|quick|ignore)\s+)*from\s+`?([\w$]+)`?/i.exec(words)
-  return match?.[1] ?? null
+  const [, first, second] = changing.exec(words) ?? []
+  return first === undefined ? null : (second === undefined ? first : `${first}.${second}`).replaceAll('`', '')
 }

@@ -2,17 +2,19 @@
  * The bulk verbs on one connection of MySQL or MariaDB: one statement for a set
  * of rows, or a few when the rows are more than one statement should take.
  */
-import type { InsertOptions, Row, SelectOptions, SqlValue } from '../contract.ts'
+import type { Row, SelectOptions, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { SqlVerb, Verb } from '../sql/calls.ts'
-import { columnsBeside, columnsOf, type Names } from '../sql/rules.ts'
-import { keyOf, type Table } from './catalog.ts'
+import type { Inserting, SqlVerb, Upserting, Verb } from '../sql/calls.ts'
+import { changedColumns, columnsBeside, columnsOf, type Names } from '../sql/rules.ts'
+import { keyOf, quoted, type Table } from './catalog.ts'
 import { CheckedTables, type CheckedTablesOptions } from './checked-tables.ts'
 import type { RunOptions, Connection } from '../../connections/mysql/connection.ts'
 import { errno } from '../../connections/mysql/errors.ts'
 import { type Change, changeShape, changeStatements, type Literals } from './changes.ts'
 import { areDistinct, type Column, constant, isPrintedShort, keyFor, valueFor } from './columns.ts'
 import { addDigits, lackDigits, shortestFloat } from './floats.ts'
+import { insert, insertNew, type Sender, type Shaped, upsert } from './inserts.ts'
+import { insertReturning, readByKey, type ReturningContext } from './returning.ts'
 import { statementOf } from './statement.ts'
 import { changedBy, matchedBy, type Result, rowsOf } from '../../connections/mysql/results.ts'
 import type { Quote } from './values.ts'
@@ -30,15 +32,6 @@ export interface VerbsOptions extends CheckedTablesOptions {
   readonly mariadb: boolean
   /** Called before a statement that may change something is sent. */
   onWrite(): void
-}
-
-interface Shaped {
-  readonly table: Table
-  /** The name of the table, quoted. */
-  readonly target: string
-  /** The names of the columns of the rows, quoted. */
-  readonly names: readonly string[]
-  readonly rows: readonly Literals[]
 }
 
 /** A column that is selected to tell rows apart, and not handed on. */
@@ -97,7 +90,7 @@ export class Verbs {
       case 'addMany':
         return running.change('add', verb.table, verb.key, verb.rows)
       case 'upsertMany':
-        return running.upsertMany(verb.table, verb.key, verb.rows, verb.add)
+        return running.upsertMany(verb.table, verb.key, verb.rows, verb.options)
       case 'deleteIn':
         return running.deleteIn(verb.table, verb.column, verb.values)
     }
@@ -105,7 +98,7 @@ export class Verbs {
 }
 
 /** One call of a verb. */
-class Running {
+class Running implements Sender {
   readonly #its: VerbsOptions
   readonly #tables: CheckedTables
   readonly #connection: Connection
@@ -116,6 +109,10 @@ class Running {
     this.#tables = tables
     this.#connection = connection
     this.#run = run
+  }
+
+  get foundRows(): boolean {
+    return this.#connection.foundRows
   }
 
   async sql({ parts, values }: SqlVerb): Promise<Row[]> {
@@ -147,7 +144,7 @@ class Running {
     const foundBy = new Map<SqlValue | undefined, string>()
     for (const list of lists) {
       const text = `select ${wanted}${more.join('')} ${from} (${list})${options.lock === true ? ' for update' : ''}`
-      const [result] = await this.#send(table, [text], `select ${wanted} ${from}`)
+      const [result] = await this.send(table, [text], `select ${wanted} ${from}`)
       for (const row of rowsOf(result) as Record<string, SqlValue>[]) {
         for (const float of floats) if (typeof row[float] === 'number') row[float] = shortestFloat(row[float])
         if (mayRepeat) {
@@ -169,32 +166,52 @@ class Running {
     this.#its.onWrite()
     let changed = 0
     for (const list of listsOf(columns, this.#keys(columns, keys)))
-      changed += changedBy((await this.#send(table, [`${head} (${list})`], head))[0])
+      changed += changedBy((await this.send(table, [`${head} (${list})`], head))[0])
     return changed
   }
 
-  async insertMany(name: string, rows: readonly Row[], options: InsertOptions): Promise<number> {
-    const shaped = await this.#shape(name, rows, [])
-    return options.onConflict === 'ignore' ? this.#insertNew(shaped) : this.#insert(shaped, '')
+  async insertMany(name: string, rows: readonly Row[], { onConflict, returning }: Inserting): Promise<Row[] | number> {
+    const shaped = await this.#shape(name, rows, [], returning)
+    const ignores = onConflict === 'ignore'
+    this.#its.onWrite()
+    if (returning === undefined) return ignores ? insertNew(this, shaped) : insert(this, shaped)
+    return insertReturning(this.#returning(shaped.table, returning), shaped, placesOf(rows), ignores)
   }
 
-  async upsertMany(name: string, key: readonly string[], rows: readonly Row[], add: readonly string[]): Promise<number> {
+  async upsertMany(name: string, key: readonly string[], rows: readonly Row[], options: Upserting): Promise<Row[] | number> {
+    const { names } = this.#its
+    const { add, returning } = options
     const others = columnsBeside(key, Object.keys(rows[0] ?? {}), this.#its.name)
-    const shaped = await this.#shape(name, rows, [])
-    if (!shaped.table.uniqueKeys.includes(keyOf(key)) && shaped.table.engine !== null) {
+    const shaped = await this.#shape(name, rows, [], returning)
+    const { table, target } = shaped
+    if (!table.uniqueKeys.includes(keyOf(key)) && table.engine !== null) {
       throw new HeadraceError(
         'sql-failed',
         `The columns ${key.join(', ')} are no unique key of the table '${name}' of MySQL '${this.#its.name}': an upsert under them would insert every row again.`,
       )
     }
-    if (others.length === 0) return this.#insertNew(shaped)
-    const changes = others.map((each) => {
-      const column = this.#its.names.column(each)
-      return add.includes(each) ? `${column} = ${shaped.target}.${column} + values(${column})` : `${column} = values(${column})`
+    const changes = changedColumns(key, others, options, (each) => table.primary.includes(each.toLowerCase())).map((each) => {
+      const column = names.column(each)
+      return add?.includes(each) ? `${column} = ${target}.${column} + values(${column})` : `${column} = values(${column})`
     })
-    await this.#insert(shaped, ` on duplicate key update ${changes.join(', ')}`)
-    // The server counts 1 for an insert, and 2, 1 or 0 for an update: what is asked for is one for each row.
-    return rows.length
+    this.#its.onWrite()
+    if (returning === undefined) return upsert(this, shaped, key.map(quoted), changes)
+
+    // A key with a null finds no row, so its row is a new one, and is returned as those of an insert are.
+    const part = (hasNull: boolean): [Shaped, number[]] => {
+      const places = placesOf(rows).filter((place) => key.some((each) => rows[place - 1]?.[each] === null) === hasNull)
+      return [{ ...shaped, rows: places.map((place) => shaped.rows[place - 1] as Literals) }, places]
+    }
+    const [[keyed, keyedPlaces], [keyless, keylessPlaces]] = [part(false), part(true)]
+    const its = this.#returning(table, returning)
+    await upsert(this, keyed, key.map(quoted), changes)
+    const found = await readByKey(its, keyed, key, keyedPlaces)
+    return keylessPlaces.length === 0 ? found : [...found, ...(await insertReturning(its, keyless, keylessPlaces, false))]
+  }
+
+  #returning(table: Table, columns: readonly string[]): ReturningContext {
+    const { name, mariadb, quote, catalog } = this.#its
+    return { name, mariadb, quote, sender: this, wanted: new Map(columns.map((each) => [each, catalog.columnOf(table, each)])) }
   }
 
   /** Answers, for each row, how many rows of the table it finds, in all. */
@@ -207,8 +224,8 @@ class Running {
     const change: Change = { how, target, names, mariadb, key: once.map((each) => catalog.columnOf(table, each)) }
     this.#its.onWrite()
     let found = 0
-    for (const chunk of this.#chunks(rows)) {
-      const [updated, counted] = await this.#send(table, changeStatements(change, chunk), changeShape(change))
+    for (const chunk of this.chunks(rows)) {
+      const [updated, counted] = await this.send(table, changeStatements(change, chunk), changeShape(change))
       found += this.#found(table, matchedBy(updated), rowsOf(counted)[0])
     }
     return found
@@ -231,37 +248,13 @@ class Running {
     )
   }
 
-  /** Leaves rows whose key is there as they are; any other error is one. */
-  async #insertNew(shaped: Shaped): Promise<number> {
-    const [first] = shaped.names
-    const same = `${shaped.target}.${first}`
-    // Where the client counts rows that are found, an update to the same value counts like an insert: then it is counted by hand.
-    if (!this.#connection.foundRows) return this.#insert(shaped, ` on duplicate key update ${first} = ${same}`)
-    const ask = async (text: string): Promise<Result | undefined> => (await this.#connection.run(text, { ...this.#run, shape: text }))[0]
-    await ask('set @headrace_kept = 0')
-    await this.#insert(shaped, ` on duplicate key update ${first} = if((@headrace_kept := @headrace_kept + 1) > 0, ${same}, ${same})`)
-    const [kept] = rowsOf(await ask('select @headrace_kept as kept'))
-    return shaped.rows.length - Number(kept?.['kept'] ?? 0)
-  }
-
-  async #insert({ table, target, names, rows }: Shaped, onConflict: string): Promise<number> {
-    const head = `insert into ${target} (${names.join(', ')}) values`
-    this.#its.onWrite()
-    let changed = 0
-    for (const chunk of this.#chunks(rows)) {
-      const [result] = await this.#send(table, [`${head} ${chunk.map((row) => `(${row.join(', ')})`).join(', ')}${onConflict}`], head)
-      changed += changedBy(result)
-    }
-    return changed
-  }
-
   /** The table, and the rows as literals. They all have the same columns: those that rows are looked for `by` come first. */
-  async #shape(name: string, rows: readonly Row[], by: readonly string[]): Promise<Shaped> {
+  async #shape(name: string, rows: readonly Row[], by: readonly string[], returning?: readonly string[]): Promise<Shaped> {
     const { names, catalog, quote } = this.#its
     const target = names.table(name)
     const all = [...by, ...columnsOf(rows, name, this.#its.name).filter((each) => !by.includes(each))]
     const quotedNames = all.map((each) => names.column(each))
-    const table = await catalog.writable(name, all, this.#connection, this.#run)
+    const table = await catalog.writable(name, returning === undefined ? all : [...all, ...returning], this.#connection, this.#run)
     const columns = all.map((each) => catalog.columnOf(table, each))
     const literalsOf = (row: Row): Literals =>
       all.map((each, place) => (place < by.length ? keyFor : valueFor)(columns[place] as Column, row[each], quote))
@@ -279,7 +272,7 @@ class Running {
     return [...once.values()]
   }
 
-  #chunks(rows: readonly Literals[]): Literals[][] {
+  chunks(rows: readonly Literals[]): Literals[][] {
     const charactersMax = Math.min(statementCharactersMax, Math.floor((this.#its.packetBytesMax - headBytesMax) / 3))
     const chunks: Literals[][] = []
     let chunk: Literals[] = []
@@ -298,10 +291,12 @@ class Running {
     return chunks
   }
 
-  #send(table: Table, texts: readonly string[], shape: string): Promise<Result[]> {
+  send(table: Table, texts: readonly string[], shape: string): Promise<Result[]> {
     return this.#tables.send(table, texts, this.#connection, { ...this.#run, shape })
   }
 }
+
+const placesOf = (rows: readonly Row[]): number[] => rows.map((_, at) => at + 1)
 
 /** Keys as lists for IN, of which each fits into a statement. */
 function listsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
@@ -321,6 +316,3 @@ function floatsOf({ columns, floats }: Table, wanted: readonly string[] | undefi
 
 /** What a row has in a column, as a text that differs for values that differ. */
 const storedText = ({ name, kind }: Column): string => `hex(cast(${quoted(name)}${kind === 'float' ? ' + 0e0' : ''} as binary))`
-
-/** A name that the server has given. */
-const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``

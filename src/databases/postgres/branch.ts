@@ -370,7 +370,13 @@ export class PostgresBranch implements Branch {
       () => undefined,
     )
     const running = sent
-      .then(async ({ answer, statement }) => statement.read(await answer))
+      .then(async ({ answer, statement }) => {
+        try {
+          return statement.read(await answer)
+        } catch (error) {
+          throw statement.explain?.(error) ?? error
+        }
+      })
       .catch((error: unknown) => {
         throw this.#fail(error, table)
       })

@@ -15,9 +15,38 @@ const missing = serverMissing('postgres')
 
 const types = `
   create extension citext;
-  create collation folded (provider = icu, locale = 'und-u-ks-level1', deterministic = false)`
+  create collation folded (provider = icu, locale = 'und-u-ks-level1', deterministic = false);
+  create type cash as (amount numeric, currency text);
+  create domain fee as cash;
+  create domain numbers as int[];
+  create domain frame as box;
+  create domain code as varchar(3);
+  create schema kinds;
+  create type kinds."Mood" as enum ('a,b', 'NULL')`
 
 const moments = readAs(values.moments('0001-01-01T00:00:00'))
+
+/** Types whose values are given and read as their text. */
+const printed: Readonly<Record<string, readonly string[]>> = {
+  cash: ['(1.5,EUR)', '(,)', '(2,"a ""b"", c")'],
+  fee: ['(1.5,EUR)', '(,)'],
+  'cash[]': ['{"(1.5,EUR)","(2,)"}', '{}'],
+  'fee[]': ['{"(1.5,EUR)",NULL}'],
+  numbers: ['{1,2}', '{}'],
+  frame: ['(1,1),(0,0)'],
+  code: ['abc', ''],
+  'kinds."Mood"': ['a,b', 'NULL'],
+  'kinds."Mood"[]': ['{"a,b","NULL"}'],
+  'bit(3)': ['101'],
+  '"char"': ['a'],
+  name: ['a b'],
+  int4range: ['[1,3)', 'empty'],
+  int2vector: ['1 2'],
+  point: ['(1,2)'],
+  tsvector: ["'a':1 'b'"],
+  xml: ['<a b="c"/>'],
+  inet: ['10.0.0.0/8'],
+}
 
 const columns: readonly ColumnUnderTest[] = [
   { type: 'text', keys: [...keys.texts, ...keys.numbersForTexts], values: values.texts },
@@ -47,6 +76,7 @@ const columns: readonly ColumnUnderTest[] = [
   { type: 'json', values: values.json },
   { type: 'int[]', keys: ['{1,2}', '{1, 2}', '{2,1}', '{}'], values: readAs(fc.constantFrom('{1,2}', '{}', '{NULL}', '{{1},{2}}')) },
   { type: 'box', values: readAs(fc.constantFrom('(1,1),(0,0)', '(3,4),(1,2)')) },
+  ...Object.entries(printed).map(([type, texts]) => ({ type, values: readAs(fc.constantFrom(...texts)) })),
 ]
 
 async function byHand(url: string, text: string): Promise<void> {

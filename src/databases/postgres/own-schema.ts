@@ -44,7 +44,10 @@ function accessSql(schema: string): string {
 /** For tables that are not made. The problem follows the name of the database. */
 export function missingWords({ schema, byPath }: Where): { readonly problem: string; readonly remedy: string } {
   if (byPath.length === 0)
-    return { problem: 'lacks the tables of Headrace: headrace_meta, headrace_branch and others.', remedy: 'Run headrace migrate with an account that may create tables.' }
+    return {
+      problem: 'lacks the tables of Headrace: headrace_meta, headrace_branch and others.',
+      remedy: 'Run headrace migrate with an account that may create tables.',
+    }
   return {
     problem: `has no tables of Headrace in the schema ${schema}, which headraceSchema names, but in ${byPath.join(' and ')}.`,
     remedy: `Stop the nodes and run headrace migrate --schema ${schema}, which moves them, or leave the option out. If they are those of another app, run headrace migrate.`,

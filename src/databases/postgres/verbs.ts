@@ -16,12 +16,19 @@
  * server checks when it parses the statement, and that is true before it is
  * planned. A column of another type makes the statement fail before it has done
  * anything. The condition is no WITH, which tables with rules refuse.
+ *
+ * RETURNING cannot name the given row that it belongs to. But the server takes one
+ * given row, writes it and returns it before it takes the next. So the condition
+ * notes the place of each in a setting of the transaction, and RETURNING reads that.
  */
-import type { InsertOptions, Row, SelectOptions, SqlValue } from '../contract.ts'
+import type { Row, SelectOptions, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { SqlVerb, TableVerb } from '../sql/calls.ts'
-import { columnsBeside, columnsOf, Names } from '../sql/rules.ts'
-import type { ColumnType, TableTypes } from './catalog.ts'
+import type { Inserting, SqlVerb, TableVerb, Upserting } from '../sql/calls.ts'
+import { isList, partsForArrays } from '../sql/lists.ts'
+import { placesColumn } from '../sql/returning.ts'
+import { changedColumns, columnsBeside, columnsOf, Names } from '../sql/rules.ts'
+import type { ColumnType, Table, TableTypes } from './catalog.ts'
+import { apartByIndex, isOn, predicatesOf } from './partial-keys.ts'
 import { collated, type Groups, groupsOf, mayRepeat, overriding } from './same-keys.ts'
 import { statementText } from './statement.ts'
 import { sameType, typesCheck } from '../../connections/postgres/errors.ts'
@@ -39,10 +46,15 @@ export interface Statement {
   readonly rows: boolean
   /** What the verb resolves with. */
   read(answer: Answer): Row[] | number
+  /** What it rejects with, where that is not the error of the server. */
+  explain?(error: unknown): HeadraceError | null
 }
 
 const readRows = ({ rows }: Answer): Row[] => rows
 const readCount = ({ rowCount }: Answer): number => rowCount ?? 0
+
+/** The SQLSTATE of an ON CONFLICT that names no unique key. */
+const noSuchKey = '42P10'
 
 export class Verbs {
   readonly names: Names
@@ -53,17 +65,21 @@ export class Verbs {
     this.names = new Names(name, { quote: '"', lengthMax: 63 })
   }
 
-  sql({ parts, values }: SqlVerb): Statement {
+  sql(verb: SqlVerb): Statement {
     return {
-      text: statementText(parts, this.#name),
-      values: values.map((value, index) => bound(value, `parameter ${index + 1}`)),
+      text: statementText(partsForArrays(verb), this.#name),
+      values: verb.values.map((value, index) => {
+        const where = `parameter ${index + 1}`
+        return isList(value) ? arrayOf(value, where) : bound(value, where)
+      }),
       rows: true,
       read: readRows,
     }
   }
 
-  /** `types`: those of its table, as they are remembered. */
-  statement(verb: TableVerb, types: TableTypes): Statement {
+  /** `known`: its table, as it is remembered. */
+  statement(verb: TableVerb, known: Table): Statement {
+    const { types } = known
     const { table } = verb
     switch (verb.verb) {
       case 'selectIn':
@@ -79,7 +95,7 @@ export class Verbs {
       case 'addMany':
         return this.#changeMany(types, table, verb.key, verb.rows, 'add')
       case 'upsertMany':
-        return this.#upsertMany(types, table, verb.key, verb.rows, verb.add)
+        return this.#upsertMany(known, table, verb.key, verb.rows, verb.options)
     }
   }
 
@@ -112,15 +128,13 @@ export class Verbs {
     }
   }
 
-  #insertMany(types: TableTypes, table: string, rows: readonly Row[], options: InsertOptions): Statement {
+  #insertMany(types: TableTypes, table: string, rows: readonly Row[], { onConflict, returning }: Inserting): Statement {
     const set = this.#rows(types, table, rows)
-    const conflict = options.onConflict === 'ignore' ? 'on conflict do nothing' : ''
-    return {
-      text: `insert into ${this.names.table(table)} (${set.list}) ${set.select(set.source)}${this.#same(types, table, set.columns)}${conflict}`,
-      values: set.values,
-      rows: false,
-      read: readCount,
-    }
+    const conflict = onConflict === 'ignore' ? 'on conflict do nothing' : ''
+    const source = returning === undefined ? set.source : placed(set)
+    const head = `insert into ${this.names.table(table)} (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns)}`
+    if (returning === undefined) return { text: `${head}${conflict}`, values: set.values, rows: false, read: readCount }
+    return { text: this.#returning(head, conflict, source, returning), values: set.values, rows: true, read: readRows }
   }
 
   #changeMany(types: TableTypes, table: string, key: readonly string[], rows: readonly Row[], how: 'set' | 'add'): Statement {
@@ -141,38 +155,68 @@ export class Verbs {
       const from = set.source === null ? '' : ` from ${set.source}`
       return { text: `${update}${from}${where}`, values: set.values, rows: false, read: readCount }
     }
-    const together = this.#together(
-      set,
-      groupsOf({ table: target, key, rows, types, place: set.place }, 'found'),
-      how === 'add' ? others : [],
-    )
+    const groups = groupsOf({ table: target, key, rows, types, place: set.place }, 'found')
+    const chosen = together(set, groups, others, how === 'add' ? others : [])
     return {
-      text: `with s as (${together}), changed as (${update} from s${where} returning s.times) select coalesce(sum(times), 0)::bigint as changed from changed`,
+      text: `with s as (select ${chosen}, count(*) as times from ${set.numbered} group by ${groups.by}), changed as (${update} from s${where} returning s.times) select coalesce(sum(times), 0)::bigint as changed from changed`,
       values: set.values,
       rows: true,
       read: ({ rows: [row] }) => Number(row?.['changed'] ?? 0),
     }
   }
 
-  #upsertMany(types: TableTypes, table: string, key: readonly string[], rows: readonly Row[], add: readonly string[]): Statement {
+  #upsertMany({ types, uniqueKeys }: Table, table: string, key: readonly string[], rows: readonly Row[], options: Upserting): Statement {
+    const { add = [], returning } = options
     const set = this.#rows(types, table, rows)
     const target = this.names.table(table)
-    const others = columnsBeside(key, set.columns, this.#name)
-    const changes = others.map((column) => {
+    const isPrimary = (column: string): boolean => uniqueKeys.some((each) => each.isPrimary && each.columns.includes(column))
+    const changed = changedColumns(key, columnsBeside(key, set.columns, this.#name), options, isPrimary)
+    const changes = changed.map((column) => {
       const name = this.names.column(column)
       return add.includes(column) ? `${name} = t.${name} + excluded.${name}` : `${name} = excluded.${name}`
     })
+    // DO NOTHING does not return the row that it meets.
+    if (returning !== undefined && changes.length === 0) changes.push(`"${key[0]}" = t."${key[0]}"`)
+    const predicates = predicatesOf(uniqueKeys, key)
     const repeats = changes.length > 0 && mayRepeat(key, rows, types)
-    const source = repeats
-      ? `(${this.#together(set, groupsOf({ table: target, key, rows, types, place: set.place }, 'stored'), add)}) as s`
-      : set.source
-    const action = changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`
-    return {
-      text: `insert into ${target} as t (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns, key)}on conflict (${this.names.columns(key)}) do ${action}`,
-      values: set.values,
-      rows: false,
-      read: ({ rowCount }) => (repeats && (rowCount ?? 0) > 0 ? rows.length : (rowCount ?? 0)),
+    let source = returning === undefined ? set.source : placed(set)
+    if (repeats) {
+      const given = { table: target, key, rows, types, place: set.place }
+      const groups = groupsOf(given, 'stored')
+      const chosen = together(set, groups, changed, add)
+      const from = `from ${set.numbered} group by ${groups.by}${predicates.length === 0 ? '' : `, ${apartByIndex(given, set.columns, predicates)}`}`
+      // OFFSET keeps the condition that notes the places from being moved ahead of the sort.
+      source =
+        returning === undefined
+          ? `(select ${chosen} ${from}) as s`
+          : `(select ${chosen}, string_agg(nth::text, ',') as places ${from} order by min(nth) offset 0) as s`
     }
+    const head = `insert into ${target} as t (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns, key)}`
+    const index = `(${this.names.columns(key)})${predicates.length === 0 ? '' : ` where ${predicates.join(' and ')}`}`
+    const conflict = `on conflict ${index} do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`
+    return {
+      text: returning === undefined ? `${head}${conflict}` : this.#returning(head, conflict, source, returning),
+      values: set.values,
+      rows: returning !== undefined,
+      read: returning === undefined ? ({ rowCount }) => (repeats && (rowCount ?? 0) > 0 ? rows.length : (rowCount ?? 0)) : readRows,
+      explain: (error) => (uniqueKeys.some((each) => isOn(each, key)) ? this.#keyChanged(table, error) : null),
+    }
+  }
+
+  /** An insert that returns these columns. `source` has the column `places`; null: one row. */
+  #returning(head: string, conflict: string, source: string | null, columns: readonly string[]): string {
+    const noted = source === null ? '' : "and set_config('headrace.places', s.places::text, true) <> '' "
+    const places = source === null ? '1' : "current_setting('headrace.places')"
+    return `${head}${noted}${conflict} returning ${[...columns.map((column) => this.names.column(column)), places].join(', ')} as ${placesColumn}`
+  }
+
+  /** For an upsert by a key that the table had when it was looked up. */
+  #keyChanged(table: string, error: unknown): HeadraceError | null {
+    if (!HeadraceError.is(error) || error.details?.['sqlState'] !== noSuchKey) return null
+    return new HeadraceError('sql-conflict', `A unique key of the table '${table}' of PostgreSQL '${this.#name}' was changed. Try again.`, {
+      details: { database: this.#name, table },
+      cause: error,
+    })
   }
 
   #deleteIn(types: TableTypes, table: string, column: string, values: readonly SqlValue[]): Statement {
@@ -195,19 +239,6 @@ export class Verbs {
     })
     const order = sorted.length === 0 ? '' : ` order by ${sorted.join(', ')}`
     return `\n${typesCheck} ${this.names.table(table)} where ${same.join(' and ')}${order}))\n`
-  }
-
-  /** One row per key: the last value of each column, or the sum of what is added. */
-  #together(set: RowSet, { by, keys }: Groups, summed: readonly string[]): string {
-    const chosen = set.columns.map((column) => {
-      const place = set.place(column)
-      const key = keys.get(column)
-      if (key !== undefined) return key
-      // What is added to nothing is nothing, as when the rows come one by one.
-      if (summed.includes(column)) return `case when bool_or(${place} is null) then null else sum(${place}) end as ${place}`
-      return `(array_agg(${place} order by nth desc))[1] as ${place}`
-    })
-    return `select ${chosen.join(', ')}, count(*) as times from ${set.numbered} group by ${by}`
   }
 
   #rows(types: TableTypes, table: string, rows: readonly Row[]): RowSet {
@@ -263,7 +294,7 @@ export class Verbs {
     throw new HeadraceError(
       'sql-failed',
       types.size === 0
-        ? `PostgreSQL '${this.#name}' has no table '${table}' in its search_path.`
+        ? `PostgreSQL '${this.#name}' has no table '${table}'${table.includes('.') ? '' : " in its search_path: name one of another schema as 'schema.table'"}.`
         : `The table '${table}' of PostgreSQL '${this.#name}' has no column '${column}'.`,
       { details: { database: this.#name, table, ...(types.size === 0 ? {} : { column }) } },
     )
@@ -283,6 +314,22 @@ interface RowSet {
   value(column: string): string
   /** All columns of it. */
   select(source: string | null): string
+}
+
+/** The given rows, each with its place. */
+const placed = ({ source, numbered }: RowSet): string | null => (source === null ? null : `(select *, nth as places from ${numbered}) as s`)
+
+/** What is selected for one row per key. Of a column that is `changed`: its last value, or the sum of what is added. Of others the first. */
+function together(set: RowSet, { keys }: Groups, changed: readonly string[], summed: readonly string[]): string {
+  const chosen = set.columns.map((column) => {
+    const place = set.place(column)
+    const key = keys.get(column)
+    if (key !== undefined) return key
+    // What is added to nothing is nothing, as when the rows come one by one.
+    if (summed.includes(column)) return `case when bool_or(${place} is null) then null else sum(${place}) end as ${place}`
+    return `(array_agg(${place} order by nth${changed.includes(column) ? ' desc' : ''}))[1] as ${place}`
+  })
+  return chosen.join(', ')
 }
 
 /** One column of many rows as an array, of one row as itself. */

@@ -4,25 +4,38 @@
  */
 import { partsOf } from './compiled.ts'
 import { keyText } from './key-text.ts'
-import type { Database, InsertOptions, ReadDatabase, Row, SelectOptions, SqlValue } from '../contract.ts'
+import type { Template } from './lists.ts'
+import { inGivenOrder } from './returning.ts'
+import type {
+  Database,
+  InsertOptions,
+  ReadDatabase,
+  ReturningOptions,
+  Row,
+  SelectOptions,
+  SqlParameter,
+  SqlValue,
+  UpsertOptions,
+} from '../contract.ts'
 
 /** `Rows`: how the engine carries rows; SQLite packs them, since they cross threads. */
 export type Verb<Rows = readonly Row[]> = SqlVerb | TableVerb<Rows>
 
-export interface SqlVerb {
+export interface SqlVerb extends Template<SqlParameter> {
   readonly verb: 'sql'
-  /** The text between the values. */
-  readonly parts: readonly string[]
-  readonly values: readonly SqlValue[]
 }
+
+/** With `returning`, an engine answers rows as `returning.ts` says. */
+export type Inserting = InsertOptions & Partial<ReturningOptions>
+export type Upserting = UpsertOptions & Partial<ReturningOptions>
 
 export type TableVerb<Rows = readonly Row[]> = { readonly table: string } & (
   | { readonly verb: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: SelectOptions }
   | { readonly verb: 'selectKeys'; readonly rows: Rows; readonly options: SelectOptions }
   | { readonly verb: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
-  | { readonly verb: 'insertMany'; readonly rows: Rows; readonly options: InsertOptions }
+  | { readonly verb: 'insertMany'; readonly rows: Rows; readonly options: Inserting }
   | { readonly verb: 'updateMany' | 'addMany'; readonly key: readonly string[]; readonly rows: Rows }
-  | { readonly verb: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly add: readonly string[] }
+  | { readonly verb: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly options: Upserting }
 )
 
 /** Resolves with rows for reads, and with the number of rows changed for writes. */
@@ -39,12 +52,24 @@ export function databaseOf(run: Run): Database {
     rows.length === 0 ? Promise.resolve(0) : (mayBeLeft(run(verb)) as Promise<number>)
   return {
     ...readsOf(run, true),
-    insertMany: (table, rows, options = {}) => write(rows, { verb: 'insertMany', table, rows, options }),
+    insertMany(table: string, rows: readonly Row[], options: Inserting = {}) {
+      const verb: Verb = { verb: 'insertMany', table, rows, options }
+      return options.returning === undefined ? write(rows, verb) : returned(run, verb, options.onConflict === 'ignore')
+    },
     updateMany: (table, key, rows) => write(rows, { verb: 'updateMany', table, key: listOf(key), rows }),
     addMany: (table, key, rows) => write(rows, { verb: 'addMany', table, key: listOf(key), rows }),
-    upsertMany: (table, key, rows, { add = [] } = {}) => write(rows, { verb: 'upsertMany', table, key: listOf(key), rows, add }),
+    upsertMany(table: string, key: string | readonly string[], rows: readonly Row[], options: Upserting = {}) {
+      const verb: Verb = { verb: 'upsertMany', table, key: listOf(key), rows, options }
+      return options.returning === undefined ? write(rows, verb) : returned(run, verb, false)
+    },
     deleteIn: (table: string, column: string, values: readonly SqlValue[]) => write(values, { verb: 'deleteIn', table, column, values }),
   }
+}
+
+function returned(run: Run, verb: Extract<Verb, { rows: unknown }>, mayLack: boolean): Promise<never> {
+  const count = verb.rows.length
+  if (count === 0) return Promise.resolve([] as never)
+  return mayBeLeft(run(verb).then((answered) => inGivenOrder(answered as readonly Row[], count, verb.table, mayLack) as never))
 }
 
 function readsOf(run: Run, lock: boolean): ReadDatabase {

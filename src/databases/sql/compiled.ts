@@ -1,14 +1,15 @@
 /** Statements that a query builder has made: their text has placeholders, `$1` or `?`, and their values stand beside it. */
-import type { CompiledQuery, SqlValue } from '../contract.ts'
+import type { CompiledQuery, SqlParameter } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import type { Template } from './lists.ts'
 
 /** What may hold a placeholder that is none (texts, quoted names, comments), and placeholders. */
 const piece = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|--[^\n]*|\/\*[\s\S]*?\*\/|\$(\d+)|\?/g
 
 /** As a template has them: the text between the values, and the values. Throws 'statement-refused'. */
-export function partsOf(query: CompiledQuery): { readonly parts: readonly string[]; readonly values: readonly SqlValue[] } {
+export function partsOf(query: CompiledQuery): Template<SqlParameter> {
   const { sql } = query
-  const given = ('parameters' in query ? query.parameters : query.params) as readonly SqlValue[]
+  const given = ('parameters' in query ? query.parameters : query.params) as readonly SqlParameter[]
   if (given.length === 0) return { parts: [sql], values: [] }
   const found = [...sql.matchAll(piece)]
   const numbered = found.some(([, number]) => number !== undefined)
@@ -23,5 +24,5 @@ export function partsOf(query: CompiledQuery): { readonly parts: readonly string
     parts.push(sql.slice(at, index))
     at = index + text.length
   }
-  return { parts: [...parts, sql.slice(at)], values: values as readonly SqlValue[] }
+  return { parts: [...parts, sql.slice(at)], values: values as readonly SqlParameter[] }
 }

@@ -2,7 +2,7 @@
  * What an app may name and send, on every SQL engine. Names are identifiers,
  * never input of a user: they are quoted, and refused when they are not plain.
  */
-import type { Row } from '../contract.ts'
+import type { Row, UpsertOptions } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 
@@ -10,6 +10,8 @@ import { HeadraceError } from '../../std/errors.ts'
 export interface NameRules {
   readonly quote: '"' | '`'
   readonly lengthMax: number
+  /** False: `billing.invoice` is the name of one table, so that it can stand in for that of a server. Default: true. */
+  readonly hasSchemas?: boolean
 }
 
 const plainName = /^[A-Za-z_][A-Za-z0-9_$]*$/
@@ -33,8 +35,12 @@ export class Names {
   }
 
   table(name: string): string {
-    refuseOwnTables(name, this.#database)
-    return this.#quoted('table', name)
+    const [schema, table] = schemaAndTable(name)
+    refuseOwnTables(table, this.#database)
+    if (schema === null) return this.#quoted('table', name)
+    const { quote, hasSchemas = true } = this.#rules
+    const quoted = `${this.#quoted('schema', schema)}.${this.#quoted('table', table)}`
+    return hasSchemas ? quoted : `${quote}${name}${quote}`
   }
 
   #quoted(what: string, name: string): string {
@@ -45,6 +51,11 @@ export class Names {
       `${JSON.stringify(name)} is not a plain ${what} name on '${this.#database}': use up to ${lengthMax} letters, digits and underscores.`,
     )
   }
+}
+
+export function schemaAndTable(name: string): [schema: string | null, table: string] {
+  const dot = name.indexOf('.')
+  return dot < 0 ? [null, name] : [name.slice(0, dot), name.slice(dot + 1)]
 }
 
 /** Throws 'statement-refused' when a text names a table of Headrace. */
@@ -77,6 +88,25 @@ export function columnsBeside(key: readonly string[], columns: readonly string[]
   const missing = key.find((column) => !columns.includes(column))
   if (missing !== undefined) throw new HeadraceError('sql-failed', `A row has no value for its key column '${missing}' on '${database}'.`)
   return columns.filter((column) => !key.includes(column))
+}
+
+/** The columns that an upsert changes in a row that exists. `others`: the given ones beside its `key`. */
+export function changedColumns(
+  key: readonly string[],
+  others: readonly string[],
+  { add, insertOnly }: UpsertOptions,
+  isPrimary: (column: string) => boolean,
+): string[] {
+  for (const column of insertOnly ?? []) {
+    // A name with a typing error would let the column that was meant be overwritten.
+    if (!others.includes(column) && !key.includes(column))
+      throw new HeadraceError(
+        'sql-failed',
+        `insertOnly names '${column}', which the rows do not have: they have ${[...key, ...others].join(', ')}.`,
+      )
+    if (add?.includes(column)) throw new HeadraceError('sql-failed', `Both add and insertOnly name '${column}': take it out of one.`)
+  }
+  return others.filter((column) => add?.includes(column) || !(insertOnly?.includes(column) || isPrimary(column)))
 }
 
 /** For a value that no database can keep: undefined, NaN, a list … `where` is a column or a parameter. */

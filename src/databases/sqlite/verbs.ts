@@ -13,16 +13,19 @@
  * a value is always compared with the column, and never with another value here.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import type { InsertOptions, Row, SelectOptions, SqlValue } from '../contract.ts'
+import type { Row, SelectOptions, SqlValue } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { isStorable } from '../../std/text.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import type { SqlVerb, Verb as VerbOf } from '../sql/calls.ts'
-import { columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../sql/rules.ts'
+import type { Inserting, SqlVerb, Upserting, Verb as VerbOf } from '../sql/calls.ts'
+import { type Spreading, spreadLists } from '../sql/lists.ts'
+import { placesColumn } from '../sql/returning.ts'
+import { changedColumns, columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../sql/rules.ts'
 import { isLarge, OldKeys, operandsOf } from './large-numbers.ts'
 import { type RowSet, rowSetOf } from './rows.ts'
+import { type Keys, predicatesOf, TableKeys } from './table-keys.ts'
 
 /** A call with its arguments, as it crosses from one thread to the other. */
 export type Verb = VerbOf<RowSet>
@@ -41,6 +44,8 @@ const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^
 const writesWithoutRows = /^\s*(?:insert|update|delete|replace)\b(?!.*returning)/is
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
 
+const lists: Spreading = { empty: '', pads: true }
+
 type Bound = string | number | bigint | null | Uint8Array
 
 export class Verbs {
@@ -51,16 +56,18 @@ export class Verbs {
   /** Of the app's statements that have had a large number. */
   readonly #operands = new WeakMap<StatementSyncInstance, readonly boolean[]>()
   readonly #oldKeys: OldKeys
+  readonly #keys: TableKeys
   readonly #readOnly: boolean
 
   constructor(name: string, database: DatabaseSyncInstance, { readOnly = false } = {}) {
     this.#name = name
-    this.#names = new Names(name, { quote: '"', lengthMax: 128 })
+    this.#names = new Names(name, { quote: '"', lengthMax: 128, hasSchemas: false })
     this.#database = database
     this.#readOnly = readOnly
-    this.#oldKeys = new OldKeys(name, this.#names, (text, values) =>
-      this.#attempt(text, (statement) => statement.all(...values.map((value) => bound(value, 'a key'))) as Row[]),
-    )
+    const ask = (text: string, values: RowSet['values']): Row[] =>
+      this.#attempt(text, (statement) => statement.all(...values.map((value) => bound(value, 'a key'))) as Row[])
+    this.#oldKeys = new OldKeys(name, this.#names, ask)
+    this.#keys = new TableKeys(ask)
   }
 
   /** Rows for reads, the number of rows changed for writes. */
@@ -79,13 +86,14 @@ export class Verbs {
       case 'addMany':
         return this.#changeMany(verb.table, verb.key, verb.rows, (column) => `${column} = ${column} + ?`)
       case 'upsertMany':
-        return this.#upsertMany(verb.table, verb.key, this.#oldKeys.toStore(verb.table, verb.rows), verb.add)
+        return this.#upsertMany(verb.table, verb.key, this.#oldKeys.toStore(verb.table, verb.rows), verb.options)
       case 'deleteIn':
         return this.#deleteIn(verb.table, verb.column, verb.values)
     }
   }
 
-  #sql({ parts, values }: SqlVerb): RowSet {
+  #sql(verb: SqlVerb): RowSet {
+    const { parts, values } = spreadLists(verb, lists)
     const text = values.some(isTiny) ? withTinyNumbers(parts, values) : parts.join('?')
     const refused = refusedStatement.exec(text)?.[1]
     if (refused !== undefined) throw statementRefused(refused, this.#name)
@@ -158,9 +166,10 @@ export class Verbs {
     return columns === undefined ? '*' : this.#names.columns(columns)
   }
 
-  #insertMany(table: string, rows: RowSet, options: InsertOptions): number {
+  #insertMany(table: string, rows: RowSet, { onConflict, returning }: Inserting): RowSet | number {
     const head = `insert into ${this.#names.table(table)} (${this.#names.columns(rows.columns)}) values `
-    return this.#insertByMany(head, rows, options.onConflict === 'ignore' ? ' on conflict do nothing' : '')
+    const tail = onConflict === 'ignore' ? ' on conflict do nothing' : ''
+    return returning === undefined ? this.#insertByMany(head, rows, tail) : this.#insertReturning(head, rows, tail, returning, 'null')
   }
 
   #changeMany(table: string, key: readonly string[], rows: RowSet, assignment: (column: string) => string): number {
@@ -170,18 +179,59 @@ export class Verbs {
     return this.#eachRow(text, [...others, ...key], this.#oldKeys.toFind(table, key, rows))
   }
 
+  #upsertMany(table: string, key: readonly string[], rows: RowSet, options: Upserting): RowSet | number {
+    const keys = this.#keys.of(table, key)
+    try {
+      return this.#upsertBy(keys, table, key, rows, options)
+    } catch (error) {
+      // A statement that is refused for its key has written nothing.
+      if (!errorMessage(error).includes('ON CONFLICT clause does not match') || !this.#keys.haveChanged(table, key, keys)) throw error
+      return this.#upsertBy(this.#keys.of(table, key), table, key, rows, options)
+    }
+  }
+
   /** Rows in the order given; one that meets an earlier one of the same statement sees it. */
-  #upsertMany(table: string, key: readonly string[], rows: RowSet, add: readonly string[]): number {
+  #upsertBy(keys: Keys, table: string, key: readonly string[], rows: RowSet, options: Upserting): RowSet | number {
+    const { add, returning } = options
     const target = this.#names.table(table)
-    const changes = columnsBeside(key, rows.columns, this.#name).map((name) => {
+    const isPrimary = (name: string): boolean => keys.primary.includes(name.toLowerCase())
+    const changes = changedColumns(key, columnsBeside(key, rows.columns, this.#name), options, isPrimary).map((name) => {
       const column = this.#names.column(name)
-      return add.includes(name) ? `${column} = ${target}.${column} + excluded.${column}` : `${column} = excluded.${column}`
+      return add?.includes(name) ? `${column} = ${target}.${column} + excluded.${column}` : `${column} = excluded.${column}`
     })
-    return this.#insertByMany(
-      `insert into ${target} (${this.#names.columns(rows.columns)}) values `,
-      rows,
-      ` on conflict (${this.#names.columns(key)}) do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`,
-    )
+    const conflict = ` on conflict (${this.#names.columns(key)})`
+    // DO NOTHING does not return the row that it meets.
+    if (returning !== undefined && changes.length === 0) changes.push(`"${key[0]}" = "${key[0]}"`)
+    const action = ` do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`
+    const predicates = predicatesOf(keys, key)
+    const head = `insert into ${target} (${this.#names.columns(rows.columns)}) values `
+    const tail = predicates.length === 0 ? `${conflict}${action}` : predicates.map((where) => `${conflict} ${where}${action}`).join('')
+    if (returning === undefined) return this.#insertByMany(head, rows, tail)
+    const identity = keys.hasRowid ? '_rowid_' : keys.primary.map((name) => `quote("${name.replaceAll('"', '""')}")`).join(" || ',' || ")
+    return this.#insertReturning(head, rows, tail, returning, identity)
+  }
+
+  /** Row by row, since RETURNING has no order. `identity` is the same where two write one row: both get what the later one has left. */
+  #insertReturning(head: string, { columns, values, even }: RowSet, tail: string, returning: readonly string[], identity: string): RowSet {
+    const wanted = [...new Set(returning)]
+    const end = `)${tail} returning ${[...wanted.map((column) => this.#names.column(column)), identity].join(', ')} as headrace_key`
+    const parts = [`${head}(`, ...columns.slice(1).map(() => ', '), end]
+    const text = parts.join('?')
+    if (!even || columns.length === 0) throw this.#unevenRows(text)
+    const written = new Map<unknown, { row: RowSet['values']; places: number[] }>()
+    for (let start = 0, place = 1; start < values.length; start += columns.length, place++) {
+      const given = values.slice(start, start + columns.length)
+      const parameters = columns.map((column, index) => bound(given[index], column))
+      const row = this.#attempt(given.some(isTiny) ? withTinyNumbers(parts, given) : text, (statement) =>
+        rowsOf(statement, parameters),
+      ).values
+      if (row.length === 0) continue
+      const same = row.at(-1) ?? place
+      const places = written.get(same)?.places ?? []
+      places.push(place)
+      written.set(same, { row: row.slice(0, -1), places })
+    }
+    return { columns: [...wanted, placesColumn], values: [...written.values()].flatMap(({ row, places }) => [...row, places.join()]), even }
   }
 
   #insertByMany(head: string, rows: RowSet, tail: string): number {

@@ -1,0 +1,93 @@
+import pg from 'pg'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import type { Database } from '../contract.ts'
+import { newGid } from '../engines-harness.ts'
+import { ormConformance } from '../orm-conformance.ts'
+import type { Participant } from '../participant-contract.ts'
+import { postgres } from './database.ts'
+
+const missing = serverMissing('postgres')
+
+const schema = `
+  create table stat (id text primary key, name varchar(40) unique, calls int, created int);
+  create table sale (id bigint generated always as identity primary key, code text unique, note text);
+  create table token (id uuid primary key default gen_random_uuid(), code text unique, note text);
+  create table member (id serial primary key, mail text, visits int, deleted int);
+  create unique index on member (mail) where deleted is null;
+  create table address (id serial primary key, mail text, visits int, main int default 0, "isMain" boolean generated always as (main = 1) stored);
+  create unique index on address (mail) where "isMain";
+  create unique index on address (mail) where main = 2;
+  create schema "Billing"; create schema kinds;
+  create type kinds."State" as enum ('OPEN', 'PAID');
+  create table "Billing"."Invoice" (id serial primary key, "invoiceNumber" text unique, "State" kinds."State", cents int);
+  create table post (id int primary key, tags text[], at timestamptz, data bytea);
+  create table lossy (id serial primary key, n int);
+  create function drop_odd() returns trigger language plpgsql as 'begin return case when new.n % 2 = 0 then new end; end';
+  create trigger drop_odd before insert on lossy for each row execute function drop_odd()`
+
+async function committed<T>(participant: Participant, run: (database: Database) => Promise<T>): Promise<T> {
+  const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
+  try {
+    const result = await run(branch.database)
+    await branch.commit()
+    return result
+  } finally {
+    await branch.abort()
+  }
+}
+
+describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skipped: ${missing})`}`, () => {
+  let url: string
+  let participant: Participant
+
+  ormConformance('PostgreSQL', {
+    async open() {
+      url = await newDatabase('postgres')
+      const first = await postgres('shop', { url, schema, connectTimeoutMs: 20_000 }).connect()
+      await first.migrate()
+      return { participant: first, schema: 'Billing' }
+    },
+  })
+
+  const open = async (): Promise<void> => {
+    participant = await postgres('shop', { url, connectTimeoutMs: 20_000 }).connect()
+    onTestFinished(() => participant.close())
+  }
+
+  it('binds a list as an array wherever one may stand', async () => {
+    await open()
+    const [tags, at, data] = [['a"b', 'NULL', null, '\\'], new Date(5), Uint8Array.of(0, 92)]
+    await committed(participant, (database) => database.sql`insert into post values (1, ${tags}, ${at}, ${data})`)
+    const { reader } = participant
+    expect(await reader.sql`select unnest(tags) as tag from post`).toEqual(tags.map((tag) => ({ tag })))
+    expect(
+      await reader.sql`select id from post where id = any(${[1, 2]}) and id <> all(${[]}) and tags && ${['NULL']} and at in (${[at]})
+        and data in (select unnest(${[data]}::bytea[]))`,
+    ).toEqual([{ id: 1 }])
+  })
+
+  it('never returns the id of another row for one that a trigger has dropped', async () => {
+    await open()
+    const rows = [1, 2, 3, 4].map((n) => ({ n }))
+    const insert = (onConflict: 'fail' | 'ignore') =>
+      committed(participant, (database) => database.insertMany('lossy', rows, { onConflict, returning: ['n'] }))
+    expect(await insert('ignore')).toEqual([null, { n: 2 }, null, { n: 4 }])
+    await expect(insert('fail')).rejects.toThrow("Row 1 for 'lossy' cannot be returned")
+  })
+
+  it('follows a unique key in another schema that becomes a partial index while it runs', async () => {
+    await open()
+    const upsert = (key: string) =>
+      committed(participant, (database) => database.upsertMany('Billing.Invoice', key, [{ invoiceNumber: 'a', cents: 1 }]))
+    expect(await upsert('invoiceNumber')).toBe(1)
+    const other = new pg.Pool({ connectionString: url })
+    onTestFinished(() => other.end())
+    await other.query(`alter table "Billing"."Invoice" drop constraint "Invoice_invoiceNumber_key";
+      create unique index on "Billing"."Invoice" ("invoiceNumber") where "State" is distinct from 'PAID'`)
+    await expect(upsert('invoiceNumber')).rejects.toMatchObject({ code: 'sql-conflict', retryable: true })
+    expect(await upsert('invoiceNumber')).toBe(1)
+    await expect(upsert('cents')).rejects.toMatchObject({ code: 'sql-failed' })
+  })
+})
