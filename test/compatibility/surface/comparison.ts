@@ -289,7 +289,11 @@ export class Comparison {
       else if (was !== undefined && is !== undefined) {
         const typeOf = (signature: ts.Signature, symbol: ts.Symbol): ts.Type =>
           isRest(was) === isRest(is) ? checker.getTypeOfSymbol(symbol) : signature.getTypeParameterAtPosition(at)
-        found.push(...this.of(typeOf(old, was), typeOf(now, is), against(flow), argument))
+        const given = plain(typeOf(now, is))
+        // A function of the user knows a new type parameter by its constraint: the default is for those who call.
+        const isNew = flow === 'in' && now.typeParameters?.slice(old.typeParameters?.length ?? 0).includes(given) === true
+        const seen = isNew ? (given.getConstraint() ?? checker.getUnknownType()) : given
+        found.push(...this.of(typeOf(old, was), seen, against(flow), argument))
       }
     }
     const [was, is] = [old.getReturnType(), now.getReturnType()]

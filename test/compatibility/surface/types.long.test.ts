@@ -85,6 +85,12 @@ describe('a break is named', () => {
     ['a removed choice', "'fast' | 'safe'", "'safe'", 'type Options.mode: no longer has "fast"'],
     ['a callback that is told less', ', left: number', '', 'type Options.onSold(left): is missing'],
     ['a callback that is told something wider', 'left: number', 'left: number | null', 'type Options.onSold(left): can be null'],
+    [
+      'a callback that is told something wider by a type parameter',
+      '(order: Order, left: number)',
+      '<Left extends number | null = number>(order: Order, left: Left)',
+      'type Options.onSold(left): can be null',
+    ],
     ['a callback that must answer', 'left: number) => void', 'left: number) => boolean', 'type Options.onSold(): no longer takes void'],
     ['a callback whose answer is narrower', '() => number | null', '() => number', 'type Options.price(): no longer takes null'],
     ['a result without a field', 'readonly id: string;', '', 'type Order.id: is missing'],
