@@ -33,7 +33,9 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
     const port = await freePort()
     const node = await freePort()
     const targets = Array.from({ length: 200 }, () => ({ host, port: node, open: true, weight: 1 }))
-    await expect(startHaproxy({ name: 'headrace', algorithm: 'round-robin' }, { host, port }, targets)).rejects.toThrow()
+    await expect(
+      startHaproxy({ name: 'headrace', algorithm: 'round-robin', headerBytesMax: 16_384 }, { host, port }, targets),
+    ).rejects.toThrow()
     expect(await listens(port)).toBe(false)
   })
 
@@ -49,7 +51,10 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
     const steady = { ...other, open: true, weight: 1 }
     const checked = { ...node, open: true, weight: 1 }
     const check = { host, port: Number(new URL(url).port) }
-    const balancer = await startHaproxy({ name: 'headrace', algorithm: 'round-robin' }, place, [steady, { ...checked, check }])
+    const balancer = await startHaproxy({ name: 'headrace', algorithm: 'round-robin', headerBytesMax: 16_384 }, place, [
+      steady,
+      { ...checked, check },
+    ])
     afterTest(() => balancer.close())
     const answering = (count: number) =>
       vi.waitFor(async () => expect((await answersOf(`http://${host}:${place.port}`, 6)).size).toBe(count), { timeout: 15_000 })
