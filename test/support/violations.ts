@@ -2,7 +2,8 @@
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
-import { type AppOptions, accept, command, type Database, type DatabaseHandle, defineApp, type Row, reject } from '../../src/index.ts'
+import { accept, command, type Database, type DatabaseHandle, defineApp, type Row, reject } from '../../src/index.ts'
+import type { QueueEngine } from '../../src/queue/contract.ts'
 import { heard, started, temporaryFolder } from './apps.ts'
 
 const input = z.object({ table: z.string(), row: z.record(z.string(), z.union([z.string(), z.number(), z.null()])) })
@@ -13,7 +14,7 @@ export interface ShopOptions {
   readonly onDeadLetter?: 'block'
   /** Each command also writes to a file, which is home then. */
   readonly withFile?: boolean
-  readonly queue?: AppOptions['queue']
+  readonly queue?: QueueEngine
   /** Called between the read and the write; with it, a command rejects an id that it has read. */
   readonly between?: () => Promise<void>
   readonly write?: (shop: Database, table: string, rows: readonly Row[]) => Promise<unknown>
@@ -25,7 +26,7 @@ export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}
   const { write = (shop, table, rows) => shop.insertMany(table, rows) } = options
   const file = sqlite('file', { schema: 'create table if not exists seen (id text primary key not null)' })
   const databases: Record<string, DatabaseHandle> = withFile ? { shop: handle, file } : { shop: handle }
-  const common = { input, key: () => 'hot', databases, constraints, onDeadLetter }
+  const common = { input, key: () => 'hot', databases, constraints, onDeadLetter } as const
   const load = async (shop: Database | undefined): Promise<Set<unknown>> => {
     const rows = await (shop as Database).sql`select id from item`
     await between?.()
