@@ -93,6 +93,8 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
 
 function homeOf(databases: readonly DatabaseHandle[], given: DatabaseHandle | undefined): string | null {
   const possible = (isOnePostgres(databases) ? databases : databases.filter(({ engine }) => engine === 'sqlite')).map(({ name }) => name)
+  if (isOnePostgres(databases) && new Set(databases.map(({ options }) => options['headraceSchema'])).size > 1)
+    throw new HeadraceError('app-invalid', `${possible.join(' and ')} are one PostgreSQL database: give them the same headraceSchema.`)
   if (given === undefined) return possible.length === 1 || isOnePostgres(databases) ? (possible[0] ?? null) : null
   if (possible.includes(given.name)) return given.name
   throw new HeadraceError(

@@ -180,6 +180,19 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(await onPostgres(stock, "select 1 from pg_class where relnamespace = 'public'::regnamespace")).toEqual([])
   })
 
+  it('moves the tables by --schema, where a url alone finds them', async () => {
+    const url = await newDatabase('postgres')
+    const exported = join(stage.folder, 'named.ts')
+    writeFileSync(
+      exported,
+      `import { postgres } from 'headrace/postgres'\nexport const stock = postgres('stock', { url: 'postgres://${nowhere}/x', headraceSchema: 'ops' })`,
+    )
+    expect((await headrace(['migrate', exported, '--url', `stock=${url}`])).code).toBe(0)
+    const moved = await headrace(['migrate', '--url', `stock=${url}`, '--schema', 'other'])
+    expect(moved).toMatchObject({ code: 0, stdout: expect.stringContaining('Moved the tables of Headrace from ops to other.') })
+    expect((await headrace(['tx', 'ls', '--url', `stock=${url}`])).code).toBe(0)
+  })
+
   it('takes a file that exports databases and no app', async () => {
     const exported = join(stage.folder, 'exported.ts')
     writeFileSync(

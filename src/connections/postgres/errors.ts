@@ -179,8 +179,11 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       return make('engine-refused', `is read-only: ${said}. Use the url of the primary.`)
     case '42501':
       if (guarded !== null) return make('engine-refused', `${guarded.problem} ${guarded.remedy}`)
-      if (ownTable(said) && (error as PostgresError).routine === 'ExecWithCheckOptions')
-        return make('engine-refused', `has row-level security on a table of Headrace: ${said}. headrace migrate --check says what to do.`)
+      if (ownTable(said) && /^(ExecWithCheckOptions|check_enable_rls)$/.test(textFieldOf(error, 'routine')))
+        return make(
+          'engine-refused',
+          `has row-level security on a table of Headrace: ${said}. Turn it off, or see docs/postgres.md#row-level-security.`,
+        )
       return make(
         'engine-refused',
         `does not allow ${what[doing]}: ${said}. Grant the right to the user of its url (docs/postgres.md)${at}.`,

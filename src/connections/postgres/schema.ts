@@ -53,7 +53,7 @@ export const schemasFor = (placed: Placed, base: string): string =>
   and (n.nspname = ${base} or col_description(c.oid, 1) = '${notePrefix}' || ${base}) order by 1)`
 
 /** A schema with the name of a role would come first in the search path of that role, and get its new tables. */
-export const defaultSchema = `(case when current_schema() = 'public' and to_regrole('headrace') is null then 'headrace'
+export const defaultSchema = `(case when current_schema() = 'headrace' or (current_schema() = 'public' and to_regrole('headrace') is null) then 'headrace'
   when current_schema() ~ '^[a-z0-9_]{1,54}$' then 'headrace_' || current_schema() else 'headrace_' || md5(current_schema()) end)`
 
 /** Where new tables go that no option places: into the search path, if the account may not make or use the default. */

@@ -80,7 +80,7 @@ export async function checkTables(checking: Checking, asHome: boolean): Promise<
 async function checkExposure({ own, query, say }: Checking, { schema, base, byPath }: Where): Promise<void> {
   const isShared = schema === base || schema === 'public'
   const [row = {}] = await query(exposureQuery, [Object.keys(allRights), schema, !isShared])
-  if (isShared && own.named === undefined)
+  if (isShared && own.named === undefined && schema !== row['apart'])
     say(
       'schema',
       'warning',

@@ -725,7 +725,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       const branch = await guest.begin({ gid: newGid(), ...start })
       const error = await refusal(branch.commit())
       expect(error.code).toBe('engine-refused')
-      expect(error.message).toContain('headrace.headrace_branch')
+      expect(error.message).toContain('headrace_branch')
     })
 
     it('a prepared branch of another account is refused, and says so', async () => {

@@ -1,11 +1,13 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
+import { z } from 'zod'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgresScript } from '../../connections/postgres/steps.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { PostgresOptions } from '../../databases/postgres/options.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { ownTables } from '../../databases/postgres/tables.ts'
+import { accept, command, defineApp } from '../../index.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import type { Home, HomeOptions } from '../contract.ts'
 import type { NodeAbout } from '../nodes-contract.ts'
@@ -81,6 +83,14 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect(await schemas()).toEqual(['Wiki', 'headrace', 'moved'])
     expect(await sql(`select schemaname from pg_tables where tablename !~ '^(headrace|pg|sql)_'`)).toEqual([{ schemaname: 'blog' }])
     expect(await troubles()).toEqual([])
+  })
+
+  it('is one for all names of the database, and has a plain name', () => {
+    const url = 'postgres://shop/shop'
+    expect(() => postgres('left', { url, headraceSchema: 'a"b' })).toThrow('must name a schema')
+    const databases = { left: postgres('left', { url }), right: postgres('right', { url, headraceSchema: 'ops' }) }
+    const one = command('one', { input: z.object({}), key: () => 'k', databases, run: () => accept(null) })
+    expect(() => defineApp({ name: 'shop', commands: [one] })).toThrow('give them the same headraceSchema')
   })
 
   it('stays public until a move, and is never a second, empty one', async () => {
