@@ -7,7 +7,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { SqlParameter, SqlValue } from '../contract.ts'
 
 /** Values in all lists of one statement. SQLite takes 32,766 parameters, and its lists are padded to less than twice their length. */
-export const listValuesMax = 16_000
+const listValuesMax = 16_000
 
 export interface Template<Value> {
   /** The text between the values. */
