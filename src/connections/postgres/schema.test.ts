@@ -27,7 +27,11 @@ async function session() {
     async move(to: string) {
       await sql('begin')
       const run = async (text: string) => [await client.query(text)].flat().at(-1)?.rows ?? []
-      return moveTables(run, movable, { to, named: undefined, database: 'It' }).finally(() => sql('commit'))
+      try {
+        return await moveTables(run, movable, { to, named: undefined, database: 'It' })
+      } finally {
+        await sql('commit')
+      }
     },
     where: async (schema?: string) => whereOf(placed, schema, 'It', (await sql(whereSql(placed, schema)))[0]),
   }

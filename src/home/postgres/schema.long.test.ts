@@ -39,7 +39,11 @@ async function database() {
   })
   async function using<T>(use: (one: PostgresParticipant) => Promise<T>, of: PostgresOptions = {}, app = 'shop'): Promise<T> {
     const one = (await postgres('left', { url, ...of }).connect({ app })) as PostgresParticipant
-    return use(one).finally(() => one.close())
+    try {
+      return await use(one)
+    } finally {
+      await one.close()
+    }
   }
   const open = (of: PostgresOptions = {}, app = 'shop') => opened(openHome(optionsOf(of, app)))
   return {
