@@ -192,12 +192,14 @@ describe('get', () => {
         bare: Object.assign(Object.create(null), { at }),
       })
       Object.assign(value, { self: new Set([value]), foreign: runInNewContext('({ at: new Date(7) })'), deep: at })
+      value.page = Object.assign([at], { total: 7 })
       Reflect.get(value, '__proto__').push(at)
       for (let depth = 0; depth < 20_000; depth++) value.deep = [value.deep]
       await cache.set('a', value)
       const copy = cache.getSync<typeof value>('a')
       expect([copy.at === at, copy.foreign.at === value.foreign.at]).toEqual([false, false])
       for (const same of [copy.again, copy.bare.at, Reflect.get(copy, '__proto__')[0]]) expect(same).toBe(copy.at)
+      expect(copy.page.total).toBe(7)
       expect([copy.self.has(copy), copy.ranks === ranks, copy.foreign.at.getTime()]).toEqual([true, true, 7])
       expect([Object.getPrototypeOf(copy), Object.getPrototypeOf(copy.bare)]).toEqual([Object.prototype, null])
     })

@@ -114,6 +114,10 @@ function plainPart(object: object, places: ReadonlyMap<unknown, number>): Part {
   const isFrozen = Object.isFrozen(object)
   const isList = Array.isArray(object)
   const model = (isList ? object.slice() : { ...object }) as Record<string | number, unknown>
+  // What a spread or a slice leaves out, such as the `total` of a list or a hidden `toJSON`.
+  const others = Reflect.ownKeys(object)
+    .filter((name) => !Object.hasOwn(model, name))
+    .map((name) => [name, Object.getOwnPropertyDescriptor(object, name) as PropertyDescriptor] as const)
   const links: { readonly name: string | number; readonly place: number }[] = []
   for (const name of isList ? object.keys() : Object.keys(model)) {
     const place = places.get(model[name])
@@ -126,6 +130,7 @@ function plainPart(object: object, places: ReadonlyMap<unknown, number>): Part {
     make: () => (Array.isArray(model) ? model.slice() : { ...model }),
     fill(made, all) {
       for (const { name, place } of links) (made as typeof model)[name] = all[place]
+      for (const [name, descriptor] of others) Object.defineProperty(made, name, descriptor)
       if (!isUsual) Object.setPrototypeOf(made, prototype)
       if (isFrozen) Object.freeze(made)
     },
