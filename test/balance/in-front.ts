@@ -111,8 +111,11 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
       it.each(['least-connections', 'round-robin', 'hash:X-Tenant'] as const)('takes the printed configuration: %s', async (algorithm) => {
         const nodes = await Answerers.start(2)
         const text = await configurationOf({ program, nodes: urls(nodes), algorithm }, { host: '127.0.0.1', port: 54_321 })
-        const server = await startBalancerProgram(program, (directory, port) =>
-          text.replace('54321', String(port)).replace('/run/', `${directory}/`),
+        const server = await startBalancerProgram(
+          program,
+          (directory, port) =>
+            (program === 'nginx' ? 'proxy_busy_buffers_size 256k;\n' : '') +
+            text.replace('54321', String(port)).replace('/run/', `${directory}/`),
         )
         afterTest(() => server.stop())
         expect((await answersOf(server.url, 40)).size).toBe(2)

@@ -59,6 +59,10 @@ export function server(shape: Shape, place: Endpoint, include: string | null): s
   ignore_invalid_headers off;
   proxy_buffer_size 16k;
   proxy_buffers 4 16k;
+  # These must fit the ones above, whatever the section around says.
+  proxy_busy_buffers_size 32k;
+  proxy_temp_file_write_size 32k;
+  proxy_max_temp_file_size 0;
   proxy_http_version 1.1;
   proxy_set_header Connection "";
   proxy_set_header Host $http_host;
