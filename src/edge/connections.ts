@@ -81,8 +81,10 @@ export function sweeperOf(server: Server, life: Lifetime): () => void {
     socket.on('close', () => sockets.delete(socket))
   })
   const sweep = (): void => {
-    // Node takes a connection for idle whose answer is written and has not left yet.
-    if (!server.listening && [...sockets].every(({ writableLength }) => writableLength === 0)) server.closeIdleConnections()
+    if (server.listening) return
+    // Node takes a connection for idle whose answer is written and has not left yet, and not one that never said a word.
+    if ([...sockets].every(({ writableLength }) => writableLength === 0)) server.closeIdleConnections()
+    for (const socket of sockets) if (socket.bytesRead === 0) socket.destroy()
   }
   return () => {
     if (!server.listening) return

@@ -215,7 +215,10 @@ test.each(['Fastify', 'NestJS'])('closeOnSignals ends %s without the plugin, tho
   })
   const nest = { close: () => server.close(), getHttpServer: () => server.server }
   afterTest(closeOnSignals(kind === 'Fastify' ? server : nest, ended.resolve))
-  const client = await rawClient(await server.listen({ host: '127.0.0.1', port: 0 }))
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  // It never says a word, as one that a browser has opened ahead.
+  await rawClient(url)
+  const client = await rawClient(url)
   client.send('GET /slow HTTP/1.1\r\nhost: a\r\n\r\n')
   await asked.promise
   process.emit('SIGTERM', 'SIGTERM')
