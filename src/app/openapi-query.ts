@@ -7,7 +7,9 @@ const asJson = (schema: unknown) => ({ content: { 'application/json': { schema }
 export function queryParameters(schema: Readonly<Record<string, unknown>>): object[] {
   const { properties, required } = schema
   if (typeof properties !== 'object' || properties === null)
-    return [{ name: '$input', in: 'query', required: false, description: 'The whole input, as JSON.', ...asJson(schema) }]
+    return schema['type'] === undefined || schema['type'] === 'object'
+      ? []
+      : [{ name: '$input', in: 'query', required: false, description: 'The whole input, as JSON.', ...asJson(schema) }]
   const fields = Object.entries(properties).map(([name, of]: [string, unknown]) => {
     const type = fieldOf(of, 'type')
     return { name, of, type, memberType: type === 'array' ? fieldOf(fieldOf(of, 'items'), 'type') : type }

@@ -15,8 +15,6 @@ export interface Call extends Effort {
   /** The name of the command or query. */
   readonly name: string
   readonly headers: HeaderFields
-  /** The `Idempotency-Key` among the header fields of this call alone. */
-  readonly key?: string | undefined
 }
 
 const pollMs = 1_000

@@ -145,13 +145,13 @@ describe('header fields', () => {
     const sent: object[] = []
     const seen: Fetch = async (_url, init) => {
       sent.push(Object.fromEntries(new Headers(init.headers)))
-      return new Response('{"id":"a","status":"committed"}')
+      return new Response('{"id":"own","status":"committed"}')
     }
     const client = createClient({ urls: `http://${nowhere}`, fetch: seen, headers: new Headers({ 'Authorization': 'ann', 'x-page': 'a' }) })
-    await client.do.it({}, { headers })
+    await client.do.it({}, { id: 'own', headers })
     await client.query.it({}, { headers })
     const both = { 'authorization': 'ann', 'x-page': 'b', 'idempotency-key': 'a' }
-    expect(sent).toMatchObject([{ ...both, prefer: expect.stringMatching(/^wait=\d+$/) }, both])
+    expect(sent).toMatchObject([{ ...both, 'idempotency-key': 'own', prefer: expect.stringMatching(/^wait=\d+$/) }, both])
   })
 })
 
@@ -171,6 +171,7 @@ describe('wrong options', () => {
   )
 
   test('are named', async () => {
+    expect(codeOf(() => createClient({ urls: 'http://a', headers: { authorization: '\ufefftoken' } }))).toBe('option-invalid')
     expect(codeOf(() => createClient({ urls: [] }))).toBe('option-invalid')
     expect(codeOf(() => createClient({ urls: 'http://a', timeoutMs: 0 }))).toBe('option-invalid')
     expect(codeOf(() => createClient({ urls: 'http://a', headers: { a: 'b\nc' } }))).toBe('option-invalid')

@@ -4,7 +4,7 @@ import { fieldOf } from '../std/thrown.ts'
 import { type Call, sendCommand, sendQuery, waitAborted } from './call.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './exchange.ts'
-import { fieldIn, fieldsOf, overridden } from './fields.ts'
+import { fieldsOf, overridden } from './fields.ts'
 import { checkedId, newId } from './ids.ts'
 import { Limit } from './limit.ts'
 import { parametersOf } from './parameters.ts'
@@ -55,15 +55,13 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
     const call = typeof headers === 'function' ? await withAskedHeaders(headers, bounds, id) : { ...bounds, headers: fieldsOf(headers) }
     if (own === undefined) return call
     const later = typeof own === 'function' ? await withAskedHeaders(own, call, id) : { ...call, headers: own }
-    return { ...later, headers: overridden(call.headers, later.headers), key: fieldIn(later.headers, 'idempotency-key') }
+    return { ...later, headers: overridden(call.headers, later.headers) }
   }
   // Input and options are read before the first await: the caller may change them for its next call.
   const command = async (name: string, input: unknown, options: WithAnyHeaders<CommandOptions> = {}): Promise<unknown> => {
-    const isNamed = options.id !== undefined
     const id = options.id === undefined ? newId() : checkedId(options.id)
     const body = JSON.stringify(input) ?? null
-    const call = await callOf(name, options, id)
-    return sendCommand(requests, call, isNamed || call.key === undefined ? id : checkedId(call.key), body)
+    return sendCommand(requests, await callOf(name, options, id), id, body)
   }
   const query = async (name: string, input: unknown, options: WithAnyHeaders<CallOptions> = {}): Promise<unknown> => {
     const parameters = parametersOf(input)

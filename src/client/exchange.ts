@@ -1,4 +1,5 @@
 /** One request, and one whole reply within limits of time and length. Never rejects: what went wrong is in the reply. */
+import { fieldOf } from '../std/thrown.ts'
 import { Limit } from './limit.ts'
 import { withheldIn } from './network-error.ts'
 import { type Redirect, type Redirectable, redirectOf } from './redirect.ts'
@@ -38,7 +39,7 @@ export interface Reply {
   readonly repeated?: boolean
   /** It had the outcome of a command, and a dispatcher has dropped its text. */
   readonly hadOutcome?: boolean
-  /** A reply has come, and reading it has failed: it broke off, or the `fetch` has a defect. */
+  /** A reply has come, and reading it has failed with no sign of a broken connection: the `fetch` may have a defect. */
   readonly unreadable?: boolean
   /** `url` has sent the request elsewhere. */
   readonly redirect?: Redirect | undefined
@@ -86,7 +87,14 @@ async function replyOf(fetched: Promise<FetchReply>, url: string, path: string):
     const retryAfterMs = status === 200 ? null : retryAfterOf(reply.headers.get('retry-after'))
     return { url, status, text, retryAfterMs, repeated: reply.repeated === true, redirect }
   } catch (error) {
-    return { url, status: 0, text: '', retryAfterMs: null, error, unreadable: true }
+    return {
+      url,
+      status: 0,
+      text: '',
+      retryAfterMs: null,
+      error,
+      unreadable: (fieldOf(error, 'code') ?? fieldOf(error, 'cause')) === undefined,
+    }
   }
 }
 

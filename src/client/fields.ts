@@ -17,10 +17,10 @@ export function fieldsOf(given: GivenHeaders | undefined): HeaderFields {
   const spellings = new Map<string, string>()
   for (const [name, value] of pairsOf(given)) {
     if (value === undefined || value === null) continue
-    const text = String(value)
+    // Such as the line end of a token from a file: not every `fetch` drops it.
+    const text = String(value).replace(/^[\t\n\r ]+|[\t\n\r ]+$/g, '')
     if (typeof name !== 'string' || !validName.test(name)) throw refusal(`${JSON.stringify(name)} is no name of a field`)
-    // `fetch` drops the blanks around a value, such as the line end of a token from a file.
-    if (invalidValue.test(text.trim())) throw refusal(`the value of ${name} has a line break, or a character past Latin-1`)
+    if (invalidValue.test(text)) throw refusal(`the value of ${name} has a line break, or a character past Latin-1`)
     const before = spellings.get(name.toLowerCase())
     if (before !== undefined) delete fields[before]
     spellings.set(name.toLowerCase(), name)

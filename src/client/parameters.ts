@@ -4,8 +4,9 @@
  * Each field is a parameter, and a list is a parameter for each member. All of that is
  * text, so two more parameters name the fields that are something else: `$json` and `$list`.
  * A node of a release knows neither, and still finds the parameters that it always got.
- * An input that has no such fields is `$input`, as JSON.
+ * What cannot be parameters is `$input`, as JSON: an input without fields, and fields with odd names.
  */
+import { isBareText, isFitName, isText } from '../std/parameter-text.ts'
 import { errorMessage, isInstance } from '../std/thrown.ts'
 import { ClientError } from './error.ts'
 
@@ -16,47 +17,45 @@ export interface Parameters {
   readonly asText: string | null
 }
 
-/** Names that `$json` and `$list` cannot hold, and their own. */
-const unfitName = /^$|,|^\$(?:json|list|input)$/
-
 /** Throws 'parameter-invalid'. */
 export function parametersOf(input: unknown): Parameters {
   const value = jsonValueOf(input)
-  if (!isObject(value) || Array.isArray(value)) return whole(value)
+  if (!isObject(value) || Array.isArray(value)) return { exact: asInput(value), asText: null }
   const exact: string[] = []
   const asText: string[] = []
   const json: string[] = []
   const list: string[] = []
+  const odd: [string, unknown][] = []
   let fitsText = true
   for (const [name, field] of Object.entries(value)) {
     const members: readonly unknown[] = Array.isArray(field) ? field : [field]
     const isJson = !members.every(isText)
     const isList = Array.isArray(field) && members.length < 2
-    if (!isText(name) || (unfitName.test(name) && (isJson || isList || name.startsWith('$')))) return whole(value)
+    if (!isFitName(name) && (isJson || isList || name.startsWith('$') || !isText(name))) {
+      odd.push([name, field])
+      fitsText = false
+      continue
+    }
     const key = escaped(name)
     if (isJson) json.push(key)
     if (isList) list.push(key)
     // A filter whose empty list is left out would let everything through.
-    if (members.length === 0 || members.some(isObject)) fitsText = false
+    if (members.length === 0 || members.some(isObject) || (Array.isArray(field) && members.includes(null))) fitsText = false
     for (const member of field === null ? [] : members) {
-      const parameter = `${key}=${escaped(isJson ? JSON.stringify(member) : (member as string))}`
+      const parameter = `${key}=${escaped(isJson && !isBareText(member) ? JSON.stringify(member) : (member as string))}`
       exact.push(parameter)
       if (member !== null) asText.push(isText(member) ? `${key}=${escaped(member)}` : parameter)
     }
   }
+  if (odd.length > 0) exact.push(asInput(Object.fromEntries(odd)))
   if (json.length > 0) exact.push(`$json=${json.join(',')}`)
   if (list.length > 0) exact.push(`$list=${list.join(',')}`)
   return { exact: exact.join('&'), asText: fitsText && json.length + list.length > 0 ? asText.join('&') : null }
 }
 
-const whole = (value: unknown): Parameters => ({ exact: `$input=${escaped(JSON.stringify(value))}`, asText: null })
+const asInput = (value: unknown): string => `$input=${escaped(JSON.stringify(value))}`
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
-
-/** Half of a surrogate pair has no form in an address, and JSON has an escape for it. */
-function isText(value: unknown): value is string {
-  return typeof value === 'string' && !/[\ud800-\udfff]/.test(value.replace(/[\ud800-\udbff][\udc00-\udfff]/g, ''))
-}
 
 /** As `URLSearchParams` writes it, which React Native has only in part. */
 function escaped(text: string): string {

@@ -65,3 +65,11 @@ test('calls need no crypto, TextDecoder, URL or Headers, and ids differ even whe
   expect(new Set(outcomes.map(({ id }) => id)).size).toBe(400)
   expect(url).toBe(`${urls}/queries/a?b=c+d`)
 })
+
+test('replies that break off with their connection are asked for until one is whole', async () => {
+  const cut = Object.assign(new Error('socket hang up'), { code: 'ECONNRESET' })
+  let asked = 0
+  const text = async (): Promise<string> => (++asked > 3 ? '7' : Promise.reject(cut))
+  const client = createClient({ urls, fetch: async () => ({ status: 200, headers: { get: () => null }, text }) })
+  expect(await client.query.a({})).toBe(7)
+})

@@ -43,17 +43,21 @@ test.each([
   ['a=1&b=x&b=y', { a: '1', b: ['x', 'y'] }],
   ['a=1&b=true&$json=a,b,c', { a: 1, b: true, c: null }],
   ['a=1&$json=a&$json=a&$list=a,b', { a: [1], b: [] }],
+  ['a=x&a=7&a="7"&$json=a', { a: ['x', 7, '7'] }],
   ['$input=7', 7],
 ])('%s is %j', (search, input) => expect(read(search)).toEqual(input))
 
 test.each([
-  ['a=x&$json=a', 'body-not-json'],
+  ['a="x"&$json=a', 'parameter-invalid'],
   ['a=1e999&$json=a', 'body-not-json'],
   ['a=[[[]]]&$json=a', 'body-too-deep'],
   ['$input=[[[[]]]]', 'body-too-deep'],
   ['$list=__proto__', 'body-forbidden-key'],
   ['constructor={"prototype":1}&$json=constructor', 'body-forbidden-key'],
   ['$input=1&$input=2', 'parameter-invalid'],
-  ['$input={}&a=1', 'parameter-invalid'],
+  ['$input=1&a=1', 'parameter-invalid'],
+  ['$input={"a":1}', 'parameter-invalid'],
   ['$json=', 'parameter-invalid'],
 ])('%s is refused with %s', (search, code) => expect(() => read(search, 3)).toThrow(expect.objectContaining({ code })))
+
+test('a list with a gap is not asked for again without it', () => expect(parametersOf({ ids: [undefined] }).asText).toBe(null))

@@ -2,15 +2,16 @@
  * The input of a query, from the parameters of its address. A parameter is a text, and
  * a repeated one a list of texts. Three parameters are no fields, and say more:
  *
- * - `$json=a,b`: the values of these are JSON. One that is missing is null.
+ * - `$json=a,b`: the values of these are JSON. One that is missing is null. A text that is no JSON stands as it is.
  * - `$list=a,b`: these are lists, also with one value or none.
- * - `$input=…`: the whole input as JSON, and no other parameter.
+ * - `$input=…`: as JSON what cannot be parameters: an input that is no object, or the fields with odd names.
  *
- * No value stands in the address twice, so a hook or proxy that checks a parameter
- * has checked what the query gets. JSON is held to the rules of a body (`body.ts`).
+ * No value stands in the address twice, or elsewhere than under its name, so a hook or proxy
+ * that checks a parameter has checked what the query gets. JSON is held to the rules of a body (`body.ts`).
  */
 import { HeadraceError } from '../std/errors.ts'
 import { jsonText } from '../std/json.ts'
+import { isBareText, isFitName } from '../std/parameter-text.ts'
 import { parseBody } from './body.ts'
 
 type Parameters = Readonly<Record<string, unknown>>
@@ -27,15 +28,27 @@ export function queryInput(parameters: Parameters, depthMax: number): string {
     return parseBody(Buffer.from(text), depthMax, { name: `The parameter ${name}` })
   }
   const { $json, $list, $input, ...rest } = parameters
-  if ($input !== undefined) {
-    if (Object.keys(parameters).length > 1) throw invalid('$input is the whole input: send no other parameter with it.')
-    return jsonText(parsed('$input', $input))
-  }
   const fields = new Map(Object.entries(rest))
+  const more = $input === undefined ? {} : parsed('$input', $input)
+  if (typeof more !== 'object' || more === null || Array.isArray(more)) {
+    if (Object.keys(parameters).length > 1) throw invalid('$input is the whole input: send no other parameter with it.')
+    return jsonText(more)
+  }
   for (const name of namesIn('$list', $list)) fields.set(name, [fields.get(name) ?? []].flat())
+  const member = (name: string, text: unknown): unknown => {
+    if (isBareText(text)) return text
+    const value = parsed(name, text)
+    if (isBareText(value)) throw invalid(`Send the text of the parameter ${name} without quotation marks.`)
+    return value
+  }
   for (const name of namesIn('$json', $json)) {
     const given = fields.get(name) ?? 'null'
-    fields.set(name, Array.isArray(given) ? given.map((each) => parsed(name, each)) : parsed(name, given))
+    fields.set(name, Array.isArray(given) ? given.map((each) => member(name, each)) : member(name, given))
+  }
+  for (const [name, value] of Object.entries(more)) {
+    if (isFitName(name) || fields.has(name))
+      throw invalid(`$input cannot hold the field ${JSON.stringify(name.slice(0, 64))}: send it as a parameter of that name.`)
+    fields.set(name, value)
   }
   const text = jsonText(Object.fromEntries(fields))
   // The whole is deeper than its parts, and the name of a field may be a forbidden key.
