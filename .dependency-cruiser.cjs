@@ -150,9 +150,9 @@ module.exports = {
     },
     {
       name: 'imports-resolve',
-      comment: 'An import that leads nowhere fails at run time.',
+      comment: 'An import that leads nowhere fails at run time. examples/beside has packages of its own, which its test installs.',
       severity: 'error',
-      from: {},
+      from: { pathNot: '^examples/beside/' },
       to: { couldNotResolve: true },
     },
   ],

@@ -18,6 +18,7 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'app'>
   'docs/testing.md': {},
   'docs/in-process.md': {},
   'docs/fastify.md': {},
+  'docs/beside.md': { DATABASE_URL: 'postgres' },
   'docs/client.md': { APP_URL: 'app' },
   'docs/production.md': {},
   'docs/path-queue.md': { QUEUE_URL: 'postgres' },

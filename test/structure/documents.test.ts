@@ -111,6 +111,10 @@ describe('the commands of the manual', () => {
     expect(strangers.map(([command]) => command)).toEqual([])
   })
 
+  test.each(['app.ts', 'order-new.ts'])('show %s of examples/beside as it is', (file) => {
+    expect(read('docs/beside.md')).toContain(read(`examples/beside/${file}`).replace(/^.*/, `// ${file}`))
+  })
+
   test('give the Fastify plugin a file that its page has', () => {
     const page = read('docs/fastify.md')
     expect([...page.matchAll(/app: '\.\/(.+?)'/g)].filter(([, file]) => !page.includes(`\n// ${file}\n`))).toEqual([])

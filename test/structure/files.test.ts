@@ -12,7 +12,7 @@ describe('a file', () => {
   test('is named after its subject, not utils, helpers, common or manager', () => {
     const vague = ['src', 'examples', 'bench', 'test', 'scripts']
       .flatMap(filesOf)
-      .filter(({ name }) => /(?:^|[/.-])(?:utils?|helpers?|common|misc|managers?)(?=[/.-])/.test(name) && !name.includes('/node_modules/'))
+      .filter(({ name }) => /(?:^|[/.-])(?:utils?|helpers?|common|misc|managers?)(?=[/.-])/.test(name))
     expect(vague.map(({ name }) => name)).toEqual([])
   })
 })

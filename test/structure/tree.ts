@@ -15,6 +15,7 @@ export interface SourceFile {
 export function filesOf(folder: string): SourceFile[] {
   return readdirSync(path.join(root, folder), { withFileTypes: true }).flatMap((entry) => {
     const name = `${folder}/${entry.name}`
+    if (entry.name === 'node_modules') return []
     return entry.isDirectory() ? filesOf(name) : [{ name, text: readFileSync(path.join(root, name), 'utf8') }]
   })
 }

@@ -15,7 +15,7 @@ const longIn = (...folders: string[]): string[] =>
 export function filesLeftOut(): string[] {
   const groups = [
     // Each installs a project for minutes.
-    { oneOf: 4, files: ['from-git', 'nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`) },
+    { oneOf: 5, files: ['beside', 'from-git', 'nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`) },
     { oneOf: 3, files: longIn('test/cli', 'test/demo', 'test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
   ]
   return groups.flatMap(({ oneOf, files }) => {
