@@ -29,6 +29,7 @@ import { isOfStorage, isRowLocked, type Judged, judge, postponed } from './judge
 import type { Neighbours } from './neighbours.ts'
 import { callerId, outcomeOf } from './outcome.ts'
 import { impureRejections, snapshot } from './purity.ts'
+import { segmentsOf } from './segments.ts'
 import { partsOf, readsSnapshot, type Violations } from './violations.ts'
 
 /** A server that answers others within a quarter of a handler's time, or in so many milliseconds, does not stand still. */
@@ -94,6 +95,10 @@ interface Calls extends HandlerContext {
   readonly inputs: Inputs
   /** Keys of failed commands that are tried again. */
   readonly waitingKeys: Set<string>
+  /** The segments that have not begun, the next one last. */
+  left: (readonly Command[])[]
+  /** Refused ahead of their place, and the later ones of their keys: they run when no segment is left. */
+  putOff: { readonly keys: Set<string>; readonly commands: Command[] } | null
 }
 
 type FastForm = BatchHandlers<unknown, Handles, unknown, Decision>
@@ -119,8 +124,20 @@ export async function callHandlers(
     invalidated: new Set(),
     times: { loadMs: 0, decideMs: 0, saveMs: 0 },
   }
-  const calls: Calls = { limits, topics, signs, violations, neighbours, batch, work, inputs, waitingKeys: new Set() }
-  for (const commands of segments) {
+  const calls: Calls = {
+    limits,
+    topics,
+    signs,
+    violations,
+    neighbours,
+    batch,
+    work,
+    inputs,
+    waitingKeys: new Set(),
+    left: segments.toReversed(),
+    putOff: null,
+  }
+  for (let commands = nextOf(calls); commands !== undefined; commands = nextOf(calls)) {
     // A handler has caught it. A savepoint would take it for that of its own command, and go on with half of the work before it.
     if (batch.failure !== null) throw new HandlerFailed(batch.failure)
     const segment = segmentOf(calls, commands)
@@ -135,8 +152,30 @@ export async function callHandlers(
   return work
 }
 
+function nextOf(calls: Calls): readonly Command[] | undefined {
+  if (calls.left.length === 0 && calls.putOff !== null) {
+    calls.left = segmentsOf(calls.putOff.commands.sort((a, b) => a.entry.position - b.entry.position)).reverse()
+    calls.putOff = null
+  }
+  return calls.left.pop()
+}
+
+/** Of a command that ran alone, and was refused. False: it has to run once more, now. */
+function settleRefused(calls: Calls, command: Command, violation: Violation): boolean {
+  const { position, key } = command.entry
+  const judged = calls.violations.judge(command, violation)
+  // The first of all is never put off, so this ends.
+  if ([...calls.left, calls.putOff?.commands ?? []].some((waiting) => waiting.some(({ entry }) => entry.position < position))) {
+    calls.putOff ??= { keys: new Set(), commands: [] }
+    calls.putOff.keys.add(key)
+    calls.putOff.commands.push(command)
+  } else if (judged === null) return false
+  else noteFailed(calls, judged)
+  return true
+}
+
 function segmentOf(calls: Calls, given: readonly Command[]): Segment {
-  const commands = calls.waitingKeys.size === 0 ? given : given.filter((command) => !standsBehind(calls, command))
+  const commands = calls.waitingKeys.size === 0 && calls.putOff === null ? given : given.filter((command) => !standsBehind(calls, command))
   const options = commands[0]?.definition?.options
   const databases: Record<string, Database> = {}
   for (const [name, handle] of Object.entries(options?.databases ?? {})) databases[name] = calls.batch.database(handle.name)
@@ -148,10 +187,11 @@ function segmentOf(calls: Calls, given: readonly Command[]): Segment {
   }
 }
 
-/** Nothing may pass a command of its own key that failed and is tried again. */
-function standsBehind({ waitingKeys, work }: Calls, command: Command): boolean {
-  if (!waitingKeys.has(command.entry.key)) return false
-  work.behind.push(command)
+/** Nothing may pass a command of its own key that is tried again, or put off. */
+function standsBehind({ waitingKeys, putOff, work }: Calls, command: Command): boolean {
+  if (waitingKeys.has(command.entry.key)) work.behind.push(command)
+  else if (putOff?.keys.has(command.entry.key) === true) putOff.commands.push(command)
+  else return false
   return true
 }
 
@@ -180,9 +220,7 @@ async function decideInParts(calls: Calls, given: readonly Command[], handlers: 
   const violation = (commands.length > 1 ? expected : null) ?? (await decideOrUndo(calls, segmentOf(calls, commands), handlers))
   if (violation === null) return true
   if (commands.length === 1) {
-    const judged = calls.violations.judge(first, violation)
-    if (judged === null) await decideInParts(calls, commands, handlers, null)
-    else noteFailed(calls, judged)
+    if (!settleRefused(calls, first, violation)) await decideInParts(calls, commands, handlers, null)
     return false
   }
   calls.violations.guard(commands, violation)
@@ -283,7 +321,7 @@ function impurity({ entry }: Command): HeadraceError {
 
 async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<unknown, Handles, Decision>): Promise<void> {
   const { commands, submitted, timeoutMs } = segment
-  const { batch, work, limits, violations, neighbours } = calls
+  const { batch, work, limits, neighbours } = calls
   const start = performance.now()
   const { saveMs } = work.times
   let handles: ClosableHandles | null = null
@@ -323,11 +361,7 @@ async function runSegment(calls: Calls, segment: Segment, { run }: RunHandler<un
       work.outcomes.delete(command)
       work.events.delete(command)
       if (violation === null) noteFailed(calls, isLocked ? postponed(command, limits) : judge(command, error, limits))
-      else {
-        const judged = violations.judge(command, violation)
-        if (judged === null) await runSegment(calls, segmentOf(calls, [command]), { run })
-        else noteFailed(calls, judged)
-      }
+      else if (!settleRefused(calls, command, violation)) await runSegment(calls, segmentOf(calls, [command]), { run })
     }
   }
   work.times.saveMs = saveMs + performance.now() - start

@@ -1,4 +1,5 @@
 /** Commands whose data PostgreSQL, MySQL or MariaDB refuses. */
+import { randomBytes } from 'node:crypto'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { because } from '../../test/crash/disk.ts'
@@ -49,22 +50,31 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${because(noPostgres)}`, { ti
     }
   })
 
-  it.each(['read committed', 'repeatable read'] as const)('looks again when another writer was faster (%s)', async (isolation) => {
-    const url = await newDatabase('postgres')
-    const handle = await migrated(postgres('shop', { url, schema: itemSchema, isolation }))
-    const other = new pg.Pool({ connectionString: url })
-    afterTest(() => other.end())
-    const raced: string[] = []
-    const { add } = await openShop(handle, {
-      async between() {
-        for (const id of raced.splice(0)) await other.query('insert into item (id, file) values ($1, $1)', [id])
-      },
-    })
-    // The second time the fast form is under a savepoint.
-    for (const [place, form] of (['fast', 'fast', 'run'] as const).entries()) {
-      raced.push(`raced-${place}`)
-      expect(await add(form, [item(`raced-${place}`)])).toEqual(['known'])
-    }
+  it.each(['read committed', 'repeatable read', 'serializable'] as const)(
+    'looks again when another writer was faster (%s)',
+    async (isolation) => {
+      const url = await newDatabase('postgres')
+      const handle = await migrated(postgres('shop', { url, schema: itemSchema, isolation }))
+      const other = new pg.Pool({ connectionString: url })
+      afterTest(() => other.end())
+      const raced: string[] = []
+      const { add } = await openShop(handle, {
+        async between() {
+          for (const id of raced.splice(0)) await other.query('insert into item (id, file) values ($1, $1)', [id])
+        },
+      })
+      // The second time the fast form is under a savepoint.
+      for (const [place, form] of (['fast', 'fast', 'run'] as const).entries()) {
+        raced.push(`raced-${place}`)
+        expect(await add(form, [item(`raced-${place}`)])).toEqual(['known'])
+      }
+    },
+  )
+
+  it('takes a value that is too large for its index for one that its column refuses', async () => {
+    const { add } = await openShop(await open('create table note (id text primary key)'))
+    const rows = [2_000, 6_000].map((bytes) => ({ id: randomBytes(bytes).toString('hex') }))
+    expect(await add('fast', [...rows, { id: 'a' }], 'note')).toEqual(['sql-failed', 'sql-failed', 1])
   })
 
   it('blames no command for a table of Headrace, or for the fence', () => {

@@ -3,6 +3,7 @@
  * fit its column. No pause cures that, so they are not tried again later.
  *
  * - A command is judged only by a statement that ran for it alone.
+ * - It is judged only when all that came before it have run: segments may put it ahead of the one that makes its parent row.
  * - On a server it gets a second look first: another program may have written between
  *   its read and its write, and then its handler has an answer of its own.
  * - `load` and `save` run without a savepoint as long as nothing is refused. After a
@@ -68,7 +69,9 @@ export class Violations {
 
 /** Whether only a new transaction shows this command what others have written meanwhile. */
 export function readsSnapshot({ definition }: Command): boolean {
-  return Object.values(definition?.options.databases ?? {}).some(({ options }) => options['isolation'] === 'repeatable read')
+  return Object.values(definition?.options.databases ?? {}).some(
+    ({ options }) => (options['isolation'] ?? 'read committed') !== 'read committed',
+  )
 }
 
 /** Cuts commands that were refused together, in their order: around the first whose input has the refused value, or else in half. */

@@ -12,6 +12,7 @@ type Input = z.infer<typeof input>
 export interface ShopOptions {
   readonly constraints?: Readonly<Record<string, string>>
   readonly onDeadLetter?: 'block'
+  readonly keyOf?: (row: Input['row']) => string
   /** Each command also writes to a file, which is home then. */
   readonly withFile?: boolean
   readonly queue?: QueueEngine
@@ -26,7 +27,7 @@ export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}
   const { write = (shop, table, rows) => shop.insertMany(table, rows) } = options
   const file = sqlite('file', { schema: 'create table if not exists seen (id text primary key not null)' })
   const databases: Record<string, DatabaseHandle> = withFile ? { shop: handle, file } : { shop: handle }
-  const common = { input, key: () => 'hot', databases, constraints, onDeadLetter } as const
+  const common = { input, key: (given: Input) => options.keyOf?.(given.row) ?? 'hot', databases, constraints, onDeadLetter } as const
   const load = async (shop: Database | undefined): Promise<Set<unknown>> => {
     const rows = await (shop as Database).sql`select id from item`
     await between?.()
@@ -118,6 +119,22 @@ export function violationsOn({ open, withFile = false, primary, foreign, unfit }
     const first = await again()
     expect(first).toMatchObject({ status: 'rejected', code: 'file-taken' })
     expect(await again()).toEqual(first)
+  })
+
+  it('blames no child that its batch has put ahead of a parent which came before it', async () => {
+    const { app, fast, run } = await openShop(await open(), { constraints: { [foreign]: 'no-parent' }, withFile, keyOf: ({ n }) => `${n}` })
+    for (const [place, [one, other]] of [[fast, run] as const, [run, fast] as const].entries()) {
+      const [parent, child] = [`parent${place}`, `child${place}`]
+      const outcomes = await Promise.all([
+        app.submit(one, { table: 'item', row: item(`first${place}`, { n: 1 }) }),
+        app.submit(other, { table: 'item', row: item(parent, { n: 2 }) }),
+        app.submit(one, { table: 'item', row: item(child, { n: 3, parent }) }),
+        app.submit(one, { table: 'item', row: item(`orphan${place}`, { n: 4, parent: 'none' }) }),
+        app.submit(one, { table: 'item', row: item(`behind${place}`, { n: 3 }) }),
+      ])
+      const ends = outcomes.map((outcome) => (outcome.status === 'committed' ? outcome.result - 4 * place : outcome.code))
+      expect(ends).toEqual([1, 2, 3, 'no-parent', 4])
+    }
   })
 }
 

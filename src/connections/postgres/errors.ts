@@ -239,6 +239,8 @@ function violatedNames(error: unknown, doing: Doing): string[] | null {
   const code = sqlState(error)
   // With COMMIT and PREPARE go statements of Headrace, and the fence divides by zero.
   if (code.startsWith('22')) return doing === 'statement' && code !== '22023' && code !== '2200H' ? [] : null
+  // A value that is too large for an index.
+  if (code === '54000') return doing === 'statement' && /^(?:index_form_tuple|_bt_)/.test(textFieldOf(error, 'routine')) ? [] : null
   const [constraint, table, column] = [textFieldOf(error, 'constraint'), textFieldOf(error, 'table'), textFieldOf(error, 'column')]
   if (!code.startsWith('23') || constraint.startsWith('headrace_') || table.startsWith('headrace_')) return null
   return [...(code === '23502' && column !== '' ? notNullNames(table, column) : []), ...(constraint === '' ? [] : [constraint])]
