@@ -16,7 +16,16 @@ export function filesLeftOut(): string[] {
   const groups = [
     // Each installs a project for minutes.
     { oneOf: 5, files: ['beside', 'from-git', 'nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`) },
-    { oneOf: 3, files: longIn('test/cli', 'test/demo', 'test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
+    { oneOf: 5, files: longIn('test/cli', 'test/demo', 'test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
+    // Many variants of what short tests show once.
+    {
+      oneOf: 2,
+      files: [
+        ...longIn('test/path', 'test/http/ways', 'src/connections'),
+        'src/databases/postgres/keys.long.test.ts',
+        'src/databases/mysql/keys.long.test.ts',
+      ],
+    },
   ]
   return groups.flatMap(({ oneOf, files }) => {
     const taken = sampled(files.toSorted(), Math.ceil(files.length / oneOf), '.long.test.ts')
