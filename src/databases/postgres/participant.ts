@@ -125,7 +125,10 @@ export class PostgresParticipant implements Participant {
       idleTimeoutMs: Math.min(idleTimeoutMs, start.idleMsMax ?? idleTimeoutMs),
       settle,
       isShared,
-      beforePrepare: () => this.#branches.reserve(),
+      beforePrepare: () => {
+        this.#branches.reserve()
+        this.#prepared.expect(start.gid)
+      },
     })
   }
 

@@ -10,6 +10,10 @@
  * A branch writes its marker itself, so the key of the marker is locked while the
  * branch is under way or prepared. Whoever refuses the branch inserts the same
  * key: either it is first, or it waits, or it finds the branch committed.
+ *
+ * Names of branches are those of the whole server, where a copy of these tables has
+ * the same deployment and the same participant. The lock on the table of its marker
+ * tells whose a branch is. That of a copy is neither listed nor ended.
  */
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row } from '../contract.ts'
@@ -20,6 +24,15 @@ import type { PostgresConnection } from '../../connections/postgres/connection.t
 import type { Part, Result } from '../../connections/postgres/flight.ts'
 import type { OwnSchema } from './own-schema.ts'
 import { preparedName, refuseBranch, selectMarker } from './own-tables.ts'
+
+/** Branches of this participant that are remembered; past it the oldest is asked about like any other. */
+const rememberedMax = 10_000
+
+/** Those of the names $1 that are prepared in another database, or with their marker in another table than $2. It waits for no lock. */
+const selectForeign = `with locks as (select virtualtransaction, transactionid, relation from pg_locks)
+select gid from pg_prepared_xacts where gid = any($1::text[]) and (database <> current_database() or (
+  select bool_and(marker.relation <> $2::text::regclass) from locks as own join locks as marker using (virtualtransaction)
+  join pg_class on pg_class.oid = marker.relation where own.transactionid = transaction and relname = 'headrace_branch'))`
 
 export interface PreparedHost {
   readonly name: string
@@ -35,9 +48,17 @@ export interface PreparedHost {
 
 export class PreparedBranches {
   readonly #host: PreparedHost
+  /** What was prepared here is ended without a question, which would cost each transaction a round trip. */
+  readonly #own = new Set<string>()
 
   constructor(host: PreparedHost) {
     this.#host = host
+  }
+
+  /** This participant is about to prepare it. */
+  expect(gid: string): void {
+    this.#own.add(gid)
+    if (this.#own.size > rememberedMax) this.#own.delete(this.#own.values().next().value as string)
   }
 
   async commit(gid: string): Promise<void> {
@@ -85,7 +106,10 @@ export class PreparedBranches {
 where database = current_database() and left(gid, length($1)) = $1 and right(gid, length($2)) = $2 order by prepared, gid`,
       [prefix, suffix],
     )
+    const names = rows.map(({ gid }) => String(gid))
+    const foreign = names.length === 0 ? [] : await this.#host.aside((connection) => this.#foreign(connection, names))
     return rows
+      .filter(({ gid }) => !foreign.includes(String(gid)))
       .map(({ gid, prepared }) => ({
         gid: String(gid).slice(0, -suffix.length),
         preparedAt: prepared instanceof Date ? prepared.getTime() : null,
@@ -93,16 +117,23 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
       .filter(({ gid }) => gidPattern.test(gid))
   }
 
+  async #foreign(connection: PostgresConnection, names: readonly string[]): Promise<string[]> {
+    const { own, deadlineMs } = this.#host
+    const { rows } = await connection.query(selectForeign, [names, own.text(' headrace.headrace_branch')], 'call', deadlineMs)
+    return rows.map(({ gid }) => String(gid))
+  }
+
   /** COMMIT PREPARED or ROLLBACK PREPARED; false when there is no such branch. */
   async #finish(connection: PostgresConnection, how: 'commit' | 'rollback', gid: string): Promise<boolean> {
     const { name, deadlineMs } = this.#host
+    const prepared = preparedName(gid, name)
+    if (!this.#own.delete(gid) && (await this.#foreign(connection, [prepared])).length > 0) return false
     try {
-      await connection.script(`${how} prepared '${preparedName(gid, name)}'`, 'call', deadlineMs)
+      await connection.script(`${how} prepared '${prepared}'`, 'call', deadlineMs)
       return true
     } catch (error) {
       const state = sqlState((error as HeadraceError).cause)
-      // Or it is that of another database on this server, of which this one is a copy.
-      if (state === '42704' || state === '0A000') return false
+      if (state === '42704') return false
       // Somebody else is at it, or the session that prepared has not let go yet.
       if (state === '55000') throw this.#busy(gid)
       throw error

@@ -169,6 +169,31 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect((await left.reader.selectIn('item', 'id', [gid])).length).toBe(1)
   })
 
+  it.each([
+    { where: 'another schema of the database', database: 'shop', account: 'postgres', headraceSchema: 'copy_of_left' },
+    { where: 'another database, under a role of its own', database: 'staging', account: 'staging', headraceSchema: 'headrace' },
+  ])('a copy in $where neither lists nor ends a branch of the original', async ({ database, account, headraceSchema }) => {
+    const original = await ready()
+    if (database === 'shop') {
+      await admin.query('create schema staging')
+      onTestFinished(async () => void (await admin.query(`drop schema staging, ${headraceSchema} cascade`)))
+    } else for (const text of ['create role staging login', 'create database staging owner staging']) await admin.query(text)
+    const path = database === 'shop' ? '?options=-csearch_path%3Dstaging' : ''
+    const copy = await open('left', { url: urlOf(server, database, account) + path, headraceSchema })
+    await copy.migrate()
+    const gid = newGid()
+    const branch = await original.begin({ gid, ...start })
+    await branch.database.insertMany('item', [{ id: gid, n: 1 }])
+    await branch.prepare()
+    const seen = [await copy.prepared(gid), await copy.commitPrepared(gid).catch(({ code }: HeadraceError) => code)]
+    const undone = await copy.rollbackPrepared(gid).catch(({ code }: HeadraceError) => code)
+    const next = await ready()
+    expect(await next.prepared(gid)).toMatchObject([{ gid }])
+    await next.commitPrepared(gid)
+    expect([...seen, undone]).toEqual([[], 'transaction-heuristic', undefined])
+    expect(await original.reader.selectIn('item', 'id', [gid])).toHaveLength(1)
+  })
+
   it('a session commits on disk, also when synchronous_commit is turned off while it is open', async () => {
     const one = await ready({ poolMax: 1 })
     await admin.query(`create table durable (setting text);

@@ -53,6 +53,8 @@ read((text) =>
       )
     : null,
 )
+// A server has one database here, and one set of tables.
+read((text) => (text.includes('from pg_prepared_xacts where gid = any(') ? atOnce(() => rowsOf('gid:text', [])) : null))
 
 // Markers.
 
