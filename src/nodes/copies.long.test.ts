@@ -80,5 +80,21 @@ describe.skipIf(missing !== null)(`a copy of home${because(missing)}`, () => {
     await answer
     expect(await counted('source')).toEqual([{ id: 'before' }])
     expect([await rows('source', subscribed().text), await rows('follower', subscribed().text)].map(({ length }) => length)).toEqual([0, 1])
+    await follower.query(`create schema beside; create table beside.headrace_node as select 'other' as name`)
+    expect(await rows('follower', subscribed().text.replace(' headrace.', ' beside.'))).toEqual([])
+  })
+
+  it('is not suspected where the subscriptions may not be read', async () => {
+    for (const text of ['create role plain login', 'create database closed owner plain']) await rows('postgres', text)
+    const url = Object.assign(new URL(at('closed')), { username: 'plain' }).href
+    await migrated(url)
+    await rows('closed', 'revoke all on pg_subscription, pg_subscription_rel from public')
+    const about = JSON.stringify({ host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0 })
+    await rows(
+      'closed',
+      `insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about) values ('old', 'old', 1, 1, now(), true, '${about}')`,
+    )
+    const { app, add } = await started(countingApp(url))
+    expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
   })
 })

@@ -9,6 +9,7 @@ import { because } from '../../test/crash/disk.ts'
 import { codeOf, next, temporaryFolder } from '../../test/support/apps.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
+import type { NodeRow } from '../home/nodes-contract.ts'
 import { accept, type AppOptions, command, defineApp } from '../index.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
@@ -17,6 +18,7 @@ import { freePort, serverMissing } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { connected, countingApp, database, nodes, resets, started } from './nodes-harness.ts'
 import { connectToPeer } from './peers.ts'
+import { Proofs } from './proofs.ts'
 
 const missing = serverMissing('postgres')
 /** A queue in front, in a file of its own. */
@@ -405,15 +407,22 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const answer = codeOf(app.submit(slow, {}))
     await begun.promise
     const lost = next('headrace:notice', ({ message }) => message.includes('applies no commands any more'))
-    const beat = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
-    // By then it has the key.
-    await expect.poll(beat).toBeGreaterThan(3)
+    const own = async (): Promise<NodeRow & { readonly secret: string }> => {
+      const text = 'select name, beat::int, about::json, secret from headrace.headrace_node, headrace.headrace_home where name <> $1'
+      return (await client.query(text, ['late'])).rows[0]
+    }
+    const beat = async (): Promise<number> => (await own()).beat
+    const proofs = new Proofs()
+    await client.query(
+      `insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about) values ('late', 'late', 2, 1, now(), true, $1)`,
+      [JSON.stringify({ ...(await own()).about, ...proofs.told })],
+    )
+    await expect.poll(async () => proofs.isProven(await own())).toBe(true)
+    const owner = await own()
+    proofs.hear({ nodes: [owner], secret: owner.secret })
     const stopping = app.stop()
-    const [row] = (
-      await client.query<{ about: string; secret: string }>('select about, secret from headrace.headrace_node, headrace.headrace_home')
-    ).rows
-    const { host, port } = JSON.parse(String(row?.about)) as { readonly host: string; readonly port: number }
-    const late = connectToPeer({ host, port }, String(row?.secret)).resume()
+    const late = connectToPeer(owner.about, proofs.passTo(owner) ?? expect.unreachable()).resume()
+    await once(late, 'secureConnect')
     await new Promise((resolve) => late.on('error', () => {}).on('close', resolve))
     await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', epoch = epoch + 1`)
     await lost

@@ -52,3 +52,12 @@ it.each([
   expect(proofs.passTo(rowOf('old', {}))).toEqual(isProven ? { identity: 'headrace', psk } : null)
   expect(proofs.keyFor('headrace')).toEqual(isProven ? psk : null)
 })
+
+it('a node of 65c8e7d is proven by the signs that it gives after a subscription has ended', () => {
+  const proofs = new Proofs()
+  const provenAt = [7, 8, 9, 10, 11].filter((beat) => {
+    proofs.hear({ nodes: [rowOf('old', {}, beat)], secret, isSubscriber: beat <= 9 })
+    return proofs.isProven(rowOf('old', {}))
+  })
+  expect(provenAt).toEqual([11])
+})

@@ -28,8 +28,8 @@ const unnamed = 'headrace'
 interface Seen {
   readonly since: number
   readonly beat: number
+  /** Those that no subscription can have brought. */
   readonly signs: number
-  readonly isReplicated: boolean
 }
 
 const processOf = ({ name, joined, about }: NodeRow): string => about.challenge ?? JSON.stringify([name, joined, about.host, about.port])
@@ -49,12 +49,11 @@ export class Proofs {
   hear(census: Pick<Census, 'nodes' | 'secret' | 'isSubscriber'>): boolean {
     const seen = new Map<string, Seen>()
     for (const node of census.nodes) {
-      const before = this.#seen.get(processOf(node)) ?? { since: performance.now(), beat: node.beat, signs: 0, isReplicated: false }
+      const before = this.#seen.get(processOf(node)) ?? { since: performance.now(), beat: node.beat, signs: 0 }
       seen.set(processOf(node), {
         since: before.since,
         beat: node.beat,
-        signs: before.signs + (node.beat > before.beat ? 1 : 0),
-        isReplicated: before.isReplicated || census.isSubscriber === true,
+        signs: census.isSubscriber === true ? 0 : before.signs + (node.beat > before.beat ? 1 : 0),
       })
     }
     const repeats = census.nodes.flatMap(({ about: { challenge = this.#challenge } }) => (challenge === this.#challenge ? [] : [challenge]))
@@ -69,7 +68,7 @@ export class Proofs {
     const { challenge, repeats = [] } = node.about
     if (challenge !== undefined) return challenge === this.#challenge || repeats.includes(this.#challenge)
     const seen = this.#seen.get(processOf(node))
-    return seen !== undefined && seen.signs >= signsMin && !seen.isReplicated
+    return seen !== undefined && seen.signs >= signsMin
   }
 
   /** Whether a node is not proven yet, and has not had its time. */

@@ -63,10 +63,13 @@ export const census = (): Part =>
   extract(epoch from clock_timestamp() - known.beat_at) * 1000 as silent_ms
 from (select 1) as always left join headrace.headrace_home as home on true left join headrace.headrace_node as known on true`)
 
-/** A row when logical replication writes to a table of nodes in this database. Not every role may read `pg_subscription.oid`. */
+/** A row when the table of the nodes, which has this node, is part of a subscription. */
 export const subscribed = (): Part =>
-  ask(`select 1 from pg_subscription_rel join pg_class on pg_class.oid = srrelid where relname = 'headrace_node'
-and exists (select from pg_subscription join pg_database on pg_database.oid = subdbid where subenabled and datname = current_database())`)
+  ask('select 1 from pg_subscription_rel where srrelid in (select tableoid from headrace.headrace_node)')
+
+/** A row when any subscription of this database is at work. Not every role may read `pg_subscription.oid`. */
+export const subscribing = (): Part =>
+  ask('select 1 from pg_subscription join pg_database on pg_database.oid = subdbid where subenabled and datname = current_database()')
 
 export function censusIn(rows: readonly Row[]): Census {
   const [first = {}] = rows

@@ -9,6 +9,7 @@ import { randomUUID } from 'node:crypto'
 import type { Row } from '../../databases/contract.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
+import { sqlState } from '../../connections/postgres/errors.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { pause } from '../../std/backoff.ts'
@@ -182,8 +183,19 @@ class PostgresNodes implements SharedHome {
 
   async #withSubscription(census: Census): Promise<Census> {
     if (census.nodes.every(({ about }) => about.challenge !== undefined)) return census
-    const [found = []] = await this.#tell(sql.subscribed())
-    return { ...census, isSubscriber: found.length > 0 }
+    const isSubscriber = (await this.#finds(sql.subscribed())) === true && (await this.#finds(sql.subscribing())) !== false
+    return { ...census, isSubscriber }
+  }
+
+  /** Whether a catalog has such a row; null when this role may not read it. */
+  async #finds(part: Part): Promise<boolean | null> {
+    try {
+      const [found = []] = await this.#tell(part)
+      return found.length > 0
+    } catch (error) {
+      if (HeadraceError.is(error) && sqlState(error.cause) === '42501') return null
+      throw error
+    }
   }
 
   #stored(about: NodeAbout): sql.StoredAbout {
