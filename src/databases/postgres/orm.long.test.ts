@@ -56,6 +56,16 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     onTestFinished(() => participant.close())
   }
 
+  it('stores moments after the year 9999 and before the year 1', async () => {
+    const rows = [1e15, Date.parse('0000-03-01'), Date.parse('-000043-03-15')].map((ms, place) => ({ id: 900 + place, at: new Date(ms) }))
+    await open()
+    const read = await committed(participant, async (database) => {
+      await database.insertMany('post', rows)
+      return database.sql`delete from post where id >= 900 returning id, at`
+    })
+    expect(read).toEqual(rows)
+  })
+
   it('binds a list as an array wherever one may stand', async () => {
     await open()
     const [tags, at, data] = [['a"b', 'NULL', null, '\\'], new Date(5), Uint8Array.of(0, 92)]

@@ -68,7 +68,7 @@ export function asText(value: SqlValue | undefined, column: string): string | nu
       return String(value)
     default:
       if (value === null) return null
-      if (isDate(value) && !Number.isNaN(value.getTime())) return value.toISOString()
+      if (isDate(value) && !Number.isNaN(value.getTime())) return momentText(value)
       if (value instanceof Uint8Array) return `\\x${Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('hex')}`
       throw valueRefused(value, column)
   }
@@ -97,4 +97,12 @@ const plainLiteral = /^[A-Za-z0-9_.:/@ -]*$/
 /** A text inside a statement that takes no parameters. Without a backslash, which means what `standard_conforming_strings` says. */
 export function literal(value: string): string {
   return plainLiteral.test(value) ? `'${value}'` : `convert_from(decode('${Buffer.from(value, 'utf8').toString('hex')}', 'hex'), 'UTF8')`
+}
+
+/** PostgreSQL knows no sign before a year, and no year 0. */
+function momentText(date: Date): string {
+  const [year, text] = [date.getUTCFullYear(), date.toISOString()]
+  if (year >= 1 && year <= 9_999) return text
+  const rest = text.slice(text.indexOf('-', 1))
+  return year > 0 ? `${year}${rest}` : `${String(1 - year).padStart(4, '0')}${rest} BC`
 }
