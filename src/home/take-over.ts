@@ -85,7 +85,7 @@ async function claim(participant: Participant, options: HomeOptions, deployment:
   if (owner !== deployment) {
     throw new HeadraceError(
       'database-claimed',
-      `Database '${name}' belongs to another home of the app '${options.app}' (${owner}); the home of ${options.dataDir} is ${deployment}. Start on the files of the other home. When the app had this database alone, its home is in there, and it can have no other one. If that home is gone for good, release the database with headrace migrate --release.`,
+      `Database '${name}' belongs to another home of the app '${options.app}' (${owner}); the home of ${options.dataDir} is ${deployment}. Start on the data folder that the app had before (--data, or dataDir). When the app had this database alone, its home is in there, and it can have no other one. If that home is gone for good, release the database with headrace migrate --release.`,
       { details: { database: name, owner, home: deployment } },
     )
   }

@@ -5,8 +5,12 @@ import { unless } from '../std/within.ts'
 /** Waits for a promise until the signal aborts. Throws 'wait-aborted'. What was waited for goes on. */
 export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return unless(promise, signal, () => {
-    throw new HeadraceError('wait-aborted', 'The caller stopped waiting. The command goes on; ask for its outcome by its id.', {
-      cause: signal?.reason,
-    })
+    throw new HeadraceError(
+      'wait-aborted',
+      'The caller stopped waiting. The command may still be applied: send it again under the same id to be sure, and to get its outcome.',
+      {
+        cause: signal?.reason,
+      },
+    )
   })
 }

@@ -45,7 +45,7 @@ export class ConflictLog {
     const remedy = seen.ofSnapshot
       ? "Under 'repeatable read' and 'serializable' a batch cannot wait for a row that others change: use the isolation 'read committed'."
       : 'Lock tables in the same order as the rest of the app, and keep its transactions short.'
-    const message = `Other transactions hold rows that commands need: ${details.commands.join(', ')} gave way ${seen.conflicts} times in ${Math.ceil((now - seen.since) / 1_000)} s${where}. They are slower for it, and none fails. ${remedy}`
+    const message = `Other transactions hold rows that commands need: ${details.commands.join(', ')} gave way ${seen.conflicts} times in ${Math.ceil((now - seen.since) / 1_000)} s${where}. They wait for it, and so do later commands of their keys. ${remedy}`
     tell('headrace:notice', () => ({ app, level: 'warn', message, details }))
   }
 }

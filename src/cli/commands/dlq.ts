@@ -21,7 +21,7 @@ interface Options {
 const help = `
 A command is dead-lettered when its code fails again and again while it runs
 alone. Its outcome is 'failed'. Redrive queues it again, ahead of what waits
-behind it; drop gives it up and lets its key go on.
+behind it; drop gives it up, and frees its key if it blocks that.
 
 An event that can never be published is set aside. With --events, ls, redrive
 and drop are about those.
