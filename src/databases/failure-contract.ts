@@ -59,6 +59,12 @@ export function isOfSnapshot({ code, details }: HeadraceError): boolean {
   return code === 'sql-conflict' && (details?.['errno'] === undefined ? details?.['sqlState'] === '40001' : details['errno'] === 1020)
 }
 
+/** Whether a commit has waited in vain for a row of the app, as a deferred foreign key does for its parent. */
+export function isLockedAtCommit({ code, details }: HeadraceError): boolean {
+  const table = details?.['lockedTable']
+  return code === 'sql-busy' && typeof table === 'string' && !table.startsWith('headrace_')
+}
+
 export function isDeadlock({ code, details }: HeadraceError): boolean {
   return code === 'sql-conflict' && deadlocked.includes(details?.['errno'] ?? details?.['sqlState'])
 }

@@ -4,7 +4,7 @@
  * out of time is the command's own only when the database answers others.
  */
 import type { CompiledQuery, Database } from '../databases/contract.ts'
-import { failedCalls, isCrowded } from '../databases/failure-contract.ts'
+import { failedCalls, isCrowded, isLockedAtCommit } from '../databases/failure-contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
 import { partsOf } from '../databases/sql/compiled.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -157,7 +157,7 @@ export async function unlessClosed(dropped: Promise<number>): Promise<number> {
 
 /** Another transaction was in the way. The server has said so, and is not away. */
 export const isConflict = (error: unknown): boolean =>
-  HeadraceError.is(error) && (error.code === 'row-locked' || error.code === 'sql-conflict')
+  HeadraceError.is(error) && (error.code === 'row-locked' || error.code === 'sql-conflict' || isLockedAtCommit(error))
 
 function noteCall(error: unknown, method: keyof Database, given: readonly unknown[]): void {
   // Calls behind a failed one may be refused with the same error.

@@ -86,7 +86,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     const inputs = await inputsOf(context, fresh, plan.kept)
     if (neighbours.areAbout) await neighbours.begin(batch, fresh)
     const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs))
-    if (neighbours.watchesHandlers) await neighbours.end(batch)
+    if (neighbours.areAbout) await neighbours.end(batch)
     callers.committing = fresh
     signs.waitsForDisk()
 
@@ -105,6 +105,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     crashPoint('apply.before-commit')
     const committed = await batch.commit(record)
     crashPoint('acknowledge.before')
+    if (neighbours.areAbout) neighbours.committed()
 
     const repeats = new Set([...outcomes.keys(), ...repeated])
     for (const [command, outcome] of work.outcomes) outcomes.set(command, outcome)

@@ -1,6 +1,6 @@
 /** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
 import type { Limits } from '../app/options.ts'
-import { isCrowded, isDeadlock, isOfSnapshot, isShutOut, readOnlyDatabase } from '../databases/failure-contract.ts'
+import { isCrowded, isDeadlock, isLockedAtCommit, isOfSnapshot, isShutOut, readOnlyDatabase } from '../databases/failure-contract.ts'
 import type { DeadLetter, Entry, Home, StoredOutcome } from '../home/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
@@ -72,7 +72,7 @@ export function isRowLocked(error: unknown): boolean {
 /** The error or its cause, when that says that another transaction was in the way; else null. Not for what a handler threw. */
 export function conflictIn(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
-  if (isRowLocked(error) || isDeadlock(error) || isOfSnapshot(error)) return error
+  if (isRowLocked(error) || isLockedAtCommit(error) || isDeadlock(error) || isOfSnapshot(error)) return error
   return error.code === 'transaction-aborted' ? conflictIn(error.cause) : null
 }
 

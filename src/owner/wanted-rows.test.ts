@@ -1,8 +1,9 @@
 /** Which rows a statement of the app was about. */
 import { expect, it } from 'vitest'
+import type { Database } from '../databases/contract.ts'
 import { failedCalls } from '../databases/failure-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { wantedBy } from './wanted-rows.ts'
+import { accessTo, type Rows, wantedBy } from './wanted-rows.ts'
 
 function wanted(...given: [TemplateStringsArray, ...unknown[]]) {
   const error = new HeadraceError('row-locked')
@@ -40,7 +41,22 @@ it('any other statement names its table alone', () => {
     wanted`update a set n = 1 where id = nextval('s')`,
     wanted`update a join b on a.id = b.id set n = 1 where a.id = 1`,
     wanted`insert into a values (1) on conflict (id) do update set n = 1 where a.n = 0`,
+    wanted`select extract(epoch from at) from a for update`,
     wanted`select * from a where id = 1`,
     wanted`select * from a where id = 1 for update nowait`,
-  ]).toEqual(Array.from({ length: 8 }, () => ['a']))
+  ]).toEqual(Array.from({ length: 9 }, () => ['a']))
+})
+
+it.each([
+  ['postgres', 'update a set n = 1 where id = 1', 'for no key update'],
+  ['postgres', 'select n from a where id = 1 for no key update', 'for no key update'],
+  ['postgres', 'select n from a where id = 1 for update', 'for update'],
+  ['postgres', 'delete from a where id = 1', 'for update'],
+  ['mysql', 'update a set n = 1 where id = 1', 'for update'],
+])('on %s the rows of "%s" are locked %s', async (engine, text, lock) => {
+  const error = new HeadraceError('row-locked')
+  failedCalls.set(error, { method: 'sql', given: [[text]] })
+  const database = { sql: async (parts: readonly string[]) => parts.join() } as unknown as Database
+  const [access] = accessTo(database, engine, 'a', [wantedBy(error).rows as Rows])
+  expect(await access?.lock()).toBe(`select * from a where id = 1 ${lock}`)
 })

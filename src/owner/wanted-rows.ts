@@ -4,14 +4,16 @@
  * SQL only the plainest forms do. A wrong guess locks other rows, and changes none.
  */
 import { createHash } from 'node:crypto'
-import type { Database, Row, SelectOptions, SqlValue } from '../databases/contract.ts'
+import type { Database, Row, SqlValue } from '../databases/contract.ts'
 import { type Call, failedCalls } from '../databases/failure-contract.ts'
+import type { Selecting } from '../databases/sql/calls.ts'
 import type { HeadraceError } from '../std/errors.ts'
 
-/** By their keys, or by a select that finds them. */
-export type Rows =
+/** By their keys, or by a select that finds them. `keepsKeys`: the statement needs no more than the lock of an update. */
+export type Rows = { readonly keepsKeys: boolean } & (
   | { readonly key: readonly string[]; readonly keys: readonly (readonly SqlValue[])[] }
   | { readonly parts: readonly string[]; readonly values: readonly SqlValue[] }
+)
 
 export interface Wanted {
   readonly database: string
@@ -32,11 +34,11 @@ function ofCall({ method, given }: Call): Omit<Wanted, 'database'> {
   // It has waited for a parent, or for a row that is not committed yet.
   if (method === 'insertMany') return { table, rows: null }
   const key = typeof by === 'string' ? [by] : by
-  const keyOf =
-    method === 'selectIn' || method === 'deleteIn'
-      ? (value: unknown) => (typeof by === 'string' ? [value] : value)
-      : (row: unknown) => key.map((column) => (row as Row)[column])
-  return { table, rows: { key, keys: list.map(keyOf) as SqlValue[][] } }
+  const takesKeys = method === 'selectIn' || method === 'deleteIn'
+  const keyOf = takesKeys
+    ? (value: unknown) => (typeof by === 'string' ? [value] : value)
+    : (row: unknown) => key.map((column) => (row as Row)[column])
+  return { table, rows: { key, keys: list.map(keyOf) as SqlValue[][], keepsKeys: !takesKeys } }
 }
 
 /** Stands for a value. No statement has it: the servers refuse that. */
@@ -44,7 +46,7 @@ const hole = '\0'
 const name = '[\\w."`]+'
 const update = new RegExp(String.raw`^update\s+(${name}(?:\s+(?:as\s+)?${name})?)\s+set\s.*\swhere\s`, 'is')
 const remove = new RegExp(String.raw`^delete\s+from\s+(${name}(?:\s+(?:as\s+)?${name})?)\s+where\s`, 'is')
-const firstTable = new RegExp(String.raw`\b(?:update|into|from)\s+(${name})`, 'i')
+const firstTable = new RegExp(String.raw`\b(?:update|into|(?<!\(\s*\w+\s+)from)\s+(${name})`, 'i')
 
 function ofStatement(parts: readonly string[], values: readonly SqlValue[]): Omit<Wanted, 'database'> {
   const text = parts.join(hole).trim()
@@ -56,7 +58,8 @@ function ofStatement(parts: readonly string[], values: readonly SqlValue[]): Omi
   if (/\b(?!(?:in|any|and|or|not)\b)\w+\s*\(|\bfor\b|;|--|#/i.test(condition)) return { table, rows: null }
   const before = head.split(hole).length - 1
   const finding = `select * from ${target} where ${condition}`.split(hole)
-  return { table, rows: { parts: finding, values: values.slice(before, before + finding.length - 1) } }
+  const keepsKeys = /^update|\sno\s+key\s+update$/i.test(text)
+  return { table, rows: { keepsKeys, parts: finding, values: values.slice(before, before + finding.length - 1) } }
 }
 
 const select = new RegExp(String.raw`^select\s.*\sfrom\s+(${name}(?:\s+(?:as\s+)?${name})?)\s+where\s`, 'is')
@@ -64,6 +67,9 @@ const selected = (text: string): RegExpExecArray | null => (/\sfor\s+(?:no\s+key
 
 /** How often SELECT, FROM and WHERE stand in a statement of this kind that has no join and no subquery. */
 const plainWords = (text: string): number => (/^update/i.test(text) ? 1 : /^delete/i.test(text) ? 2 : 3)
+
+/** Rows of one statement that a look reads, at most. */
+const lookedAtMax = 100
 
 /** One call for some rows of a table. */
 export interface Access {
@@ -73,14 +79,20 @@ export interface Access {
 }
 
 /** For all of these rows of one table: few calls, in the same order each time. */
-export function accessTo(database: Database, table: string, all: Iterable<Rows>): Access[] {
+export function accessTo(database: Database, engine: string | undefined, table: string, given: Iterable<Rows>): Access[] {
+  const all = [...given]
+  // A stronger lock would also wait for all who have inserted a child row.
+  const keepsKeys = engine === 'postgres' && all.every((rows) => rows.keepsKeys)
   const byKey = new Map<string, { readonly key: readonly string[]; readonly keys: (readonly SqlValue[])[] }>()
   const made = new Map<string, Access>()
   for (const rows of all) {
     if ('parts' in rows) {
       const name = `${rows.parts.join()} ${rows.values.join()}`
-      const read = (end: string) => database.sql(template(rows.parts, end), ...rows.values)
-      made.set(name, { lock: () => read(' for update'), look: async () => [[name, digestOf(await read(''))]] })
+      const read = (start: string, end: string) => database.sql(template(start, rows.parts, end), ...rows.values)
+      made.set(name, {
+        lock: () => read('', keepsKeys ? ' for no key update' : ' for update'),
+        look: async () => [[name, digestOf(await read('select * from (', `) as seen limit ${lookedAtMax}`))]],
+      })
       continue
     }
     const known = byKey.get(rows.key.join()) ?? { key: rows.key, keys: [] }
@@ -88,19 +100,19 @@ export function accessTo(database: Database, table: string, all: Iterable<Rows>)
     for (const key of rows.keys) known.keys.push(key)
   }
   for (const [name, { key, keys }] of byKey) {
-    const read = (options: SelectOptions) =>
+    const read = (options: Selecting) =>
       key.length === 1 ? database.selectIn(table, name, [...new Set(keys.flat())], options) : database.selectIn(table, key, keys, options)
     const nameOf = (row: Row): string => `${table} ${key.map((column) => row[column]).join()}`
     made.set(name, {
-      lock: () => read({ columns: key }),
+      lock: () => read({ columns: key, keepsKeys }),
       look: async () => (await read({ lock: false })).map((row) => [nameOf(row), digestOf([row])]),
     })
   }
   return [...made].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, access]) => access)
 }
 
-function template(parts: readonly string[], end: string): TemplateStringsArray {
-  const whole = [...parts.slice(0, -1), `${parts.at(-1)}${end}`]
+function template(start: string, parts: readonly string[], end: string): TemplateStringsArray {
+  const whole = `${start}${parts.join(hole)}${end}`.split(hole)
   return Object.assign(whole, { raw: whole })
 }
 

@@ -104,6 +104,9 @@ function isTypeChange(error: unknown, statement: string | undefined): boolean {
 function lockedTableOf(error: unknown): string | undefined {
   if (!/^(55P03|57014|40P01)$/.test(sqlState(error))) return undefined
   const [line = ''] = textFieldOf(error, 'where').split('\n')
+  // Who is not the first in line for a parent is told only of the statement by which the server checks the foreign key.
+  const parent = /SELECT 1 FROM (?:ONLY )?"[^"]+"\."([^"]+)" x WHERE .* FOR KEY SHARE OF x/.exec(line)?.[1]
+  if (parent !== undefined) return sqlState(error) === '57014' ? undefined : parent
   const [, before = '', table, after = ''] = /^([^"«»]*)["«»]\s?([^"«»]+?)\s?["«»]([^"«»]*)$/.exec(line) ?? []
   return /\(\d+, ?\d+\)/.test(before + after) ? table : undefined
 }

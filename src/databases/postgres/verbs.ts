@@ -21,9 +21,9 @@
  * given row, writes it and returns it before it takes the next. So the condition
  * notes the place of each in a setting of the transaction, and RETURNING reads that.
  */
-import type { Row, SelectOptions, SqlValue } from '../contract.ts'
+import type { Row, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { Inserting, SqlVerb, TableVerb, Upserting } from '../sql/calls.ts'
+import type { Inserting, Selecting, SqlVerb, TableVerb, Upserting } from '../sql/calls.ts'
 import { isList, partsForArrays } from '../sql/lists.ts'
 import { placesColumn } from '../sql/returning.ts'
 import { changedColumns, columnsBeside, columnsOf, Names } from '../sql/rules.ts'
@@ -99,11 +99,17 @@ export class Verbs {
     }
   }
 
-  #selectIn(types: TableTypes, table: string, column: string, values: readonly SqlValue[], { columns, lock }: SelectOptions): Statement {
+  #selectIn(
+    types: TableTypes,
+    table: string,
+    column: string,
+    values: readonly SqlValue[],
+    { columns, lock, keepsKeys }: Selecting,
+  ): Statement {
     const wanted = columns === undefined ? '*' : this.names.columns(columns)
     const by = this.names.column(column)
     // In order of the key, so that two that lock the same rows do not wait for each other.
-    const locking = lock === true ? ` order by ${by} for update` : ''
+    const locking = lock === true ? ` order by ${by} ${lockOf(keepsKeys)}` : ''
     return {
       text: `select ${wanted} from ${this.names.table(table)}${this.#same(types, table, [column])}and ${by} ${this.#isOneOf(types, table, column, values)}${locking}`,
       values: [valuesOf(values, column)],
@@ -112,7 +118,7 @@ export class Verbs {
     }
   }
 
-  #selectKeys(types: TableTypes, table: string, keys: readonly Row[], { columns, lock }: SelectOptions): Statement {
+  #selectKeys(types: TableTypes, table: string, keys: readonly Row[], { columns, lock, keepsKeys }: Selecting): Statement {
     const set = this.#rows(types, table, keys)
     const by = set.columns.map((column) => `t.${this.names.column(column)}`)
     const wanted = columns === undefined ? 't.*' : columns.map((column) => `t.${this.names.column(column)}`).join(', ')
@@ -121,7 +127,7 @@ export class Verbs {
     const match = set.columns.map((column, place) => `${by[place]} = ${value(column)}`).join(' and ')
     const where = set.source === null ? match : `exists (select 1 from ${set.source} where ${match})`
     return {
-      text: `select ${wanted} from ${this.names.table(table)} as t${this.#same(types, table, set.columns, set.columns)}and ${where}${lock === true ? ` order by ${by.join(', ')} for update of t` : ''}`,
+      text: `select ${wanted} from ${this.names.table(table)} as t${this.#same(types, table, set.columns, set.columns)}and ${where}${lock === true ? ` order by ${by.join(', ')} ${lockOf(keepsKeys)} of t` : ''}`,
       values: set.values,
       rows: true,
       read: readRows,
@@ -336,3 +342,5 @@ function together(set: RowSet, { keys }: Groups, changed: readonly string[], sum
 function valuesOf(values: readonly (SqlValue | undefined)[], column: string): string | null {
   return values.length === 1 ? asText(values[0], column) : arrayOf(values, column)
 }
+
+const lockOf = (keepsKeys = false): string => (keepsKeys ? 'for no key update' : 'for update')

@@ -29,9 +29,12 @@ export interface SqlVerb extends Template<SqlParameter> {
 export type Inserting = InsertOptions & Partial<ReturningOptions>
 export type Upserting = UpsertOptions & Partial<ReturningOptions>
 
+/** `keepsKeys`: the lock of an update, which in PostgreSQL is not in the way of those who refer to the rows. */
+export type Selecting = SelectOptions & { readonly keepsKeys?: boolean }
+
 export type TableVerb<Rows = readonly Row[]> = { readonly table: string } & (
-  | { readonly verb: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: SelectOptions }
-  | { readonly verb: 'selectKeys'; readonly rows: Rows; readonly options: SelectOptions }
+  | { readonly verb: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: Selecting }
+  | { readonly verb: 'selectKeys'; readonly rows: Rows; readonly options: Selecting }
   | { readonly verb: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
   | { readonly verb: 'insertMany'; readonly rows: Rows; readonly options: Inserting }
   | { readonly verb: 'updateMany' | 'addMany'; readonly key: readonly string[]; readonly rows: Rows }
