@@ -6,7 +6,7 @@
  * about, since nobody else would ever end it.
  */
 import type { Participant, ParticipantHandle } from '../databases/participant-contract.ts'
-import { claimOf } from '../home/take-over.ts'
+import { claimOf } from '../databases/sql/claims.ts'
 import { confirmed } from './confirm.ts'
 import { CliError, exitCodes } from './exit.ts'
 import { chosenOf, givenDatabases } from './participants.ts'

@@ -184,7 +184,7 @@ export interface ConnectOptions {
   readonly branchesMax?: number | undefined
   /** The caller may leave a branch without a statement for this long, in milliseconds: a lower idle limit of the server is raised to it. */
   readonly idleMsMin?: number | undefined
-  /** The name of the app: a migration tells its tables from those of other apps by it. */
+  /** The name of the app: a migration and a check tell its tables from those of other apps by it. */
   readonly app?: string | undefined
 }
 

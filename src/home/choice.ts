@@ -13,7 +13,7 @@ import { filesOf, homeFileOf, homeServerOf } from './files.ts'
 import { examine } from './sqlite/examine.ts'
 import { type Glance, glanceAt } from './sqlite/look.ts'
 import { isBeingReplaced } from './sqlite/replacement.ts'
-import { claimOf } from './take-over.ts'
+import { claimOf } from '../databases/sql/claims.ts'
 
 /** Answers as `HomeOptions.home`. Changes nothing. Throws 'data-diverged', and 'engine-unavailable' after `databaseWaitMs`. */
 export async function homeOfData(options: HomeOptions): Promise<string | null> {

@@ -2,7 +2,8 @@
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import type { HomeOptions } from './contract.ts'
 import { isOnServer } from './files.ts'
-import { claimOf, claimPrefix, claimsMax, closeSoon, deploymentOf, untilItAnswers } from './take-over.ts'
+import { claimOf, claimPrefix } from '../databases/sql/claims.ts'
+import { claimsMax, closeSoon, deploymentOf, untilItAnswers } from './take-over.ts'
 
 /**
  * Whether the servers of the app belong to the home of this identity; null when

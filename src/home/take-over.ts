@@ -2,6 +2,7 @@
  * The start of a node over databases on servers: it makes them its own, and ends
  * what earlier starts left behind, before it takes a command.
  */
+import { claimOf } from '../databases/sql/claims.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../std/errors.ts'
 import type { DecidingHome, HomeOptions } from './contract.ts'
@@ -9,7 +10,6 @@ import type { Decision, PartitionEpoch, Participant } from '../databases/partici
 import { insist, isPassing } from '../std/insist.ts'
 import { unless, within } from '../std/within.ts'
 import type { Coordinator } from '../transaction/coordinator-contract.ts'
-import { homeTag } from '../transaction/gid.ts'
 
 /** First and longest pause before a database that is away is asked again, in milliseconds. */
 const askBaseMs = 50
@@ -27,16 +27,10 @@ export function deploymentOf(identity: string): string {
     .slice(-11)}`
 }
 
-export const claimPrefix = 'claim_'
 /** Apps whose claims are read of one database. */
 export const claimsMax = 1_000
 
-/** The name of the row that says whose a database is. It stands among the decisions, under a name that no transaction has. */
-export function claimOf(app: string): string {
-  return claimPrefix + homeTag(app)
-}
-
-/** The name of such a row in a home that has taken the journal of this identity over. */
+/** The name of a row like a claim, in a home that has taken the journal of this identity over. */
 export const journalNoteOf = (identity: string): string => `journal_${deploymentOf(identity)}`
 
 /** The name of the row with the `outcomesMax` that the app had then. */

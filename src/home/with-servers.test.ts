@@ -20,7 +20,7 @@ import { deferred } from '../std/deferred.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { DecidingHome, Home } from './contract.ts'
 import { codeOf } from './harness.ts'
-import { claimOf } from './take-over.ts'
+import { claimOf } from '../databases/sql/claims.ts'
 
 /** The ids that the file and each of the servers show. */
 const idsIn = (dataDir: string, remotes: readonly Remote[]): unknown[][] => [idsInFile(dataDir), ...remotes.map((remote) => remote.ids())]

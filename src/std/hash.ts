@@ -30,3 +30,6 @@ export function hash53(text: string, seed = 0): number {
   low = Math.imul(low ^ (low >>> 16), 2246822507) ^ Math.imul(high ^ (high >>> 13), 3266489909)
   return 4294967296 * (2097151 & low) + (high >>> 0)
 }
+
+/** Six characters for a name. They are stored, so they never change. */
+export const nameTag = (name: string): string => (hash53(name) % 36 ** 6).toString(36).padStart(6, '0')

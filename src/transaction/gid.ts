@@ -20,7 +20,7 @@
 import { randomInt } from 'node:crypto'
 import { HeadraceError } from '../std/errors.ts'
 import { gidPattern } from '../databases/participant-contract.ts'
-import { hash53 } from '../std/hash.ts'
+import { nameTag } from '../std/hash.ts'
 
 const deploymentPattern = /^[a-z][a-z0-9]{0,11}$/
 const nodePattern = /^[a-z0-9]{1,10}$/
@@ -46,7 +46,7 @@ export const homeless = 'nohome'
 
 /** Six characters for the name of a log. */
 export function homeTag(name: string): string {
-  return (hash53(name) % 36 ** 6).toString(36).padStart(6, '0')
+  return nameTag(name)
 }
 
 export function checkDeployment(deployment: unknown): asserts deployment is string {

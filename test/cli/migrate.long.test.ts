@@ -170,7 +170,8 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     const own = `${new URL(wallet).pathname.slice(1)}_own`
     await onPostgres(stock, postgresQueueSql() + postgresLocksSql())
     const before = await mysql('wallet', { url: wallet }).connect()
-    await before.migrate().finally(() => before.close())
+    await before.migrate()
+    await before.close()
     const file = join(stage.folder, 'moved.ts')
     const handle = `mysql('wallet', { url: 'mysql://u@${nowhere}/x', headraceSchema: '${own}' })`
     writeFileSync(file, `import { mysql } from 'headrace/mysql'\nexport const wallet = ${handle}`)

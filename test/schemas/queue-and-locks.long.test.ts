@@ -41,6 +41,24 @@ const parts = [
   },
 ]
 
+it.skipIf(missing !== null)('row-level security is named by locks and consumers that find nothing', async () => {
+  const url = await newDatabase('postgres')
+  const role = `${new URL(url).pathname.slice(1)}_app`
+  const admin = new pg.Pool({ connectionString: url })
+  onTestFinished(() => admin.end())
+  await admin.query(`create role ${role} login; grant create on schema public to ${role}`)
+  const options = { url: Object.assign(new URL(url), { username: role }).href, timeoutMs }
+  const [locks, queue] = [postgresLocks(options), postgresQueue(options)]
+  for (const each of [locks, queue]) onTestFinished(() => each.close())
+  await locks.acquire({ permits: 1, limit: 1, ttlMs: 600_000, waitMs: 0, tokenFloor: 0, key: 'a', id: 'one' })
+  const lease = await (await queue.declare(declared)).lease({ group: 'default', partition: 0, ttlMs: 60_000 })
+  for (const table of [...sharedLocks.relations, 'headrace_queue_message'])
+    await admin.query(`alter table ${table} enable row level security, force row level security`)
+  const take = async () => lease?.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 1 })
+  for (const call of [() => locks.list(9), () => locks.release('a', 'one'), take])
+    await expect(call()).rejects.toThrow('DISABLE ROW LEVEL SECURITY')
+})
+
 describe.skipIf(missing !== null).each(parts)(
   `the schema of $part${missing === null ? '' : ` (${missing})`}`,
   ({ tables, released, open }) => {
@@ -55,7 +73,11 @@ describe.skipIf(missing !== null).each(parts)(
         sql,
         async take(name: string, options: SchemaOptions = {}, at = url) {
           const { take, close } = open(at, options)
-          return take(name).finally(close)
+          try {
+            return await take(name)
+          } finally {
+            await close()
+          }
         },
         async schemas() {
           const like = `like '${tables.table.replace('_meta', '')}%'`
@@ -65,7 +87,11 @@ describe.skipIf(missing !== null).each(parts)(
         },
         async move(to: string) {
           const participant = (await postgres('shop', { url }).connect()) as PostgresParticipant
-          return participant.move(to, [tables]).finally(() => participant.close())
+          try {
+            return await participant.move(to, [tables])
+          } finally {
+            await participant.close()
+          }
         },
       }
     }
@@ -86,7 +112,8 @@ describe.skipIf(missing !== null).each(parts)(
     it('is that of headrace migrate, where row-level security is recognised', async () => {
       const { url, sql, take, schemas } = await database()
       const participant = await postgres('shop', { url }).connect()
-      await participant.migrate().finally(() => participant.close())
+      onTestFinished(() => participant.close())
+      await participant.migrate()
       await take('a')
       expect(await schemas()).toEqual(['headrace'])
       const role = `${new URL(url).pathname.slice(1)}_app`
@@ -105,6 +132,25 @@ describe.skipIf(missing !== null).each(parts)(
       await expect(take('a', {}, asApp)).rejects.toMatchObject(refusal)
       await sql(`create policy headrace on headrace.${table} to ${role} using (true)`)
       expect(await take('a', {}, asApp)).toBe(false)
+    })
+
+    it('is not one that a script has made beside the set of the other programs', async () => {
+      const { sql, take } = await database()
+      await take('a')
+      await sql(`create schema ops; ${tables.after('ops')}`)
+      await expect(take('a', { headraceSchema: 'ops' })).rejects.toThrow('programs without headraceSchema use those in public')
+    })
+
+    it('stays when a second app of the database moves', async () => {
+      const { url, take, schemas } = await database()
+      const first = await postgres('shop', { url }).connect()
+      const second = (await postgres('blog', { url, headraceSchema: 'blog' }).connect()) as PostgresParticipant
+      for (const each of [first, second]) {
+        onTestFinished(() => each.close())
+        await each.migrate()
+      }
+      await take('a')
+      expect([await second.move('blog', [tables]), await schemas()]).toEqual([[], ['headrace']])
     })
 
     it('is public until the tables are moved, with all that they hold', async () => {

@@ -48,7 +48,7 @@ async function partsOn(engine: 'postgres' | 'mysql', handle: ParticipantHandle, 
     },
     async saga_barrier() {
       let runs = 0
-      const call = { gid: `g_${gids}`, branch: 'b', operation: 'do' } as const
+      const call = { gid: `g_${gids}`, branch: 'b', operation: 'do', attempt: 1 } as const
       await twice(() => transact((database) => transaction.barrier(database, call, () => ++runs)))
       expect(runs).toBe(1)
     },
@@ -73,7 +73,8 @@ describe('the tables that users make', () => {
     const [admin, pool] = [url, asApp].map((connectionString) => new pg.Pool({ connectionString })) as [pg.Pool, pg.Pool]
     onTestFinished(() => admin.end().then(() => pool.end()))
     const migrating = await postgres('shop', { url }).connect()
-    await migrating.migrate().finally(() => migrating.close())
+    onTestFinished(() => migrating.close())
+    await migrating.migrate()
     await admin.query(`create schema if not exists headrace; set local search_path = headrace;
       ${inboxSchema.postgres} ${outboxSchema.postgres} ${transaction.postgresBarrierSql} ${transaction.postgresSagaSql} ${postgresFenceSql};
       create role ${role} login; alter role ${role} set search_path = "$user", public, headrace;
@@ -101,7 +102,8 @@ describe('the tables that users make', () => {
     onTestFinished(() => pool.end())
     const handle = mysql('shop', { url, headraceSchema: own })
     const migrating = await handle.connect()
-    await migrating.migrate().finally(() => migrating.close())
+    onTestFinished(() => migrating.close())
+    await migrating.migrate()
     const scripts = `${inboxSchema.mysql} ${outboxSchema.mysql} ${transaction.mysqlBarrierSql} ${transaction.mysqlSagaSql} ${mysqlFenceSql};`
     const views = [...scripts.matchAll(/if not exists (\w+)/gi)].map(
       ([, table]) => `create sql security invoker view ${table} as select * from ${own}.${table};`,

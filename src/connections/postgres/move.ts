@@ -3,7 +3,18 @@
  * their rows, indexes, sequences and rights. Tables that hold anything are never dropped.
  */
 import { HeadraceError } from '../../std/errors.ts'
-import { inSchema, nameText, notePrefix, type Placed, quoted, whereOf, whereSql } from './schema.ts'
+import {
+  allSchemas,
+  inSchema,
+  nameText,
+  notePrefix,
+  type Placed,
+  quoted,
+  refuseRowSecurity,
+  rowSecuritySql,
+  whereOf,
+  whereSql,
+} from './schema.ts'
 import { makeSchema } from './steps.ts'
 
 /** Runs statements in the transaction of the move, and gives the rows of the last. */
@@ -18,6 +29,8 @@ export interface Movable extends Placed {
   readonly telling: readonly string[]
   /** Functions that go along, as a pattern of LIKE. */
   readonly functions?: string
+  /** Where a move finds none, new ones are made next: it is refused if there are some that the search path does not lead to. */
+  readonly isExpected?: boolean
   /** Throws while the tables must stay where they are. Called before they are locked, and after. */
   refuseInUse?(run: Run, schema: string): Promise<void>
   /** Statements that follow the move, such as a script that writes the schema into functions. */
@@ -43,13 +56,20 @@ export async function moveTables(run: Run, movable: Movable, { to, named, databa
   const { isMade: isTaken, byPath, base } = await where(to)
   const isApart = named !== undefined && !byPath.includes(named) && (await where(named)).isMade
   const sets = isApart ? [named] : byPath
-  if (sets.every((schema) => schema === to)) return []
   const refusal = (message: string): HeadraceError => new HeadraceError('tables-outdated', `${database} ${message} Nothing was changed.`)
+  if (sets.length === 0 && !isTaken && movable.isExpected === true) {
+    const [{ others } = {}] = await run(`select ${allSchemas(movable)} as others`)
+    if (typeof others === 'string')
+      throw refusal(
+        `has ${name} in ${others}, where the search path of this account does not lead. Give the url the search path of the app (?options=-c%20search_path%3D…), or the app their schema as headraceSchema. If they are those of another app, leave --schema out.`,
+      )
+  }
+  if (sets.every((schema) => schema === to)) return []
   if (isTaken && !sets.includes(to))
     throw refusal(`has ${name} in ${sets.join(' and ')}, and those of another app in ${to}. Name another schema.`)
 
   const found: Found[] = []
-  for (const schema of sets) found.push(await locked(run, movable, schema, to, sets.length === 1))
+  for (const schema of sets) found.push(await locked(run, movable, schema, { to, database }, sets.length === 1))
   const used = found.filter(({ isUsed }) => isUsed)
   if (used.length > 1)
     throw refusal(
@@ -77,7 +97,7 @@ interface Found {
   readonly accounts: readonly string[]
 }
 
-async function locked(run: Run, movable: Movable, schema: string, to: string, isOnly: boolean): Promise<Found> {
+async function locked(run: Run, movable: Movable, schema: string, { to, database }: Omit<Move, 'named'>, isOnly: boolean): Promise<Found> {
   const { relations, telling, functions = '' } = movable
   const here = `(select oid from pg_namespace where nspname = ${nameText(schema)})`
   const own = `relnamespace = ${here} and relname in (${relations.map(nameText).join(', ')})`
@@ -88,9 +108,19 @@ where pronamespace = ${here} and proname like '${functions}' order by 1 desc, 2`
   )) as unknown as Found['objects']
   const tables = objects.flatMap(({ kind, name }) => (kind === 'table' || kind === 'view' ? [name] : []))
   const holds = telling.filter((name) => tables.includes(name)).map((name) => `exists (select from ${inSchema(schema, name)})`)
+  const reading = Object.fromEntries(relations.map((name) => [name, ['select']]))
+  const [{ grants, hidden } = {}] = await run(
+    `select string_agg(distinct format('GRANT %I TO %I;', pg_get_userbyid(relowner), current_user), ' ') as grants, ${rowSecuritySql(schema, reading)} as hidden
+from pg_class where ${own} and not pg_has_role(relowner, 'usage')`,
+  )
+  if (schema !== to && typeof grants === 'string')
+    throw new HeadraceError(
+      'engine-refused',
+      `${database} lets only their owner move ${movable.name} in ${schema}. Use that account or a superuser, or let one run: ${grants} Nothing was changed.`,
+    )
+  refuseRowSecurity(database, hidden)
   const look = async (): Promise<boolean> => {
-    // With row-level security a hidden row is an error, and not a missing one.
-    const [{ used } = {}] = await run(`set local row_security = off; select ${holds.join(' or ') || 'false'} as used`)
+    const [{ used } = {}] = await run(`select ${holds.join(' or ') || 'false'} as used`)
     if (schema !== to && (isOnly || used === true)) await movable.refuseInUse?.(run, schema)
     return used === true
   }

@@ -88,6 +88,30 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
     await expect(migrate()).rejects.toThrow('The schema headrace has the notes, but not for this search path')
   })
 
+  it('is not told by a note of an account that could not have made the tables in the search path', async () => {
+    const { sql, role, migrate, where } = await session()
+    await sql(`revoke create on schema public from public; create schema guest authorization ${role}; set role ${role}`)
+    await migrate('guest')
+    expect(await where()).toMatchObject({ schema: 'guest' })
+    await sql('reset role')
+    for (const call of [where, migrate]) await expect(call()).rejects.toThrow("may be a stranger's")
+    await migrate('ops')
+    await migrate()
+    expect(await where()).toMatchObject({ byPath: ['ops'] })
+  })
+
+  it('changes only for the owner of the tables, whom an open policy does not stop', async () => {
+    const { sql, role, move } = await session()
+    await sql(`${postgresScript(tables)} grant all on headrace_note to ${role}; create schema ops authorization ${role}; set role ${role}`)
+    await expect(move('ops')).rejects.toThrow(new RegExp(`GRANT \\w+ TO ${role};`))
+    await sql(
+      `reset role; alter table headrace_note owner to ${role}, enable row level security, force row level security; set role ${role}`,
+    )
+    await expect(move('ops')).rejects.toThrow('has row-level security on public.headrace_note')
+    await sql('create policy headrace on headrace_note using (true)')
+    expect(await move('ops')).toHaveLength(1)
+  })
+
   it('is that of the search path for an account that may make none, unless one is named', async () => {
     const { sql, role, migrate, where } = await session()
     await sql(`grant create on schema public to ${role}; set role ${role}`)
@@ -114,6 +138,8 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
       [`${alter} owner to ${role}`, false],
       [`${alter} force row level security`, true],
       [`drop policy c ${on}; drop policy d ${on}; drop policy e ${on}; create policy f ${on} using (true)`, false],
+      [`alter policy f ${on} using (current_user = 'other')`, true],
+      [`alter policy f ${on} using (current_user = '${role}')`, false],
     ] as const) {
       await sql(`reset role; ${change}; set role ${role}`)
       const [{ found }] = await sql(`select ${rowSecuritySql('headrace', { headrace_note: ['select', 'insert', 'truncate'] })} as found`)

@@ -6,6 +6,10 @@
  * finds tables that were moved. New ones go to `headrace`; for another first schema of the path
  * than `public`, such as `shop`, to `headrace_shop`.
  *
+ * Whoever may create a table can write a note on it. So a note counts only where its writer could
+ * as well have put the table into the search path. Other notes are never followed, and stop nobody
+ * who has tables or names their schema.
+ *
  * Only catalogs are read here, which every account may.
  */
 import { HeadraceError } from '../../std/errors.ts'
@@ -47,10 +51,29 @@ const leading = ({ table }: Placed): string =>
 /** A condition. Here and below, `schema` and `base` are expressions in SQL. */
 export const hasTables = (placed: Placed, schema: string): string => `exists (select from ${leading(placed)} and n.nspname = ${schema})`
 
+const isNoted = (base: string): string => `col_description(c.oid, 1) = '${notePrefix}' || ${base}`
+
+/** The owner is this account, or may create in `base`, or may create schemas; or the schema has the name that is the default for `base`. */
+const isTrusted = (base: string): string => `(pg_get_userbyid(c.relowner) = current_user
+  or coalesce(has_schema_privilege(c.relowner, to_regnamespace(quote_ident(${base}))::oid, 'create'), false)
+  or has_database_privilege(c.relowner, current_database(), 'create')
+  or n.nspname::text in ('headrace_' || ${base}, 'headrace_' || md5(${base})) or (n.nspname = 'headrace' and ${base} = 'public'))`
+
 /** An array: the schemas whose tables belong to the schema `base` of a search path. More than one is a fault. */
 export const schemasFor = (placed: Placed, base: string): string =>
   `array(select n.nspname::text from ${leading(placed)}
-  and (n.nspname = ${base} or col_description(c.oid, 1) = '${notePrefix}' || ${base}) order by 1)`
+  and (n.nspname = ${base} or (${isNoted(base)} and ${isTrusted(base)})) order by 1)`
+
+/** A text or null: the schemas with a note for `base`, whether it counts or not. Where none counts, they may be ours after a REVOKE. */
+export const notedFor = (placed: Placed, base: string): string =>
+  `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leading(placed)} and ${isNoted(base)})`
+
+export const doubtMessage = ({ name }: Placed, schemas: string): string =>
+  `${name} in ${schemas}, but their owner may create neither schemas nor tables in the search path, so they may be a stranger's. If they are yours, name their schema by the option 'headraceSchema'. If not, drop them.`
+
+/** A text or null: all schemas that have such tables. */
+export const allSchemas = (placed: Placed): string =>
+  `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leading(placed)})`
 
 /** A schema with the name of a role would come first in the search path of that role, and get its new tables. */
 export const defaultSchema = `(case when current_schema() = 'headrace' or (current_schema() = 'public' and to_regrole('headrace') is null) then 'headrace'
@@ -63,11 +86,11 @@ export const schemaForNew = `(select case when coalesce(has_schema_privilege(to_
 /** One row, for `whereOf`. */
 export const whereSql = (placed: Placed, named: string | undefined): string =>
   `select ${named === undefined ? 'false' : hasTables(placed, nameText(named))} as is_named, ${schemaForNew} as for_new,
-  found.base, to_json(found.schemas)::text as schemas
+  found.base, to_json(found.schemas)::text as schemas, found.noted
 from (select) as one left join (
-  select base::text, schemas from unnest(current_schemas(false)) with ordinality as path (base, place),
-    lateral (select ${schemasFor(placed, 'base')} as schemas) as each
-  where schemas <> '{}' order by place limit 1) as found on true`
+  select base::text, schemas, noted from unnest(current_schemas(false)) with ordinality as path (base, place),
+    lateral (select ${schemasFor(placed, 'base')} as schemas, ${notedFor(placed, 'base')} as noted) as each
+  where schemas <> '{}' or noted is not null order by place limit 1) as found on true`
 
 export interface Where {
   /** Where the tables are, or are to be. */
@@ -78,12 +101,14 @@ export interface Where {
   readonly base: string | null
 }
 
-/** Throws 'tables-outdated' where the search path leads to two sets of tables. `database`: such as "PostgreSQL 'shop'". */
+/** Throws 'tables-outdated' where the search path leads to two sets of tables, or only to a note that does not count. `database`: such as "PostgreSQL 'shop'". */
 export function whereOf(placed: Placed, named: string | undefined, database: string, row: Readonly<Record<string, unknown>> = {}): Where {
   const byPath = JSON.parse(String(row['schemas'] ?? '[]')) as string[]
   const base = (row['base'] ?? null) as string | null
   if (named !== undefined) return { schema: named, isMade: row['is_named'] === true, byPath, base }
   if (byPath.length > 1) throw new HeadraceError('tables-outdated', `${database} has ${twiceMessage(placed, byPath.join(' and '))}`)
+  if (byPath.length === 0 && typeof row['noted'] === 'string')
+    throw new HeadraceError('tables-outdated', `${database} has ${doubtMessage(placed, row['noted'])}`)
   return { schema: byPath[0] ?? String(row['for_new'] ?? 'headrace'), isMade: byPath.length === 1, byPath, base }
 }
 
@@ -95,7 +120,7 @@ const policyCommands: Readonly<Record<string, string>> = { select: 'r', insert: 
 
 /**
  * An expression: the tables of which row-level security may hide or refuse rows to this account,
- * with commas between them; null if there are none. Only a policy that is plainly `true` lets it through.
+ * with commas between them; null if there are none. Only a policy that is plainly `true`, or names the account, lets it through.
  */
 export const rowSecuritySql = (schema: string, rights: Rights): string => hiddenIn(nameText(schema), rights)
 
@@ -109,8 +134,9 @@ export function hiddenIn(schema: string, rights: Rights): string {
   )
   const policies = `select from pg_policy p where p.polrelid = c.oid and p.polcmd::text in ('*', needed.command)
     and exists (select from unnest(p.polroles) as role where case role when 0 then true else pg_has_role(role, 'usage') end)`
-  const isOpen = `coalesce(pg_get_expr(p.polqual, c.oid), case needed.command when 'a' then 'true' else '' end) = 'true'
-    and coalesce(pg_get_expr(coalesce(p.polwithcheck, p.polqual), c.oid), '') = 'true'`
+  const open = "('true', format('(CURRENT_USER = %L::name)', current_user), format('(SESSION_USER = %L::name)', session_user))"
+  const isOpen = `coalesce(pg_get_expr(p.polqual, c.oid), case needed.command when 'a' then 'true' else '' end) in ${open}
+    and coalesce(pg_get_expr(coalesce(p.polwithcheck, p.polqual), c.oid), '') in ${open}`
   return `(select string_agg(distinct format('%I.%I', n.nspname, c.relname), ', ')
   from (values ${needed.join(', ')}) as needed (name, command)
   join pg_class c on c.relname = needed.name join pg_namespace n on n.oid = c.relnamespace

@@ -13,7 +13,18 @@
 import { HeadraceError } from '../../std/errors.ts'
 import { sqlText } from '../steps.ts'
 import { type Movable, moveTables, type Run } from './move.ts'
-import { checkSchemaName, hasTables, inSchema, nameText, notePrefix, rowSecuritySql, schemasFor, twiceMessage } from './schema.ts'
+import {
+  checkSchemaName,
+  doubtMessage,
+  hasTables,
+  inSchema,
+  nameText,
+  notedFor,
+  notePrefix,
+  rowSecuritySql,
+  schemasFor,
+  twiceMessage,
+} from './schema.ts'
 import { makeSchema, stepsRefused } from './steps.ts'
 
 export interface SharedTables extends Movable {
@@ -51,7 +62,8 @@ const migrated = { name: 'the tables of Headrace', table: 'headrace_meta', colum
 export function placeSql(tables: SharedTables, { headraceSchema, schema = headraceSchema }: SchemaOptions): string {
   const beside = `(select place from unnest(${schemasFor(migrated, base)}) as place
   where ${hasTables(tables, 'place')} or has_schema_privilege(place, 'create') limit 1)`
-  return `select wanted, ${hasTables(tables, 'wanted')} as is_made, to_json(${schemasFor(tables, base)})::text as found
+  return `select wanted, ${hasTables(tables, 'wanted')} as is_made, to_json(${schemasFor(tables, base)})::text as found,
+  ${notedFor(tables, base)} as noted
 from (select ${schema === undefined ? `coalesce(${beside}, ${base})` : nameText(schema)}::text as wanted) as chosen`
 }
 
@@ -70,6 +82,13 @@ export function placeOf(tables: SharedTables, options: SchemaOptions, row: Reado
   const named = options.headraceSchema
   if (found.length > 1 && (named === undefined || found.includes(named)))
     throw new HeadraceError('tables-outdated', `PostgreSQL has ${twiceMessage(tables, found.join(' and '))}`)
+  if (first === undefined && typeof row['noted'] === 'string' && (named === undefined || !wanted.isMade))
+    throw new HeadraceError('tables-outdated', `PostgreSQL has ${doubtMessage(tables, row['noted'])}`)
+  if (named !== undefined && first !== undefined && wanted.isMade && !found.includes(named))
+    throw new HeadraceError(
+      'tables-outdated',
+      `PostgreSQL has ${tables.name} in ${named}, but programs without headraceSchema use those in ${first}. Drop the ones that you do not need; headrace migrate --schema ${named} then moves those in ${first}. For a separate set, give schema in place of headraceSchema.`,
+    )
   if (named !== undefined && first !== undefined && !wanted.isMade)
     throw new HeadraceError(
       'tables-outdated',
@@ -128,7 +147,7 @@ comment on column ${inSchema(schema, tables.table)}.${tables.column} is '${noteP
 ${keepName(tables)}`
 }
 
-/** As `moveTables`, in its transaction. Throws 'engine-refused' while programs are connected that use the tables. */
+/** As `moveTables`, in its transaction, after the tables of Headrace: they go with those that belong to `public`, and with no other app's. Throws 'engine-refused' while programs are connected that use the tables. */
 export async function moveSharedTables(run: Run, tables: SharedTables, to: string, database: string): Promise<string[]> {
   const refuseInUse = async (): Promise<void> => {
     const rows = await run(
@@ -141,6 +160,10 @@ where datname = current_database() and starts_with(application_name, '${tables.s
       `${database} has sessions that use ${tables.name} (${rows.map(({ pid }) => pid).join(', ')}). Stop their programs, and run this again. Nothing was changed.`,
     )
   }
+  const [{ stay } = {}] = await run(
+    `select homes <> '{}' and ${nameText(to)} <> all (homes) as stay from (select ${schemasFor(migrated, base)} as homes) as found`,
+  )
+  if (stay === true) return []
   const [{ path } = {}] = await run("select current_setting('search_path') as path")
   await run(`set local search_path = public; select pg_advisory_xact_lock(${tables.lock})`)
   if (to === 'public')

@@ -17,11 +17,13 @@ import {
 } from '../steps.ts'
 import {
   defaultSchema,
+  doubtMessage,
   hasTables,
   hiddenIn,
   type Rights,
   rowSecurityWords,
   nameText,
+  notedFor,
   notePrefix,
   type Placed,
   schemaForNew,
@@ -65,6 +67,8 @@ export interface Placing extends Placed {
   readonly schema: string | undefined
   /** Statements that run before new tables are made in `headrace_schema`, while the search path has others in `headrace_found[1]`. */
   readonly beforeSecond?: string
+  /** Statements that run before the first tables are made for the first schema of the search path. */
+  readonly beforeFirst?: string
   /** What the script itself reads and writes: row-level security on that is refused. */
   readonly rights?: Rights
 }
@@ -81,10 +85,12 @@ end if;`
 
 /** The search path is another only between the two: a failure takes that back with the transaction. */
 function placingSql(placing: Placing): { readonly declare: string; readonly enter: string; readonly leave: string } {
-  const { name, table, column, option, schema, beforeSecond, rights } = placing
+  const { name, table, column, option, schema, beforeSecond, beforeFirst = '', rights } = placing
   const isMade = hasTables(placing, 'headrace_schema')
+  const noted = notedFor(placing, 'headrace_base')
   const find = `if cardinality(headrace_found) > 1 then ${raise(`The database has ${twiceMessage(placing, '%')}`, "array_to_string(headrace_found, ' and ')")} end if;
 if headrace_base is null then ${raise(`No schema of the search path exists. Make one, or name the schema for ${name} by the option '${option}'.`)} end if;
+if headrace_found = '{}' and ${noted} is not null then ${raise(`The database has ${doubtMessage(placing, '%')}`, noted)} end if;
 if headrace_found = '{}' and ${hasTables(placing, defaultSchema)} then ${raise(`The schema % has ${name}, but not for this search path. Set the option '${option}': to that schema if they are those of this app, or else to another.`, defaultSchema)} end if;
 headrace_schema := coalesce(headrace_found[1], ${schemaForNew});`
   const take = (named: string): string =>
@@ -105,6 +111,9 @@ if headrace_hidden is not null then ${raise(`The database ${problem} Migrate wit
   headrace_schema text;`,
     enter: `headrace_found := ${schemasFor(placing, 'headrace_base')};
 ${schema === undefined ? find : take(schema)}
+if headrace_found = '{}' and not ${isMade} then
+${beforeFirst}
+end if;
 ${makeSchema}
 if not has_schema_privilege(headrace_schema, 'usage') then ${raise('The account may not use the schema %. Let its owner run: GRANT USAGE, CREATE ON SCHEMA % TO %;', 'headrace_schema', 'quote_ident(headrace_schema)', 'quote_ident(current_user)')} end if;
 ${unhidden}perform set_config('search_path', quote_ident(headrace_schema), true);

@@ -61,7 +61,8 @@ export async function moveTables(ask: Ask, name: string, place: string | null, t
   refuse('nodes use them', await runningOwners(ask, layout.epochs), 'Stop the nodes first.')
   refuse('branches are prepared', await preparedIn(ask, layout.branches), 'Let a node end them, or resolve them: headrace tx ls.')
   if (place !== null) await makeDatabase(ask, name, place)
-  await runText(ask, withNote(`alter table ${tableIn(from, 'headrace_meta')}`))
+  const places = [from, to].filter((each) => each !== sets.database)
+  await runText(ask, withNote(`alter table ${tableIn(from, 'headrace_meta')}`, places))
   const renames = tablesOf(layout).map((table) => `${tableIn(from, table)} to ${tableIn(to, table)}`)
   await ask(`rename table ${renames.join(', ')}`)
   return [`Moved the tables of Headrace from ${from} to ${to}.`]

@@ -80,6 +80,17 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     expect(await wallet.marker('a')).toBe(null)
   })
 
+  it('is not disturbed by a copy of its tables, which has their comment', async () => {
+    const [original, copy] = [await shop(), await shop()]
+    const [apart, plain] = [await original.open(original.own), await original.open()]
+    await apart.migrate()
+    await copy.sql(`create table headrace_meta like \`${original.own}\`.headrace_meta`)
+    expect(await errorsOf(apart)).toBe('')
+    await plain.move(original.database)
+    await copy.sql(`drop table headrace_meta; create table headrace_meta like ${original.database}.headrace_meta`)
+    expect(await errorsOf(plain)).toBe('')
+  })
+
   it('gets existing tables by a move alone, when nobody uses them', async () => {
     const { database, own, sql, open, tablesIn } = await shop()
     const [before, after] = [await open(), await open(own)]

@@ -1,6 +1,7 @@
 /**
  * In which database of the server Headrace's tables are: in the user's, or in the one that
- * `headraceSchema` names. There the comment of `headrace_meta` names the user's database.
+ * `headraceSchema` names. There the comment of `headrace_meta` names the user's database,
+ * and the place of the tables: a copy elsewhere has the comment too, and there it says nothing.
  *
  * What must hold:
  * - A database of the user has one set of tables. With a second one, markers and epochs would prove nothing.
@@ -27,17 +28,21 @@ export const tableIn = (place: string | null, table: string): string => (place =
 /** Its name, as an expression in SQL. */
 export const placeText = (place: string | null): string => (place === null ? 'database()' : sqlText(place))
 
-const notePrefix = 'headrace: for the database '
+const noteStart = 'headrace: in '
+const noteMiddle = ' for the database '
+const notePrefix = (places: readonly string[]): string => noteStart + places.map(quoted).join(' or ') + noteMiddle
 
-/** A statement as an expression in SQL: `statement` with the comment that names the user's database. */
-export const withNote = (statement: string): string =>
-  `concat(${sqlText(`${statement} comment = `)}, quote(concat('${notePrefix}', database())))`
+/** A statement as an expression in SQL: `statement` with the comment that names the user's database, and holds in `places`. */
+export const withNote = (statement: string, places: readonly string[]): string =>
+  `concat(${sqlText(`${statement} comment = `)}, quote(concat(${sqlText(notePrefix(places))}, database())))`
 
-const servedDatabase = `if(table_comment like '${notePrefix}%', substring(table_comment, ${notePrefix.length + 1}), table_schema)`
+/** As the server compares names of databases, whatever the collations are. */
+const comparable = (name: string): string => `if(@@lower_case_table_names, cast(lower(${name}) as binary), cast(${name} as binary))`
+const isSame = (a: string, b: string): string => `(${comparable(a)} = ${comparable(b)})`
 
-/** As the server compares names of databases, whatever the collations of the two are. */
-const isSame = (a: string, b: string): string =>
-  `if(@@lower_case_table_names, cast(lower(${a}) as binary) = cast(lower(${b}) as binary), cast(${a} as binary) = cast(${b} as binary))`
+const notedPlaces = `substring_index(table_comment, '${noteMiddle}', 1)`
+const servedDatabase = `if(table_comment like '${noteStart}%' and locate(${comparable("concat('`', table_schema, '`')")}, ${comparable(notedPlaces)}) > 0,
+  substring(table_comment, char_length(${notedPlaces}) + ${noteMiddle.length + 1}), table_schema)`
 
 const isOurs = isSame(servedDatabase, 'database()')
 const isIn = (place: string | null): string => isSame('table_schema', placeText(place))
@@ -79,7 +84,7 @@ export function placeRefusal(name: string, { database, place, served, isForeign,
   const [other] = elsewhere
   if (isForeign)
     return refusal(
-      `cannot use the tables of Headrace in ${place}: they belong to the database ${served}. Give ${database} a headraceSchema of its own. If ${served} was renamed, or both were restored under new names, run: alter table ${tableIn(place, 'headrace_meta')} comment = ${sqlText(notePrefix + database)};`,
+      `cannot use the tables of Headrace in ${place}: they ${served === place ? 'are a copy, or belong to that database itself' : `belong to the database ${served}`}. Give ${database} a headraceSchema of its own. If they are its own, after a rename or as a copy made for it, run: alter table ${tableIn(place, 'headrace_meta')} comment = ${sqlText(notePrefix([place]) + database)};`,
     )
   if (other === undefined) return null
   if (served !== null || elsewhere.length > 1)

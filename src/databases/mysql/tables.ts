@@ -41,4 +41,4 @@ export function ownTablesIn(place: string | null): Tables {
 }
 
 /** Makes `headrace_meta` with its note, so that it is never there without. A statement as an expression in SQL. */
-export const notedMeta = (place: string): string => withNote(ownTablesIn(place).steps[0]?.sql.split(';', 1)[0] ?? '')
+export const notedMeta = (place: string): string => withNote(ownTablesIn(place).steps[0]?.sql.split(';', 1)[0] ?? '', [place])

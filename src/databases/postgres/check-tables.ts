@@ -49,6 +49,7 @@ export async function checkTables(checking: Checking, asHome: boolean): Promise<
     say('row security', 'error', problem, remedy)
   }
   await checkExposure(checking, where)
+  if (!where.byPath.includes(schema)) for (const other of where.byPath) await checkLeftBehind(checking, schema, other)
 
   const { headrace_epoch: headrace_partition, ...others } = tableRights
   const rightsOf = isFirstLayout ? { ...others, headrace_partition } : { ...tableRights, ...(asHome ? homeTableRights : {}) }
@@ -75,6 +76,22 @@ export async function checkTables(checking: Checking, asHome: boolean): Promise<
   if (refusal !== null) say('tables', 'error', `cannot be used as it is. ${refusal.message}`)
   else if (closed.length === 0)
     say('tables', 'ok', `has Headrace's tables, version ${found}, in the schema ${schema}, and its user may use them.`)
+}
+
+/** An account with another search path has not seen the home in `other`, and has made a new one. */
+async function checkLeftBehind({ own, query, say }: Checking, schema: string, other: string): Promise<void> {
+  if (own.app === undefined) return
+  const [home] = await query(
+    `select 1 from (${rightsQuery}) as found where present and allowed and has_schema_privilege($3::text, 'usage')`,
+    [['headrace_home'], ['select'], other],
+  )
+  if (home !== undefined && (await query(`select 1 from ${inSchema(other, 'headrace_home')} where app = $1`, [own.app])).length > 0)
+    say(
+      'tables',
+      'error',
+      `has the tables of this app in ${other}, and others in ${schema}, which headraceSchema names: those know nothing of what was done.`,
+      `Leave the option out. Or drop the tables that you do not need, and run headrace migrate --schema ${schema} with the search path of the app.`,
+    )
 }
 
 async function checkExposure({ own, query, say }: Checking, { schema, base, byPath }: Where): Promise<void> {

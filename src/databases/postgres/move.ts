@@ -6,7 +6,7 @@ import type { Movable, Run } from '../../connections/postgres/move.ts'
 import { hasTables, inSchema, nameText } from '../../connections/postgres/schema.ts'
 import { stepLocks } from '../../connections/postgres/steps.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { allRights, ownPlace } from './tables.ts'
+import { allRights, isClaimedSql, ownPlace } from './tables.ts'
 
 /** A node whose last sign of life is older has ended, in seconds. */
 const silentSecondsMin = 5
@@ -20,14 +20,16 @@ export function ownMovable(name: string, app: string | undefined): Movable {
     const names = async (text: string): Promise<string> => (await run(text)).map(({ name }) => String(name)).join(', ')
     const [{ has_home } = {}] = await run(`select ${hasTables({ ...ownPlace, table: 'headrace_node' }, nameText(schema))} as has_home`)
     const owner = has_home === true ? await names(`select app as name from ${inSchema(schema, 'headrace_home')}`) : ''
-    if (owner !== '' && app !== undefined && owner !== app)
-      refuse(
-        `has the home of the app '${owner}' in ${schema}. For tables of its own, give '${app}' a headraceSchema, and leave --schema out.`,
-      )
+    if (app !== undefined) {
+      const remedy = `For tables of its own, give '${app}' a headraceSchema, and leave --schema out.`
+      if (owner !== '' && owner !== app) refuse(`has the home of the app '${owner}' in ${schema}. ${remedy}`)
+      const [{ is_ours } = {}] = await run(`select ${isClaimedSql(app, inSchema(schema, 'headrace_decision'))} as is_ours`)
+      if (owner === '' && is_ours === false) refuse(`has the tables of another app in ${schema}. ${remedy}`)
+    }
     const signs = `select name from ${inSchema(schema, 'headrace_node')} where beat_at > clock_timestamp() - interval '${silentSecondsMin} s' order by name`
-    // Nodes whose home is elsewhere, and coordinators, show only by their sessions.
+    // Nodes whose home is elsewhere, and coordinators, show only by their sessions. Without the app, its name for the database is not known.
     const sessions = `select 'session ' || pid || ' of ' || usename as name from pg_stat_activity
-where datname = current_database() and application_name = 'headrace:${name}:transactions' and pid <> pg_backend_pid() order by pid`
+where datname = current_database() and application_name ${app === undefined ? "like 'headrace:%:transactions'" : `= 'headrace:${name}:transactions'`} and pid <> pg_backend_pid() order by pid`
     const running = (has_home === true ? await names(signs) : '') || (owner === '' ? await names(sessions) : '')
     if (running !== '') refuse(`is in use by nodes: ${running}. Stop them, and run this again.`)
     const prepared = await names(
@@ -43,6 +45,7 @@ where pg_prepared_xacts.database = current_database() and held.relation = ${name
     lock: stepLocks.database,
     relations: Object.keys(allRights),
     telling: Object.keys(allRights).filter((table) => table !== ownPlace.table),
+    isExpected: true,
     refuseInUse,
   }
 }

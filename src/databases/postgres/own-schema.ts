@@ -57,6 +57,8 @@ export function missingWords({ schema, byPath }: Where): { readonly problem: str
 const isMissing = (error: unknown): error is HeadraceError => HeadraceError.is(error) && error.code === 'tables-missing'
 
 export class OwnSchema {
+  /** Whose tables they are to be, where that is known. */
+  readonly app: string | undefined
   readonly #name: string
   readonly #deadlineMs: number
   #named: string | undefined
@@ -67,7 +69,8 @@ export class OwnSchema {
   #wasKnown = false
   isFirstLayout = false
 
-  constructor(name: string, named: string | undefined, deadlineMs: number) {
+  constructor(name: string, named: string | undefined, deadlineMs: number, app?: string) {
+    this.app = app
     this.#name = name
     this.#named = named
     this.#deadlineMs = deadlineMs

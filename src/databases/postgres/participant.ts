@@ -66,7 +66,7 @@ export class PostgresParticipant implements Participant {
     this.#branches = branches
     this.#readers = readers
     this.#callDeadlineMs = options.statementTimeoutMs + deadlineGraceMs
-    this.own = new OwnSchema(name, options.headraceSchema, this.#callDeadlineMs)
+    this.own = new OwnSchema(name, options.headraceSchema, this.#callDeadlineMs, options.app)
     this.#verbs = new Verbs(name)
     this.#prepared = new PreparedBranches({
       name,

@@ -1,7 +1,8 @@
 /** Headrace's own tables in PostgreSQL, those of home among them, as steps (`connections/steps.ts`). */
-import { defaultSchema, type Placed, quoted } from '../../connections/postgres/schema.ts'
+import { defaultSchema, type Placed, quoted, schemasFor } from '../../connections/postgres/schema.ts'
 import { postgresScript, raise, stepLocks } from '../../connections/postgres/steps.ts'
 import { sqlText, type Tables } from '../../connections/steps.ts'
+import { claimOf, claimPrefix } from '../sql/claims.ts'
 import { ownTablesSql, tableRights, versionInMeta, withSchema } from '../sql/own-tables.ts'
 import { homeTableRights, homeTablesSql } from './home-tables.ts'
 import { forTransaction } from './settings.ts'
@@ -33,21 +34,47 @@ export const allRights: Readonly<Record<string, readonly string[]>> = {
   headrace_partition: tableRights.headrace_epoch,
 }
 
+/** An expression: whether the claims in a table of decisions are those of `app`; null without any. */
+export const isClaimedSql = (app: string, decisions: string): string =>
+  `(select bool_or(gid = '${claimOf(app)}') from ${decisions} where starts_with(gid, '${claimPrefix}'))`
+
+/** Statements that set `is_ours` for the tables in the schema `other`, by their home or their claims. It is null where nothing tells. */
+const askWhose = (app: string | undefined): string =>
+  app === undefined
+    ? ''
+    : `is_ours := null;
+  begin
+    execute format(${sqlText(`select ${isClaimedSql(app, '%I.headrace_decision')}`)}, other) into is_ours;
+    execute format('select coalesce((select app = $1 from %I.headrace_home), $2)', other) into is_ours using ${sqlText(app)}, is_ours;
+  exception when insufficient_privilege or undefined_table then null;
+  end;`
+
+/** Nodes go down the search path. New tables for its first schema would hide those that the app has further down. */
+const refuseHidingHome = (app: string): string => `declare other text; is_ours boolean;
+begin
+  for other in select unnest(${schemasFor(ownPlace, 'base')}) from unnest(current_schemas(false)) as base loop
+    ${askWhose(app)}
+    if is_ours then
+      ${raise("The app has the tables of Headrace in the schema %, further down its search path: new ones would know nothing of what was done. Set headraceSchema to '%'. For a separate installation, give the app another name, or a search path that does not lead there.", 'other', 'other')}
+    end if;
+  end loop;
+end;`
+
 /**
  * New tables beside those of the search path would be a second, empty home, unless those are of another
- * app. Their home tells whose they are. Without one, tables in a schema of their own are passed over
+ * app. Where nothing tells whose they are, tables in a schema of their own are passed over
  * while they are unused; and without the name of the app also when an option has named that schema.
  */
 const refuseSecondHome = (
   app: string | undefined,
-): string => `declare other text := headrace_found[1]; home_of text; is_used boolean := false;
+): string => `declare other text := headrace_found[1]; is_ours boolean; is_used boolean := false;
 begin
   begin
     execute format('select exists (select from %1$I.headrace_decision) or exists (select from %1$I.headrace_epoch)', other) into is_used;
-    execute format('select app from %I.headrace_home', other) into home_of;
   exception when insufficient_privilege or undefined_table then null;
   end;
-  if headrace_schema = headrace_base or (${app === undefined ? 'true' : `coalesce(home_of = ${sqlText(app)}, true)`}
+  ${askWhose(app)}
+  if headrace_schema = headrace_base or (coalesce(is_ours, true)
     and (other = headrace_base or (is_used${app === undefined ? ` and other = ${defaultSchema}` : ''}))) then
     ${raise('The tables of Headrace are in the schema %, and headraceSchema names %: new ones there would know nothing of what was done. Stop the nodes and run headrace migrate --schema %, which moves them, or leave the option out.', 'other', 'headrace_schema', 'headrace_schema')}
   end if;
@@ -70,6 +97,7 @@ export function migrationSql({ schema, headraceSchema, app }: MigrationOf, lockW
     schema: headraceSchema,
     rights: { headrace_meta: tableRights.headrace_meta },
     beforeSecond: refuseSecondHome(app),
+    beforeFirst: app === undefined ? '' : refuseHidingHome(app),
   })
   const impatient = lockWaitMs === undefined ? '' : `${inTurn}\nset local lock_timeout = ${lockWaitMs};\n`
   return `begin;\n${forTransaction.join(';\n')};\n${impatient}${withSchema(own, schema)}commit;\n`

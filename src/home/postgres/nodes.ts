@@ -5,6 +5,7 @@
  * which others see at once that its process has ended. Behind a pooler there is
  * no such session, and only the missing signs tell.
  */
+import { rowSecurityWords } from '../../connections/postgres/schema.ts'
 import { randomUUID } from 'node:crypto'
 import type { Row } from '../../databases/contract.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
@@ -38,7 +39,7 @@ const leaveMsMax = 500
 
 /** Throws 'database-claimed', 'database-unfit', 'queue-differs', and 'engine-unavailable' after `databaseWaitMs`. */
 export async function sharePostgresHome(options: HomeOptions, handle: ParticipantHandle, life: Life): Promise<SharedHome> {
-  const participant = (await handle.connect({ branchesMax: connectionsMax })) as PostgresParticipant
+  const participant = (await handle.connect({ branchesMax: connectionsMax, app: options.app })) as PostgresParticipant
   try {
     const deadline = performance.now() + options.databaseWaitMs
     const connection = await untilItAnswers(
@@ -111,6 +112,7 @@ class PostgresNodes implements SharedHome {
       const [present = [], seen = []] = await this.#tell(sql.sign(this.#self.name, this.#self.life, this.#stored(about)), sql.census())
       if (this.#owner !== null && !this.#isHeld) await this.#hold(this.#owner)
       const census = await this.#withSubscription(sql.censusIn(seen))
+      if (present.length === 0 || census.ownership === null) await this.#refuseHidden()
       if (present.length === 0) await this.join(about)
       else if (census.batch < known) return { ...census, lost: wentBack(this.#participant.name, known, census.batch) }
       else return census
@@ -200,6 +202,16 @@ class PostgresNodes implements SharedHome {
 
   #stored(about: NodeAbout): sql.StoredAbout {
     return { ...about, pooled: this.#connection.greeting.pooled }
+  }
+
+  /** Throws when row-level security may be the reason why rows are missing. */
+  async #refuseHidden(): Promise<void> {
+    const { own, name } = this.#participant
+    const { hidden } = await this.#life.during(own.access(this.#connection, own.schema))
+    if (hidden === null) return
+    const { problem, remedy } = rowSecurityWords(hidden)
+    own.changed()
+    throw new HeadraceError('engine-unavailable', `PostgreSQL '${name}' ${problem} ${remedy}`, { details: { database: name } })
   }
 
   async #ask(part: Part): Promise<readonly Row[]> {

@@ -7,6 +7,7 @@ import { postgres } from '../../databases/postgres/database.ts'
 import type { PostgresOptions } from '../../databases/postgres/options.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { ownTables } from '../../databases/postgres/tables.ts'
+import { claimOf } from '../../databases/sql/claims.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import type { Home, HomeOptions } from '../contract.ts'
@@ -53,7 +54,9 @@ async function database() {
     using,
     open,
     asRole: { url: Object.assign(new URL(url), { username: role }).href },
-    share: () => sharePostgresHome(optionsOf({}, 'shop'), postgres('left', { url }), { name: 'a', life: 'one' }),
+    optionsOf,
+    share: (of: PostgresOptions = {}) =>
+      sharePostgresHome(optionsOf(of, 'shop'), postgres('left', { url, ...of }), { name: 'a', life: 'one' }),
     migrate: (of?: PostgresOptions, app?: string) => using((one) => one.migrate(), of, app),
     move: (to: string, of?: PostgresOptions, app?: string) => using((one) => one.move(to), of, app),
     troubles: (of?: PostgresOptions) => using(async (one) => (await one.check(true)).filter(({ level }) => level !== 'ok'), of),
@@ -87,6 +90,42 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect(await schemas()).toEqual(['Wiki', 'headrace', 'moved'])
     expect(await sql(`select schemaname from pg_tables where tablename !~ '^(headrace|pg|sql)_'`)).toEqual([{ schemaname: 'blog' }])
     expect(await troubles()).toEqual([])
+  })
+
+  it('stays with the app that has claimed it, also where it is no home', async () => {
+    const { using, migrate, move, schemas } = await database()
+    const [shop, blog] = [{ headraceSchema: 'shop' }, { headraceSchema: 'blog' }]
+    await migrate(shop)
+    await using((one) => one.decideAbort(claimOf('shop'), ['j1']), shop)
+    await expect(migrate(blog)).rejects.toThrow('--schema blog,')
+    await expect(move('blog', blog, 'blog')).rejects.toThrow('has the tables of another app in shop')
+    await migrate(blog, 'blog')
+    expect(await schemas()).toEqual(['blog', 'shop'])
+  })
+
+  it('is not made again for a search path that begins elsewhere', async () => {
+    const { url, sql, open, migrate, move, visit } = await database()
+    const along = (path: string) => ({ url: `${url}?options=-c%20search_path%3D${path}` })
+    await sql('create schema shop; create schema first')
+    await migrate(along('shop'))
+    await visit(along('shop'))
+    await expect(migrate(along('first,shop'))).rejects.toThrow("Set headraceSchema to 'headrace_shop'")
+    const named = { headraceSchema: 'ops' }
+    await expect(move('ops', named)).rejects.toThrow('in headrace_shop, where the search path of this account does not lead')
+    await migrate(named)
+    await expect(open({ ...along('shop'), ...named })).rejects.toThrow('has the tables of this app in headrace_shop')
+  })
+
+  it('is not taken for restored when row-level security hides its row from a node', async () => {
+    const { sql, role, asRole, migrate, share, optionsOf } = await database()
+    await sql(`grant create on schema public to ${role}`)
+    await migrate(asRole)
+    const node = await share(asRole)
+    onTestFinished(() => node.close())
+    await node.join({} as NodeAbout)
+    await opened(node.open(optionsOf(asRole, 'shop'), await node.beat({} as NodeAbout)))
+    await sql('alter table headrace_home enable row level security, force row level security')
+    await expect(node.beat({} as NodeAbout)).rejects.toThrow('row-level security on public.headrace_home')
   })
 
   it('is one for all names of the database, and has a plain name', () => {

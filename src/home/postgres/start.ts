@@ -14,7 +14,8 @@ import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { HomeOptions } from '../contract.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
-import { claimOf, closeSoon, deploymentOf, mustBeFit, untilItAnswers } from '../take-over.ts'
+import { claimOf } from '../../databases/sql/claims.ts'
+import { closeSoon, deploymentOf, mustBeFit, untilItAnswers } from '../take-over.ts'
 import { countWaiting, Hold } from './hold.ts'
 import { type Found, PostgresHome } from './home.ts'
 import { holdSigns } from './node-statements.ts'
@@ -42,7 +43,7 @@ export interface Taker {
 
 /** Throws 'database-claimed', 'database-unfit', 'queue-differs', 'tables-missing', and 'engine-unavailable' after `databaseWaitMs`. */
 export async function openPostgresHome(options: HomeOptions, handle: ParticipantHandle, given?: Taker): Promise<PostgresHome> {
-  const participant = (await handle.connect({ branchesMax: connectionsMax })) as PostgresParticipant
+  const participant = (await handle.connect({ branchesMax: connectionsMax, app: options.app })) as PostgresParticipant
   try {
     const deadline = performance.now() + options.databaseWaitMs
     // Who shares home has looked whether it is fit.
@@ -74,7 +75,7 @@ export function refuseOtherHome(name: string, row: Row | undefined, { app, queue
   if (row !== undefined && row['app'] !== app)
     throw new HeadraceError(
       'database-claimed',
-      `${where} is the home of the app '${row['app']}'. Give the app '${app}' a database of its own, or a schema of its own by the option headraceSchema.`,
+      `${where} is the home of the app '${row['app']}'. Give the app '${app}' a database of its own, or give each of the two a headraceSchema of its own: an app without one takes the first tables that were made.`,
       { details: { database: name, owner: String(row['app']) } },
     )
   refuseOtherQueue(where, (row?.['queue'] ?? null) as string | null, queue)

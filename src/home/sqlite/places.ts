@@ -5,7 +5,8 @@
 import { basename, dirname, isAbsolute, relative } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
-import { claimOf, noteOf } from '../take-over.ts'
+import { claimOf } from '../../databases/sql/claims.ts'
+import { noteOf } from '../take-over.ts'
 import type { FileOptions } from './examine.ts'
 import type { AppFile } from './file.ts'
 

@@ -81,6 +81,8 @@ const optionNames = [
 ]
 const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
+/** How long calls that find no rows trust that none are hidden from them, in milliseconds. */
+const trustMs = 1_000
 /** How long a renewal of the functions waits for a lock, in milliseconds: whoever holds it is renewing them. */
 const renewalWaitMs = 100
 
@@ -114,6 +116,8 @@ class PostgresLockEngine implements LockEngine {
   readonly #setsUp: boolean
   /** They name the schema of the tables, which the set-up finds. */
   #calls = lockCalls('public')
+  #hiddenSql = ''
+  #trustedUntil = 0
   #events: LockEvents | null = null
   #setUp: Promise<void> | null = null
 
@@ -191,23 +195,38 @@ class PostgresLockEngine implements LockEngine {
 
   async #extend(calls: readonly Extension[]): Promise<LockEnd[]> {
     const lists = listsOf(calls, ['key', 'id', 'token', 'ttlMs'])
-    return (await this.#prepared('extending locks', 'extend', [...lists, this.#durable])).map(endOf)
+    const ends = (await this.#prepared('extending locks', 'extend', [...lists, this.#durable])).map(endOf)
+    if (!ends.some(({ held }) => held)) await this.#refuseHidden()
+    return ends
   }
 
   async #release(calls: readonly Release[]): Promise<LockEnd[]> {
-    return (await this.#prepared('releasing locks', 'release', [...listsOf(calls, ['key', 'id']), this.#durable])).map(endOf)
+    const ends = (await this.#prepared('releasing locks', 'release', [...listsOf(calls, ['key', 'id']), this.#durable])).map(endOf)
+    if (!ends.some(({ held }) => held)) await this.#refuseHidden()
+    return ends
+  }
+
+  /** Throws 'engine-refused' when row-level security may be the reason why a call found nothing. If this look fails, its answer stands. */
+  async #refuseHidden(): Promise<void> {
+    if (performance.now() < this.#trustedUntil) return
+    const [rights] = await this.#query('looking at its tables', this.#hiddenSql, []).catch(() => [])
+    refuseRowSecurity('PostgreSQL', rights?.['hidden'])
+    this.#trustedUntil = performance.now() + trustMs
   }
 
   async break(key: string, id = ''): Promise<number> {
     await this.#ready()
     const [row] = await this.#query('breaking a lock', this.#calls.break, [key, id, this.#timeoutMs])
-    return Number(row?.['broken'])
+    const broken = Number(row?.['broken'])
+    if (broken === 0) await this.#refuseHidden()
+    return broken
   }
 
   async list(max: number): Promise<LockStatus[]> {
     await this.#ready()
     const part: Part = { text: this.#calls.list, values: [String(max)], keep: false, rows: true }
     const rows = await this.#send('listing locks', (connection) => connection.read([part], 'call', this.#timeoutMs))
+    if (rows.length === 0) await this.#refuseHidden()
     return rows.map((row) => ({
       key: String(row['key']),
       limit: Number(row['capacity']),
@@ -245,7 +264,8 @@ class PostgresLockEngine implements LockEngine {
     const place = placeOf(sharedLocks, this.#schemas, found)
     const { schema } = place
     this.#calls = lockCalls(schema)
-    const [rights] = await this.#query('looking at its tables', hiddenSql(sharedLocks, schema), [])
+    this.#hiddenSql = hiddenSql(sharedLocks, schema)
+    const [rights] = await this.#query('looking at its tables', this.#hiddenSql, [])
     refuseRowSecurity('PostgreSQL', rights?.['hidden'])
     // Several statements in one text are one transaction.
     const script = (waitMs: number): string =>

@@ -49,6 +49,8 @@ interface StatementOptions {
 
 /** How long an upgrade may take, in milliseconds: it copies every message. */
 const upgradeTimeoutMs = 600_000
+/** How long consumers that find nothing trust that no rows are hidden from them, in milliseconds. */
+const trustMs = 5_000
 /** The server ends its work when the client is gone. Before PostgreSQL 14, and on Windows, it cannot: there the upgrade goes on to its end. */
 const watchClient = `do $$ begin set local client_connection_check_interval = 100;
 exception when undefined_object or invalid_parameter_value then null; end $$;`
@@ -63,6 +65,7 @@ export class QueueClient {
   #listenPool: ConnectionPool | null = null
   #ready: Promise<void> | null = null
   #firstFormatTopics = 0
+  #trustedUntil = 0
   #schema = 'public'
   #calls = queueCalls(this.#schema)
 
@@ -107,6 +110,15 @@ export class QueueClient {
   /** Throws 'engine-refused' when row-level security may be the reason why rows are missing. */
   async refuseHidden(): Promise<void> {
     refuseRowSecurity('PostgreSQL', (await this.#within(this.calls.hidden, [])).rows[0]?.['hidden'])
+  }
+
+  /** As `refuseHidden`, once in a while for all who wait. A look that fails tells nothing. */
+  async refuseHiddenWhenDue(): Promise<void> {
+    if (performance.now() < this.#trustedUntil) return
+    this.#trustedUntil = performance.now() + trustMs
+    const hidden = (await this.#within(this.calls.hidden, []).catch(() => null))?.rows[0]?.['hidden']
+    if (typeof hidden === 'string') this.#trustedUntil = 0
+    refuseRowSecurity('PostgreSQL', hidden)
   }
 
   /** As `Watchers.watch`. */

@@ -99,6 +99,7 @@ export class PostgresLease implements QueueLease {
           if (!isShared) this.#taken = Number(rows.at(-1)?.['position'])
           return rows.map((row) => messageIn(row, Number(row['partition'])))
         }
+        if (waitMs > 0) await this.#client.refuseHiddenWhenDue()
         const leftMs = deadline - performance.now()
         if (leftMs <= 0 || this.#client.closed) return []
         const dueMs = Number(rows[0]?.['due_ms'] ?? Number.POSITIVE_INFINITY)
