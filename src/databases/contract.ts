@@ -12,7 +12,7 @@
  */
 export type SqlValue = string | number | bigint | boolean | null | Uint8Array | Date
 
-/** A value of `sql`. A list stands in `in (${ids})`; on PostgreSQL also wherever an array may. */
+/** A value of `sql`. A list stands in `in (${ids})`; on PostgreSQL also in `any(${ids})` and `${tags}::text[]`. */
 export type SqlParameter = SqlValue | readonly SqlValue[]
 
 /** A row, by column. Integers beyond 2^53 arrive as bigint, blobs as Uint8Array. */

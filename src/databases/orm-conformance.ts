@@ -14,6 +14,8 @@ export interface OrmUnderTest {
    * - `token (id: a random text that the database makes, code text unique, note text)`
    * - `member (id as in sale, mail text, visits int, deleted int, unique (mail) where deleted is null)`
    * - `address (id as in sale, mail text, visits int, main int default 0, unique (mail) where main = 1)`
+   * - `box (id as in sale, owner text, n int, unique (owner) where n < 3)`
+   * - `phone (id as in sale, owner text, home int, work int, n int, unique (owner) where home = 1, unique (owner) where work = 1)`
    * - `<schema>.Invoice (id as in sale, "invoiceNumber" text unique, "State": 'OPEN' or 'PAID', cents int)`
    */
   open(): Promise<{ readonly participant: Opened; readonly schema: string }>
@@ -93,6 +95,27 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       })
       await expect(upsert).rejects.toThrow(/duplicate|unique|has a row with this key/i)
     })
+
+    test('an upsert updates the row of its key, whichever row has the id that it gives', async (database) => {
+      await database.insertMany('stat', [stat('1', 'a', 10), stat('2', 'b', 20)])
+      expect(await database.upsertMany('stat', 'name', [stat('3', 'c', 30), stat('1', 'b', 40)], { add: ['calls'] })).toBe(2)
+      expect(await database.upsertMany('stat', 'name', [stat('1', 'b', 50)], { insertOnly: ['calls', 'created'] })).toBe(0)
+      const all = await database.selectIn('stat', 'name', ['a', 'b', 'c'])
+      expect(sorted(all, 'id')).toEqual([stat('1', 'a', 10), stat('2', 'b', 40, 2), stat('3', 'c', 30)])
+    })
+
+    test(
+      'rows count one by one where their sum leaves a partial index, or they are in several',
+      async (database) => {
+        const options = { add: ['n'], returning: ['n'] }
+        const boxes = [0, 1, 1, 1, 2].map((n) => ({ owner: 'ann', n }))
+        expect(await database.upsertMany('box', 'owner', boxes, options)).toEqual([3, 3, 3, 3, 2].map((n) => ({ n })))
+        expect(await database.upsertMany('box', 'owner', boxes, { add: ['n'] })).toBe(5)
+        const phones = [0, 1].map((work) => ({ owner: 'ann', home: 1, work, n: 1 }))
+        expect(await database.upsertMany('phone', 'owner', phones, options)).toEqual([{ n: 2 }, { n: 2 }])
+      },
+      'partial indexes',
+    )
 
     for (const table of ['sale', 'token']) {
       /** Each returned id finds the row that has the given note. */
@@ -213,6 +236,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
         expect(await ids(database.sql`select id from stat where calls = ${1} and created not in (${[1, 5, 6]}) and id <> ${'c'}`)).toBe('b')
         expect(await ids(database.sql`select id from stat where name in (${[]}) or id = ${'b'}`)).toBe('b')
         expect(await ids(database.sql`select id from stat where name not in (${[]})`)).toBe('abc')
+        expect(await ids(database.sql`select id from stat where not name in (${[]}) and not (name in (${[]}))`)).toBe('abc')
         expect(await ids(database.run({ sql: 'select id from stat where id in ($2) and created > $1', parameters: [1, ['a', 'b']] }))).toBe(
           'b',
         )
@@ -227,6 +251,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       const { reader } = participant
       await expect(reader.sql`select id from stat where created in (${Array(16_001).fill(1)})`).rejects.toThrow('may have 16000')
       await expect(reader.sql`select id from stat where id in (${'a'}, ${['b']})`).rejects.toThrow('alone between the brackets')
+      await expect(reader.sql`select id from stat where id <> ${['a', 'b']}`).rejects.toThrow('alone between the brackets')
       if (!lacks.includes('SQL'))
         await expect(reader.sql`select id from stat where id in (${[['a']] as never})`).rejects.toThrow('is a list')
     })

@@ -257,7 +257,7 @@ function runSql(
   given: readonly SqlParameter[],
   tables: MemoryTables,
 ): readonly Row[] {
-  const { parts, values } = spreadLists({ parts: text, values: given }, { empty: '' })
+  const { parts, values } = spreadLists({ parts: text, values: given })
   if (sql !== undefined) return sql(parts.join('?'), values, tables)
   throw new HeadraceError('statement-refused', 'A database in memory has no SQL: use the verbs, or give it an sql function.')
 }

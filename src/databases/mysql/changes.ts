@@ -43,14 +43,14 @@ export function changeStatements(change: Change, rows: readonly Literals[]): [up
   const distinct = areDistinct(key, [...last.values()])
   if (distinct && last.size === rows.length) return [update(change, rows)]
   const keys = grouped(change, ['count(*) - 1 as headrace_again'], given(change, names.slice(0, key.length), rows.map(keyOf)))
-  const count = `select count(*) as reached, sum(given.headrace_again) as again from (${keys}) as given straight_join ${target} on ${joined(change)}`
+  const count = `select count(*) as reached, sum(headrace_given.headrace_again) as again from (${keys}) as headrace_given straight_join ${target} on ${joined(change)}`
   if (how === 'add') return [updateFrom(change, sums(change, rows)), count]
   return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastOnes(change, [...last.values()])), count]
 }
 
-/** Selects `wanted` of the row that each of `rows` finds. Their own columns are those of `given`. */
+/** Selects `wanted` of the row that each of `rows` finds. Their own columns are those of `headrace_given`. */
 export const lookUp = (by: Keyed, rows: readonly Literals[], wanted: string): string =>
-  `select ${wanted} from (${given(by, by.names, rows)}) as given straight_join ${by.target} on ${joined(by)}`
+  `select ${wanted} from (${given(by, by.names, rows)}) as headrace_given straight_join ${by.target} on ${joined(by)}`
 
 /** For messages. */
 export const changeShape = (change: Change): string => `update ${change.target} set ${assignments(change, () => '?')}`
@@ -66,8 +66,8 @@ function update(change: Change, rows: readonly Literals[]): string {
 }
 
 function updateFrom(change: Change, rows: string): string {
-  const set = assignments(change, (place) => `given.${change.names[place]}`)
-  return `update (${rows}) as given straight_join ${change.target} on ${joined(change)} set ${set}`
+  const set = assignments(change, (place) => `headrace_given.${change.names[place]}`)
+  return `update (${rows}) as headrace_given straight_join ${change.target} on ${joined(change)} set ${set}`
 }
 
 function assignments({ how, target, key, names }: Change, value: (place: number) => string): string {
@@ -80,7 +80,7 @@ function assignments({ how, target, key, names }: Change, value: (place: number)
 const keysOf = ({ key, names }: Keyed, from: string): string[] => key.map((column, place) => compared(column, `${from}.${names[place]}`))
 
 function joined(change: Keyed): string {
-  return keysOf(change, 'given')
+  return keysOf(change, 'headrace_given')
     .map((key, place) => `${change.target}.${change.names[place]} = ${key}`)
     .join(' and ')
 }

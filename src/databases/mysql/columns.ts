@@ -130,6 +130,13 @@ export function compared({ kind, type, charset, collation }: Column, expression:
   return kind === 'text' || kind === 'uuid' ? `cast(${expression} as ${type})` : expression
 }
 
+/** A literal of `valueFor`, rounded as its column rounds it. */
+export function asStored({ kind, type, places }: Column, value: string): string {
+  if (type === 'date') return `cast(cast(${value} as datetime) as date)`
+  if (kind === 'moment' || type === 'time') return `cast(${value} as ${type === 'time' ? type : 'datetime'}(${places ?? 0}))`
+  return kind === 'exact' && value.includes('.') ? `round(${value}, ${places ?? 0})` : value
+}
+
 /** Character sets that write ASCII as ASCII does, and most tables have. */
 const usual = /^(ascii|latin1|utf8(mb[34])?)$/
 

@@ -3,13 +3,15 @@
  *
  * ON DUPLICATE KEY UPDATE takes whichever unique key a row meets. So where a table has
  * several, an upsert makes its statement fail for a row that is met by another key
- * than its own. That row is then inserted alone, and the server names the key.
+ * than its own. That row then updates the row of its own key. If there is none it is
+ * inserted alone, and the server names the key.
  */
 import { errnoOf } from '../../connections/mysql/errors.ts'
-import { changedBy, type Result, rowsOf } from '../../connections/mysql/results.ts'
+import { changedBy, matchedBy, type Result, rowsOf } from '../../connections/mysql/results.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { Table } from './catalog.ts'
 import type { Literals } from './changes.ts'
+import { asStored, type Column, constant } from './columns.ts'
 
 /** Rows for a table, as literals. */
 export interface Shaped {
@@ -70,8 +72,13 @@ export async function insertNew(sender: Sender, shaped: Shaped, guards: readonly
   return shaped.rows.length - Number(rowsOf(results.at(-1))[0]?.['kept'] ?? 0)
 }
 
-/** `key`: quoted names. `changes`: the assignments for a row that it finds. */
-export async function upsert(sender: Sender, shaped: Shaped, key: readonly string[], changes: readonly string[]): Promise<number> {
+/** What an upsert does to a row that exists, given the expression for the new value of a column. */
+export type Assignments = (given: (name: string) => string) => readonly string[]
+
+/** `by`: the columns of the key, by their quoted names. */
+export async function upsert(sender: Sender, shaped: Shaped, by: ReadonlyMap<string, Column>, assignments: Assignments): Promise<number> {
+  const key = [...by.keys()]
+  const changes = assignments((name) => `values(${name})`)
   const write = async (some: Shaped, guards: readonly string[]): Promise<number> => {
     if (changes.length === 0) return insertNew(sender, some, guards)
     await insert(sender, some, [...guards, ...changes])
@@ -88,7 +95,7 @@ export async function upsert(sender: Sender, shaped: Shaped, key: readonly strin
       return await write({ ...shaped, rows }, [guard])
     } catch (error) {
       if (errnoOf(error) !== outOfRange || !errorMessage(error).includes(`${largest} + `)) throw error
-      if (rows.length === 1) return insert(sender, { ...shaped, rows })
+      if (rows.length === 1) return updateOrInsert(sender, { ...shaped, rows }, by, assignments)
       const half = Math.ceil(rows.length / 2)
       return (await guarded(rows.slice(0, half))) + (await guarded(rows.slice(half)))
     }
@@ -96,4 +103,16 @@ export async function upsert(sender: Sender, shaped: Shaped, key: readonly strin
   let count = 0
   for (const chunk of sender.chunks(shaped.rows)) count += await guarded(chunk)
   return count
+}
+
+/** For one row. */
+async function updateOrInsert(sender: Sender, shaped: Shaped, by: ReadonlyMap<string, Column>, assignments: Assignments): Promise<number> {
+  const { table, target, names, rows } = shaped
+  const given = (name: string): string => rows[0]?.[names.indexOf(name)] ?? 'null'
+  const changes = assignments(given)
+  const set = changes.length === 0 ? `${names[0]} = ${names[0]}` : changes.join(', ')
+  const where = [...by].map(([name, column]) => `${name} = ${constant(column, asStored(column, given(name)))}`).join(' and ')
+  const [updated] = await sender.send(table, [`update ${target} set ${set} where ${where}`], `update ${target}`)
+  if (matchedBy(updated) === 0) return insert(sender, shaped)
+  return changes.length === 0 ? 0 : 1
 }

@@ -16,6 +16,9 @@ const tablesWith = (other: string): string => `
   create table token (id char(32) primary key default (replace(uuid(), '-', '')), code varchar(40) unique, note text);
   create table ${other}.Invoice (id int auto_increment primary key, invoiceNumber varchar(40) unique, State enum('OPEN', 'PAID'), cents int);
   create table odd (id int auto_increment primary key, flag bit(1), kind enum('b', 'a'), at datetime, share float, unique (flag, kind), unique (at));
+  create table given (id int auto_increment primary key, day date, at datetime(1), price decimal(5, 1), unique (day, at, price));
+  create table trimmed (id int auto_increment primary key, mail varchar(40) unique);
+  create trigger trimmed before insert on trimmed for each row set new.mail = trim(new.mail);
   create table keyless (note text)`
 
 describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whose ids go in steps of 7'])(
@@ -77,11 +80,35 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
         expect(await database.upsertMany('odd', key, rows, { returning: ['flag', 'kind', 'share'] })).toEqual([rows[1], rows[1]])
     })
 
-    it('finds a new row whose key was rounded by its id, and says so where it cannot', async () => {
+    it('returns the row of a key that its columns round', async () => {
       const database = await begun()
-      const rows = [{ at: new Date(1_100) }]
-      expect(await database.insertMany('odd', rows, { onConflict: 'ignore', returning: ['at'] })).toEqual([{ at: new Date(1_000) }])
-      await expect(database.upsertMany('odd', 'at', rows, { returning: ['id'] })).rejects.toThrow('has rounded its key')
+      const moments = [1_149, 1_150, 86_399_499, 86_399_999, 86_400_000].map((ms) => new Date(ms))
+      const rows = moments.flatMap((moment, at) => [
+        { day: moment, at: new Date(0), price: 9 },
+        { day: new Date(0), at: moment, price: 8 },
+        { day: new Date(0), at: new Date(0), price: 1 + at / 40 },
+      ])
+      const returned = await database.upsertMany('given', ['day', 'at', 'price'], rows, { returning: ['id'] })
+      for (const [at, row] of rows.entries()) {
+        await database.sql`insert into given (day, at, price) values (${row.day}, ${row.at}, ${row.price}) on duplicate key update id = last_insert_id(id)`
+        expect(await database.sql`select last_insert_id() as id`).toEqual([returned[at]])
+      }
+    })
+
+    it('waits for no locked row for an empty list', async () => {
+      const database = await begun()
+      await database.insertMany('stat', [{ id: 'a' }])
+      const other = await participant.begin({ gid: newGid(), statementTimeoutMs: 2_000 })
+      onTestFinished(() => other.abort())
+      await other.database.sql`delete from stat where id in (${[]})`
+      await other.database.sql`update stat set calls = 1 where id in (${['b']}) or (stat.id in (${[]}))`
+    })
+
+    it('finds a new row whose key was changed by its id, and says so where it cannot', async () => {
+      const database = await begun()
+      const rows = [{ mail: ' a' }]
+      expect(await database.insertMany('trimmed', rows, { onConflict: 'ignore', returning: ['mail'] })).toEqual([{ mail: 'a' }])
+      await expect(database.upsertMany('trimmed', 'mail', rows, { returning: ['id'] })).rejects.toThrow('changed its key')
       await expect(database.insertMany('keyless', [{ note: 'a' }], { onConflict: 'ignore', returning: ['note'] })).rejects.toThrow(
         'give a unique key',
       )

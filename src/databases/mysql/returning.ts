@@ -13,10 +13,10 @@ import type { ResultSetHeader } from 'mysql2/promise'
 import { type Result, rowsOf } from '../../connections/mysql/results.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row, SqlValue } from '../contract.ts'
-import { notReturned, placesColumn } from '../sql/returning.ts'
+import { mustAnswerAll, notReturned, placesColumn } from '../sql/returning.ts'
 import { quoted, type Table } from './catalog.ts'
 import { type Literals, lookUp } from './changes.ts'
-import { type Column, isPrintedShort, valueFor } from './columns.ts'
+import { asStored, type Column, isPrintedShort, valueFor } from './columns.ts'
 import { shortestFloat } from './floats.ts'
 import { evaluating, insert, insertHead, type Sender, type Shaped, valuesOf } from './inserts.ts'
 import type { Quote } from './values.ts'
@@ -26,7 +26,7 @@ export interface ReturningContext {
   readonly mariadb: boolean
   readonly quote: Quote
   readonly sender: Sender
-  /** The columns to return, by the names that the caller has given them. */
+  /** The columns to return, by the names that the caller has headrace_given them. */
   readonly wanted: ReadonlyMap<string, Column>
 }
 
@@ -34,7 +34,8 @@ export interface ReturningContext {
 export async function insertReturning(its: ReturningContext, given: Shaped, places: readonly number[], ignores: boolean): Promise<Row[]> {
   if (its.mariadb && !ignores) return insertOnMariadb(its, given, places)
   const { table } = given
-  const known = givenKey(given)
+  // Rows that may be ignored go one by one anyway, and their ids hold whatever a trigger does to their keys.
+  const known = ignores && table.counter !== null ? null : givenKey(given)
   const counter = known === null ? table.counter : null
   const shaped = known === null && counter === null ? await withDefaultKey(its, given) : given
   const key = known ?? (counter === null ? table.primary : [counter])
@@ -55,14 +56,15 @@ export async function readByKey(its: ReturningContext, shaped: Shaped, key: read
   const at = key.map((name) => placeOf(shaped, name))
   const columns = key.map((name) => table.columns.get(name.toLowerCase()) as Column)
   const by = { target, key: columns, names: [...key.map(quoted), placesColumn], mariadb: its.mariadb }
-  const keys = shaped.rows.map((row, index) => [...at.map((place) => row[place] as string), String(places[index])])
-  const wanted = [...selected(its, `${target}.`), `given.${placesColumn}`].join(', ')
+  const keys = shaped.rows.map((row, index) => [
+    ...at.map((place, nth) => asStored(columns[nth] as Column, row[place] as string)),
+    String(places[index]),
+  ])
+  const wanted = [...selected(its, `${target}.`), `headrace_given.${placesColumn}`].join(', ')
   const found: Row[] = []
   for (const chunk of its.sender.chunks(keys))
     found.push(...readRows(its, await its.sender.send(table, [lookUp(by, chunk, wanted)], `select ${wanted} from ${target}`)))
-  const answered = new Set(found.map((row) => Number(row[placesColumn])))
-  const lacking = places.find((place) => !answered.has(place))
-  if (lacking !== undefined) throw notReturned(lacking, table.name)
+  mustAnswerAll(found, places, table.name)
   return found
 }
 

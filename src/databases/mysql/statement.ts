@@ -30,7 +30,14 @@ const locking = /\b(?:for\s+(?:update|share)|lock\s+in\s+share\s+mode)(?:\s+nowa
 /** Such as `_binary`: a literal takes only one. */
 const introducer = /\b_\w+\s*$/
 
-const lists: Spreading = { empty: 'select null from dual where false' }
+const columnIn = /(?:\b(?:where|on|and|or)\s|\()\s*[\w$.`]+\s+in\s*\(\s*$/i
+const endOfCondition = /^\s*\)\s*(?:$|[);]|(?:and|or|group|order|limit|for|lock|returning)\b)/i
+
+/** For a subquery MariaDB may read and lock every row. `id in (null) and (false)` reads none, but needs a place where AND may stand. */
+const lists: Spreading = {
+  empty: (before, after) =>
+    columnIn.test(before) && endOfCondition.test(after) ? 'null) and (false' : 'select null from dual where false',
+}
 
 /** The one statement of a tagged template, checked. It is meant in `sqlMode`, which the session had before it was pinned. */
 export function statementOf(

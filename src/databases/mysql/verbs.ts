@@ -5,6 +5,7 @@
 import type { Row, SelectOptions, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Inserting, SqlVerb, Upserting, Verb } from '../sql/calls.ts'
+import { placesOf } from '../sql/returning.ts'
 import { changedColumns, columnsBeside, columnsOf, type Names } from '../sql/rules.ts'
 import { keyOf, quoted, type Table } from './catalog.ts'
 import { CheckedTables, type CheckedTablesOptions } from './checked-tables.ts'
@@ -13,7 +14,7 @@ import { errno } from '../../connections/mysql/errors.ts'
 import { type Change, changeShape, changeStatements, type Literals } from './changes.ts'
 import { areDistinct, type Column, constant, isPrintedShort, keyFor, valueFor } from './columns.ts'
 import { addDigits, lackDigits, shortestFloat } from './floats.ts'
-import { insert, insertNew, type Sender, type Shaped, upsert } from './inserts.ts'
+import { type Assignments, insert, insertNew, type Sender, type Shaped, upsert } from './inserts.ts'
 import { insertReturning, readByKey, type ReturningContext } from './returning.ts'
 import { statementOf } from './statement.ts'
 import { changedBy, matchedBy, type Result, rowsOf } from '../../connections/mysql/results.ts'
@@ -190,12 +191,15 @@ class Running implements Sender {
         `The columns ${key.join(', ')} are no unique key of the table '${name}' of MySQL '${this.#its.name}': an upsert under them would insert every row again.`,
       )
     }
-    const changes = changedColumns(key, others, options, (each) => table.primary.includes(each.toLowerCase())).map((each) => {
-      const column = names.column(each)
-      return add?.includes(each) ? `${column} = ${target}.${column} + values(${column})` : `${column} = values(${column})`
-    })
+    const changed = changedColumns(key, others, options, (each) => table.primary.includes(each.toLowerCase()))
+    const changes: Assignments = (given) =>
+      changed.map((each) => {
+        const column = names.column(each)
+        return `${column} = ${add?.includes(each) ? `${target}.${column} + ` : ''}${given(column)}`
+      })
+    const by = new Map(key.map((each) => [quoted(each), this.#its.catalog.columnOf(table, each)]))
     this.#its.onWrite()
-    if (returning === undefined) return upsert(this, shaped, key.map(quoted), changes)
+    if (returning === undefined) return upsert(this, shaped, by, changes)
 
     // A key with a null finds no row, so its row is a new one, and is returned as those of an insert are.
     const part = (hasNull: boolean): [Shaped, number[]] => {
@@ -204,7 +208,7 @@ class Running implements Sender {
     }
     const [[keyed, keyedPlaces], [keyless, keylessPlaces]] = [part(false), part(true)]
     const its = this.#returning(table, returning)
-    await upsert(this, keyed, key.map(quoted), changes)
+    await upsert(this, keyed, by, changes)
     const found = await readByKey(its, keyed, key, keyedPlaces)
     return keylessPlaces.length === 0 ? found : [...found, ...(await insertReturning(its, keyless, keylessPlaces, false))]
   }
@@ -295,8 +299,6 @@ class Running implements Sender {
     return this.#tables.send(table, texts, this.#connection, { ...this.#run, shape })
   }
 }
-
-const placesOf = (rows: readonly Row[]): number[] => rows.map((_, at) => at + 1)
 
 /** Keys as lists for IN, of which each fits into a statement. */
 function listsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {

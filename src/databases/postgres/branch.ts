@@ -24,11 +24,12 @@ import { lentClient, postgresMethods } from '../../connections/lend.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { epochOutdated } from '../sql/own-tables.ts'
 import { lostInCommit, sqlState } from '../../connections/postgres/errors.ts'
-import { type Catalog, mayBeOutdated } from './catalog.ts'
+import type { Catalog } from './catalog.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres/flight.ts'
 import type { OwnSchema } from './own-schema.ts'
 import { decisionPart, durably, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
+import { inTurn } from './partial-keys.ts'
 import { backTo, forSession, forTransaction, forTransactionAtOnce, inUtc } from './settings.ts'
 import type { Statement, Verbs } from './verbs.ts'
 
@@ -352,16 +353,20 @@ export class PostgresBranch implements Branch {
       if (writes) this.#wrote = true
       const statement = await make()
       this.#mustGoOn('a statement')
-      const { text, values, rows } = statement
+      const { text, values, rows, earlier } = statement
       // The statement of a verb checks the types of its columns itself.
       const locks = table === undefined && values.length > 0 ? this.#locks : undefined
       const zone = this.#clientZone
       // Not ahead of what controls savepoints: a transaction that has failed would refuse it.
       const first = before ?? (zone === null ? [] : [inUtc])
       const parts = [...this.#takeAhead(), ...first.map(plain), { text, values, keep: true, rows, locks }]
+      const all =
+        earlier === undefined ? parts : parts.toSpliced(-1, 0, ...earlier.map((each) => ({ text, values: each, keep: false, rows })))
       const answer = this.#connection
-        .flight(zone === null ? parts : [...parts, zone], 'statement', this.#deadlineMs)
-        .then((results) => results[parts.length - 1] ?? noResult)
+        .flight(zone === null ? all : [...all, zone], 'statement', this.#deadlineMs)
+        .then((results) =>
+          earlier === undefined ? (results[parts.length - 1] ?? noResult) : inTurn(results.slice(parts.length - 1, all.length)),
+        )
       answer.catch(() => undefined)
       return { answer, statement }
     })
@@ -400,7 +405,7 @@ export class PostgresBranch implements Branch {
     if (HeadraceError.is(error) && error.code === 'transaction-closed') return error
     const known = this.#stopped === null ? error : withLockedTable(this.#stopped, error)
     this.#failed ??= HeadraceError.is(known) ? known : new HeadraceError('internal', String(known), { cause: known })
-    if (table !== undefined && mayBeOutdated(error)) this.#catalog.forget(table)
+    if (table !== undefined) this.#catalog.forgetAfter(error, table)
     return known
   }
 

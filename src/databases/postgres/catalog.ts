@@ -18,6 +18,8 @@ export interface ColumnType {
   readonly otherwise: string
   /** `otherwise` is made of other columns. */
   readonly isGenerated: boolean
+  /** It may be set to itself, and neither a unique index nor a trigger names it. */
+  readonly isSpare: boolean
 }
 
 export type TableTypes = ReadonlyMap<string, ColumnType>
@@ -43,6 +45,10 @@ select a.attname as name, format_type(a.atttypid, -1) as type, t.typcategory in 
   case when c.collprovider = 'd' then '"C"' else c.collnamespace::regnamespace || '.' || quote_ident(c.collname) end as collation,
   t.typcollation not in (a.attcollation, 100) as overrides,
   coalesce(pg_get_expr(d.adbin, d.adrelid), pg_get_expr(t.typdefaultbin, 0)) as otherwise, a.attgenerated <> '' as is_generated,
+  a.attgenerated = '' and a.attidentity = ''
+    and has_column_privilege(a.attrelid, a.attnum, 'update') and has_column_privilege(a.attrelid, a.attnum, 'select')
+    and not exists (select from pg_index where indrelid = a.attrelid and indisunique and a.attnum = any(indkey::int2[]))
+    and not exists (select from pg_trigger where tgrelid = a.attrelid and a.attnum = any(tgattr::int2[])) as is_spare,
   (select json_agg(json_build_object(
       'columns', array(select attname from pg_attribute where attrelid = indrelid and attnum = any((indkey::int2[])[:indnkeyatts - 1])),
       'predicate', pg_get_expr(indpred, indrelid), 'isPrimary', indisprimary) order by indexrelid)
@@ -57,12 +63,8 @@ const tablesMax = 1_000
 /** SQLSTATEs of statements that may have been made for other types, or for another table: 22 is a value that does not fit. */
 const typeTrouble = /^(22...|3F000|42703|42704|42804|42883|42P01|42P10|42P21|XX000)$/
 
-/** Whether a statement may have failed by what was remembered of its table. */
-export function mayBeOutdated(error: unknown): boolean {
-  if (!HeadraceError.is(error)) return false
-  const { details } = error
-  return typeTrouble.test(String(details?.['sqlState'])) || details?.['table'] !== undefined
-}
+/** A row that was changed twice, and a duplicate key: an upsert may have been made for other partial indexes. */
+const indexTrouble = /^(21000|23505)$/
 
 export class Catalog {
   readonly #known = new Map<string, Table>()
@@ -85,12 +87,19 @@ export class Catalog {
     return found
   }
 
-  forget(table: string): void {
-    this.#known.delete(`"${table.replace('.', '"."')}"`)
+  /** Forgets a table if its statement may have failed by what was remembered of it, and says whether it may have. */
+  forgetAfter(error: unknown, table: string): boolean {
+    if (!HeadraceError.is(error)) return false
+    const quoted = `"${table.replace('.', '"."')}"`
+    const state = String(error.details?.['sqlState'])
+    const isOfIndex = indexTrouble.test(state) && this.#known.get(quoted)?.uniqueKeys.some(({ predicate }) => predicate !== null) === true
+    const mayBeOutdated = isOfIndex || typeTrouble.test(state) || error.details?.['table'] !== undefined
+    if (mayBeOutdated) this.#known.delete(quoted)
+    return mayBeOutdated
   }
 }
 
-function typeOf({ type, is_array, is_exact, collation, overrides, otherwise, is_generated }: Row): ColumnType {
+function typeOf({ type, is_array, is_exact, collation, overrides, otherwise, is_generated, is_spare }: Row): ColumnType {
   return {
     type: String(type),
     viaText: is_array === true,
@@ -99,5 +108,6 @@ function typeOf({ type, is_array, is_exact, collation, overrides, otherwise, is_
     overrides: overrides === true,
     otherwise: String(otherwise ?? 'null'),
     isGenerated: is_generated === true,
+    isSpare: is_spare === true,
   }
 }

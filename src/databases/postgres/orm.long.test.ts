@@ -19,6 +19,13 @@ const schema = `
   create table address (id serial primary key, mail text, visits int, main int default 0, "isMain" boolean generated always as (main = 1) stored);
   create unique index on address (mail) where "isMain";
   create unique index on address (mail) where main = 2;
+  create table box (id serial primary key, owner text, n int);
+  create unique index box_open on box (owner) where n < 3;
+  create table phone (id serial primary key, owner text, home int, work int, n int);
+  create unique index phone_home on phone (owner) where home = 1;
+  create unique index phone_work on phone (owner) where work = 1;
+  create table tag (id int generated always as identity primary key, name text unique, old int, uses int);
+  create table tagged (tag int references tag);
   create schema "Billing"; create schema kinds;
   create type kinds."State" as enum ('OPEN', 'PAID');
   create table "Billing"."Invoice" (id serial primary key, "invoiceNumber" text unique, "State" kinds."State", cents int);
@@ -66,10 +73,10 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     expect(read).toEqual(rows)
   })
 
-  it('binds a list as an array wherever one may stand', async () => {
+  it('binds a list as an array where nothing else may stand', async () => {
     await open()
     const [tags, at, data] = [['a"b', 'NULL', null, '\\'], new Date(5), Uint8Array.of(0, 92)]
-    await committed(participant, (database) => database.sql`insert into post values (1, ${tags}, ${at}, ${data})`)
+    await committed(participant, (database) => database.sql`insert into post values (1, ${tags}::text[], ${at}, ${data})`)
     const { reader } = participant
     expect(await reader.sql`select unnest(tags) as tag from post`).toEqual(tags.map((tag) => ({ tag })))
     expect(
@@ -85,6 +92,42 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
       committed(participant, (database) => database.insertMany('lossy', rows, { onConflict, returning: ['n'] }))
     expect(await insert('ignore')).toEqual([null, { n: 2 }, null, { n: 4 }])
     await expect(insert('fail')).rejects.toThrow("Row 1 for 'lossy' cannot be returned")
+    const caught = committed(participant, (database) => database.insertMany('lossy', rows, { returning: ['n'] }).catch(() => null))
+    await expect(caught).rejects.toThrow('can only be undone')
+  })
+
+  const otherProgram = (): pg.Pool => {
+    const other = new pg.Pool({ connectionString: url, lock_timeout: 2_000 })
+    onTestFinished(() => other.end())
+    return other
+  }
+
+  it('lets others insert children of a row whose id it only asks for, also when a column is dropped', async () => {
+    await open()
+    const other = otherProgram()
+    await other.query("insert into tag (name) values ('a')")
+    const ask = () =>
+      committed(participant, async (database) => {
+        expect(await database.upsertMany('tag', 'name', [{ name: 'a' }], { returning: ['id'] })).toEqual([{ id: 1 }])
+        await other.query('insert into tagged values (1)')
+      })
+    await ask()
+    await other.query('alter table tag drop column old')
+    await expect(ask()).rejects.toMatchObject({ code: 'sql-conflict', retryable: true })
+    await ask()
+  })
+
+  it('follows a partial index that is added or widened, after one failure', async () => {
+    await open()
+    const other = otherProgram()
+    const upsert = (deleted: number) =>
+      committed(participant, (database) => database.upsertMany('member', 'mail', Array(2).fill({ mail: 'a', visits: 1, deleted })))
+    await upsert(0)
+    for (const [deleted, index] of ['where deleted = 0', ''].entries()) {
+      await other.query(`truncate member; create unique index on member (mail) ${index}`)
+      await upsert(deleted).catch(() => null)
+      expect(await upsert(deleted)).toBe(2)
+    }
   })
 
   it('follows a unique key in another schema that becomes a partial index while it runs', async () => {
@@ -92,9 +135,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     const upsert = (key: string) =>
       committed(participant, (database) => database.upsertMany('Billing.Invoice', key, [{ invoiceNumber: 'a', cents: 1 }]))
     expect(await upsert('invoiceNumber')).toBe(1)
-    const other = new pg.Pool({ connectionString: url })
-    onTestFinished(() => other.end())
-    await other.query(`alter table "Billing"."Invoice" drop constraint "Invoice_invoiceNumber_key";
+    await otherProgram().query(`alter table "Billing"."Invoice" drop constraint "Invoice_invoiceNumber_key";
       create unique index on "Billing"."Invoice" ("invoiceNumber") where "State" is distinct from 'PAID'`)
     await expect(upsert('invoiceNumber')).rejects.toMatchObject({ code: 'sql-conflict', retryable: true })
     expect(await upsert('invoiceNumber')).toBe(1)

@@ -4,8 +4,14 @@
  *
  * A given row that is outside of the index meets no other row. It is never brought
  * together with others of its key, so the predicate is also asked of the given rows.
+ *
+ * Rows cannot be brought together at all where their sum may leave the index, or where
+ * they may be in several. Then each is a statement of its own, all in one message.
  */
-import type { ColumnType, UniqueKey } from './catalog.ts'
+import type { Result } from '../../connections/postgres/flight.ts'
+import type { Row } from '../contract.ts'
+import { placesColumn } from '../sql/returning.ts'
+import type { ColumnType, TableTypes, UniqueKey } from './catalog.ts'
 import type { GivenRows } from './same-keys.ts'
 
 export const isOn = ({ columns }: UniqueKey, key: readonly string[]): boolean =>
@@ -22,11 +28,37 @@ export function predicatesOf(uniqueKeys: readonly UniqueKey[], key: readonly str
   return predicates
 }
 
+/** `added`: the columns that are summed. */
+export function mustGoInTurn(types: TableTypes, predicates: readonly string[], added: readonly string[]): boolean {
+  const [predicate] = predicates
+  if (predicate === undefined) return false
+  const generated = [...types].filter(([name, { isGenerated }]) => isGenerated && mentions(predicate, name))
+  const needed = [predicate, ...generated.map(([, { otherwise }]) => otherwise)].join(' ')
+  return predicates.length > 1 || added.some((name) => mentions(needed, name))
+}
+
+/** A text that tells the rows of the table `t` apart; null without a primary key. */
+export function identityOf(uniqueKeys: readonly UniqueKey[]): string {
+  const columns = uniqueKeys.find(({ isPrimary }) => isPrimary)?.columns
+  return columns === undefined ? 'null' : `row(${columns.map((column) => `t.${quoted(column)}`).join(', ')})::text`
+}
+
+/** The results of the statements of single rows, as one. Each has returned `identityOf` its row, and not its place. */
+export function inTurn(results: readonly Result[]): Result {
+  const written = new Map<unknown, Row>()
+  for (const [at, { rows }] of results.entries()) {
+    for (const row of rows) {
+      const same = row[placesColumn] ?? at
+      const before = written.get(same)?.[placesColumn]
+      written.set(same, { ...row, [placesColumn]: before === undefined ? at + 1 : `${before},${at + 1}` })
+    }
+  }
+  return { command: 'INSERT', rows: [...written.values()], rowCount: results.reduce((sum, { rowCount }) => sum + (rowCount ?? 0), 0) }
+}
+
 /** What follows GROUP BY beside the key. `columns`: those that are given. */
-export function apartByIndex(given: GivenRows, columns: readonly string[], predicates: readonly string[]): string {
-  const row = rowToInsert(given, columns, predicates.join(' '))
-  const isInside = predicates.map((predicate) => `(select ${predicate} is true from ${row})`)
-  return `${isInside.join(', ')}, case when not (${isInside.join(' or ')}) then nth end`
+export function apartByIndex(given: GivenRows, columns: readonly string[], predicate: string): string {
+  return `case when (select ${predicate} is not true from ${rowToInsert(given, columns, predicate)}) then nth end`
 }
 
 /** With only the defaults that `predicate` needs: another one may take a number from a sequence. */
@@ -40,6 +72,6 @@ function rowToInsert({ types, place }: GivenRows, columns: readonly string[], pr
   return `(select ${['*', ...generated.map(made)].join(', ')} from (select ${[...values, ...defaults.map(made)].join(', ')}) as given) as whole`
 }
 
-const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
+export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
 const mentions = (expression: string, name: string): boolean => expression.includes(quoted(name)) || expression.split(/\W/).includes(name)

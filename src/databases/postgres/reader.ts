@@ -10,7 +10,7 @@ import { deadlineGraceMs, type PostgresConnection } from '../../connections/post
 import { HeadraceError } from '../../std/errors.ts'
 import type { ReadDatabase, Row } from '../contract.ts'
 import { readerOf, type Verb } from '../sql/calls.ts'
-import { type Catalog, mayBeOutdated } from './catalog.ts'
+import type { Catalog } from './catalog.ts'
 import type { Connections } from './connections.ts'
 import { forTransaction } from './settings.ts'
 import type { Verbs } from './verbs.ts'
@@ -67,9 +67,8 @@ export function postgresReader({ name, connections, catalog, verbs, statementTim
     try {
       return await read(verb)
     } catch (error) {
-      if (verb.verb === 'sql' || !mayBeOutdated(error)) throw error
+      if (verb.verb === 'sql' || !catalog.forgetAfter(error, verb.table)) throw error
       // Once more, with a fresh look at the table.
-      catalog.forget(verb.table)
       return read(verb)
     }
   })

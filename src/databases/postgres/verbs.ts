@@ -23,12 +23,13 @@
  */
 import type { Row, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import type { Inserting, Selecting, SqlVerb, TableVerb, Upserting } from '../sql/calls.ts'
 import { isList, partsForArrays } from '../sql/lists.ts'
-import { placesColumn } from '../sql/returning.ts'
+import { mustAnswerAll, placesColumn, placesOf } from '../sql/returning.ts'
 import { changedColumns, columnsBeside, columnsOf, Names } from '../sql/rules.ts'
 import type { ColumnType, Table, TableTypes } from './catalog.ts'
-import { apartByIndex, isOn, predicatesOf } from './partial-keys.ts'
+import { apartByIndex, identityOf, isOn, mustGoInTurn, predicatesOf, quoted } from './partial-keys.ts'
 import { collated, type Groups, groupsOf, mayRepeat, overriding } from './same-keys.ts'
 import { statementText } from './statement.ts'
 import { sameType, typesCheck } from '../../connections/postgres/errors.ts'
@@ -42,6 +43,8 @@ export interface Answer {
 export interface Statement {
   readonly text: string
   readonly values: readonly (string | Buffer | null)[]
+  /** Further values that it runs with, one after the other, before `values` (`partial-keys.ts`). */
+  readonly earlier?: readonly Statement['values'][]
   /** Whether it may return rows. */
   readonly rows: boolean
   /** What the verb resolves with. */
@@ -53,6 +56,14 @@ export interface Statement {
 const readRows = ({ rows }: Answer): Row[] => rows
 const readCount = ({ rowCount }: Answer): number => rowCount ?? 0
 
+const readAll =
+  (given: readonly Row[], table: string) =>
+  ({ rows }: Answer): Row[] => {
+    mustAnswerAll(rows, placesOf(given), table)
+    return rows
+  }
+
+const noSuchColumn = '42703'
 /** The SQLSTATE of an ON CONFLICT that names no unique key. */
 const noSuchKey = '42P10'
 
@@ -140,7 +151,8 @@ export class Verbs {
     const source = returning === undefined ? set.source : placed(set)
     const head = `insert into ${this.names.table(table)} (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns)}`
     if (returning === undefined) return { text: `${head}${conflict}`, values: set.values, rows: false, read: readCount }
-    return { text: this.#returning(head, conflict, source, returning), values: set.values, rows: true, read: readRows }
+    const read = onConflict === 'ignore' ? readRows : readAll(rows, table)
+    return { text: this.#returning(head, conflict, source, returning), values: set.values, rows: true, read }
   }
 
   #changeMany(types: TableTypes, table: string, key: readonly string[], rows: readonly Row[], how: 'set' | 'add'): Statement {
@@ -173,7 +185,7 @@ export class Verbs {
 
   #upsertMany({ types, uniqueKeys }: Table, table: string, key: readonly string[], rows: readonly Row[], options: Upserting): Statement {
     const { add = [], returning } = options
-    const set = this.#rows(types, table, rows)
+    let set = this.#rows(types, table, rows)
     const target = this.names.table(table)
     const isPrimary = (column: string): boolean => uniqueKeys.some((each) => each.isPrimary && each.columns.includes(column))
     const changed = changedColumns(key, columnsBeside(key, set.columns, this.#name), options, isPrimary)
@@ -181,16 +193,22 @@ export class Verbs {
       const name = this.names.column(column)
       return add.includes(column) ? `${name} = t.${name} + excluded.${name}` : `${name} = excluded.${name}`
     })
-    // DO NOTHING does not return the row that it meets.
-    if (returning !== undefined && changes.length === 0) changes.push(`"${key[0]}" = t."${key[0]}"`)
+    const isKnown = uniqueKeys.some((each) => isOn(each, key))
+    // DO NOTHING does not return the row that it meets. To set a column of a unique key would block the inserts of child rows.
+    const onlyAsks = returning !== undefined && changes.length === 0
+    const spare = onlyAsks && isKnown ? [...types].find(([, { isSpare }]) => isSpare)?.[0] : undefined
+    if (onlyAsks) changes.push(`${quoted(spare ?? key[0] ?? '')} = t.${quoted(spare ?? key[0] ?? '')}`)
     const predicates = predicatesOf(uniqueKeys, key)
-    const repeats = changes.length > 0 && mayRepeat(key, rows, types)
+    const mayMeet = changes.length > 0 && mayRepeat(key, rows, types)
+    const goesInTurn = mayMeet && mustGoInTurn(types, predicates, add)
+    const repeats = mayMeet && !goesInTurn
+    if (goesInTurn) set = this.#rows(types, table, rows.slice(-1))
     let source = returning === undefined ? set.source : placed(set)
     if (repeats) {
       const given = { table: target, key, rows, types, place: set.place }
       const groups = groupsOf(given, 'stored')
       const chosen = together(set, groups, changed, add)
-      const from = `from ${set.numbered} group by ${groups.by}${predicates.length === 0 ? '' : `, ${apartByIndex(given, set.columns, predicates)}`}`
+      const from = `from ${set.numbered} group by ${groups.by}${predicates[0] === undefined ? '' : `, ${apartByIndex(given, set.columns, predicates[0])}`}`
       // OFFSET keeps the condition that notes the places from being moved ahead of the sort.
       source =
         returning === undefined
@@ -200,26 +218,36 @@ export class Verbs {
     const head = `insert into ${target} as t (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns, key)}`
     const index = `(${this.names.columns(key)})${predicates.length === 0 ? '' : ` where ${predicates.join(' and ')}`}`
     const conflict = `on conflict ${index} do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`
-    return {
-      text: returning === undefined ? `${head}${conflict}` : this.#returning(head, conflict, source, returning),
+    const statement: Statement = {
+      text:
+        returning === undefined
+          ? `${head}${conflict}`
+          : this.#returning(head, conflict, source, returning, goesInTurn ? identityOf(uniqueKeys) : '1'),
       values: set.values,
       rows: returning !== undefined,
-      read: returning === undefined ? ({ rowCount }) => (repeats && (rowCount ?? 0) > 0 ? rows.length : (rowCount ?? 0)) : readRows,
-      explain: (error) => (uniqueKeys.some((each) => isOn(each, key)) ? this.#keyChanged(table, error) : null),
+      read:
+        returning === undefined ? ({ rowCount }) => (repeats && (rowCount ?? 0) > 0 ? rows.length : (rowCount ?? 0)) : readAll(rows, table),
+      explain: (error) => (isKnown ? this.#tableChanged(table, spare, error) : null),
     }
+    if (!goesInTurn) return statement
+    const { columns } = set
+    return { ...statement, earlier: rows.slice(0, -1).map((row) => columns.map((column) => asText(row[column], column))) }
   }
 
-  /** An insert that returns these columns. `source` has the column `places`; null: one row. */
-  #returning(head: string, conflict: string, source: string | null, columns: readonly string[]): string {
+  /** An insert that returns these columns. `source` has the column `places`; null: one row, which gets `alone` for it. */
+  #returning(head: string, conflict: string, source: string | null, columns: readonly string[], alone = '1'): string {
     const noted = source === null ? '' : "and set_config('headrace.places', s.places::text, true) <> '' "
-    const places = source === null ? '1' : "current_setting('headrace.places')"
+    const places = source === null ? alone : "current_setting('headrace.places')"
     return `${head}${noted}${conflict} returning ${[...columns.map((column) => this.names.column(column)), places].join(', ')} as ${placesColumn}`
   }
 
-  /** For an upsert by a key that the table had when it was looked up. */
-  #keyChanged(table: string, error: unknown): HeadraceError | null {
-    if (!HeadraceError.is(error) || error.details?.['sqlState'] !== noSuchKey) return null
-    return new HeadraceError('sql-conflict', `A unique key of the table '${table}' of PostgreSQL '${this.#name}' was changed. Try again.`, {
+  /** For an upsert by a key that the table had when it was looked up. `spare`: a column that it sets unasked. */
+  #tableChanged(table: string, spare: string | undefined, error: unknown): HeadraceError | null {
+    if (!HeadraceError.is(error)) return null
+    const state = error.details?.['sqlState']
+    const lacksSpare = spare !== undefined && state === noSuchColumn && errorMessage(error.cause).includes(`t.${spare}`)
+    if (state !== noSuchKey && !lacksSpare) return null
+    return new HeadraceError('sql-conflict', `The table '${table}' of PostgreSQL '${this.#name}' was changed. Try again.`, {
       details: { database: this.#name, table },
       cause: error,
     })

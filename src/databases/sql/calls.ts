@@ -57,22 +57,22 @@ export function databaseOf(run: Run): Database {
     ...readsOf(run, true),
     insertMany(table: string, rows: readonly Row[], options: Inserting = {}) {
       const verb: Verb = { verb: 'insertMany', table, rows, options }
-      return options.returning === undefined ? write(rows, verb) : returned(run, verb, options.onConflict === 'ignore')
+      return options.returning === undefined ? write(rows, verb) : returned(run, verb)
     },
     updateMany: (table, key, rows) => write(rows, { verb: 'updateMany', table, key: listOf(key), rows }),
     addMany: (table, key, rows) => write(rows, { verb: 'addMany', table, key: listOf(key), rows }),
     upsertMany(table: string, key: string | readonly string[], rows: readonly Row[], options: Upserting = {}) {
       const verb: Verb = { verb: 'upsertMany', table, key: listOf(key), rows, options }
-      return options.returning === undefined ? write(rows, verb) : returned(run, verb, false)
+      return options.returning === undefined ? write(rows, verb) : returned(run, verb)
     },
     deleteIn: (table: string, column: string, values: readonly SqlValue[]) => write(values, { verb: 'deleteIn', table, column, values }),
   }
 }
 
-function returned(run: Run, verb: Extract<Verb, { rows: unknown }>, mayLack: boolean): Promise<never> {
+function returned(run: Run, verb: Extract<Verb, { rows: unknown }>): Promise<never> {
   const count = verb.rows.length
   if (count === 0) return Promise.resolve([] as never)
-  return mayBeLeft(run(verb).then((answered) => inGivenOrder(answered as readonly Row[], count, verb.table, mayLack) as never))
+  return mayBeLeft(run(verb).then((answered) => inGivenOrder(answered as readonly Row[], count, verb.table) as never))
 }
 
 function readsOf(run: Run, lock: boolean): ReadDatabase {

@@ -8,8 +8,8 @@ import type { Row } from '../contract.ts'
 /** The column that names the given rows: their places from 1, with commas between them. */
 export const placesColumn = 'headrace_places'
 
-/** One for each of `count` given rows, in their order; null for a row that `mayLack` an answer. Throws 'sql-failed'. */
-export function inGivenOrder(answered: readonly Row[], count: number, table: string, mayLack: boolean): (Row | null)[] {
+/** One for each of `count` given rows, in their order; null for a row without an answer. */
+export function inGivenOrder(answered: readonly Row[], count: number, table: string): (Row | null)[] {
   const rows = new Array<Row | null>(count).fill(null)
   for (const { [placesColumn]: places, ...row } of answered) {
     for (const place of String(places).split(',')) {
@@ -17,13 +17,20 @@ export function inGivenOrder(answered: readonly Row[], count: number, table: str
       rows[Number(place) - 1] = { ...row }
     }
   }
-  const lacking = rows.indexOf(null)
-  if (lacking >= 0 && !mayLack) throw notReturned(lacking + 1, table)
   return rows
 }
+
+/** For an engine to call where a failure fails its branch. Throws 'sql-failed'. */
+export function mustAnswerAll(answered: readonly Row[], places: readonly number[], table: string): void {
+  const found = new Set(answered.flatMap((row) => String(row[placesColumn]).split(',').map(Number)))
+  const lacking = places.find((place) => !found.has(place))
+  if (lacking !== undefined) throw notReturned(lacking, table)
+}
+
+export const placesOf = (rows: readonly Row[]): number[] => rows.map((_, at) => at + 1)
 
 export const notReturned = (place: number, table: string): HeadraceError =>
   new HeadraceError(
     'sql-failed',
-    `Row ${place} for '${table}' cannot be returned: a trigger has dropped it or changed its key, or a column has rounded its key. Give the key as it is stored, or leave 'returning' out.`,
+    `Row ${place} for '${table}' cannot be returned: a trigger has dropped it or changed its key, or a column has cut its key. Give the key as it is stored, or leave 'returning' out.`,
   )

@@ -1,7 +1,7 @@
 /**
  * What an upsert must know of the keys of its table: the primary key, which it leaves
  * as it is, and partial unique indexes, which SQLite takes only from a statement that
- * repeats their predicate.
+ * repeats their predicate. And what `returning` must know to find a row again.
  */
 import type { Row } from '../contract.ts'
 
@@ -15,7 +15,9 @@ interface UniqueKey {
 export interface Keys {
   readonly primary: readonly string[]
   readonly unique: readonly UniqueKey[]
-  readonly hasRowid: boolean
+  /** The quoted columns that tell rows apart. None: a view. */
+  readonly identity: readonly string[]
+  readonly hasTriggers: boolean
   /** Of the schema that they were read from. */
   readonly version: unknown
 }
@@ -24,7 +26,8 @@ const primaryQuery = 'select lower(name) as name from pragma_table_info(?) where
 const uniqueQuery = `select (select json_group_array(lower(name)) from pragma_index_info(list.name)) as names,
   (select sql from sqlite_master where list.partial and type = 'index' and name = list.name) as text
 from pragma_index_list(?) as list where list."unique"`
-const rowidQuery = 'select 1 from pragma_table_list(?) where not wr'
+const rowidQuery = "select 1 from pragma_table_list(?) where type = 'table' and not wr"
+const triggersQuery = "select 1 from sqlite_master where type = 'trigger' and tbl_name = ? collate nocase"
 
 /** What may hold the word, and the word. An index has no subquery, so the first one begins its predicate. */
 const wheres = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|\b(where)\b/gi
@@ -40,30 +43,25 @@ export class TableKeys {
     this.#ask = ask
   }
 
-  /** For an upsert by `key`. One by the primary key needs nothing of them, so it does not ask whether the schema has changed. */
-  of(table: string, key: readonly string[]): Keys {
+  /** As they are now. */
+  of(table: string): Keys {
     const known = this.#known.get(table)
-    if (known !== undefined && areSame(known.primary, key)) return known
     const version = this.#ask('pragma schema_version', [])[0]?.['schema_version']
     if (known !== undefined && known.version === version) return known
+    const primary = this.#ask(primaryQuery, [table]).map(({ name }) => String(name))
     const keys: Keys = {
-      primary: this.#ask(primaryQuery, [table]).map(({ name }) => String(name)),
+      primary,
       unique: this.#ask(uniqueQuery, [table]).map(({ names, text }) => ({
         columns: JSON.parse(String(names)) as string[],
         predicate: typeof text === 'string' ? predicateOf(text) : null,
       })),
-      hasRowid: this.#ask(rowidQuery, [table]).length > 0,
+      identity: this.#ask(rowidQuery, [table]).length > 0 ? ['_rowid_'] : primary.map((name) => `"${name.replaceAll('"', '""')}"`),
+      hasTriggers: this.#ask(triggersQuery, [table]).length > 0,
       version,
     }
     if (this.#known.size >= tablesMax) this.#known.clear()
     this.#known.set(table, keys)
     return keys
-  }
-
-  /** Whether the table has other keys now than those that `of` has given. */
-  haveChanged(table: string, key: readonly string[], { version }: Keys): boolean {
-    this.#known.delete(table)
-    return this.of(table, key).version !== version
   }
 }
 

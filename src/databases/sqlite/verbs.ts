@@ -20,12 +20,13 @@ import { isStorable } from '../../std/text.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import type { Inserting, SqlVerb, Upserting, Verb as VerbOf } from '../sql/calls.ts'
+import { keyText } from '../sql/key-text.ts'
 import { type Spreading, spreadLists } from '../sql/lists.ts'
-import { placesColumn } from '../sql/returning.ts'
+import { notReturned, placesColumn } from '../sql/returning.ts'
 import { changedColumns, columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../sql/rules.ts'
 import { isLarge, OldKeys, operandsOf } from './large-numbers.ts'
 import { type RowSet, rowSetOf } from './rows.ts'
-import { type Keys, predicatesOf, TableKeys } from './table-keys.ts'
+import { predicatesOf, TableKeys } from './table-keys.ts'
 
 /** A call with its arguments, as it crosses from one thread to the other. */
 export type Verb = VerbOf<RowSet>
@@ -44,7 +45,7 @@ const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^
 const writesWithoutRows = /^\s*(?:insert|update|delete|replace)\b(?!.*returning)/is
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
 
-const lists: Spreading = { empty: '', pads: true }
+const lists: Spreading = { pads: true }
 
 type Bound = string | number | bigint | null | Uint8Array
 
@@ -169,7 +170,9 @@ export class Verbs {
   #insertMany(table: string, rows: RowSet, { onConflict, returning }: Inserting): RowSet | number {
     const head = `insert into ${this.#names.table(table)} (${this.#names.columns(rows.columns)}) values `
     const tail = onConflict === 'ignore' ? ' on conflict do nothing' : ''
-    return returning === undefined ? this.#insertByMany(head, rows, tail) : this.#insertReturning(head, rows, tail, returning, 'null')
+    return returning === undefined
+      ? this.#insertByMany(head, rows, tail)
+      : this.#insertReturning(table, head, rows, tail, returning, onConflict ?? 'fail')
   }
 
   #changeMany(table: string, key: readonly string[], rows: RowSet, assignment: (column: string) => string): number {
@@ -179,20 +182,10 @@ export class Verbs {
     return this.#eachRow(text, [...others, ...key], this.#oldKeys.toFind(table, key, rows))
   }
 
-  #upsertMany(table: string, key: readonly string[], rows: RowSet, options: Upserting): RowSet | number {
-    const keys = this.#keys.of(table, key)
-    try {
-      return this.#upsertBy(keys, table, key, rows, options)
-    } catch (error) {
-      // A statement that is refused for its key has written nothing.
-      if (!errorMessage(error).includes('ON CONFLICT clause does not match') || !this.#keys.haveChanged(table, key, keys)) throw error
-      return this.#upsertBy(this.#keys.of(table, key), table, key, rows, options)
-    }
-  }
-
   /** Rows in the order given; one that meets an earlier one of the same statement sees it. */
-  #upsertBy(keys: Keys, table: string, key: readonly string[], rows: RowSet, options: Upserting): RowSet | number {
+  #upsertMany(table: string, key: readonly string[], rows: RowSet, options: Upserting): RowSet | number {
     const { add, returning } = options
+    const keys = this.#keys.of(table)
     const target = this.#names.table(table)
     const isPrimary = (name: string): boolean => keys.primary.includes(name.toLowerCase())
     const changes = changedColumns(key, columnsBeside(key, rows.columns, this.#name), options, isPrimary).map((name) => {
@@ -207,31 +200,48 @@ export class Verbs {
     const head = `insert into ${target} (${this.#names.columns(rows.columns)}) values `
     const tail = predicates.length === 0 ? `${conflict}${action}` : predicates.map((where) => `${conflict} ${where}${action}`).join('')
     if (returning === undefined) return this.#insertByMany(head, rows, tail)
-    const identity = keys.hasRowid ? '_rowid_' : keys.primary.map((name) => `quote("${name.replaceAll('"', '""')}")`).join(" || ',' || ")
-    return this.#insertReturning(head, rows, tail, returning, identity)
+    return this.#insertReturning(table, head, rows, tail, returning, 'update')
   }
 
-  /** Row by row, since RETURNING has no order. `identity` is the same where two write one row: both get what the later one has left. */
-  #insertReturning(head: string, { columns, values, even }: RowSet, tail: string, returning: readonly string[], identity: string): RowSet {
+  /** Row by row, since RETURNING has no order. Where two write one row, both get what the later one has left. */
+  #insertReturning(
+    table: string,
+    head: string,
+    { columns, values, even }: RowSet,
+    tail: string,
+    returning: readonly string[],
+    onConflict: 'fail' | 'ignore' | 'update',
+  ): RowSet {
+    const { identity, hasTriggers } = this.#keys.of(table)
     const wanted = [...new Set(returning)]
-    const end = `)${tail} returning ${[...wanted.map((column) => this.#names.column(column)), identity].join(', ')} as headrace_key`
-    const parts = [`${head}(`, ...columns.slice(1).map(() => ', '), end]
+    const selected = [...wanted.map((column) => this.#names.column(column)), ...identity]
+      .map((column, place) => `${column} as c${place}`)
+      .join(', ')
+    const parts = [`${head}(`, ...columns.slice(1).map(() => ', '), `)${tail} returning ${selected}`]
     const text = parts.join('?')
     if (!even || columns.length === 0) throw this.#unevenRows(text)
-    const written = new Map<unknown, { row: RowSet['values']; places: number[] }>()
+    const written = new Map<unknown, { row: SqlValue[]; places: number[] }>()
     for (let start = 0, place = 1; start < values.length; start += columns.length, place++) {
       const given = values.slice(start, start + columns.length)
       const parameters = columns.map((column, index) => bound(given[index], column))
-      const row = this.#attempt(given.some(isTiny) ? withTinyNumbers(parts, given) : text, (statement) =>
-        rowsOf(statement, parameters),
-      ).values
-      if (row.length === 0) continue
-      const same = row.at(-1) ?? place
+      const row = this.#attempt(given.some(isTiny) ? withTinyNumbers(parts, given) : text, (statement) => onlyRow(statement, parameters))
+      if (row === null && onConflict !== 'ignore') throw notReturned(place, table)
+      if (row === null) continue
+      const same = onConflict === 'update' ? keyText(row.slice(wanted.length)) : place
       const places = written.get(same)?.places ?? []
       places.push(place)
-      written.set(same, { row: row.slice(0, -1), places })
+      written.set(same, { row, places })
     }
-    return { columns: [...wanted, placesColumn], values: [...written.values()].flatMap(({ row, places }) => [...row, places.join()]), even }
+    // RETURNING does not see what AFTER triggers write, and only those can set a column.
+    if (hasTriggers && identity.length > 0) {
+      const again = `select ${selected} from ${this.#names.table(table)} where ${identity.map((column) => `${column} = ?`).join(' and ')}`
+      for (const each of written.values()) {
+        const key = each.row.slice(wanted.length).map((value) => bound(value, 'a key'))
+        each.row = this.#attempt(again, (statement) => onlyRow(statement, key)) ?? each.row
+      }
+    }
+    const answered = [...written.values()].flatMap(({ row, places }) => [...row.slice(0, wanted.length), places.join()])
+    return { columns: [...wanted, placesColumn], values: answered, even }
   }
 
   #insertByMany(head: string, rows: RowSet, tail: string): number {
@@ -379,6 +389,19 @@ function asJson(values: RowSet['values'], column: string): string | null {
   return JSON.stringify(plain)
 }
 
+const narrowed = <Value>(value: Value): Value | number => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)
+
+/** The values of a statement that has one row at most. By `get`, whose errors have a code, unlike those of `all`. */
+function onlyRow(statement: StatementSyncInstance, parameters: readonly Bound[]): SqlValue[] | null {
+  statement.setReadBigInts(true)
+  try {
+    const row = statement.get(...parameters) as Row | undefined
+    return row === undefined ? null : Object.values(row).map(narrowed)
+  } finally {
+    statement.setReadBigInts(false)
+  }
+}
+
 /**
  * The rows of a statement. Integers beyond 2^53 come as bigint. The driver
  * refuses them unless asked, so a read that meets one is repeated; a statement
@@ -401,7 +424,7 @@ function rowsOf(statement: StatementSyncInstance, parameters: readonly Bound[]):
       return rowSetOf([])
     }
     const { columns, values } = rowSetOf(statement.all(...parameters) as Row[])
-    return { columns, values: values.map((value) => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)), even: true }
+    return { columns, values: values.map(narrowed), even: true }
   } finally {
     statement.setReadBigInts(false)
   }
