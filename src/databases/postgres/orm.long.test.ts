@@ -68,9 +68,9 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     await open()
     const read = await committed(participant, async (database) => {
       await database.insertMany('post', rows)
-      return database.sql`delete from post where id >= 900 returning id, at`
+      return database.sql`delete from post where id >= 900 returning id, (extract(epoch from at) * 1000)::bigint as ms`
     })
-    expect(read).toEqual(rows)
+    expect(read).toEqual(rows.map(({ id, at }) => ({ id, ms: at.getTime() })))
   })
 
   it('binds a list as an array where nothing else may stand', async () => {
