@@ -67,7 +67,7 @@ const onPostgres = shared(async ({ directory }) => {
 function adding(engine: typeof onSqlite, form: Form, badPercent: number): Opening {
   return async (workplace) => {
     const { add } = await engine.enter(workplace)
-    const commands = workplace.quick ? 640 : form === 'fast' ? 20_000 : 6_000
+    const commands = workplace.quick ? 640 : form === 'fast' ? 8_000 : 3_000
     return {
       run: () =>
         timedInLanes(commands, callers, async (number) => {

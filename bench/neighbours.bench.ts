@@ -11,7 +11,14 @@ function sideBySide(engine: keyof typeof engines, form: Shape['form']) {
     try {
       const sizes = quick ? { connections: 4, callers: 8 } : { connections: 16, callers: 64 }
       const shop = await openShop(server.url, directory, { form, old: 'checkout', products: 1, customers: 1_000, pauseMs: 2, ...sizes })
-      return { ...shop, close: () => shop.close().finally(() => server.stop()) }
+      const close = async (): Promise<void> => {
+        try {
+          await shop.close()
+        } finally {
+          await server.stop()
+        }
+      }
+      return { ...shop, close }
     } catch (error) {
       await server.stop()
       throw error

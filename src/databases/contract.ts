@@ -33,6 +33,9 @@ export interface SelectOptions {
   readonly lock?: boolean | undefined
 }
 
+/** What Headrace itself may ask besides. `keepsKeys`: the lock of an update, which in PostgreSQL is not in the way of those who refer to the rows. */
+export type Selecting = SelectOptions & { readonly keepsKeys?: boolean }
+
 export interface InsertOptions {
   /** What to do with a row whose key exists: fail the batch, or leave the old row. Default: 'fail'. */
   readonly onConflict?: 'fail' | 'ignore' | undefined

@@ -48,7 +48,7 @@ describe('on SQLite', () => {
       constraints,
       async write(shop, table, rows) {
         const late = async (): Promise<void> => {
-          for (let turns = 0; turns < 40; turns++) await null
+          for (let turns = 0; turns < 40; turns++) await Promise.resolve()
           await shop.insertMany(table, [item(`late-${rows.map(({ id }) => id).join()}`)])
         }
         await Promise.all([shop.insertMany(table, rows), late()])

@@ -4,9 +4,8 @@
  * SQL only the plainest forms do. A wrong guess locks other rows, and changes none.
  */
 import { createHash } from 'node:crypto'
-import type { Database, Row, SqlValue } from '../databases/contract.ts'
+import type { Database, Row, Selecting, SqlValue } from '../databases/contract.ts'
 import { type Call, failedCalls } from '../databases/failure-contract.ts'
-import type { Selecting } from '../databases/sql/calls.ts'
 import type { HeadraceError } from '../std/errors.ts'
 
 /** By their keys, or by a select that finds them. `keepsKeys`: the statement needs no more than the lock of an update. */

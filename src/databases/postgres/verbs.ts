@@ -21,10 +21,10 @@
  * given row, writes it and returns it before it takes the next. So the condition
  * notes the place of each in a setting of the transaction, and RETURNING reads that.
  */
-import type { Row, SqlValue } from '../contract.ts'
+import type { Row, SqlValue, Selecting } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import type { Inserting, Selecting, SqlVerb, TableVerb, Upserting } from '../sql/calls.ts'
+import type { Inserting, SqlVerb, TableVerb, Upserting } from '../sql/calls.ts'
 import { isList, partsForArrays } from '../sql/lists.ts'
 import { mustAnswerAll, placesColumn, placesOf } from '../sql/returning.ts'
 import { changedColumns, columnsBeside, columnsOf, Names } from '../sql/rules.ts'

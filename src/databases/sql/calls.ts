@@ -12,7 +12,7 @@ import type {
   ReadDatabase,
   ReturningOptions,
   Row,
-  SelectOptions,
+  Selecting,
   SqlParameter,
   SqlValue,
   UpsertOptions,
@@ -28,9 +28,6 @@ export interface SqlVerb extends Template<SqlParameter> {
 /** With `returning`, an engine answers rows as `returning.ts` says. */
 export type Inserting = InsertOptions & Partial<ReturningOptions>
 export type Upserting = UpsertOptions & Partial<ReturningOptions>
-
-/** `keepsKeys`: the lock of an update, which in PostgreSQL is not in the way of those who refer to the rows. */
-export type Selecting = SelectOptions & { readonly keepsKeys?: boolean }
 
 export type TableVerb<Rows = readonly Row[]> = { readonly table: string } & (
   | { readonly verb: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: Selecting }
