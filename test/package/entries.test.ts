@@ -59,5 +59,10 @@ test.each(Object.entries(mayLoad))('headrace/%s loads itself alone', (entry, may
 test('headrace/client is for browsers, too: nothing of Node.js is in what it loads', () => {
   const dist = pathToFileURL(path.join(root, 'dist/')).href
   const others = loadedBy('headrace/client').filter((url) => !url.startsWith(`${dist}client/`))
-  expect(others.map((url) => url.slice(dist.length)).sort()).toEqual(['std/answer-limit.js', 'std/backoff.js', 'std/thrown.js'])
+  expect(others.map((url) => url.slice(dist.length)).sort()).toEqual([
+    'std/answer-limit.js',
+    'std/backoff.js',
+    'std/parameter-text.js',
+    'std/thrown.js',
+  ])
 })
