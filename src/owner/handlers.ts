@@ -29,7 +29,7 @@ import { isOfStorage, isRowLocked, type Judged, judge, postponed } from './judge
 import type { Neighbours } from './neighbours.ts'
 import { callerId, outcomeOf } from './outcome.ts'
 import { impureRejections, snapshot } from './purity.ts'
-import { segmentsOf } from './segments.ts'
+import { segmentsInOrder } from './segments.ts'
 import { partsOf, readsSnapshot, type Violations } from './violations.ts'
 
 /** A server that answers others within a quarter of a handler's time, or in so many milliseconds, does not stand still. */
@@ -97,7 +97,7 @@ interface Calls extends HandlerContext {
   readonly waitingKeys: Set<string>
   /** The segments that have not begun, the next one last. */
   left: (readonly Command[])[]
-  /** Refused ahead of their place, and the later ones of their keys: they run when no segment is left. */
+  /** Refused ahead of their place, and the later ones of their keys: they run when no segment is left, in order, so that none is put off twice. */
   putOff: { readonly keys: Set<string>; readonly commands: Command[] } | null
 }
 
@@ -154,7 +154,7 @@ export async function callHandlers(
 
 function nextOf(calls: Calls): readonly Command[] | undefined {
   if (calls.left.length === 0 && calls.putOff !== null) {
-    calls.left = segmentsOf(calls.putOff.commands.sort((a, b) => a.entry.position - b.entry.position)).reverse()
+    calls.left = segmentsInOrder(calls.putOff.commands).reverse()
     calls.putOff = null
   }
   return calls.left.pop()
@@ -164,7 +164,6 @@ function nextOf(calls: Calls): readonly Command[] | undefined {
 function settleRefused(calls: Calls, command: Command, violation: Violation): boolean {
   const { position, key } = command.entry
   const judged = calls.violations.judge(command, violation)
-  // The first of all is never put off, so this ends.
   if ([...calls.left, calls.putOff?.commands ?? []].some((waiting) => waiting.some(({ entry }) => entry.position < position))) {
     calls.putOff ??= { keys: new Set(), commands: [] }
     calls.putOff.keys.add(key)

@@ -30,3 +30,14 @@ export function segmentsOf(commands: readonly Command[]): Command[][] {
   }
   return segments
 }
+
+/** Segments in which no command passes any other, whatever their keys. */
+export function segmentsInOrder(commands: readonly Command[]): Command[][] {
+  const segments: Command[][] = []
+  for (const command of commands.toSorted((a, b) => a.entry.position - b.entry.position)) {
+    const last = segments.at(-1)
+    if (last?.[0]?.entry.command === command.entry.command) last.push(command)
+    else segments.push([command])
+  }
+  return segments
+}

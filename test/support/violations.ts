@@ -121,6 +121,20 @@ export function violationsOn({ open, withFile = false, primary, foreign, unfit }
     expect(await again()).toEqual(first)
   })
 
+  it('runs each of many refused commands of two kinds a few times only', async () => {
+    let writes = 0
+    const write: ShopOptions['write'] = (shop, table, rows) => {
+      writes += 1
+      return shop.insertMany(table, rows)
+    }
+    const options = { constraints: { item_n_check: 'too-few' }, withFile, write }
+    const { app, fast, run } = await openShop(await open(), { ...options, keyOf: ({ id }) => `${id}` })
+    const rows = Array.from({ length: 40 }, (_, place) => item(`${place}`, { n: 0 }))
+    const outcomes = await Promise.all(rows.map((row, place) => app.submit(place % 2 === 0 ? fast : run, { table: 'item', row })))
+    expect(outcomes).toMatchObject(rows.map(() => ({ code: 'too-few' })))
+    expect(writes).toBeLessThan(5 * rows.length)
+  })
+
   it('blames no child that its batch has put ahead of a parent which came before it', async () => {
     const { app, fast, run } = await openShop(await open(), { constraints: { [foreign]: 'no-parent' }, withFile, keyOf: ({ n }) => `${n}` })
     for (const [place, [one, other]] of [[fast, run] as const, [run, fast] as const].entries()) {
