@@ -357,14 +357,18 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     const connection = await this.#branches.take()
     this.#preparedMax = connection.greeting.preparedMax
     const { own } = this
+    let schema: string | undefined
     try {
       if (!own.isKnown) await own.find(connection)
+      schema = own.schema
       return await use(connection)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'tables-missing' || error.cause === undefined) throw error
       // The tables were moved, or the upgrade adds this one, or another process has added it since.
       await own.find(connection)
-      if (own.isFirstLayout && namesAddedTable(error.message)) await this.#upgrade(connection)
+      const isAdded = namesAddedTable(error.message)
+      if (!isAdded && own.isKnown && own.schema === schema) throw error
+      if (isAdded && own.isFirstLayout) await this.#upgrade(connection)
       return await use(connection)
     } finally {
       connection.release()
