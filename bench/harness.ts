@@ -155,7 +155,7 @@ async function compare(name: string, target: Comparison, options: RunOptions): P
   try {
     for (const [contenderName, open] of Object.entries(target.contenders)) {
       const directory = path.join(base, contenderName.replace(/[^\w-]+/g, '-'))
-      await mkdir(directory)
+      await mkdir(directory, { mode: 0o700 })
       opened.push({ name: contenderName, contender: await open({ directory, quick, signal }), samples: [] })
     }
     for (let index = -1; index < rounds; index++) {
