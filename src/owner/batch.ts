@@ -21,6 +21,7 @@ import type { Command } from './command.ts'
 import { callHandlers, Culprits, type Failure, type HandlerContext, type Inputs, type Work } from './handlers.ts'
 import { isOfStorage, isRowLocked, type Judged, postponed } from './judgement.ts'
 import { segmentsOf } from './segments.ts'
+import type { Stalls } from './stalls.ts'
 import { whole } from './strays.ts'
 
 /** What a batch is made of. */
@@ -64,6 +65,7 @@ export function decidedIn({ outcomes, repeated }: Pick<BatchResult, 'outcomes' |
 
 export interface BatchContext extends HandlerContext {
   readonly home: Home
+  readonly stalls: Stalls
   /** Of `Waiting`. */
   readonly waiting: { readonly position: number; readonly callers: Pick<Callers, 'committing'> }
   readonly signs: Pick<BatchSigns, 'alive' | 'waitsForDisk'>
@@ -73,6 +75,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   const { home, signs, neighbours } = context
   const { callers } = context.waiting
   const { ready, held, aside } = plan
+  context.stalls.step('begin')
   crashPoint('apply.before-load')
   // A home in files may move its log first, which holds the event loop for as long as the disk needs.
   if (!home.shared) signs.waitsForDisk()
@@ -83,6 +86,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   try {
     const { fresh, failed, outcomes, repeated, elsewhere, waiting, delayed } = lookUp(batch, plan)
     if (fresh.length > 0) plan.calling()
+    context.stalls.step('handlers')
     const inputs = await inputsOf(context, fresh, plan.kept)
     if (neighbours.areAbout) await neighbours.begin(batch, fresh)
     const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs))
@@ -100,6 +104,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
       else parked.set(entry.id, { command, entry })
     }
 
+    context.stalls.step('commit')
     const committing = performance.now()
     const record = recordOf(context.waiting.position, { work, outcomes, parked: [...parked.values()], verdicts })
     crashPoint('apply.before-commit')

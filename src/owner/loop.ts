@@ -34,6 +34,8 @@ import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
 import { reportBatch, reportRefusal } from './report.ts'
+import type { Stalls } from './stalls.ts'
+import type { TenantCounts } from './tenant-counts.ts'
 import { Violations } from './violations.ts'
 import type { Waiting } from './waiting.ts'
 
@@ -45,6 +47,8 @@ export interface LoopParts {
   readonly queues: Queues
   readonly watch: BatchWatch | null
   readonly impairment: Impairment
+  readonly stalls: Stalls
+  readonly tenants: TenantCounts
   /** A batch has made room. */
   readonly openGates: () => void
   /** The storage failed, or another owner took over: nothing goes on. */
@@ -70,7 +74,8 @@ export class Loop {
       waiting,
       impairment,
       signs: this.#signs,
-      neighbours: new Neighbours(definition.name, definition.options.handlerTimeoutMs),
+      neighbours: new Neighbours(definition.name, definition.options.handlerTimeoutMs, parts.stalls),
+      stalls: parts.stalls,
       hasQueue: queues.commands !== null,
       violations: new Violations(),
       givenUpAt: new Map(),
@@ -103,10 +108,12 @@ export class Loop {
         waiting.refuse(tooMany, crowded)
         for (const { entry } of tooMany)
           reportRefusal(app, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, crowded)
+        for (const { entry } of tooMany) this.#parts.tenants.refused(entry.tenant, crowded.code, true)
         await this.#keep()
         await this.#readBack()
         await this.#apply(waiting.takeBatch(), false)
         await this.#applyParked()
+        this.#parts.stalls.ended()
       }
       await this.#keep()
       for (let rest = waiting.takeBatch(); rest.length > 0; rest = waiting.takeBatch()) await this.#apply(rest, false)
@@ -116,12 +123,14 @@ export class Loop {
       fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner ended: ${errorMessage(error)}`, { cause: error }))
     } finally {
       living.end()
+      this.#parts.stalls.ended()
     }
   }
 
   async #keep(): Promise<void> {
     const { definition, home, waiting, impairment } = this.#parts
     let commands = waiting.takeToKeep()
+    if (commands.length > 0) this.#parts.stalls.begins('keep', commands.length)
     for (const outage = new Outage(this.#context); commands.length > 0; ) {
       const startedAt = performance.now()
       try {
@@ -142,13 +151,16 @@ export class Loop {
   async #readBack(): Promise<void> {
     const { home, waiting } = this.#parts
     const wanted = waiting.toRead()
-    if (wanted !== null) waiting.read(await this.#patient(() => home.read(wanted)))
+    if (wanted === null) return
+    this.#parts.stalls.begins('read', 0)
+    waiting.read(await this.#patient(() => home.read(wanted)))
   }
 
   async #applyParked(): Promise<void> {
     const { definition, home, waiting } = this.#parts
     const keys = waiting.takeDue()
     if (keys.length === 0) return
+    this.#parts.stalls.begins('read', 0)
     const { batchCommandsMax, batchBytesMax } = definition.options
     const entries = await this.#patient(() => home.parked({ keys, limit: batchCommandsMax, bytesMax: batchBytesMax }))
     const commands = waiting.takeParked(keys, entries)
@@ -166,6 +178,7 @@ export class Loop {
   async #apply(commands: readonly Command[], due: boolean): Promise<void> {
     const { definition, waiting, openGates } = this.#parts
     if (commands.length === 0) return
+    this.#parts.stalls.begins('begin', commands.length)
     this.#signs.begins(commands, definition.options.handlerTimeoutMs)
     try {
       await applyCommands(this.#context, commands, due)
@@ -179,6 +192,7 @@ export class Loop {
   async #committed(result: BatchResult, ms: number): Promise<void> {
     const { definition, waiting, queries, queues, impairment } = this.#parts
     const { shown } = result.committed
+    this.#parts.stalls.committed(result)
     impairment.written()
     // All at once: from now on whoever asks for an outcome is told, or waits until it may be told.
     const dropped = queries.drop(result.invalidated)

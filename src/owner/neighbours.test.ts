@@ -5,6 +5,7 @@ import type { Batch } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Command } from './command.ts'
 import { Neighbours } from './neighbours.ts'
+import { Stalls } from './stalls.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['Date', 'performance'] }))
 afterEach(() => void vi.useRealTimers())
@@ -16,7 +17,7 @@ const pauseOf = ({ entry }: Command) => Math.max(50, Math.round((Date.now() - en
 
 /** Commands of one key need a row that another program holds `holdMs` at a time, and changes each time. Gives the waits for turns. */
 function beside(holdMs: number) {
-  const neighbours = new Neighbours('shop', 500)
+  const neighbours = new Neighbours('shop', 500, new Stalls(5_000))
   let written = 0
   return async (forMs: number, { isAlone = false } = {}) => {
     const turns: number[] = []

@@ -23,6 +23,7 @@ import { HeadraceError } from '../std/errors.ts'
 import type { Command } from './command.ts'
 import { ConflictLog } from './conflict-log.ts'
 import { conflictIn, isClosed, isOfStorage } from './judgement.ts'
+import type { Stalls } from './stalls.ts'
 import { type Access, accessTo, type Rows, type Wanted, wantedBy } from './wanted-rows.ts'
 
 /** How long a batch that may hold rows waits for another one, and for how long after a conflict, in milliseconds. */
@@ -81,6 +82,7 @@ function newTry(served: Try['served'], putOff: Try['putOff'] = new Map()): Try {
 
 export class Neighbours {
   readonly #log: ConflictLog
+  readonly #stalls: Stalls
   readonly #handlerTimeoutMs: number
   readonly #wants = new Map<string, Want>()
   /** The last conflict, and when it was, on the monotonic clock; null when it is forgotten. */
@@ -96,7 +98,8 @@ export class Neighbours {
   #try = newTry(new Map())
   #goesOn = false
 
-  constructor(app: string, handlerTimeoutMs: number) {
+  constructor(app: string, handlerTimeoutMs: number, stalls: Stalls) {
+    this.#stalls = stalls
     this.#log = new ConflictLog(app)
     this.#handlerTimeoutMs = handlerTimeoutMs
   }
@@ -173,6 +176,7 @@ export class Neighbours {
     this.#last = { conflict, at: now }
     const wanted = wantedBy(conflict)
     this.#log.note(conflict, wanted.table, commands)
+    this.#stalls.gaveWay(conflict, wanted.table, commands)
     this.#try.gaveWay = true
     if (this.isWaiting) this.#missed(this.#endWait())
     if (this.#wants.size + commands.length > keysMax) this.#wants.clear()

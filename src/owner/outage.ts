@@ -23,6 +23,7 @@ import { type Command, usesDatabase } from './command.ts'
 import type { Impairment } from './impairment.ts'
 import { awayDatabase, isFatal, isOfTemporaryFile, mayBeItsOwn } from './judgement.ts'
 import { reportRetry } from './report.ts'
+import type { Stalls } from './stalls.ts'
 import type { Waiting } from './waiting.ts'
 
 /** Failures in a row, with a write that went through after each, until a batch is split; and until a lone command is blamed. */
@@ -39,6 +40,7 @@ export interface OutageContext {
   readonly definition: Pick<Definition, 'name' | 'commands'>
   readonly waiting: Pick<Waiting, 'refuse' | 'everywhere' | 'hasMore'>
   readonly impairment: Pick<Impairment, 'writeFailed'>
+  readonly stalls: Stalls
   /** Whether commands come through a queue. */
   readonly hasQueue: boolean
   /** Databases that are away and have had their tries: when their commands made way last, on the monotonic clock. */
@@ -90,6 +92,7 @@ export class Outage {
   async after(error: HeadraceError, tried: FailedTry): Promise<NextTry> {
     const { definition, impairment, stopped } = this.#context
     impairment.writeFailed(error)
+    this.#context.stalls.failed(error)
     reportRetry(definition.name, tried.all.length, 'whole', error)
     if (stopped.aborted) throw error
     const away = awayDatabase(error, this.#context.home)

@@ -46,6 +46,8 @@ import { Lines } from './queue/lines.ts'
 import type { Queues } from './queue/open.ts'
 import type { QueueWatch } from './queue/watch.ts'
 import { RateCounts } from './rates.ts'
+import { Stalls } from './stalls.ts'
+import { TenantCounts } from './tenant-counts.ts'
 import type { Waiting } from './waiting.ts'
 
 /** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
@@ -78,6 +80,8 @@ export interface OwnerParts {
 export class Owner implements Link {
   readonly operations: Required<Operations>
   readonly identity: IdentityRule | null
+  readonly stalls: Stalls
+  readonly tenants = new TenantCounts()
   readonly #parts: OwnerParts
   readonly #home: Home
   readonly #waiting: Waiting
@@ -102,8 +106,11 @@ export class Owner implements Link {
     this.#home = home
     this.#waiting = waiting
     this.#rates = new RateCounts(definition.rates, definition.commands)
+    this.stalls = new Stalls(definition.options.retryMaxMs)
     this.#loop = new Loop({
       ...parts,
+      stalls: this.stalls,
+      tenants: this.tenants,
       waiting,
       impairment: this.#impairment,
       openGates: () => this.#openGates(),
@@ -113,7 +120,10 @@ export class Owner implements Link {
       app: definition.name,
       letIn: (checked, message, caller) => this.#letIn(checked, message, caller),
       past: (message, keepAsked) => this.#ids.past(message, keepAsked),
-      refused: (address, error) => this.#ids.refused(address, error),
+      refused: (address, error) => {
+        this.tenants.refused(address.tenant, error.code)
+        this.#ids.refused(address, error)
+      },
     })
     const queue = parts.queues.commands
     this.#lines = queue === null ? null : new Lines(queue, waiting.load, this.#arrivals, definition.options.expectedWaitMsMax)
@@ -134,6 +144,8 @@ export class Owner implements Link {
       ...ownerOperations({ home, waiting, ids: this.#ids, relay: parts.queues.relay }),
     }
     this.#life.every(tickMs, 'idle', () => this.#tick())
+    // By itself, since the other waits for home.
+    this.#life.every(tickMs, 'idle', () => this.tenants.tick())
   }
 
   async describe(): Promise<AppDescription> {
@@ -171,6 +183,7 @@ export class Owner implements Link {
     const taken = (this.#lines ?? this.#waiting).add(checked, message, caller)
     // A client that has lost its connection sends again what was counted.
     if (!this.#wasLetIn(caller) || !message.again) this.#rates.count(message.command, names)
+    this.tenants.taken(message.tenant)
     tell('headrace:admission', () => ({ app: this.#parts.definition.name, command: message.command, answer: 'taken' }))
     return taken
   }

@@ -1,0 +1,115 @@
+/**
+ * What commands wait for, and since when: the work that the loop has in hand, and
+ * the keys whose rows another transaction holds. It is read from memory, so it
+ * answers while home does not.
+ */
+import type { ErrorCode } from '../std/error-table.ts'
+import type { HeadraceError } from '../std/errors.ts'
+import type { BatchResult } from './batch.ts'
+import type { Command } from './command.ts'
+
+/** Held keys that are remembered. Those that were held first stay. */
+const keysMax = 1_000
+/** A key is forgotten when its next try is late by so many milliseconds: its commands were refused, or dropped. */
+const lateMsMax = 10_000
+
+/** 'keep' and 'read' move waiting commands to and from home. 'begin', 'handlers' and 'commit' are the steps of a batch. */
+export type Step = 'keep' | 'read' | 'begin' | 'handlers' | 'commit'
+
+export interface WorkInHand {
+  readonly step: Step
+  /** Since that step began, in milliseconds. */
+  readonly stepMs: number
+  /** Since the work began, or committed a part of its commands; all tries count. */
+  readonly ms: number
+  readonly commands: number
+  /** Why the last try failed, where the storage was the cause. The work is tried again. */
+  readonly failure: { readonly code: ErrorCode; readonly message: string } | null
+}
+
+export interface HeldKey {
+  readonly key: string
+  readonly command: string
+  readonly database: string
+  readonly table: string | null
+  /** Since a command of the key first gave way, with no outcome for the key since, in milliseconds. */
+  readonly ms: number
+}
+
+export interface Stalled {
+  /** Null while the loop is idle. */
+  readonly work: WorkInHand | null
+  /** The one that has waited longest comes first. */
+  readonly held: readonly HeldKey[]
+}
+
+export class Stalls {
+  readonly #forgetMs: number
+  readonly #now: () => number
+  #work: { step: Step; stepAt: number; at: number; commands: number; failure: WorkInHand['failure'] } | null = null
+  readonly #held = new Map<string, Omit<HeldKey, 'ms'> & { readonly since: number; readonly metAt: number }>()
+
+  /** `retryMaxMs` is the longest pause between two tries of a key; `now` is a monotonic clock, in milliseconds. */
+  constructor(retryMaxMs: number, now: () => number = () => performance.now()) {
+    this.#forgetMs = retryMaxMs + lateMsMax
+    this.#now = now
+  }
+
+  /** The loop takes work in hand, until `ended`. */
+  begins(step: Step, commands: number): void {
+    const at = this.#now()
+    this.#work = { step, stepAt: at, at, commands, failure: null }
+  }
+
+  step(step: Step): void {
+    if (this.#work === null) return
+    this.#work.step = step
+    this.#work.stepAt = this.#now()
+  }
+
+  failed({ code, message }: HeadraceError): void {
+    if (this.#work !== null) this.#work.failure = { code, message }
+  }
+
+  /** These commands have given way to another transaction. `table` is that of the statement, where the server names none. */
+  gaveWay(conflict: HeadraceError, table: string | null, commands: readonly Command[]): void {
+    const metAt = this.#now()
+    if (this.#held.size >= keysMax) this.#forget(metAt)
+    const { database, lockedTable = table } = conflict.details ?? {}
+    const place = { database: String(database), table: lockedTable === null ? null : String(lockedTable) }
+    for (const { entry } of commands) {
+      const { key, command } = entry
+      const known = this.#held.get(key)
+      if (known === undefined && this.#held.size >= keysMax) continue
+      const since = known === undefined || metAt - known.metAt > this.#forgetMs ? metAt : known.since
+      this.#held.set(key, { key, command, ...place, since, metAt })
+    }
+  }
+
+  committed({ outcomes, repeated }: Pick<BatchResult, 'outcomes' | 'repeated'>): void {
+    if (this.#work !== null) {
+      this.#work.at = this.#now()
+      this.#work.failure = null
+    }
+    if (this.#held.size === 0) return
+    for (const command of outcomes.keys()) if (!repeated.has(command)) this.#held.delete(command.entry.key)
+  }
+
+  ended(): void {
+    this.#work = null
+  }
+
+  read(): Stalled {
+    const now = this.#now()
+    this.#forget(now)
+    const work = this.#work
+    return {
+      work: work && { step: work.step, stepMs: now - work.stepAt, ms: now - work.at, commands: work.commands, failure: work.failure },
+      held: [...this.#held.values()].map(({ since, metAt: _, ...held }) => ({ ...held, ms: now - since })).sort((a, b) => b.ms - a.ms),
+    }
+  }
+
+  #forget(now: number): void {
+    for (const { key, metAt } of this.#held.values()) if (now - metAt > this.#forgetMs) this.#held.delete(key)
+  }
+}

@@ -1,0 +1,30 @@
+import { expect, test } from 'vitest'
+import { TenantCounts } from './tenant-counts.ts'
+
+test('names the greediest tenant among any number of quiet ones, with its refusals for too much', () => {
+  const counts = new TenantCounts(() => 0)
+  for (let number = 0; number < 5_000; number++) {
+    counts.taken(`quiet-${number}`)
+    if (number % 10 === 0) counts.taken('greedy')
+  }
+  counts.refused('greedy', 'queue-slow', true)
+  counts.refused('greedy', 'rate-limited')
+  counts.refused('greedy', 'input-invalid')
+
+  expect(counts.read(1)).toMatchObject({ refused: 2, greediest: [{ tenant: 'greedy', taken: 499, refused: 2 }] })
+  expect(counts.read(10_000).greediest.length).toBeLessThanOrEqual(1_000)
+})
+
+test('forgets a flood ten seconds after its end', () => {
+  let now = 0
+  const counts = new TenantCounts(() => now)
+  counts.refused('greedy', 'overloaded')
+  const after = (ms: number) => {
+    now += ms
+    counts.tick()
+    return counts.read(5)
+  }
+
+  expect(after(5_000)).toMatchObject({ overMs: 5_000, refused: 1 })
+  expect(after(5_000)).toEqual({ overMs: 5_000, refused: 0, greediest: [] })
+})
