@@ -34,7 +34,7 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
   if (body instanceof LineBody) {
     // One answer is better than the same problem for every line.
     edge
-      .checkCommand(command)
+      .checkCommand(command, sender)
       .then(() => answerBulk(edge, body, reply, { command, sender, preference }))
       .then((answer) => reply.send(answer))
       .catch((error: Error) => reply.send(error))

@@ -74,7 +74,7 @@ function enter(edge: Edge, request: NamedRequest): Sender | Promise<Sender> {
   const { name } = request.params
   const sender = edge.senders.of(request)
   // Of a well-formed name only the owner knows: it may have a newer version of the app.
-  return isName(name) ? sender : Promise.resolve(sender).then(async (known) => edge.checkCommand(name).then(() => known))
+  return isName(name) ? sender : Promise.resolve(sender).then(async (known) => edge.checkCommand(name, known).then(() => known))
 }
 
 /** Fastify tells the hooks of a route only in its context. Where that is not found, there may be some. */

@@ -30,6 +30,8 @@ export interface NodeAbout {
   readonly version: string
   /** The commands of its app. */
   readonly commands: readonly string[]
+  /** Its queries. Nodes of 65c8e7d do not say so. */
+  readonly queries?: readonly string[]
   /** The last batch that its cache knows of. */
   readonly seen: number
   /** It can serve home, as far as it knows. */

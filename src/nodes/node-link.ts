@@ -40,6 +40,7 @@ import { Wakeup } from '../std/wakeup.ts'
 import { unless, within } from '../std/within.ts'
 import type { Beats } from './beats.ts'
 import { HeldCommand, HeldCommands, type Holder, waitingMax } from './held.ts'
+import { OtherNames } from './other-names.ts'
 import { provenMsMax } from './proofs.ts'
 import { isNewer, successorOf } from './succession.ts'
 import { Tenure, type TenureParts } from './tenure.ts'
@@ -65,6 +66,7 @@ export class NodeLink implements Link, Holder {
   readonly #tenure: Tenure
   readonly #held = new HeldCommands()
   readonly #life = new Lifetime()
+  readonly #otherNames: OtherNames
   /** Woken when a node that stops has no command without an answer. */
   readonly #idle = new Wakeup()
   #releasing: NodeJS.Timeout | undefined
@@ -93,6 +95,12 @@ export class NodeLink implements Link, Holder {
       holds: (command) => held.size > 0 || this.#isEarly(command),
       release: () => this.#release(),
     })
+    this.#otherNames = new OtherNames({
+      self: parts.name,
+      beats: () => this.#tenure.beats,
+      isComing: (command) => this.#isComing(command),
+      signal: this.#life.signal,
+    })
     this.identity = identityRule(parts.definition)
     this.operations = this.#operations()
   }
@@ -104,7 +112,8 @@ export class NodeLink implements Link, Holder {
     }
     this.#order += 1
     this.#unanswered += 1
-    const command = new HeldCommand(this, this.#order, message, caller)
+    const told = this.#has(message.command) ? caller : this.#otherNames.careful(message.command, caller)
+    const command = new HeldCommand(this, this.#order, message, told)
     const { link } = this.#tenure
     if (link !== null && !this.#isEarly(message.command) && !this.#held.precede(command)) command.send(link)
     else if (!this.#held.isFull) this.#keep(command)
@@ -130,15 +139,25 @@ export class NodeLink implements Link, Holder {
     return true
   }
 
+  #has(command: string): boolean {
+    return this.#parts.definition.commands.has(command)
+  }
+
   /** Whether a command that the owner did not know is sent again. */
   #nextKnows(command: string, error: unknown): boolean {
     return HeadraceError.is(error) && error.code === 'command-unknown' && this.#isComing(command)
   }
 
+  /** As `#nextKnows`, also where this node has not heard yet of the node that knows. */
+  async #anyKnows(command: string, error: unknown): Promise<boolean> {
+    if (!HeadraceError.is(error) || error.code !== 'command-unknown') return false
+    return this.#isComing(command) || (!this.#has(command) && this.#otherNames.isComing(command))
+  }
+
   /** Whether the owner does not know a command, and the next one will: until then it is held, and so is what comes behind it of its key. */
   #isEarly(command: string): boolean {
     const { role, beats } = this.#tenure
-    if (role === 'owner') return false
+    if (role === 'owner') return !this.#has(command) && this.#isComing(command)
     const { nodes, ownership } = beats.census
     const owner = nodes.find(({ name }) => name === ownership?.node)
     return owner !== undefined && !owner.about.commands.includes(command) && this.#isComing(command)
@@ -147,16 +166,18 @@ export class NodeLink implements Link, Holder {
   /** Whether home goes to a node that knows a command, or has just gone there. */
   #isComing(command: string): boolean {
     const { role, beats } = this.#tenure
-    if (role === 'owner' || !this.#parts.definition.commands.has(command)) return false
+    if ((role === 'owner' || role === 'changing') && this.#has(command)) return role === 'changing'
     const { census } = beats
     const knowing = census.nodes.filter(({ about }) => about.commands.includes(command))
-    return role === 'changing' || knowing.some(({ name }) => name === census.ownership?.node || isNewer({ self: name, census }))
+    return knowing.some(({ name }) => name === census.ownership?.node || isNewer({ self: name, census }))
   }
 
   /** Whether one of the nodes that know a command can serve home, or could until lately. */
   #mayServe(command: string): boolean {
     const { census, signs } = this.#tenure.beats
-    return census.nodes.some(({ name, about }) => about.commands.includes(command) && signs.unfitMs(name) < unfitMsMax)
+    return census.nodes.some(
+      ({ name, about }) => about.commands.includes(command) && Math.max(signs.unfitMs(name), signs.silentMs(name)) < unfitMsMax,
+    )
   }
 
   /** Sends what was held, in the order in which it came. */
@@ -213,7 +234,10 @@ export class NodeLink implements Link, Holder {
   }
 
   async ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
-    return this.#parts.queries.ask(message, signal)
+    const { definition, queries } = this.#parts
+    if (definition.queries.has(message.query)) return queries.ask(message, signal)
+    const answer = await this.#otherNames.answer(message.query, () => this.#askOwner((owner) => owner.ask(message, signal), signal))
+    return answer ?? queries.ask(message, signal)
   }
 
   async outcome(address: CommandAddress): Promise<OutcomeState> {
@@ -224,7 +248,7 @@ export class NodeLink implements Link, Holder {
       const known = await this.#askOwner((owner) => owner.outcome(address))
       return known.state === 'unknown' && (mayCome || this.#mayCome) ? { state: 'pending' } : known
     } catch (error) {
-      if (this.#nextKnows(address.command, error)) return { state: 'pending' }
+      if (await this.#anyKnows(address.command, error)) return { state: 'pending' }
       throw error
     }
   }
@@ -243,7 +267,7 @@ export class NodeLink implements Link, Holder {
         return await this.#askOwner((owner) => owner.awaitOutcome(address, signal), signal)
       } catch (error) {
         const isMissing = HeadraceError.is(error) && error.code === 'outcome-missing'
-        if (signal.aborted || !(isMissing ? mayCome || this.#mayCome : this.#nextKnows(address.command, error))) throw error
+        if (signal.aborted || !(isMissing ? mayCome || this.#mayCome : await this.#anyKnows(address.command, error))) throw error
         await pause(releasePauseMs, signal)
       }
     }
@@ -273,7 +297,8 @@ export class NodeLink implements Link, Holder {
     const reason = drains ? `The node '${name}' drains: it wants no new requests.` : trouble
     if (role === 'owner' && owner !== null) {
       const status = await owner.status()
-      return { ...status, reason: status.reason ?? reason }
+      // An owner that was lost meanwhile says that it has failed, and this node goes on.
+      if (this.#tenure.owner === owner) return { ...status, reason: status.reason ?? reason }
     }
     return {
       state: role === 'ended' ? 'stopped' : 'ready',

@@ -13,7 +13,7 @@ const schema =
 /** Whether the command that only newer apps have can be applied. */
 export const resets = { may: true }
 
-/** Counts, and remembers in which order. `extra`: a newer app, with a command more. */
+/** Counts, and remembers in which order. `extra`: a newer app, with a command more. It emits to the topic 'counted', if there is one. */
 export function countingApp(
   url: string,
   options: AppOptions & { readonly rates?: Rates; readonly events?: EventOptions } = {},
@@ -29,7 +29,7 @@ export function countingApp(
       await databases.counters.insertMany('step', [{ id, n: position }])
       await databases.counters.upsertMany('counter', 'id', [{ id: input.id, n: 1 }], { add: ['n'] })
       const [row] = await databases.counters.selectIn('counter', 'id', [input.id])
-      return accept({ n: Number(row?.['n']) })
+      return accept({ n: Number(row?.['n']) }, { emit: options.events?.topics['counted'] ? [{ topic: 'counted', message: id }] : [] })
     },
   })
   const count = query('counter.count', {

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { because } from '../../test/crash/disk.ts'
-import { next, temporaryFolder } from '../../test/support/apps.ts'
+import { codeOf, next, temporaryFolder } from '../../test/support/apps.ts'
 import { type App, defineApp } from '../index.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -260,23 +260,31 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     await expect.poll(async () => (await a.app.status()).reason).toBe(null)
   })
 
-  it('own home again after they have handed it over, also with a queue in front', async () => {
+  it.each(['a queue in front', 'events'])('own home again after each was drained and resumed, with %s', async (kind) => {
     const url = await database()
     const file = join(temporaryFolder(), 'queue.sqlite')
     const begun = async (nodeName: string): Promise<ReturnType<typeof countingApp>> => {
-      const made = countingApp(url, { nodeName, queuePartitions: 1, queueLeaseTtlMs: 500 })
+      const queue = sqliteQueue({ file })
+      const events = kind === 'events' ? { events: { queue, topics: { counted: { partitions: 1 } } } } : {}
+      const made = countingApp(url, { nodeName, queuePartitions: 1, queueLeaseTtlMs: 500, ...events })
       onTestFinished(() => made.app.stop())
-      await made.app.start({ queue: sqliteQueue({ file }) })
+      await made.app.start(kind === 'events' ? {} : { queue })
       return made
     }
-    const [a, b] = [await begun('a'), await begun('b')]
-    const owner = async (): Promise<string | undefined> => (await nodes(a.app)).find((each) => each.owner)?.name
-    await expect.poll(async () => (await nodes(a.app)).length).toBe(2)
-    await a.app.link.operations.drain('a', true)
-    await expect.poll(owner).toBe('b')
-    await a.app.link.operations.drain('a', false)
-    await b.app.stop()
-    expect(await a.app.submit(a.add, { id: 'one' })).toMatchObject({ status: 'committed' })
+    const all = [await begun('a'), await begun('b'), await begun('c')] as const
+    const [{ app, add }] = all
+    const owner = async (): Promise<string | undefined> => (await nodes(app)).find((each) => each.owner)?.name
+    const drain = (name: string, draining: boolean): Promise<string> => codeOf(app.link.operations.drain(name, draining))
+    const longer = { timeout: 15_000 }
+    // Each node owns home twice, since the two others drain.
+    for (const [place, next] of ['b', 'c', 'a', 'b', 'c'].entries()) {
+      const others = ['a', 'b', 'c'].filter((name) => name !== next)
+      for (const name of others) await expect.poll(() => drain(name, true), longer).toBe('nothing')
+      await expect.poll(owner, longer).toBe(next)
+      for (const name of others) await drain(name, false)
+      expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed', result: { n: place + 1 } })
+      await expect.poll(async () => (await all['abc'.indexOf(next)]?.app.status())?.counts.events, longer).toBe(0)
+    }
   })
 
   it('keep what they have cached when they hand home over', async () => {

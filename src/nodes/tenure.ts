@@ -138,8 +138,8 @@ export class Tenure {
     const fit = this.role !== 'standby' || this.#fitness.isFit
     const { client } = this.#standby
     const sends = this.#kept.size > 0 || (client !== null && (this.role === 'changing' || client.isUnread))
-    const commands = [...definition.commands.keys()]
-    return { host, port, ...this.urls, ...this.#proofs.told, version, commands, seen: freshness.known, fit, sends }
+    const names = { commands: [...definition.commands.keys()], queries: [...definition.queries.keys()] }
+    return { host, port, ...this.urls, ...this.#proofs.told, version, ...names, seen: freshness.known, fit, sends }
   }
 
   #heard(census: Census, asked: Moment): void {
