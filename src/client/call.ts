@@ -20,6 +20,9 @@ export interface Call extends Effort {
 const pollMs = 1_000
 /** What the client sets itself. */
 const commandFields = ['content-type', 'idempotency-key', 'prefer']
+/** One node may refuse what another one has applied: it is of another version, or a token has expired in between. */
+const ofCommands = { kind: 'command', isRefusal: (answer: unknown) => answer === 'refused' } as const
+const ofQueries = { kind: 'query', isRefusal: () => false } as const
 
 /** `body` is the input as JSON. Throws ClientError. */
 export async function sendCommand(requests: Requests, call: Call, id: string, body: string | null): Promise<Outcome> {
@@ -36,6 +39,7 @@ export async function sendCommand(requests: Requests, call: Call, id: string, bo
       body,
       read,
       prefersWait: true,
+      hedge: ofCommands,
     },
     call,
   )
@@ -46,7 +50,7 @@ export async function sendCommand(requests: Requests, call: Call, id: string, bo
     const left = endAt - performance.now()
     if (left <= 0 || signal?.aborted === true) break
     path = `/outcomes/${name}/${encodeURIComponent(storedId)}`
-    ended = await requests.send({ method: 'GET', path, headers, body: null, read }, { timeoutMs: left, signal })
+    ended = await requests.send({ method: 'GET', path, headers, body: null, read, hedge: ofCommands }, { timeoutMs: left, signal })
   }
   if (typeof ended.answer === 'object') return ended.answer
   throw errorOf(call, path, ended, id, kept)
@@ -61,7 +65,8 @@ export async function sendQuery(requests: Requests, call: Call, { exact, asText 
   const path = `/queries/${call.name}`
   const ask = (parameters: string, effort: Effort) => {
     const address = parameters === '' ? path : `${path}?${parameters}`
-    return requests.send({ method: 'GET', path: address, headers: call.headers, body: null, read: answerIn, lingers: true }, effort)
+    const request = { method: 'GET', path: address, headers: call.headers, body: null, read: answerIn } as const
+    return requests.send({ ...request, lingers: true, hedge: ofQueries }, effort)
   }
   const isOfSchema = ({ answer, reply }: Ended<unknown>): boolean => answer === 'refused' && ofSchemas.has(problemOf(reply)?.code)
   if (exact.length > addressBytesMax) throw new ClientError('parameter-invalid', `${call.name}: ${tooLong(exact)}`)

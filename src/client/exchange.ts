@@ -1,6 +1,6 @@
 /** One request, and one whole reply within limits of time and length. Never rejects: what went wrong is in the reply. */
 import { fieldOf } from '../std/thrown.ts'
-import { Limit } from './limit.ts'
+import type { Limit } from './limit.ts'
 import { withheldIn } from './network-error.ts'
 import { type Redirect, type Redirectable, redirectOf } from './redirect.ts'
 import { type ReplyBody, replyBytesMax, textOf } from './reply-text.ts'
@@ -51,24 +51,28 @@ export interface Lingering {
   readonly abort: () => void
 }
 
-/** `limitMs` may be infinite. With `lingers` a request that is late goes on. */
+/** Ends `limit`. Without one the reply has no other limits than those of `fetch`. */
 export async function exchange(
   fetch: Fetch,
   url: string,
   { method, path, headers, body }: Omit<FetchInit, 'signal'> & { readonly path: string },
-  limitMs: number,
-  outer: AbortSignal | undefined,
-  lingers = false,
+  limit: Limit | null,
 ): Promise<Reply> {
-  const limit = limitMs === Number.POSITIVE_INFINITY && outer === undefined ? null : new Limit(limitMs, outer, lingers)
   let reply: Promise<Reply> | undefined
   try {
     reply = replyOf(fetch(url + path, { method, headers, body, signal: limit?.signal ?? null }), url, path)
     return await (limit?.on(reply) ?? reply)
   } catch (error) {
     if (limit?.late === true) {
-      const late = { url, status: 0, text: '', retryAfterMs: null, error: new Error(`no answer in ${Math.round(limitMs)} ms`), late: true }
-      return lingers && reply !== undefined ? { ...late, lingering: { reply, abort: limit.abort } } : late
+      const late = {
+        url,
+        status: 0,
+        text: '',
+        retryAfterMs: null,
+        error: new Error(limit.lapsed ? 'it has fallen silent' : `no answer in ${Math.round(limit.ms)} ms`),
+        late: true,
+      }
+      return limit.lingers && reply !== undefined ? { ...late, lingering: { reply, abort: limit.abort } } : late
     }
     const { status, field } = withheldIn(error)
     return { url, status, text: '', retryAfterMs: retryAfterOf(field('retry-after')), error, hadOutcome: field('headrace-status') !== null }

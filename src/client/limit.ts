@@ -3,13 +3,20 @@ import { answerLimit } from '../std/answer-limit.ts'
 
 export class Limit {
   readonly #controller = new AbortController()
+  readonly ms: number
   readonly #outer: AbortSignal | undefined
   readonly #endLimit: (() => void) | undefined
   #cut: ((reason: unknown) => void) | undefined
   late = false
+  /** When it is late, the work goes on until `abort`. */
+  lingers: boolean
+  /** It was late before its time. */
+  lapsed = false
 
   /** `limitMs` may be infinite. With `lingers` the time ends only the wait, and the work goes on until `abort`. */
   constructor(limitMs: number, outer: AbortSignal | undefined, lingers = false) {
+    this.ms = limitMs
+    this.lingers = lingers
     this.#outer = outer
     if (outer?.aborted === true) this.abort()
     outer?.addEventListener('abort', this.abort)
@@ -19,6 +26,14 @@ export class Limit {
       if (lingers) this.#cut?.(undefined)
       else this.abort()
     })
+  }
+
+  /** Ends the wait now, and not the work. */
+  lapse(): void {
+    this.late = true
+    this.lapsed = true
+    this.lingers = true
+    this.#cut?.(undefined)
   }
 
   get signal(): AbortSignal {

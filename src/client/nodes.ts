@@ -66,10 +66,10 @@ export class Nodes {
     return this.#inUse.length > 0
   }
 
-  /** A node for one request, which must come to `answered`, `failed` or `left`. Null when there was none until `endAt`, or none will be. */
-  async take(endAt: number, signal: AbortSignal | undefined): Promise<Node | null> {
+  /** A node for one request, which must come to `answered`, `failed` or `left`. Null when there was none until `endAt`, or none will be. It is `shunned` only when there is no other. */
+  async take(endAt: number, signal: AbortSignal | undefined, shunned?: Node): Promise<Node | null> {
     for (let now = this.#clock.now(); ; ) {
-      const node = this.#choose(now)
+      const node = this.#choose(now, shunned)
       if (node !== null) {
         node.inFlight += 1
         return node
@@ -116,8 +116,11 @@ export class Nodes {
     this.#wake()
   }
 
-  #choose(now: number): Node | null {
-    if (this.#inUse.length < this.#all.length) {
+  #choose(now: number, shunned: Node | undefined): Node | null {
+    const others = shunned === undefined ? this.#inUse : this.#inUse.filter((node) => node !== shunned)
+    const inUse = others.length > 0 ? others : this.#inUse
+    // A request that has waited for a silent node tries no other that may be one.
+    if (this.#inUse.length < this.#all.length && (shunned === undefined || others.length === 0)) {
       const due = this.#all.find(({ failure, onTrial, restUntil }) => failure !== null && restUntil <= now && !(onTrial && this.anyInUse))
       if (due !== undefined) {
         due.onTrial = true
@@ -125,11 +128,11 @@ export class Nodes {
         return due
       }
     }
-    const count = this.#inUse.length
-    if (count < 2) return this.#inUse[0] ?? null
+    const count = inUse.length
+    if (count < 2) return inUse[0] ?? null
     const first = Math.floor(this.#clock.random() * count)
     const second = (first + 1 + Math.floor(this.#clock.random() * (count - 1))) % count
-    return lessLoaded(this.#inUse[first] as Node, this.#inUse[second] as Node, now)
+    return lessLoaded(inUse[first] as Node, inUse[second] as Node, now)
   }
 
   /** Resolves when a node has failed or is back, after `ms`, or when the signal aborts. */

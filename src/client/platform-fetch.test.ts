@@ -9,6 +9,7 @@ import { afterTest } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
 import { createClient } from './client.ts'
 import { exchange, type Reply } from './exchange.ts'
+import { Limit } from './limit.ts'
 import { platformFetch } from './platform-fetch.ts'
 
 interface Heard {
@@ -28,7 +29,12 @@ async function serve(answer: RequestListener = (_request, response) => response.
 }
 
 const ask = (url: string, headers: Record<string, string> = {}, fetch = platformFetch(), limitMs = 60_000): Promise<Reply> =>
-  exchange(fetch, url, { method: 'POST', path: '/commands/a', headers, body: '"ä"' }, limitMs, undefined)
+  exchange(
+    fetch,
+    url,
+    { method: 'POST', path: '/commands/a', headers, body: '"ä"' },
+    limitMs === Number.POSITIVE_INFINITY ? null : new Limit(limitMs, undefined),
+  )
 
 /** Only `fetch` sends this field. */
 const wasFetched = ({ headers }: Heard): boolean => 'sec-fetch-mode' in headers

@@ -7,7 +7,8 @@
  *   Retry-After, if the budget allows.
  * - **late**: the node is slow, or hangs. The request is sent again, to a node
  *   that looks faster. The first late try of a query goes on beside the others,
- *   since each of them begins its work anew.
+ *   since each of them begins its work anew. So does the first try of any call
+ *   whose node has fallen silent (`silent-nodes.ts`).
  * - **broken**: the node cannot work, or cannot be reached. It rests, and the
  *   request goes to another one. That takes nothing from the budget, since a
  *   resting node gets one request at a time.
@@ -18,6 +19,7 @@ import { Limit } from './limit.ts'
 import { type Clock, type Node, Nodes } from './nodes.ts'
 import { leavesDoubt, problemOf } from './problem.ts'
 import { RetryBudget } from './retry-budget.ts'
+import { SilentNodes, type Watch } from './silent-nodes.ts'
 
 export interface Request<Answer> {
   readonly method: 'GET' | 'POST'
@@ -32,6 +34,8 @@ export interface Request<Answer> {
   readonly replyMsMax?: number
   /** The first try that is late is still heard. Only for requests that change nothing. */
   readonly lingers?: boolean
+  /** It is tried at another node, too, when its own falls silent. `isRefusal`: an answer that only says no to the try that gets it. */
+  readonly hedge?: { readonly kind: 'command' | 'query'; readonly isRefusal: (answer: Answer) => boolean } | undefined
   /** Hears of each reply after which the request is sent again. */
   readonly onRetry?: (reply: Reply) => void
 }
@@ -50,6 +54,14 @@ export interface Ended<Answer> {
   /** The last reply. */
   readonly reply: Reply
   /** Whether a try that was not answered may have had its effect. */
+  readonly inDoubt: boolean
+}
+
+/** A try that is late, and still heard. */
+interface Slow {
+  readonly node: Node
+  readonly reply: Reply
+  /** Of the tries before it. */
   readonly inDoubt: boolean
 }
 
@@ -88,12 +100,16 @@ export class Requests {
   readonly #clock: Clock
   readonly #nodes: Nodes
   readonly #budget: RetryBudget
+  /** Null where there is no other node. */
+  readonly #silent: Readonly<Record<'command' | 'query', SilentNodes>> | null
 
   constructor(options: RequestsOptions) {
     this.#options = options
     this.#clock = options.clock ?? { now: () => performance.now(), random: Math.random }
     this.#nodes = new Nodes(options.urls, this.#clock)
     this.#budget = new RetryBudget(options.retryShare, this.#clock.now())
+    const { now } = this.#clock
+    this.#silent = options.urls.length > 1 ? { command: new SilentNodes(now), query: new SilentNodes(now) } : null
   }
 
   send<Answer>(request: Request<Answer>, effort: Effort): Promise<Ended<Answer>> {
@@ -101,21 +117,25 @@ export class Requests {
     return this.#tries(request, effort, this.#clock.now() + effort.timeoutMs, null)
   }
 
-  async #tries<Answer>(request: Request<Answer>, effort: Effort, endAt: number, before: Reply | null): Promise<Ended<Answer>> {
+  async #tries<Answer>(request: Request<Answer>, effort: Effort, endAt: number, slow: Slow | null): Promise<Ended<Answer>> {
     const { now } = this.#clock
     const { signal } = effort
-    let last = before
+    const silent = request.hedge === undefined ? undefined : this.#silent?.[request.hedge.kind]
+    let last = slow?.reply ?? null
     let inDoubt = false
     let strange = 0
     for (let tries = 0; ; tries++) {
-      const node = await this.#nodes.take(endAt, signal)
+      const node = await this.#nodes.take(endAt, signal, slow?.node)
       if (node === null) return { answer: undefined, reply: last ?? unsentAfter(this.#nodes.lastFailure), inDoubt }
       const sentAt = now()
-      const reply = await this.#exchange(node, request, endAt - sentAt, effort)
+      const watch = slow === null ? silent?.watch(node) : undefined
+      const reply = await this.#exchange(node, request, endAt - sentAt, effort, watch)
+      if (watch !== undefined) silent?.end(watch)
       const { status } = reply
       const answer = answerTo(request, reply)
-      if (answer === undefined || status >= 400) inDoubt ||= leavesDoubt(reply)
+      if (reply.lingering === undefined && (answer === undefined || status >= 400)) inDoubt ||= leavesDoubt(reply)
       if (answer !== undefined) this.#nodes.answered(node, now() - sentAt)
+      if (answer !== undefined && request.hedge?.isRefusal(answer) === false) silent?.served(node)
       if (answer !== undefined) return { answer, reply, inDoubt }
 
       const problem = problemOf(reply)
@@ -123,15 +143,17 @@ export class Requests {
       const retryAfterMs = reply.retryAfterMs ?? Number(problem?.['retryAfter'] ?? 0) * 1_000
       // A node that has no room is as good as one that answers when it has.
       if (refused) this.#nodes.answered(node, Math.max(retryAfterMs, now() - sentAt))
-      else if (signal?.aborted === true || (reply.late === true && !node.onTrial)) this.#nodes.left(node, now() - sentAt)
+      else if (signal?.aborted === true || (reply.late === true && !node.onTrial && watch?.alone !== true))
+        this.#nodes.left(node, now() - sentAt)
       else this.#nodes.failed(node, reply)
-      if (reply.lingering !== undefined) return this.#beside(reply.lingering, request, effort, endAt, reply)
+      if (reply.lingering !== undefined) return this.#beside(reply.lingering, request, effort, endAt, { node, reply, inDoubt })
 
       if (status === 0 ? reply.unreadable === true || reply.redirect !== undefined : !isPassingStatus(status)) strange += 1
       const pauseMs = (refused ? retryAfterMs : 0) + (tries === 0 && !refused ? 0 : this.#backoffMs(tries))
       const goesOn = strange < strangeRepliesMax && now() + pauseMs < endAt && signal?.aborted !== true
       // While it is not known whether the command was applied, giving up helps nobody.
-      if (!goesOn || (refused && !inDoubt && !this.#budget.take(now()))) return { answer: undefined, reply, inDoubt }
+      const mayBeApplied = inDoubt || (slow !== null && request.method === 'POST')
+      if (!goesOn || (refused && !mayBeApplied && !this.#budget.take(now()))) return { answer: undefined, reply, inDoubt }
       request.onRetry?.(reply)
       last = reply
       if (pauseMs > 0) await pause(pauseMs, signal)
@@ -139,36 +161,43 @@ export class Requests {
     }
   }
 
-  /** Further tries beside one that is late. The first answer counts, and ends the rest. */
-  async #beside<Answer>(slow: Lingering, request: Request<Answer>, effort: Effort, endAt: number, late: Reply): Promise<Ended<Answer>> {
+  /** Further tries beside one that is late. The first answer counts, and ends the rest; a refusal counts only when both have ended. */
+  async #beside<Answer>(lingering: Lingering, request: Request<Answer>, effort: Effort, endAt: number, slow: Slow): Promise<Ended<Answer>> {
+    const settles = ({ answer }: Ended<Answer>): boolean => answer !== undefined && request.hedge?.isRefusal(answer) !== true
     const ofSlow = new Limit(Math.max(0, endAt - this.#clock.now()), effort.signal)
     const ofOthers = new Limit(Number.POSITIVE_INFINITY, effort.signal)
-    const heard = ofSlow.on(slow.reply).then(
+    const heard = ofSlow.on(lingering.reply).then(
       (reply) => {
-        const answer = answerTo(request, reply)
-        if (answer === undefined) return null
-        ofOthers.abort()
-        return { answer, reply, inDoubt: false }
+        const ended = { answer: answerTo(request, reply), reply, inDoubt: leavesDoubt(reply) }
+        if (settles(ended)) ofOthers.abort()
+        return ended
       },
-      () => null,
+      () => ({ answer: undefined, reply: slow.reply, inDoubt: true }),
     )
     try {
-      const ended = await this.#tries({ ...request, lingers: false }, { ...effort, signal: ofOthers.signal }, endAt, late)
-      return ended.answer === undefined ? ((await heard) ?? ended) : ended
+      const others = await this.#tries({ ...request, lingers: false }, { ...effort, signal: ofOthers.signal }, endAt, slow)
+      if (settles(others)) return { ...others, inDoubt: true }
+      const first = await heard
+      const last = first.answer !== undefined && (settles(first) || others.answer === undefined) ? first : others
+      return { ...last, inDoubt: slow.inDoubt || first.inDoubt || others.inDoubt }
     } finally {
-      slow.abort()
+      lingering.abort()
       ofSlow.end()
       ofOthers.end()
     }
   }
 
-  #exchange<Answer>(node: Node, request: Request<Answer>, leftMs: number, { timeoutMs, signal, gently }: Effort): Promise<Reply> {
+  #exchange<Answer>(node: Node, request: Request<Answer>, leftMs: number, effort: Effort, watch: Watch | undefined): Promise<Reply> {
+    const { timeoutMs, gently } = effort
+    const signal = gently === true ? undefined : effort.signal
     const shareMs = leftMs > timeoutMs / 4 ? leftMs / 2 : leftMs
     const ownMs = Math.min(shareMs, node.onTrial && this.#nodes.anyInUse ? trialMsMax : replyMsMaxDefault)
     const limitMs = request.replyMsMax ?? ownMs
     const asked = request.prefersWait === true ? { ...request, headers: { ...request.headers, prefer: preferOf(limitMs) } } : request
     const lingers = request.lingers === true && limitMs < leftMs
-    return exchange(this.#options.fetch, node.url, asked, limitMs, gently === true ? undefined : signal, lingers)
+    const limit = limitMs === Number.POSITIVE_INFINITY && signal === undefined ? null : new Limit(limitMs, signal, lingers)
+    if (watch !== undefined) watch.limit = limit
+    return exchange(this.#options.fetch, node.url, asked, limit)
   }
 
   #backoffMs(tries: number): number {

@@ -66,7 +66,7 @@ export function createTransport({ urls, connections, requestTimeoutMs, headers: 
     requests: new Requests({ urls, fetch, retryShare: Number.POSITIVE_INFINITY }),
     look(path) {
       const url = urls[looks++ % urls.length] as string
-      return exchange(fetch, url, { method: 'GET', path, headers: {}, body: null }, Number.POSITIVE_INFINITY, undefined)
+      return exchange(fetch, url, { method: 'GET', path, headers: {}, body: null }, null)
     },
     leaveOut(url, out) {
       targetOf(url).out = out

@@ -1,0 +1,107 @@
+/**
+ * Finds nodes that have fallen silent: frozen, gone without a word, or cut off from
+ * the owner. To one request that looks like a slow command. So a node counts as silent
+ * when it has served none of those that wait there for a while, and then:
+ *
+ * - while another node serves, all of them are tried elsewhere, too;
+ * - while none does, the app may be slow or its database away, and more requests
+ *   would only harm. One of them goes ahead now and then, to find out.
+ */
+import { Silence } from '../std/silence.ts'
+import type { Limit } from './limit.ts'
+import type { Node } from './nodes.ts'
+
+const silentMsMax = 1_000
+/** Nodes that waited for the same thing come back within this time of each other, in milliseconds. */
+const aheadMsMin = 150
+const lookMs = 50
+/** How much of the time between two looks counts, in milliseconds: this process may have stood still. */
+const lookMsMax = 200
+
+/** Over one request. */
+export interface Watch {
+  readonly node: Node
+  /** Lapses when the node is silent. */
+  limit: Limit | null
+  /** It has lapsed while another node served. */
+  alone: boolean
+}
+
+class Waits {
+  /** The oldest first. */
+  readonly requests = new Set<Watch>()
+  readonly silence = new Silence<number>()
+  /** Changes when the node serves, and when a wait begins. */
+  sign = 0
+  /** How far the silence had come when another node served; null when none has, lately. */
+  passedAtMs: number | null = null
+  scouts = 0
+}
+
+/** For one kind of request: a node that is cut off from the owner still answers queries. */
+export class SilentNodes {
+  readonly #now: () => number
+  readonly #waits = new Map<Node, Waits>()
+  #count = 0
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #hasServed = false
+
+  constructor(now: () => number) {
+    this.#now = now
+  }
+
+  /** Until `end`, or its lapse. */
+  watch(node: Node): Watch {
+    const request: Watch = { node, limit: null, alone: false }
+    let waits = this.#waits.get(node)
+    if (waits === undefined) {
+      waits = new Waits()
+      this.#waits.set(node, waits)
+    }
+    if (waits.requests.size === 0) waits.sign += 1
+    waits.requests.add(request)
+    this.#count += 1
+    this.#timer ??= setTimeout(this.#look, lookMs)
+    return request
+  }
+
+  end(request: Watch): void {
+    if (this.#waits.get(request.node)?.requests.delete(request) !== true || --this.#count > 0) return
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+  }
+
+  /** A node has answered a request, and not by refusing it. */
+  served(node: Node): void {
+    const waits = this.#waits.get(node)
+    if (waits !== undefined) waits.sign += 1
+    this.#hasServed = true
+  }
+
+  readonly #look = (): void => {
+    const now = this.#now()
+    this.#timer = setTimeout(this.#look, lookMs)
+    const hasServed = this.#hasServed
+    this.#hasServed = false
+    for (const waits of this.#waits.values()) {
+      const silentMs = waits.silence.look(waits.sign, now, lookMsMax)
+      if (silentMs === 0) Object.assign(waits, { passedAtMs: null, scouts: 0 })
+      // What was on its way when all nodes fell silent tells nothing.
+      else if (hasServed && silentMs >= silentMsMax / 2) waits.passedAtMs ??= silentMs
+      if (silentMs >= silentMsMax) this.#leave(waits, silentMs)
+    }
+  }
+
+  #leave(waits: Waits, silentMs: number): void {
+    const { passedAtMs, requests } = waits
+    const alone = passedAtMs !== null && silentMs - passedAtMs >= aheadMsMin
+    if (!alone && (passedAtMs !== null || silentMs < (waits.scouts + 1) * silentMsMax)) return
+    waits.scouts += 1
+    for (const request of requests) {
+      this.end(request)
+      request.alone = alone
+      request.limit?.lapse()
+      if (!alone) return
+    }
+  }
+}
