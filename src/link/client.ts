@@ -81,7 +81,9 @@ export class LinkClient implements Link {
   #number = 0
   #state: LinkState = 'starting'
   #closed: HeadraceError | null = null
-  #lostBy: HeadraceError | null = null
+  #lostWhy = ''
+  /** What was given up may still be on its way, until the next connection has taken the place of the last. */
+  #hasGivenUp = false
   #losing: NodeJS.Timeout | undefined
   #flushing = false
   #toldFigures = '[]'
@@ -158,11 +160,12 @@ export class LinkClient implements Link {
   }
 
   /** No owner will come soon: callers hear it now. One that comes all the same is welcome. */
-  lose(reason: HeadraceError): void {
+  lose(reason: HeadraceError, what = 'The process that applies commands is away, and is started anew.'): void {
     if (this.#state !== 'away') return
     clearTimeout(this.#losing)
     this.#state = 'lost'
-    this.#lostBy = reason
+    this.#lostWhy = `${what} ${reason.message}`
+    this.#hasGivenUp = [...this.#waiting].some(({ mayBeDone }) => mayBeDone)
     this.#failAll(new HeadraceError('outcome-unknown'), this.#refusal() ?? reason)
   }
 
@@ -183,7 +186,7 @@ export class LinkClient implements Link {
 
   /** Whether something waits here for longer than a moment that the owner may not have read. */
   get isUnread(): boolean {
-    if (this.#waiting.size === 0) return false
+    if (this.#waiting.size === 0) return this.#hasGivenUp
     return this.#state !== 'owned' || (this.#question !== null && performance.now() - this.#question.at > unreadMsMax)
   }
 
@@ -198,8 +201,7 @@ export class LinkClient implements Link {
   #refusal(): HeadraceError | null {
     const { waitingMax, waitingUnitsMax } = this.#options
     if (this.#state === 'starting') return new HeadraceError('not-ready', 'The app is starting.')
-    if (this.#state === 'lost')
-      return new HeadraceError('not-ready', `The process that applies commands is away, and is started anew. ${this.#lostBy?.message}`)
+    if (this.#state === 'lost') return new HeadraceError('not-ready', this.#lostWhy)
     if (this.#closed !== null) return this.#closed
     if (this.#waiting.size < waitingMax && this.#units < waitingUnitsMax) return null
     return new HeadraceError(
@@ -342,6 +344,7 @@ export class LinkClient implements Link {
     this.#described = deferred()
     this.#described.resolve(description)
     this.#state = 'owned'
+    this.#hasGivenUp = false
     this.#line.greeted()
     clearTimeout(this.#losing)
     for (const waiting of this.#waiting) waiting.write(this.#frames)

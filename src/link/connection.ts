@@ -15,7 +15,7 @@ import { linkVersion, nobody, signOfLife, statuses, toEdge, toOwner } from './pr
 /** Longest wait for the newest figures of another edge, in milliseconds. */
 const figuresMsMax = 500
 /** An edge that sends hears something in return after so long, in milliseconds. */
-const muteMsMax = 1_000
+const muteMsMax = 400
 
 export interface ConnectionParts {
   readonly link: Link
@@ -36,6 +36,7 @@ export class Connection implements WayBack {
   /** What the owner has and has not answered, for those that may still say something about it. */
   readonly #open = new Numbered<RemoteCaller | AbortController>()
   readonly #allFigures: () => Promise<string>
+  readonly #greeted: () => void
   #client: number | null = null
   #flushing = false
   #toldAt = performance.now()
@@ -44,11 +45,12 @@ export class Connection implements WayBack {
   #newFigures: Deferred<string> | null = null
   #paused = false
 
-  constructor(socket: Socket, parts: ConnectionParts, allFigures: () => Promise<string>) {
+  constructor(socket: Socket, parts: ConnectionParts, allFigures: () => Promise<string>, greeted: () => void) {
     this.#socket = socket
     this.#outlet = new Outlet(socket)
     this.#parts = parts
     this.#allFigures = allFigures
+    this.#greeted = greeted
     socket.on('error', () => {})
     socket.on('data', (chunk: Buffer) => {
       try {
@@ -92,6 +94,7 @@ export class Connection implements WayBack {
   #welcome(kind: number, frame: Frame): void {
     if (kind !== toOwner.hello || frame.number() !== linkVersion) throw broken('no greeting of this version')
     this.#client = frame.number()
+    this.#greeted()
     this.#frames.begin(toEdge.welcome)
     this.#frames.text(this.#parts.description)
     this.#schedule()

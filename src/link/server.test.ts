@@ -56,3 +56,22 @@ it('a link outlives connections that cannot be accepted', async () => {
   onTestFinished(() => server.close())
   for (const _time of [1, 2]) expect(() => listening.emit('error', new Error('accept ENFILE'))).not.toThrow()
 })
+
+it('a node that connects again is heard no more over its last connection, and others are', async () => {
+  const link = { describe: async () => ({ name: 'test' }) } as unknown as Link
+  const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 }, toNodes: true })
+  onTestFinished(() => server.close())
+  const greeted = async (client: number) => {
+    const node = connect({ port: server.port, host: '127.0.0.1' })
+    const hello = new FrameWriter()
+    hello.begin(toOwner.hello)
+    hello.number(linkVersion)
+    hello.number(client)
+    node.write(hello.take())
+    await once(node, 'data')
+    return node
+  }
+  const [other, last] = [await greeted(2), await greeted(1)]
+  const [, next] = await Promise.all([once(last, 'close'), greeted(1)])
+  expect([other.destroyed, next.destroyed]).toEqual([false, false])
+})

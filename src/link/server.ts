@@ -43,7 +43,12 @@ export class LinkServer {
   private constructor(parts: ConnectionParts & Pick<LinkServerOptions, 'make'>) {
     this.#parts = parts
     this.#server = (parts.make ?? createServer)((socket) => {
-      const connection: Connection = new Connection(socket, parts, () => this.#figures(connection))
+      const connection: Connection = new Connection(
+        socket,
+        parts,
+        () => this.#figures(connection),
+        () => this.#dropEarlier(connection),
+      )
       this.#connections.add(connection)
       socket.on('close', () => this.#connections.delete(connection))
     })
@@ -77,6 +82,15 @@ export class LinkServer {
       for (const connection of this.#connections) connection.end()
       return within(closed, endMsMax, () => this.drop())
     })
+  }
+
+  /** A node that connects again has given its last connection up: what that still brings, nobody counts on any more. */
+  #dropEarlier(greeted: Connection): void {
+    if (this.#parts.toNodes !== true) return
+    for (const connection of this.#connections) {
+      if (connection === greeted) return
+      if (connection.client === greeted.client) connection.drop()
+    }
   }
 
   /** What the owner and all other edges count. */

@@ -13,6 +13,7 @@ import type { NodeRow } from '../home/nodes-contract.ts'
 import { accept, type AppOptions, command, defineApp } from '../index.ts'
 import { postgresQueue } from '../queue/postgres/engine.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
+import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
 import { freePort, serverMissing } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
@@ -113,11 +114,52 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
     proxy.hold()
-    const waiting = app.submit(add, { id: 'one' })
     const next = await started(countingApp(url, { nodeName: 'c' }))
     await expect.poll(async () => (await nodes(next.app)).length).toBe(3)
     await next.app.link.operations.drain('a', true)
-    expect(await waiting).toMatchObject({ status: 'committed', result: { n: 2 } })
+    // It may have found meanwhile that it is cut off.
+    await expect.poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ status: 'committed', result: { n: 2 } })
+  })
+
+  it('connects again when the way to an owner that lives has forgotten its connection', async () => {
+    const { url, client, proxy } = await behindProxy()
+    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    await app.submit(add, { id: 'one' })
+    const signs = async (): Promise<number> =>
+      (await client.query("select beat::int from headrace.headrace_node where name = 'b'")).rows[0].beat
+    const before = await signs()
+    proxy.forget()
+    expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
+    // Five in a second, at most, and some while it connects.
+    expect((await signs()) - before).toBeLessThan(18)
+  })
+
+  it('tells its callers, and is not ready, while it is cut off from an owner that lives', { timeout: 20_000 }, async () => {
+    const { url, owner, proxy, aboutOf } = await behindProxy()
+    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    await app.submit(add, { id: 'one' })
+    proxy.hold()
+    await expect(app.submit(add, { id: 'one' }, { id: 'x' })).rejects.toMatchObject({ code: 'outcome-unknown' })
+    await expect(app.submit(add, { id: 'one' })).rejects.toMatchObject({ code: 'not-ready' })
+    expect((await app.status()).reason).toContain("cannot reach the node 'a'")
+    // What it gave up may arrive all the same.
+    await pause(500)
+    expect(await aboutOf('b')).toMatchObject({ sends: true })
+    proxy.heal()
+    await expect.poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ result: { n: 2 } })
+    await expect.poll(async () => (await app.status()).reason).toBeNull()
+    await expect.poll(() => owner.app.link.outcome({ command: 'counter.add', tenant: 'default', id: 'y' })).toEqual({ state: 'unknown' })
+  })
+
+  it('waits on no connection to home that has fallen silent, once a new one is answered', { timeout: 25_000 }, async () => {
+    const url = new URL(await database())
+    const address = await TcpProxy.to(Number(url.port))
+    onTestFinished(() => address.close())
+    url.port = String(address.port)
+    const { app, add } = await started(countingApp(url.href, { statementTimeoutMs: 60_000 }))
+    await app.submit(add, { id: 'one' })
+    address.forget()
+    expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
   })
 
   it('denies no id whose command another one still sends', async () => {
@@ -128,12 +170,13 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const state = (): Promise<unknown> => owner.app.link.outcome(address)
     await expect.poll(state).toEqual({ state: 'unknown' })
     proxy.hold()
-    const waiting = app.submit(add, { id: 'one' }, { id: 'x' })
+    const waiting = app.submit(add, { id: 'one' }, { id: 'x' }).catch(() => null)
     await expect.poll(() => aboutOf('b')).toMatchObject({ sends: true })
     await expect.poll(state).toEqual({ state: 'pending' })
     const awaited = owner.app.link.awaitOutcome(address, AbortSignal.timeout(20_000))
     proxy.heal()
-    expect(await waiting).toMatchObject({ status: 'committed' })
+    await waiting
+    await expect.poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ status: 'committed' })
     expect(await awaited).toMatchObject({ status: 'committed' })
     await expect.poll(() => owner.app.link.outcome({ ...address, id: 'y' })).toEqual({ state: 'unknown' })
   })

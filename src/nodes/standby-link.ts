@@ -1,11 +1,13 @@
 /** The link of a standby to the node that owns home. It follows the owner that home names, once that is proven to use this database. */
+import type { NodeRow } from '../home/nodes-contract.ts'
 import { LinkClient } from '../link/client.ts'
 import { awayMsMax } from '../link/contract.ts'
-import type { HeadraceError } from '../std/errors.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { errorMessage } from '../std/thrown.ts'
 import type { Beats } from './beats.ts'
 import { waitingMax, waitingUnitsMax } from './held.ts'
 import { connectToPeer } from './peers.ts'
+import { Reach } from './reach.ts'
 
 /** A node that has not reached the owner for so long wants no new requests, in milliseconds: by then there would be another owner. */
 const unreachedMsMax = 5_000
@@ -23,6 +25,7 @@ export class StandbyLink {
   readonly #self: string
   readonly #kept: Kept
   readonly #beats: () => Beats
+  readonly #reach = new Reach()
   #client: LinkClient | null = null
   /** The opening of home whose owner the link leads to. */
   #linked: string | null = null
@@ -55,7 +58,8 @@ export class StandbyLink {
         if (pass === null) return null
         this.#linked = ownership.owner
         if (this.#sentTo !== ownership.owner) this.#sendTo(ownership.owner)
-        return connectToPeer(owner.about, pass)
+        const heard = (): void => this.#reach.heard()
+        return connectToPeer(owner.about, pass).on('secureConnect', heard).on('data', heard)
       },
       awayMsMax,
       waitingMax,
@@ -74,13 +78,26 @@ export class StandbyLink {
   /** Another owner may not know a command that the last one has not answered: then later ones must not pass it. */
   #sendTo(owner: string): void {
     this.#sentTo = owner
+    this.#reach.heard()
     this.#client?.giveBack((command) => this.#kept.holds(command))
     this.#kept.release()
   }
 
   /** Notes whether the owner is reached now. */
   look(): void {
-    if (!this.#isUnreached) this.#reachedAt = performance.now()
+    const now = performance.now()
+    if (!this.#isUnreached) this.#reachedAt = now
+    const client = this.#client
+    const { ownership, nodes } = this.#beats().census
+    const owner = nodes.find(({ name }) => name === ownership?.node)
+    const isConnected = client?.state === 'owned'
+    const isLinked = owner !== undefined && ownership?.closed === false && this.#linked === ownership.owner
+    if (client === null || !isLinked || (isConnected && !client.isUnread)) this.#reach.heard()
+    else if (this.#reach.isBroken(`${owner.name} ${owner.beat}`, isConnected, now)) {
+      // Its callers are better off at another node.
+      if (!isConnected) client.lose(new HeadraceError('not-ready', unreached(owner)), 'Nothing can be sent on.')
+      client.leave()
+    }
   }
 
   /** Home names this opening. The last owner may stand still, and never say that it is none any more. */
@@ -94,13 +111,17 @@ export class StandbyLink {
 
   /** Why this node has not reached the owner for long; null when it has, or may still. */
   get trouble(): string | null {
-    if (!this.#isUnreached || performance.now() - this.#reachedAt < unreachedMsMax) return null
+    if (!this.#isUnreached || (this.#client?.state !== 'lost' && performance.now() - this.#reachedAt < unreachedMsMax)) return null
     const { census, proofs, trouble } = this.#beats()
     if (trouble !== null) return `Home does not answer: ${errorMessage(trouble)}`
     const owner = census.nodes.find(({ name }) => name === census.ownership?.node)
     if (owner === undefined) return 'No node owns home.'
     if (!proofs.isProven(owner))
       return `The node '${owner.name}', which owns home, does not show that it uses this database. If this is a copy that still receives the rows of its original, leave the tables of Headrace out of the replication.`
-    return `This node cannot reach the node '${owner.name}', which owns home, at ${owner.about.host}:${owner.about.port}. Let that one listen where others reach it: linkHost, linkPort.`
+    return unreached(owner)
   }
+}
+
+function unreached({ name, about }: NodeRow): string {
+  return `This node cannot reach the node '${name}', which owns home, at ${about.host}:${about.port}. Look at the network between them, and let that one listen where others reach it: linkHost, linkPort.`
 }

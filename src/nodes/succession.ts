@@ -7,7 +7,7 @@ import type { Census, NodeRow } from '../home/nodes-contract.ts'
 import type { Signs } from './signs.ts'
 
 /** An owner that gave no sign for so long is gone, in milliseconds. */
-const goneMs = 2_500
+const goneMs = 2_000
 /** The same when its session has ended. Its own node has this time to start its process anew: it knows what the process died of. */
 const endedMs = 1_500
 /** The same for a node that has just started, by the clock of the server, since it has timed nothing yet. */
@@ -41,6 +41,11 @@ export function mayTake({ self, census, signs, starting, leftMs }: Situation): b
   const silentMs = signs.silentMs(ownership.node)
   if (silentMs >= goneMs) return true
   return ownership.ended && (silentMs >= endedMs || (starting && ownership.silentMs >= endedBeforeMs))
+}
+
+/** Whether the owner has been silent for so long that home may soon be free. */
+export function isOwnerLate({ census: { ownership }, signs }: Pick<Situation, 'census' | 'signs'>): boolean {
+  return ownership !== null && signs.silentMs(ownership.node) >= endedMs
 }
 
 /** The node that an owner hands home to: the newest that can serve it, since it may have the newest version of the app. Null when there is none. */

@@ -34,7 +34,7 @@ import type { Freshness } from './freshness.ts'
 import { listenForPeers } from './peers.ts'
 import { Proofs } from './proofs.ts'
 import { type Kept, StandbyLink } from './standby-link.ts'
-import { isNewer, mayTake, successorOf } from './succession.ts'
+import { isNewer, isOwnerLate, mayTake, successorOf } from './succession.ts'
 
 /** A node that gives no sign for so long is forgotten, in milliseconds. */
 const forgetMs = 60_000
@@ -107,7 +107,7 @@ export class Tenure {
       proofs: this.#proofs,
       about,
       heard: (census, asked) => this.#heard(census, asked),
-      hurry: () => this.role === 'standby' && this.#standby.client?.state !== 'owned',
+      hurry: () => this.role === 'standby' && (this.#standby.client?.state !== 'owned' || isOwnerLate(this.beats)),
     })
     const { queue } = definition
     // A queue may be silent for long: this node gives no signs meanwhile, so that others take home.

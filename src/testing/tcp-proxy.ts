@@ -11,6 +11,7 @@ type Way = 'up' | 'down'
 export class TcpProxy {
   readonly #server: Server
   readonly #pairs = new Set<{ readonly client: Socket; readonly target: Socket }>()
+  readonly #forgotten = new WeakSet<object>()
   readonly #held = new Set<Way>()
   #beforePiece: (() => unknown) | null = null
   #targetPort: number
@@ -57,6 +58,13 @@ export class TcpProxy {
       client.resetAndDestroy()
       target.resetAndDestroy()
     }
+  }
+
+  /** The connections there are fall silent for good, as when a firewall forgets them; new ones work, and lead to `targetPort`. */
+  forget(targetPort = this.#targetPort): void {
+    this.#targetPort = targetPort
+    for (const pair of this.#pairs) this.#forgotten.add(pair)
+    this.#flow()
   }
 
   /** Leads to another port from now on, as an address does that moves to another server. */
@@ -112,6 +120,12 @@ export class TcpProxy {
   #flow(): void {
     for (const pair of this.#pairs) {
       const { client, target } = pair
+      if (this.#forgotten.has(pair)) {
+        if (client.destroyed && target.destroyed) this.#pairs.delete(pair)
+        client.pause()
+        target.pause()
+        continue
+      }
       // An end is held back, too.
       if ((client.destroyed && (target.destroyed || !this.#held.has('up'))) || (target.destroyed && !this.#held.has('down'))) {
         this.#pairs.delete(pair)

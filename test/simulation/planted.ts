@@ -53,9 +53,9 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   'fresh/decision': [['owner/handlers.js', 'if (invalidates !== undefined)\n        noteOld(work, invalidates);', '']],
   // An owner believes for nearly as long as the others wait that nobody has taken its place: true where all clocks go alike.
   'fresh/clocks': [
-    ['nodes/freshness.js', 'const sureMs = 500;', 'const sureMs = 2_450;'],
-    ['nodes/succession.js', 'const endedMs = 1_500;', 'const endedMs = 2_500;'],
-    ['nodes/succession.js', 'const endedBeforeMs = 750;', 'const endedBeforeMs = 2_500;'],
+    ['nodes/freshness.js', 'const sureMs = 500;', 'const sureMs = 1_950;'],
+    ['nodes/succession.js', 'const endedMs = 1_500;', 'const endedMs = 2_000;'],
+    ['nodes/succession.js', 'const endedBeforeMs = 750;', 'const endedBeforeMs = 2_000;'],
   ],
   // A client forgets that one of its tries had no answer.
   'final': [['client/requests.js', 'inDoubt ||= leavesDoubt(reply);', 'inDoubt = leavesDoubt(reply);']],
@@ -78,7 +78,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // A node that stands by does not hear that there is somebody new to send commands to.
   'ends': [['nodes/tenure.js', 'this.#standby.open();\n        this.#kept.release();', 'this.#standby.open();']],
   // The others wait longer for an owner that is silent.
-  'patience': [['nodes/succession.js', 'const goneMs = 2_500;', 'const goneMs = 4_000;']],
+  'patience': [['nodes/succession.js', 'const goneMs = 2_000;', 'const goneMs = 4_000;']],
   // Nobody looks for the reader that was started anew.
   'ends/reader': [
     [

@@ -340,6 +340,11 @@ export function cutOff(client: object): void {
   connection?.stream?.destroy()
 }
 
+/** How much its server has sent; undefined when the client does not tell. */
+export function bytesReadBy(client: object): number | undefined {
+  return (client as { readonly connection?: { readonly stream?: { readonly bytesRead?: number } } }).connection?.stream?.bytesRead
+}
+
 const cancelled = (name: string): HeadraceError =>
   new HeadraceError('engine-timeout', `PostgreSQL '${name}' was told to end a statement, and gets none after it.`, {
     details: { database: name },

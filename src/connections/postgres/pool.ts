@@ -19,7 +19,7 @@ import { Wakeup } from '../../std/wakeup.ts'
 import { within } from '../../std/within.ts'
 import { noneFreeText, postgresError } from './errors.ts'
 import { Plans, PreparedStatements } from './prepared.ts'
-import { type ConnectionOptions, cutOff, type Memory, PostgresConnection, serverIsReadOnly } from './connection.ts'
+import { bytesReadBy, type ConnectionOptions, cutOff, type Memory, PostgresConnection, serverIsReadOnly } from './connection.ts'
 import { trustedMs } from '../read-only.ts'
 
 export interface PoolOptions extends ConnectionOptions {
@@ -128,6 +128,19 @@ export class ConnectionPool {
       if (known?.greeting.readOnly !== true || performance.now() < known.trustedUntil) return connection
       // Its address may lead to a new primary by now.
       connection.destroy()
+    }
+  }
+
+  /**
+   * For when the server has fallen silent. Returns what closes the connections of this moment that
+   * have heard nothing since: where the address leads to another server by then, each of them would
+   * wait for its own deadline. Of a pool of the user only those that are taken are known.
+   */
+  doubt(): () => void {
+    const clients = (): Set<object> => new Set(this.#clients ?? [...this.#taken].map(({ client }) => client))
+    const before = new Map([...clients()].map((client) => [client, bytesReadBy(client)]))
+    return () => {
+      for (const client of clients()) if (before.has(client) && before.get(client) === bytesReadBy(client)) cutOff(client)
     }
   }
 

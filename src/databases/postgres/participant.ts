@@ -142,6 +142,11 @@ export class PostgresParticipant implements Participant {
     return this.#branches.take()
   }
 
+  /** As `doubt` of its pool. */
+  doubt(): () => void {
+    return this.#branches.pool.doubt()
+  }
+
   commitPrepared(gid: string): Promise<void> {
     return this.#prepared.commit(gid)
   }

@@ -85,6 +85,11 @@ export class PostgresHome implements Home {
     return this.#hold.now.batch
   }
 
+  /** Returns what closes the connections that have heard nothing from now until then. */
+  doubt(): () => void {
+    return this.#participant.doubt()
+  }
+
   async append(entries: readonly Entry[]): Promise<KnownId[]> {
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), 0)
     const known = await this.#write(async (changes) => {

@@ -4,6 +4,9 @@
  * Signs of life go over a session that is kept. The owner holds a lock in it, by
  * which others see at once that its process has ended. Behind a pooler there is
  * no such session, and only the missing signs tell.
+ *
+ * That session is also the first to notice a server that has fallen silent, as after
+ * a failover: once a new one is answered, the batch waits no longer on an old one.
  */
 import { rowSecurityWords } from '../../connections/postgres/schema.ts'
 import { randomUUID } from 'node:crypto'
@@ -80,6 +83,10 @@ class PostgresNodes implements SharedHome {
   #isHeld = false
   /** As this node opened it last. */
   #home: PostgresHome | null = null
+  /** Closes the connections of home that are silent since this session was; null while it is answered. */
+  #leaveSilent: (() => void) | null = null
+  /** The last session that fell silent. */
+  #silent: PostgresConnection | null = null
   /** Has a cache emptied, since home has lost batches. */
   #emptying: Emptying | null = null
   /** The last that was done. */
@@ -229,7 +236,10 @@ class PostgresNodes implements SharedHome {
     }
     const { own } = this.#participant
     if (!own.isKnown) await this.#life.during(own.find(this.#connection))
-    return Promise.all(parts.map((part) => this.#send(part)))
+    const answers = await Promise.all(parts.map((part) => this.#send(part)))
+    this.#leaveSilent?.()
+    this.#leaveSilent = null
+    return answers
   }
 
   async #send(part: Part): Promise<Row[]> {
@@ -243,6 +253,12 @@ class PostgresNodes implements SharedHome {
 
   /** A new session takes the lock again. */
   async #renew(): Promise<void> {
+    if (this.#connection.lost?.code === 'engine-timeout' && this.#connection !== this.#silent) {
+      this.#silent = this.#connection
+      this.#leaveSilent = this.#home?.doubt() ?? null
+      // The pool would hand out one that is as silent.
+      this.#participant.doubt()()
+    }
     this.#connection.release()
     this.#connection = await this.#life.during(this.#participant.keep(), (late) => late.destroy())
     if (this.#owner !== null) await this.#hold(this.#owner)

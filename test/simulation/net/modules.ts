@@ -92,6 +92,7 @@ export const tlsModule = {
     const pass = options.pskCallback?.()
     socket.secret = pass?.psk
     socket.identity = pass?.identity ?? ''
+    socket.once('connect', () => socket.emit('secureConnect'))
     return socket.connect({ host: options.host, port: options.port })
   },
   createServer: (options: ServerOptions, accept: (socket: Socket) => void) => new Server(options, accept),

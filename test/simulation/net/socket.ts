@@ -15,6 +15,7 @@ export class Socket extends EventEmitter implements Side {
   destroyed = false
   connecting = false
   readonly writableLength = 0
+  bytesRead = 0
   localAddress = this.process.host
   /** The secret that this side of a TLS connection has. */
   secret: Buffer | undefined
@@ -130,7 +131,10 @@ export class Socket extends EventEmitter implements Side {
       this.emit('end')
       this.#flush()
       this.destroy()
-    } else this.emit('data', sent)
+    } else {
+      this.bytesRead += sent.length
+      this.emit('data', sent)
+    }
   }
 
   pause(): this {
