@@ -1,12 +1,14 @@
-/** Three nodes that share a home in PostgreSQL: what a standby costs, and how long callers wait when the owner goes. `npm run bench -- nodes`. */
+/** Three nodes that share a home in PostgreSQL: what a standby costs, and how long callers wait when something fails. `npm run bench -- nodes`. */
 import { childrenOf, cpuMsOf, load } from './embedded/load.ts'
-import { bench, comparison, type Opening, shared } from './harness.ts'
-import { Group } from './nodes/group.ts'
+import { bench, comparison, type Opening, type Sample, shared } from './harness.ts'
+import { Group, names } from './nodes/group.ts'
+import { orderDuring } from './nodes/orders.ts'
+import { homeFaults, nodeFaults, Site } from './nodes/site.ts'
 import { newPostgres } from './servers/database.ts'
 
 const group = shared(async ({ directory }) => {
   const server = await newPostgres()
-  const nodes = await Group.start(directory, server)
+  const nodes = await Group.start(directory, () => ({ BENCH_URL: server.url }))
   return {
     nodes,
     async close() {
@@ -54,16 +56,34 @@ const reading: Run = async (nodes, quick) => {
 }
 
 /** Orders come at 60% of what the owner can do, from clients that share the machine with all nodes. */
-async function changing(nodes: Group, change: (owner: string) => Promise<void>) {
+const handingOver: Run = async (nodes) => {
+  const perSecond = await nodes.steadyRate()
   const { owner } = await nodes.roles()
-  const { url, child } = nodes.node(owner)
-  const peak = await load({ url, route: '/commands/order.buy', connections: 16, seconds: 1, pid: child.pid as number })
-  const { worstMs } = await nodes.orders(Math.min(peak.value * 0.6, perSecondMax), () => change(owner))
+  const { worstMs, failed } = await orderDuring(
+    names.map((name) => nodes.node(name).url),
+    perSecond,
+    () => nodes.drain(owner),
+  )
+  if (failed > 0) throw new Error(`${failed} orders have failed.`)
   return { value: worstMs }
 }
 
-/** What clients in one process of JavaScript can send beside three nodes on two cores. */
-const perSecondMax = 500
+const site = shared(({ directory }) => Site.start(directory))
+
+const onSite =
+  (strike: (site: Site, round: number) => Promise<Sample>): Opening =>
+  async (workplace) => {
+    const entered = await site.enter(workplace)
+    return { run: ({ index }) => strike(entered, index), close: () => site.leave() }
+  }
+
+/** A round in which an order fails, is lost or is doubled ends the run. */
+const faults: Record<string, Opening> = Object.fromEntries([
+  ...(['owner', 'standby'] as const).flatMap((role) =>
+    nodeFaults.map((fault) => [`${role} ${fault}`, onSite((site) => site.strikeNode(role, fault))]),
+  ),
+  ...homeFaults.map((fault) => [`PostgreSQL ${fault}`, onSite((site, round) => site.strikeHome(fault, round))]),
+])
 
 export default bench('nodes', {
   comparisons: [
@@ -88,13 +108,15 @@ export default bench('nodes', {
     }),
     comparison({
       unit: 'ms',
-      contenders: {
-        killed: onGroup((nodes) => changing(nodes, (owner) => nodes.kill(owner))),
-        handedOver: onGroup((nodes) => changing(nodes, (owner) => nodes.drain(owner))),
-      },
+      contenders: { handingOver: onGroup(handingOver) },
+      figures: [{ name: 'the owner hands over: the longest wait for an outcome', of: 'handingOver', goal: { atMost: 300 } }],
+    }),
+    comparison({
+      unit: 'ms',
+      contenders: faults,
       figures: [
-        { name: 'the owner is killed: the longest wait for an outcome', of: 'killed', goal: { atMost: 3_000 } },
-        { name: 'the owner hands over: the longest wait for an outcome', of: 'handedOver', goal: { atMost: 300 } },
+        { name: 'orders during the faults', of: 'owner killed', take: 'perSecond', unit: 'orders/s' },
+        ...Object.keys(faults).map((of) => ({ name: `${of}: the longest wait`, of, goal: { atMost: 3_000 } })),
       ],
     }),
   ],

@@ -19,10 +19,11 @@ export async function forkChild<Message>(
 }
 
 export async function nextMessage<Message>(child: ChildProcess): Promise<Message> {
-  const ended = once(child, 'exit').then(([code, signal]) => {
+  const over = new AbortController()
+  const ended = once(child, 'exit', over).then(([code, signal]) => {
     throw new Error(`the child ended early: ${code ?? signal}`)
   })
-  const [message] = (await Promise.race([once(child, 'message'), ended])) as [Message]
+  const [message] = (await Promise.race([once(child, 'message', over), ended]).finally(() => over.abort())) as [Message]
   return message
 }
 
@@ -50,7 +51,7 @@ export async function startNode(
   const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
   const child = spawn(
     process.execPath,
-    [main, 'start', fileURLToPath(app), '--port', '0', '--data', dataDir, '--log-level', 'error', '--json'],
+    [main, 'start', fileURLToPath(app), '--port', environment['HEADRACE_PORT'] ?? '0', '--data', dataDir, '--log-level', 'error', '--json'],
     {
       env: { ...process.env, ...environment },
       stdio: ['ignore', 'pipe', 'inherit'],

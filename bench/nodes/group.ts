@@ -1,11 +1,9 @@
-/** Three nodes on one PostgreSQL, and orders that come to all of them at a steady rate. */
+/** Three nodes on one PostgreSQL. */
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { Server } from '../../src/testing/servers/index.ts'
 import { endChild, type Node, startNode } from '../embedded/child.ts'
-import { childrenOf } from '../embedded/load.ts'
-import { buyerOf } from '../embedded/shop.ts'
+import { childrenOf, load } from '../embedded/load.ts'
 
 /** As GET /admin/nodes tells of it. */
 interface ListedNode {
@@ -14,27 +12,33 @@ interface ListedNode {
   readonly owner: boolean
 }
 
+export const names = ['a', 'b', 'c'] as const
+/** What clients in one process of JavaScript can send beside three nodes on two cores. */
+const perSecondMax = 500
+
+type EnvironmentOf = (name: string) => Readonly<Record<string, string>>
+
 const token = randomUUID()
 const headers = { authorization: `Bearer ${token}` }
 
 export class Group {
   readonly #nodes = new Map<string, Node>()
   readonly #directory: string
-  readonly #server: Server
+  readonly #environmentOf: EnvironmentOf
 
-  private constructor(directory: string, server: Server) {
+  private constructor(directory: string, environmentOf: EnvironmentOf) {
     this.#directory = directory
-    this.#server = server
+    this.#environmentOf = environmentOf
   }
 
-  static async start(directory: string, server: Server): Promise<Group> {
-    const group = new Group(directory, server)
-    for (const name of ['a', 'b', 'c']) await group.startNode(name)
+  static async start(directory: string, environmentOf: EnvironmentOf): Promise<Group> {
+    const group = new Group(directory, environmentOf)
+    for (const name of names) await group.startNode(name)
     return group
   }
 
   async startNode(name: string): Promise<void> {
-    const environment = { BENCH_URL: this.#server.url, HEADRACE_NODE_NAME: name, HEADRACE_ADMIN_TOKEN: token }
+    const environment = { ...this.#environmentOf(name), HEADRACE_NODE_NAME: name, HEADRACE_ADMIN_TOKEN: token }
     this.#nodes.set(name, await startNode(join(this.#directory, name), environment))
   }
 
@@ -61,13 +65,14 @@ export class Group {
     return this.#nodes.get(name) as Node
   }
 
-  /** Kills the whole node, and starts it again. */
-  async kill(name: string): Promise<void> {
+  /** To all processes of a node. Returns what lets them go on. */
+  signal(name: string, signal: NodeJS.Signals): () => void {
     const pid = this.node(name).child.pid as number
-    this.#nodes.delete(name)
-    for (const each of [...childrenOf(pid), pid]) process.kill(each, 'SIGKILL')
-    await pause(4_000)
-    await this.startNode(name)
+    const all = [...childrenOf(pid), pid]
+    for (const each of all) process.kill(each, signal)
+    return () => {
+      for (const each of all) process.kill(each, 'SIGCONT')
+    }
   }
 
   /** Lets another node be the owner. */
@@ -79,47 +84,14 @@ export class Group {
     }
   }
 
-  /** Orders come to the nodes in turn until `change` has ended; who gets no outcome asks the next node. Resolves with the longest wait, in milliseconds. */
-  async orders(perSecond: number, change: () => Promise<void>): Promise<{ readonly worstMs: number; readonly orders: number }> {
-    const startedAt = performance.now()
-    let ended = false
-    let worstMs = 0
-    const sent: Promise<void>[] = []
-    const changing = pause(1_000)
-      .then(change)
-      .finally(() => {
-        ended = true
-      })
-    while (!ended) {
-      const due = ((performance.now() - startedAt) / 1_000) * perSecond
-      while (sent.length < due) {
-        const dueAt = startedAt + (sent.length * 1_000) / perSecond
-        const answered = (): void => {
-          worstMs = Math.max(worstMs, performance.now() - dueAt)
-        }
-        sent.push(this.#order(sent.length).then(answered))
-      }
-      await pause(2)
-    }
-    await changing
-    await Promise.all(sent)
-    return { worstMs, orders: sent.length }
-  }
-
-  async #order(number: number): Promise<void> {
-    const options = {
-      method: 'POST',
-      headers: { 'content-type': 'application/json', 'idempotency-key': randomUUID() },
-      body: JSON.stringify({ sku: 'hot', buyer: buyerOf(number), quantity: 1 }),
-    }
-    for (let turn = number; ; turn++) {
-      const nodes = [...this.#nodes.values()]
-      const { url } = nodes[turn % nodes.length] as Node
-      const answer = await fetch(`${url}/commands/order.buy`, options).catch(() => null)
-      await answer?.text().catch(() => null)
-      if (answer?.status === 200) return
-      await pause(10)
-    }
+  /** 60% of the orders a second that the owner takes from 16 callers. */
+  async steadyRate(): Promise<number> {
+    const { url, child } = this.node((await this.roles()).owner)
+    const peak = () => load({ url, route: '/commands/order.buy', connections: 16, seconds: 2, pid: child.pid as number })
+    const { value } = await peak().then(peak)
+    // What was on its way at the end.
+    await pause(500)
+    return Math.min(value * 0.6, perSecondMax)
   }
 
   async close(): Promise<void> {

@@ -1,0 +1,54 @@
+/** The ways between callers, nodes and PostgreSQL. Each is a proxy that can fall silent, and is named by its ends, as in 'a>home'. */
+import type { ChildProcess } from 'node:child_process'
+import { freePort, type Server } from '../../src/testing/servers/index.ts'
+import { endChild, forkChild, nextMessage } from '../embedded/child.ts'
+import { names } from './group.ts'
+import type { Order } from './proxies.ts'
+
+export const toHome = (nodes: readonly string[] = names): string[] => nodes.map((name) => `${name}>home`)
+export const toNodes = (node: string): string[] =>
+  names.filter((name) => name !== node).flatMap((other) => [`${node}>${other}`, `${other}>${node}`])
+export const fromCallers = (node: string): string[] => [`callers>${node}`]
+
+export class Network {
+  /** What each node is started with. */
+  readonly environments = new Map<string, Record<string, string>>()
+  /** Where callers reach each node by way of a proxy. */
+  readonly urls = new Map<string, string>()
+  readonly #child: ChildProcess
+
+  private constructor(child: ChildProcess) {
+    this.#child = child
+  }
+
+  static async lay(server: Server): Promise<Network> {
+    const network = new Network((await forkChild('../nodes/proxies.ts', [])).child)
+    const open = (way: string, port: number): Promise<number> => network.tell({ verb: 'open', way, port })
+    const links = new Map<string, number>()
+    for (const name of names) links.set(name, await freePort())
+    for (const name of names) {
+      const detours: Record<number, number> = {}
+      for (const [other, port] of links) if (other !== name) detours[port] = await open(`${name}>${other}`, port)
+      const port = await freePort()
+      network.urls.set(name, `http://127.0.0.1:${await open(`callers>${name}`, port)}`)
+      network.environments.set(name, {
+        BENCH_URL: server.url.replace(`:${server.port}/`, `:${await open(`${name}>home`, server.port)}/`),
+        BENCH_DETOURS: JSON.stringify(detours),
+        NODE_OPTIONS: `--import=${new URL('./detour.mjs', import.meta.url).href}`,
+        HEADRACE_LINK_PORT: String(links.get(name)),
+        HEADRACE_PORT: String(port),
+      })
+    }
+    return network
+  }
+
+  /** One order at a time. */
+  tell(order: Order): Promise<number> {
+    this.#child.send(order)
+    return nextMessage(this.#child)
+  }
+
+  close(): Promise<void> {
+    return endChild(this.#child)
+  }
+}

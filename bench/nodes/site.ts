@@ -1,0 +1,121 @@
+/** Three nodes and their PostgreSQL on a network that can fail, and the faults that strike them under load. */
+import { setTimeout as pause } from 'node:timers/promises'
+import pg from 'pg'
+import { type Server, startPostgres } from '../../src/testing/servers/index.ts'
+import type { Sample } from '../harness.ts'
+import { newPostgres } from '../servers/database.ts'
+import { Group, names } from './group.ts'
+import { fromCallers, Network, toHome, toNodes } from './network.ts'
+import { orderDuring } from './orders.ts'
+
+/** How long a fault of a node lasts, in milliseconds: longer than anybody may wait. */
+const lastsMs = 4_500
+
+export const nodeFaults = ['killed', 'frozen', 'cut off from all', 'cut off from the nodes', 'cut off from PostgreSQL', 'drained'] as const
+export const homeFaults = ['killed', 'silent', 'switched'] as const
+
+export class Site {
+  readonly #network: Network
+  readonly #group: Group
+  readonly #perSecond: number
+  #server: Server
+
+  private constructor(network: Network, group: Group, perSecond: number, server: Server) {
+    this.#network = network
+    this.#group = group
+    this.#perSecond = perSecond
+    this.#server = server
+  }
+
+  static async start(directory: string): Promise<Site> {
+    const server = await newPostgres()
+    const network = await Network.lay(server)
+    const group = await Group.start(directory, (name) => network.environments.get(name) ?? {})
+    return new Site(network, group, await group.steadyRate(), server)
+  }
+
+  async strikeNode(role: 'owner' | 'standby', fault: (typeof nodeFaults)[number]): Promise<Sample> {
+    const group = this.#group
+    const name = (await group.roles())[role]
+    const cut = async (...ways: string[]): Promise<void> => {
+      await this.#network.tell({ verb: 'hold', ways })
+      await pause(lastsMs)
+      await this.#network.tell({ verb: 'heal', ways })
+    }
+    const stop = async (signal: NodeJS.Signals): Promise<void> => {
+      const resume = group.signal(name, signal)
+      await pause(lastsMs)
+      if (signal === 'SIGSTOP') resume()
+    }
+    const strike = {
+      'killed': () => stop('SIGKILL'),
+      'frozen': () => stop('SIGSTOP'),
+      'cut off from all': () => cut(...toHome([name]), ...toNodes(name), ...fromCallers(name)),
+      'cut off from the nodes': () => cut(...toNodes(name)),
+      'cut off from PostgreSQL': () => cut(...toHome([name])),
+      'drained': () => group.drain(name),
+    }[fault]
+    const sample = await this.#measure(strike, fault === 'cut off from all' ? name : null)
+    if (fault === 'killed') await group.startNode(name)
+    return sample
+  }
+
+  /** It is away for longer with each round, so that it comes back at every point of the waits of the nodes. */
+  async strikeHome(fault: (typeof homeFaults)[number], round: number): Promise<Sample> {
+    await this.#group.roles()
+    const awayMs = 300 + 900 * (Math.max(0, round) % 5)
+    const server = this.#server
+    const standby = fault === 'switched' ? await startPostgres({ follows: server }) : null
+    const sample = await this.#measure(async () => {
+      if (standby !== null) await this.#switch(standby, awayMs)
+      else if (fault === 'killed') await server.kill().then(() => pause(awayMs).then(() => server.restart()))
+      else {
+        server.pause()
+        await pause(awayMs)
+        server.resume()
+      }
+      return performance.now()
+    }, null)
+    if (standby !== null) await server.stop()
+    return sample
+  }
+
+  /** The old connections are never answered again, nor closed. */
+  async #switch(standby: Server, awayMs: number): Promise<void> {
+    await this.#network.tell({ verb: 'hold', ways: toHome() })
+    await this.#network.tell({ verb: 'forget', ways: toHome(), port: standby.port })
+    await pause(awayMs)
+    const written = await ask(this.#server, 'select pg_current_wal_flush_lsn() as value')
+    while ((await ask(standby, `select pg_last_wal_replay_lsn() >= '${written}' as value`)) !== true) await pause(10)
+    await ask(standby, 'select pg_promote() as value')
+    this.#server = standby
+    await this.#network.tell({ verb: 'heal', ways: toHome() })
+  }
+
+  /** Callers reach only the node `proxied` through a proxy: that costs as much as the node. */
+  async #measure(strike: () => Promise<unknown>, proxied: string | null): Promise<Sample> {
+    const urls = names.map((name) => (name === proxied ? (this.#network.urls.get(name) as string) : this.#group.node(name).url))
+    const count = async (): Promise<number> => Number(await ask(this.#server, 'select count(*) as value from orders'))
+    const before = await count()
+    const { worstMs, orders, failed } = await orderDuring(urls, this.#perSecond, strike)
+    const written = (await count()) - before
+    if (failed > 0 || written !== orders) throw new Error(`Of ${orders} orders ${failed} have failed, and ${written} are written.`)
+    return { value: worstMs, perSecond: this.#perSecond }
+  }
+
+  async close(): Promise<void> {
+    await this.#group.close()
+    await this.#network.close()
+    await this.#server.stop()
+  }
+}
+
+async function ask({ url }: Server, text: string): Promise<unknown> {
+  const client = new pg.Client(url)
+  await client.connect()
+  try {
+    return (await client.query<{ value: unknown }>(text)).rows[0]?.value
+  } finally {
+    await client.end()
+  }
+}
