@@ -172,6 +172,8 @@ export interface Participant {
   move?(schema: string): Promise<string[]>
   /** Reachable, rights, settings, tables: what would fail later, said now. Errors come first. `asHome`: for the home of an app, which is its only database. */
   check(asHome?: boolean): Promise<Finding[]>
+  /** Throws 'disk-full' unless the server can write about a megabyte more. Changes no table. */
+  checkRoom?(): Promise<void>
   /** Undoes open branches and refuses calls, also those under way. Waits for no server. Prepared branches stay. */
   close(): Promise<void>
 }

@@ -1,7 +1,7 @@
 /** GET /livez, /readyz and /metrics: what an orchestrator, a balancer and Prometheus ask. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { HeadraceError } from '../std/errors.ts'
-import type { OwnerStatus } from '../link/contract.ts'
+import type { Readiness } from '../link/contract.ts'
 import { jsonMediaType } from './answers.ts'
 import type { Edge } from './edge.ts'
 import { asHeadraceError, problemOf, sendProblem } from './problem.ts'
@@ -16,7 +16,7 @@ export function getLivez(edge: Edge) {
   }
 }
 
-/** Ready while the app takes commands; else 503 with the reason. */
+/** Ready while a write would go through; else 503 with the reason. */
 export function getReadyz(edge: Edge) {
   return async (_request: FastifyRequest, reply: FastifyReply): Promise<unknown> => {
     reply.header('cache-control', 'no-store')
@@ -32,7 +32,7 @@ export function getReadyz(edge: Edge) {
 async function whyNotReady(edge: Edge): Promise<HeadraceError | null> {
   if (edge.leaving) return new HeadraceError('stopping')
   try {
-    const status = await edge.status()
+    const status = await edge.readiness.now()
     if (status.state !== 'ready' || status.reason !== null) return notReady(status)
     return edge.started ? null : new HeadraceError('not-ready', 'The app is starting.')
   } catch (cause) {
@@ -42,7 +42,7 @@ async function whyNotReady(edge: Edge): Promise<HeadraceError | null> {
   }
 }
 
-function notReady(status: OwnerStatus): HeadraceError {
+function notReady(status: Readiness): HeadraceError {
   const code = status.state === 'stopping' || status.state === 'stopped' ? 'stopping' : 'not-ready'
   return new HeadraceError(code, status.reason ?? `The app is ${status.state}.`)
 }

@@ -33,6 +33,8 @@ function servedApp(app: App, log: Logger): Served {
     operations: {
       ...passed.operations,
       status: () => app.status(),
+      // Unlike its link, the app has a state before its start and after its end.
+      readiness: () => app.status(),
       metrics: async () => metrics.figures(await app.status()),
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
     },

@@ -277,6 +277,12 @@ export interface Home {
 
   /** Commits a small write of its own, to see whether home takes writes again after a failure that passes. */
   probe(): Promise<void>
+  /** The names of the databases on servers beside home. */
+  readonly servers?: readonly string[]
+  /** Throws why no batch could begin on one of those now. */
+  reach?(server: string): Promise<void>
+  /** As `checkRoom` of a participant, for each database on a server that can tell, home included. */
+  checkRoom?(): Promise<void>
   /**
    * Drops some of the outcomes past their retention, the oldest first, and
    * returns how many. Called now and then, and again until it returns 0. The

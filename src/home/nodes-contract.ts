@@ -38,6 +38,8 @@ export interface NodeAbout {
   readonly fit: boolean
   /** It has commands that the owner may not have heard of yet. Nodes of earlier versions do not say so. */
   readonly sends?: boolean
+  /** Why no write would go through while it owns home. Nodes of earlier versions do not say so. */
+  readonly trouble?: string | undefined
   /** Made up by its process, and those that it has read of the others: see `nodes/proofs.ts`. Nodes of 65c8e7d have neither. */
   readonly challenge?: string
   readonly repeats?: readonly string[]

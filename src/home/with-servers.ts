@@ -119,6 +119,11 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
     }
   }
   return Object.assign(home, {
+    servers: [...participants.keys()],
+    reach: ask,
+    async checkRoom(): Promise<void> {
+      await Promise.all([...participants.values()].map((participant) => participant.checkRoom?.()))
+    },
     async begin(databases: readonly string[], ids: readonly string[]): Promise<Batch> {
       // Home is closed last, and would take a verdict on a command that has failed for the stop.
       if (life.isOver) throw homeClosed()

@@ -113,7 +113,7 @@ export interface AppDescription {
 
 export interface OwnerStatus {
   readonly state: 'starting' | 'ready' | 'stopping' | 'stopped' | 'failed'
-  /** Why it takes no commands, in words; null when it does. A full disk makes a node that is ready unready. */
+  /** Why a write would not go through, in words; null when it would. A node in the state 'ready' may have one, such as a full disk. */
   readonly reason: string | null
   /** Commands that callers wait for. */
   readonly inFlight: number
@@ -123,6 +123,9 @@ export interface OwnerStatus {
   /** What the cache of the queries counts of itself. */
   readonly cache: Readonly<Record<string, unknown>> | null
 }
+
+/** The part of the status that is known without asking a database. */
+export type Readiness = Pick<OwnerStatus, 'state' | 'reason'>
 
 /** The urls of a node, as in its status. The host 0.0.0.0 stands for every address of its machine. */
 export type NodeAddress = readonly [url: string, operationsUrl?: string | null, ownServer?: true]
@@ -156,6 +159,7 @@ export interface NodeStatus {
  */
 export interface Operations {
   status(): Promise<OwnerStatus>
+  readiness?(): Promise<Readiness>
   /** What the other processes of the node count: a JSON list of metrics, as `registry.getMetricsAsJSON()` of prom-client gives them. */
   metrics(): Promise<string>
   /** The OpenAPI document of the app for routes under this prefix, as JSON text. */
@@ -223,6 +227,7 @@ export type OperationName = keyof Operations
 
 const operationTable = {
   status: { by: 'node' },
+  readiness: { by: 'node' },
   metrics: { by: 'node', text: true },
   openapi: { by: 'node', text: true },
   deadLetters: { by: 'owner' },

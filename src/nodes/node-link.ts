@@ -24,6 +24,7 @@ import {
   type OwnerStatus,
   ownerOperationNames,
   type QueryMessage,
+  type Readiness,
   type Sender,
   type Settled,
   type Taken,
@@ -290,19 +291,25 @@ export class NodeLink implements Link, Holder {
     }
   }
 
-  async status(): Promise<OwnerStatus> {
-    const { name, queries } = this.#parts
+  get #readiness(): Readiness {
+    const { name } = this.#parts
     const { role, owner, beats, trouble } = this.#tenure
     const drains = beats.census.nodes.some((node) => node.name === name && node.draining)
     const reason = drains ? `The node '${name}' drains: it wants no new requests.` : trouble
+    const own = role === 'owner' ? owner?.readiness : undefined
+    return { state: own?.state ?? (role === 'ended' ? 'stopped' : 'ready'), reason: own?.reason ?? reason }
+  }
+
+  async status(): Promise<OwnerStatus> {
+    const { queries } = this.#parts
+    const { role, owner } = this.#tenure
     if (role === 'owner' && owner !== null) {
       const status = await owner.status()
       // An owner that was lost meanwhile says that it has failed, and this node goes on.
-      if (this.#tenure.owner === owner) return { ...status, reason: status.reason ?? reason }
+      if (this.#tenure.owner === owner) return { ...status, ...this.#readiness }
     }
     return {
-      state: role === 'ended' ? 'stopped' : 'ready',
-      reason,
+      ...this.#readiness,
       inFlight: this.#unanswered,
       expectedWaitMs: 0,
       counts: noCounts,
@@ -334,6 +341,7 @@ export class NodeLink implements Link, Holder {
         this.#askOwner((owner) => (carriageOf[name].once ? operate(owner, name, given).catch(mayBeDone) : operate(owner, name, given))),
       ),
       status: () => this.status(),
+      readiness: async () => this.#readiness,
       metrics,
       openapi,
       nodes: () => this.#nodes(),

@@ -33,6 +33,7 @@ import { Fitness, reach, tryNeeds } from './fitness.ts'
 import type { Freshness } from './freshness.ts'
 import { listenForPeers } from './peers.ts'
 import { Proofs } from './proofs.ts'
+import { Readiness } from './readiness.ts'
 import { type Kept, StandbyLink } from './standby-link.ts'
 import { isNewer, isOwnerLate, mayTake, successorOf } from './succession.ts'
 
@@ -79,6 +80,7 @@ export class Tenure {
   /** Ends when this node has had its time to stop. */
   readonly #grace = new Lifetime()
   readonly #fitness: Fitness
+  readonly #readiness: Readiness
   /** Of the owner that has left home; its sign is null while home is not left. */
   readonly #left = new Silence<string | null>()
 
@@ -87,6 +89,12 @@ export class Tenure {
     this.#kept = kept
     this.#standby = new StandbyLink(parts.name, kept, () => this.beats)
     this.#fitness = new Fitness(() => tryNeeds(parts.home, parts.definition, this.#life))
+    this.#readiness = new Readiness({
+      self: parts.name,
+      missed: () => this.beats.trouble,
+      ownerTrouble: () => this.owner?.trouble ?? null,
+      tryNeeds: () => tryNeeds(parts.home, parts.definition, this.#life),
+    })
   }
 
   /** Joins, and opens home when nobody owns it. Throws what home refuses with. */
@@ -114,6 +122,7 @@ export class Tenure {
     if (queue !== null && this.#mayTake(true)) await unless(reach(queue, commandTopic(definition.name)), this.#parts.stopping, stoppedEarly)
     // Home may take long to open, and who gives no sign for long is followed by another one.
     this.#beats.start()
+    this.#readiness.start(this.#life)
     if (this.#mayTake(true)) await this.#take(true)
     else this.#standBy()
   }
@@ -139,13 +148,15 @@ export class Tenure {
     const { client } = this.#standby
     const sends = this.#kept.size > 0 || (client !== null && (this.role === 'changing' || client.isUnread))
     const names = { commands: [...definition.commands.keys()], queries: [...definition.queries.keys()] }
-    return { host, port, ...this.urls, ...this.#proofs.told, version, ...names, seen: freshness.known, fit, sends }
+    const trouble = this.#readiness.told
+    return { host, port, ...this.urls, ...this.#proofs.told, version, ...names, seen: freshness.known, fit, sends, trouble }
   }
 
   #heard(census: Census, asked: Moment): void {
     const { name, home, freshness } = this.#parts
     const { ownership, nodes, batch, server, lost } = census
     this.#standby.look()
+    this.#readiness.heard(census)
     if (this.role === 'standby') {
       this.#standby.follow(ownership?.owner)
       const { isFit, isRested } = this.#fitness
@@ -222,6 +233,7 @@ export class Tenure {
     this.role = 'changing'
     this.#change = change().catch((error: unknown) => {
       this.#warn(error)
+      this.#readiness.ownerFailed(error)
       this.#fitness.failed()
       this.#standBy()
     })
@@ -243,6 +255,7 @@ export class Tenure {
     let lost: HeadraceError | null = null
     const failed = (error: HeadraceError): void => {
       lost = error
+      if (!overtaken.has(error.code)) this.#readiness.ownerFailed(error)
       if (owner !== null && this.owner === owner) this.#lose(owner)
     }
     // Others take home at once from a node that says that it cannot serve it.
@@ -303,9 +316,9 @@ export class Tenure {
     this.#kept.release()
   }
 
-  /** Why this node has not reached the owner for long; null when it has, or may still. */
+  /** Why a write would not go through; null when it would, perhaps after a change of the owner. */
   get trouble(): string | null {
-    return this.#standby.trouble
+    return this.#readiness.reason ?? this.#standby.trouble
   }
 
   /** Sends what was answered to other nodes. */

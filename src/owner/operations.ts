@@ -7,7 +7,7 @@ import type { EventRelay } from './queue/event-relay.ts'
 import type { Waiting } from './waiting.ts'
 
 /** What only the node around an owner can tell. */
-export type Services = Omit<Operations, OwnerOperationName | 'status'>
+export type Services = Omit<Operations, OwnerOperationName | 'status' | 'readiness'>
 
 /** The answers where nobody tells. */
 export const noServices: Services = {

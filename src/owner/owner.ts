@@ -23,6 +23,7 @@ import type {
   Link,
   OwnerStatus,
   QueryMessage,
+  Readiness,
   Sender,
   Settled,
   Taken,
@@ -31,6 +32,7 @@ import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import { Rounds } from '../std/rounds.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { check, type Checked } from './accept.ts'
@@ -52,6 +54,8 @@ import type { Waiting } from './waiting.ts'
 
 /** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
 const tickMs = 1_000
+/** Longest wait of a status for the counts of home, in milliseconds: a scrape has a second, and asks the queues next. */
+const countsMsMax = 400
 /** Clients of links that are known at once. Past it the one that was known first is forgotten. */
 const clientsMax = 10_000
 /** What a stop gives a home on a server to close when stopTimeoutMs is used up, in milliseconds. */
@@ -86,7 +90,7 @@ export class Owner implements Link {
   readonly #home: Home
   readonly #waiting: Waiting
   readonly #loop: Loop
-  readonly #impairment = new Impairment()
+  readonly #impairment: Impairment
   readonly #life = new Lifetime(stoppingError)
   readonly #recovered: AppDescription['recovered']
   readonly #rates: RateCounts
@@ -98,6 +102,9 @@ export class Owner implements Link {
   readonly #lines: Lines | null
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
+  /** What home told last. */
+  #counted = noCounts
+  readonly #counting = new Rounds(async () => (this.#counted = await this.#home.counts()))
 
   constructor(parts: OwnerParts, waiting: Waiting) {
     const { definition, home, services } = parts
@@ -105,6 +112,7 @@ export class Owner implements Link {
     this.identity = identityRule(definition)
     this.#home = home
     this.#waiting = waiting
+    this.#impairment = new Impairment(home, this.#life)
     this.#rates = new RateCounts(definition.rates, definition.commands)
     this.stalls = new Stalls(definition.options.retryMaxMs)
     this.#loop = new Loop({
@@ -141,6 +149,7 @@ export class Owner implements Link {
       ...noServices,
       ...services,
       status: () => this.status(),
+      readiness: async () => this.readiness,
       ...ownerOperations({ home, waiting, ids: this.#ids, relay: parts.queues.relay }),
     }
     this.#life.every(tickMs, 'idle', () => this.#tick())
@@ -166,7 +175,7 @@ export class Owner implements Link {
       return { keep: () => {} }
     }
     try {
-      if (this.#impairment.reason !== null) throw this.#impairment.reason
+      if (this.#impairment.refusal !== null) throw this.#impairment.refusal
       const { commands, options } = this.#parts.definition
       const waits = this.#arrivals.isChecking(message.command)
       if (waits) this.#arrivals.checkRoom(message, options.inFlightMax)
@@ -213,13 +222,21 @@ export class Owner implements Link {
     return this.#parts.queries.ask(message, signal)
   }
 
+  /** Why a write would not go through though this owner runs; null when it would. */
+  get trouble(): string | null {
+    return this.#state === 'ready' ? (this.#impairment.reason ?? this.#parts.queues.commands?.trouble ?? null) : null
+  }
+
+  get readiness(): Readiness {
+    return { state: this.#state, reason: this.#closed()?.message ?? this.trouble }
+  }
+
   async status(): Promise<OwnerStatus> {
     const { callers, expectedWaitMs, inQueue } = this.#waiting.load
     const counts = await this.#counts()
     const times = [counts.oldestAcceptedAt, this.#parts.queues.commands?.oldestPublishedAt ?? null].filter((time) => time !== null)
     return {
-      state: this.#state,
-      reason: (this.#closed() ?? this.#impairment.reason)?.message ?? null,
+      ...this.readiness,
       inFlight: callers + this.#arrivals.size,
       expectedWaitMs,
       counts: { ...counts, waiting: counts.waiting + inQueue, oldestAcceptedAt: times.length === 0 ? null : Math.min(...times) },
@@ -230,12 +247,16 @@ export class Owner implements Link {
   async #counts(): Promise<HomeCounts> {
     if (this.#state === 'stopped' || this.#state === 'failed') return noCounts
     try {
-      return await this.#home.counts()
+      const counts = await within(this.#counting.next(), countsMsMax)
+      if (counts !== late) return counts
     } catch (error) {
       // Home was closed or lost meanwhile, and the state says so.
-      if (this.#state === 'ready') throw error
-      return noCounts
+      if (this.#state !== 'ready') return noCounts
+      if (!isOutage(error)) throw error
     }
+    // Who asks while home is away needs the rest of the status most.
+    const { inHome: waiting, bytesInHome: waitingBytes, parked, outcomes } = this.#waiting.load
+    return { ...this.#counted, waiting, waitingBytes, parked, outcomes }
   }
 
   /** Takes nothing more, brings what only this process knows to its end, and closes home, or leaves it to the node that is named. */
@@ -286,7 +307,7 @@ export class Owner implements Link {
   async #tick(): Promise<void> {
     if (this.#state !== 'ready') return
     try {
-      await this.#impairment.probe(this.#home)
+      await this.#impairment.probe()
       this.#openGates()
       const { commands } = this.#parts.queues
       const mayForget = (): boolean => commands?.mayForget(this.#parts.definition.options.outcomeRetentionMs) ?? true

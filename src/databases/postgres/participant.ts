@@ -137,6 +137,12 @@ export class PostgresParticipant implements Participant {
     return (await this.#with((connection) => connection.read(this.own.placed(parts), 'call', this.#callDeadlineMs))) ?? this.ask(parts)
   }
 
+  /** With so little memory the server puts the series into a temporary file. That takes no right, and leaves nothing. */
+  async checkRoom(): Promise<void> {
+    const text = "select count(*) from generate_series(length(set_config('work_mem', '64kB', true)), 80000)"
+    await this.ask([plain(text)])
+  }
+
   /** A connection that is kept for long: its session is that of its owner alone, unless a pooler is between. */
   keep(): Promise<PostgresConnection> {
     return this.#branches.take()

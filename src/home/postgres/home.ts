@@ -296,6 +296,10 @@ export class PostgresHome implements Home {
     return this.#write(async () => ({ result: undefined }))
   }
 
+  checkRoom(): Promise<void> {
+    return this.#participant.checkRoom()
+  }
+
   prune(): Promise<number> {
     return unlessClosed(this.#prune())
   }

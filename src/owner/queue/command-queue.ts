@@ -15,10 +15,12 @@ import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
 import type { QueueEngine, QueueMessage, QueueTopic } from '../../queue/contract.ts'
 import { checkQueueLimits } from '../../queue/options.ts'
 import { type Published, TopicProducer } from '../../queue/producer.ts'
+import { lookMs, Trouble } from '../../std/checkup.ts'
 import { tell } from '../../std/diagnostics.ts'
 import type { ErrorCode } from '../../std/error-table.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import type { Checked } from '../accept.ts'
 import type { Waiting } from '../waiting.ts'
@@ -62,6 +64,9 @@ export class CommandQueue {
   readonly #life = new Lifetime()
   /** Whoever holds partitions that are asked for here has been told of. */
   #heldTold = false
+  readonly #away = new Trouble()
+  /** Why the look under way, or the last one, has no answer; null when it has. */
+  #unanswered: string | null = null
   #lookedAt = Number.NEGATIVE_INFINITY
   /** Messages that each partition had when it was looked at last. */
   #depths: readonly number[] = []
@@ -119,6 +124,12 @@ export class CommandQueue {
     )
     this.#shared = new SharedPartition({ ...admission, topic })
     this.#life.after(depthEveryMs, 'idle', () => this.#looks())
+    this.#life.every(lookMs, 'idle', () => this.#unanswered !== null && this.#away.seen(this.#unanswered))
+  }
+
+  /** Why the queue has neither answered a look nor taken a command for long; else null. */
+  get trouble(): string | null {
+    return this.#away.reason
   }
 
   /** Puts a command into the queue. Its caller waits for it by its id. Throws 'overloaded', 'queue-full' and 'queue-slow'. */
@@ -138,6 +149,7 @@ export class CommandQueue {
     sent.then(
       ({ duplicate }) => {
         state.kept = true
+        this.#away.over()
         this.#underWay.confirmed(published.partition)
         this.#waiting.load.inQueue += 1
         keep()
@@ -201,7 +213,8 @@ export class CommandQueue {
   async #looks(): Promise<void> {
     const startedAt = performance.now()
     await this.#look()
-    const pauseMs = Math.max(depthEveryMs, (performance.now() - startedAt) * depthPauseTimes)
+    // A look that met an outage says nothing of what looks cost, and the end of that is to be seen soon.
+    const pauseMs = this.#unanswered !== null ? lookMs : Math.max(depthEveryMs, (performance.now() - startedAt) * depthPauseTimes)
     this.#life.after(pauseMs, 'idle', () => this.#looks())
   }
 
@@ -209,8 +222,11 @@ export class CommandQueue {
   async #look(): Promise<void> {
     const askedAt = performance.now()
     const looked = this.#underWay.look()
+    this.#unanswered ??= 'The queue of the commands does not answer.'
     try {
       const counts = await this.#topic.counts(commandGroup)
+      this.#unanswered = null
+      this.#away.over()
       const depth = counts.reduce((sum, each) => sum + each.depth, 0)
       const oldest = Math.min(...counts.map((each) => each.oldestPublishedAt ?? Number.POSITIVE_INFINITY))
       const undone = this.#partitions.reduce((sum, partition) => sum + partition.undone, 0)
@@ -219,8 +235,9 @@ export class CommandQueue {
       this.#lookedAt = askedAt
       this.#depths = counts.map(({ depth: own }) => own)
       looked((partition) => this.#depths[partition])
-    } catch {
-      // The last answer stands; that the server is away is told by those who take and publish.
+    } catch (error) {
+      // The last answer stands.
+      this.#unanswered = `The queue of the commands is away: ${errorMessage(error)}`
     }
   }
 

@@ -1,0 +1,175 @@
+/** A node is ready while a write would go through. Each trouble here ends without a command, as it must behind a balancer. */
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { z } from 'zod'
+import { because, fill, smallDisk, whyNoSmallDisk } from '../../test/crash/disk.ts'
+import { codeOf, notes, temporaryFolder } from '../../test/support/apps.ts'
+import { sampled } from '../../test/support/sample.ts'
+import { newDatabase } from '../../test/support/shared-servers.ts'
+import { postgres } from '../databases/postgres/database.ts'
+import { sqlite } from '../databases/sqlite/database.ts'
+import { type App, accept, command, defineApp } from '../index.ts'
+import { postgresQueue } from '../queue/postgres/engine.ts'
+import { pause } from '../std/backoff.ts'
+import { serverMissing, startPostgres } from '../testing/servers/index.ts'
+import { TcpProxy } from '../testing/tcp-proxy.ts'
+import { connected, countingApp, database, nodes, resets, started } from './nodes-harness.ts'
+
+const file = 'src/nodes/readiness.long.test.ts'
+const missing = serverMissing('postgres')
+const noDisk = whyNoSmallDisk() ?? missing
+
+const reasonOf = async ({ app }: { readonly app: App }): Promise<string> => (await app.status()).reason ?? 'ready'
+
+/** Resolves when all of these nodes say so. */
+async function say(words: RegExp, ...all: { readonly app: App }[]): Promise<void> {
+  await expect.poll(() => Promise.all(all.map(reasonOf)), { timeout: 20_000 }).toEqual(all.map(() => expect.stringMatching(words)))
+}
+
+async function behindProxy(url: string): Promise<{ readonly proxy: TcpProxy; readonly url: string }> {
+  const through = new URL(url)
+  const proxy = await TcpProxy.to(Number(through.port))
+  onTestFinished(() => proxy.close())
+  through.port = String(proxy.port)
+  return { proxy, url: through.href }
+}
+
+const two = async (url: string) =>
+  [await started(countingApp(url, { nodeName: 'a' })), await started(countingApp(url, { nodeName: 'b' }))] as const
+
+const outages = sampled(
+  [
+    ['silent', 'hold'],
+    ['gone', 'cut'],
+  ] as const,
+  1,
+  file,
+)
+
+describe.skipIf(missing !== null)('owner and standby', () => {
+  it.each(outages)('are not ready while home is %s, and tell their status all the same', async (_, fault) => {
+    const { proxy, url } = await behindProxy(await database())
+    const [a, b] = await two(url)
+    // With a command that waits, the counts of a status come from the server.
+    const waits = await started(countingApp(url, { nodeName: 'c' }, true))
+    resets.may = false
+    onTestFinished(() => {
+      resets.may = true
+    })
+    await waits.app.enqueue(waits.reset, {})
+    await say(/^ready$/, a, b, waits)
+    proxy[fault]()
+    await say(/^Home (does not answer|takes no writes: PostgreSQL 'counters')/, a, b, waits)
+    expect((await waits.app.status()).counts.waiting).toBe(1)
+    proxy.heal()
+    await say(/^ready$/, a, b, waits)
+    await b.app.submit(b.add, { id: 'one' })
+  })
+
+  it('are not ready while home refuses the writes of the owner', async () => {
+    const url = await database()
+    const client = await connected(url)
+    const grant = 'grant all on all tables in schema public, headrace to refused'
+    await client.query(`create role refused login; grant usage on schema headrace to refused; ${grant}`)
+    const [a, b] = await two(Object.assign(new URL(url), { username: 'refused' }).href)
+    await client.query(`revoke insert on ${[0, 1, 2].map((n) => `headrace.headrace_outcome_${n}`).join()} from refused`)
+    const outcome = b.app.submit(b.add, { id: 'one' })
+    await say(/fails again and again: .*headrace_outcome/, a, b)
+    await client.query(grant)
+    expect(await outcome).toMatchObject({ status: 'committed' })
+    await say(/^ready$/, a, b)
+  })
+
+  it('stay ready through a hand-over under load, and count no caller twice or never', async () => {
+    const [a, b] = await two(await database())
+    const seen = new Set<string>()
+    let least = 0
+    let goesOn = true
+    const look = async (): Promise<void> => {
+      while (goesOn) {
+        const [mine, other] = await Promise.all([a.app.status(), b.app.status()])
+        seen.add(`${other.state} ${other.reason}`)
+        least = Math.min(least, mine.inFlight, other.inFlight)
+        await pause(1)
+      }
+    }
+    const order = async (node: typeof a): Promise<void> => {
+      while (goesOn) await node.app.submit(node.add, { id: 'one' })
+    }
+    const work = Promise.all([look(), ...[a, a, a, b, b, b].map(order)])
+    await expect.poll(async () => (await nodes(a.app)).map(({ state }) => state)).toEqual(['ready', 'ready'])
+    await a.app.link.operations.drain('a', true)
+    await expect.poll(async () => (await nodes(b.app)).find(({ owner }) => owner)?.name).toBe('b')
+    await a.app.submit(a.add, { id: 'one' })
+    goesOn = false
+    await work
+    expect([...seen]).toEqual(['ready null'])
+    expect([least, (await a.app.status()).inFlight, (await b.app.status()).inFlight]).toEqual([0, 0, 0])
+  })
+})
+
+/** An app with its home in a file, or else in the server, whose command needs new pages on the server. */
+async function filling(url: string, nodeName: string, besideFile: boolean) {
+  const big = postgres('big', { url, schema: 'create table if not exists item (id text primary key, note text)' })
+  const participant = await big.connect()
+  await participant.migrate()
+  await participant.close()
+  const put = command('item.put', {
+    input: z.object({}),
+    key: () => 'item',
+    databases: besideFile ? { big, small: sqlite('small') } : { big },
+    timeoutMs: 20_000,
+    async run({ id, databases }) {
+      await databases.big.insertMany('item', [{ id, note: randomBytes(100_000).toString('hex') }])
+      return accept()
+    },
+  })
+  return started({ app: defineApp({ name: 'filling', nodeName, dataDir: temporaryFolder(), commands: [put] }), put })
+}
+
+it.skipIf(noDisk !== null)(`no node is ready while the disk of PostgreSQL is full, though small writes fit${because(noDisk)}`, async () => {
+  vi.stubEnv('TMPDIR', smallDisk(400 * 1024 ** 2, onTestFinished))
+  const server = await startPostgres({ args: ['-c', 'max_wal_size=64MB', '-c', 'min_wal_size=32MB'] }).finally(() => vi.unstubAllEnvs())
+  onTestFinished(() => server.stop())
+  await (await connected(server.url)).query('create database beside')
+  const owner = await filling(server.url, 'a', false)
+  const standby = await filling(server.url, 'b', false)
+  const single = await filling(Object.assign(new URL(server.url), { pathname: '/beside' }).href, 'c', true)
+  for (const { app, put } of [standby, single]) await app.submit(put, {})
+  const free = fill(server.directory, 0)
+  for (const { app, put } of [standby, single]) expect(await codeOf(app.submit(put, {}))).toBe('disk-full')
+  await say(/^The node 'a', which owns home, cannot write\. PostgreSQL 'big' has no disk space left/, standby)
+  // Longer than it takes the owners to try a write of their own.
+  await pause(2_000)
+  for (const node of [owner, standby, single]) expect(await reasonOf(node)).toContain('has no disk space left')
+  free()
+  await say(/^ready$/, owner, standby, single)
+  for (const { app, put } of [standby, single]) await app.submit(put, {})
+})
+
+describe('a single node is not ready', () => {
+  it.skipIf(missing !== null).each(outages)('while a database beside home, or the queue in front, is %s', async (_, fault) => {
+    const { proxy, url } = await behindProxy(await newDatabase('postgres'))
+    const beside = await filling(url, 'a', true)
+    const queued = await started(notes({ queue: postgresQueue({ url }), queuePartitions: 1 }))
+    await say(/^ready$/, beside, queued)
+    proxy[fault]()
+    await say(/'big'/, beside)
+    await say(/^The queue of the commands/, queued)
+    proxy.heal()
+    await say(/^ready$/, beside, queued)
+  })
+
+  it('while another program keeps its home locked', async () => {
+    const n = await started(notes({ batchRetriesMax: 0 }))
+    const other = new DatabaseSync(join(n.dataDir, 'book.sqlite'))
+    onTestFinished(() => other.close())
+    other.exec('begin immediate')
+    expect(await codeOf(n.app.submit(n.run, { key: 'a', value: 1 }))).toBe('sql-busy')
+    await say(/'book'/, n)
+    other.exec('rollback')
+    await say(/^ready$/, n)
+  })
+})
