@@ -6,12 +6,21 @@ export interface AdminRequest {
   readonly method?: 'GET' | 'POST'
   readonly token?: string | undefined
   readonly signal?: AbortSignal
+  /** As JSON text. */
+  readonly body?: string | undefined
 }
 
 /** `url` is that of the route. Rejects as `fetch` does. */
-export async function askAdmin(url: string, { token, ...request }: AdminRequest = {}): Promise<Response> {
+export async function askAdmin(url: string, { token, body, ...request }: AdminRequest = {}): Promise<Response> {
   const ask = (at: string, secret: string | undefined): Promise<Response> =>
-    fetch(at, { ...request, headers: secret === undefined ? {} : { authorization: `Bearer ${secret}` } })
+    fetch(at, {
+      ...request,
+      ...(body !== undefined && { body }),
+      headers: {
+        ...(secret !== undefined && { authorization: `Bearer ${secret}` }),
+        ...(body !== undefined && { 'content-type': 'application/json' }),
+      },
+    })
   const own = ownNode(url)
   if (own === null) return ask(url, token)
   if (token !== undefined) {

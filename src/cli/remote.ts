@@ -1,12 +1,16 @@
 /** Asks a running node over HTTP, for commands of the command line that look and repair. */
 import { askAdmin } from '../admin/ask.ts'
+import { reasonOf as networkReasonOf } from '../client/network-error.ts'
 import { type Redirect, redirectAdvice, redirectOf, spoils } from '../client/redirect.ts'
-import { errorMessage, fieldOf, textFieldOf } from '../std/thrown.ts'
+import { certificateTimeRemedy } from '../connections/tls.ts'
+import { fieldOf, textFieldOf } from '../std/thrown.ts'
 import { CliError, exitCodes } from './exit.ts'
 
 export interface RemoteOptions {
   readonly url: string
   readonly adminToken?: string | undefined
+  /** Of a request to an admin route, as JSON text. */
+  readonly body?: string | undefined
 }
 
 export interface RemoteReply {
@@ -47,7 +51,7 @@ async function replyOf(
   try {
     const signal = AbortSignal.timeout(replyTimeoutMs)
     const response = path.startsWith('/admin/')
-      ? await askAdmin(options.url + path, { method, token: options.adminToken, signal })
+      ? await askAdmin(options.url + path, { method, token: options.adminToken, body: options.body, signal })
       : await fetch(options.url + path, { method, headers, signal })
     return { status: response.status, text: await response.text(), redirect: redirectOf(response, options.url + path) }
   } catch (error) {
@@ -55,7 +59,7 @@ async function replyOf(
       exitCodes.unavailable,
       'node-unreachable',
       `Cannot reach ${options.url}: ${reasonOf(error)}.`,
-      'Start the node (headrace start app.ts), or name its address: --url http://…',
+      unreachableHint(error),
     )
   }
 }
@@ -63,7 +67,12 @@ async function replyOf(
 function reasonOf(error: unknown): string {
   if (fieldOf(error, 'name') === 'TimeoutError') return `no answer in ${replyTimeoutMs / 1000} s`
   const code = textFieldOf(fieldOf(error, 'cause'), 'code')
-  return code === 'ECONNREFUSED' ? 'nothing listens there' : code === 'ENOTFOUND' ? 'the name is not known' : code || errorMessage(error)
+  return code === 'ECONNREFUSED' ? 'nothing listens there' : code === 'ENOTFOUND' ? 'the name is not known' : networkReasonOf(error)
+}
+
+/** What to do when a request has failed with this error. */
+export function unreachableHint(error: unknown): string {
+  return certificateTimeRemedy(networkReasonOf(error)) ?? 'Start the node (headrace start app.ts), or name its address: --url http://…'
 }
 
 /** The same, with the reply as JSON; a problem document ends the command with its code and words. */

@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { chmodSync, chownSync, copyFileSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { createServer as createHttpsServer } from 'node:https'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,8 +10,12 @@ import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { z } from 'zod'
 import { temporaryFolder } from '../../test/support/apps.ts'
+import { startBalancer } from '../balance/start.ts'
 import { MemcachedConnection } from '../cache/memcached/connection.ts'
 import { readServer } from '../cli/demo/databases.ts'
+import { probe } from '../cli/load/probe.ts'
+import { createTransport } from '../cli/load/transport.ts'
+import { askNode } from '../cli/remote.ts'
 import { mysql } from '../databases/mysql/database.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
@@ -30,6 +35,7 @@ import {
   startRabbitmq,
   startRedis,
 } from '../testing/servers/index.ts'
+import { createHttpClient } from '../transaction/http/client.ts'
 import { ConnectionPool } from './postgres/pool.ts'
 import { postgresSettings } from './postgres/url.ts'
 import { RedisConnection } from './redis/connection.ts'
@@ -48,6 +54,27 @@ const trusted = (): string => `sslrootcert=${file('authority.crt')}`
 function certify(name: string, ...more: string[]): void {
   const made = ['-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-subj', `/CN=${name}`]
   execFileSync('openssl', ['req', ...made, '-out', file(`${name}.crt`), '-keyout', file(`${name}.key`), ...more], { stdio: 'ignore' })
+}
+
+/** By the name of their file: from when to when certificates are valid, and what is said of them. */
+const times = {
+  expired: ['20000101000000Z', '20010101000000Z', 'has an expired certificate', 'Renew it'],
+  early: ['20900101000000Z', '20910101000000Z', 'has a certificate that is not yet valid', 'Correct the clock'],
+} as const
+
+/** The certificate `of`, signed with its own key for another time. Only `openssl ca` takes both dates in every version. */
+function redate(of: string, name: keyof typeof times): string {
+  const [from, to] = times[name]
+  const out = file(`${of}-${name}.crt`)
+  const policy = '[ca]\ndefault_ca=own\n[own]\ndatabase=index\nnew_certs_dir=.\nrand_serial=yes\ncopy_extensions=copy\npolicy=any\n'
+  writeFileSync(file('ca.cnf'), `${policy}[any]\ncommonName=supplied\n`)
+  writeFileSync(file('index'), '')
+  const openssl = (words: string): unknown => execFileSync('openssl', words.split(' '), { cwd: folder, stdio: 'ignore' })
+  openssl(`req -new -key ${of}.key -subj /CN=${of} -addext basicConstraints=CA:true -out request`)
+  openssl(
+    `ca -batch -config ca.cnf -selfsign -md sha256 -keyfile ${of}.key -startdate ${from} -enddate ${to} -in request -out ${of}-${name}.crt`,
+  )
+  return out
 }
 
 async function started<Started extends Server>(starting: Promise<Started>): Promise<Started> {
@@ -209,11 +236,36 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
         expect(await refusal(isEncrypted(`${urls[server]}?${query}`))).toMatch(/not trusted.*sslrootcert=FILE/)
     })
 
+    it.each(['expired', 'early'] as const)('calls a certificate that is %s so', async (name) => {
+      const url = `${urls[server]}?sslmode=require&sslrootcert=${redate('authority', name)}`
+      const [said, remedy] = times[name].slice(2)
+      expect(await refusal(isEncrypted(url))).toMatch(new RegExp(`${said}: .*${remedy}`))
+    })
+
     it('refuses a certificate for another address, unless the url says verify-ca', async () => {
       const { url } = await elsewhere(urls[server])
       expect(await refusal(isEncrypted(`${url}?sslmode=require&${trusted()}`))).toMatch(/another host.*127\.0\.0\.2.*verify-ca/)
       expect(await isEncrypted(`${url}?sslmode=verify-ca&${trusted()}`)).toBe(true)
     })
+  })
+
+  it.each([
+    ['expired', 'certificate has expired'],
+    ['early', 'certificate is not yet valid'],
+  ] as const)('calls the certificate of a node or a service that is %s so', async (name, said) => {
+    const server = createHttpsServer({ cert: readFileSync(redate('stranger', name)), key: readFileSync(file('stranger.key')) })
+    onTestFinished(() => void server.close())
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
+    const told = { message: expect.stringContaining(said), hint: expect.stringContaining(times[name][3]) }
+    await expect(askNode({ url }, 'GET', '/admin/status')).rejects.toMatchObject(told)
+    await using(createTransport({ urls: [url], connections: 1, requestTimeoutMs: timeoutMs }), (transport) =>
+      expect(probe(transport, url, { command: null, query: null })).rejects.toMatchObject(told),
+    )
+    await expect(startBalancer({ program: 'haproxy', nodes: [url] })).rejects.toThrow(said)
+    await using(createHttpClient({ allow: [url], retriesMax: 0 }), (client) =>
+      expect(client.call({ url, gid: 'g', branch: 'b', operation: 'action', attempt: 1, idempotencyKey: 'k' })).rejects.toThrow(said),
+    )
   })
 
   it('is not used where the url does not ask for it', async () => {

@@ -78,16 +78,31 @@ function readFiles(of: string, { files, inline }: Tls): { readonly [Name in keyo
 }
 
 /** By the text, which is all that some clients hand on: what the server has, and the remedy. */
-const troubles: readonly (readonly [RegExp, string, string])[] = [
+type Trouble = readonly [RegExp, string, string]
+
+const timeTroubles: readonly Trouble[] = [
+  [
+    /certificate has expired/,
+    'has an expired certificate',
+    'Renew it, or the certificate of its authority; or correct the clock of this machine.',
+  ],
+  [
+    /certificate is not yet valid/,
+    'has a certificate that is not yet valid',
+    'Correct the clock of this machine, or of the machine that issued the certificate.',
+  ],
+]
+
+/** What to do when a client has `said` that a certificate has expired or is not yet valid; else null. */
+export const certificateTimeRemedy = (said: string): string | null => timeTroubles.find(([pattern]) => pattern.test(said))?.[2] ?? null
+
+const troubles: readonly Trouble[] = [
+  ...timeTroubles,
+  [/alert certificate expired/, 'refuses the certificate of this client as expired', 'Renew the file that sslcert names in its url.'],
   [
     /Hostname\/IP does not match certificate's altnames/,
     'has a certificate for another host',
     'Connect by a name that it has; or check only its authority, by sslmode=verify-ca&sslrootcert=FILE in its url.',
-  ],
-  [
-    /certificate (has expired|is not yet valid)/,
-    'has a certificate that is not valid at this time',
-    'Renew it, or the file of its authority; or correct the clock of this machine.',
   ],
   [
     /self.signed certificate|unable to (get (local )?issuer|verify the first) certificate|certificate signature failure|invalid CA certificate|unsu\w+ certificate purpose/,

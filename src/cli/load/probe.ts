@@ -3,7 +3,7 @@ import { reasonOf } from '../../client/network-error.ts'
 import { documentOf } from '../../client/problem.ts'
 import { nearest } from '../../std/nearest.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { redirected } from '../remote.ts'
+import { redirected, unreachableHint } from '../remote.ts'
 import type { Transport } from './transport.ts'
 
 /** A query as the node describes it. */
@@ -31,7 +31,7 @@ export async function probe(transport: Transport, url: string, { command, query 
       exitCodes.unavailable,
       'node-unreachable',
       `Cannot reach ${url}: ${reasonOf(reply.error)}.`,
-      'Start the node (headrace start app.ts), or name its address: --url http://…',
+      unreachableHint(reply.error),
     )
   if (reply.redirect?.to.endsWith('/openapi.json') === true) throw redirected(reply.redirect, reply.url, '/openapi.json')
   const described = documentOf(reply.text)?.['paths']
