@@ -5,7 +5,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { errorMessage, isInstance, textFieldOf } from '../std/thrown.ts'
 import { shownLines } from '../std/shown.ts'
 import { CliError, exitCodes } from './exit.ts'
-import { createTerminal, noteTrouble, type Terminal } from './terminal.ts'
+import { createTerminal, noteTrouble, type Terminal, withTimes } from './terminal.ts'
 
 export interface Invocation<Options> {
   readonly terminal: Terminal
@@ -17,13 +17,17 @@ export interface Invocation<Options> {
 /** Resolves with the exit code. */
 export type Action<Options> = (invocation: Invocation<Options>) => Promise<number>
 
-/** Makes an action of commander from one of ours. The process ends with the exit code, whatever handles are still open. */
-export function act<Options>(action: Action<Options>): (...given: unknown[]) => Promise<void> {
+/**
+ * Makes an action of commander from one of ours. The process ends with the exit code, whatever handles are still open.
+ * `logs`: the command goes on until it is stopped, and its JSON lines are a log.
+ */
+export function act<Options>(action: Action<Options>, { logs = false } = {}): (...given: unknown[]) => Promise<void> {
   return async (...given) => {
     showCrashes()
     const command = given.at(-1) as Command
     const options = command.optsWithGlobals() as Options & { json?: boolean }
-    const terminal = createTerminal(options.json === true)
+    const plain = createTerminal(options.json === true)
+    const terminal = logs ? withTimes(plain) : plain
     await leave(await attempt(terminal, () => action({ terminal, options, words: command.args })))
   }
 }

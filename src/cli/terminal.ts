@@ -77,6 +77,11 @@ export function createTerminal(
   }
 }
 
+/** For a command whose JSON lines are a log: each has `time`, in milliseconds since 1970, like the lines of the server's logger. */
+export function withTimes(terminal: Terminal): Terminal {
+  return { ...terminal, document: (value) => terminal.document({ ...(value as object), time: Date.now() }) }
+}
+
 let hasLostReader = false
 
 /** For a command that only prints, and has no end of its own. */

@@ -188,6 +188,7 @@ describe('headrace balance says why', () => {
     const running = spawnHeadrace(['balance', '--node', operations, '--port', String(await freePort()), '--json'])
     afterTest(() => running.child.kill())
     expect(JSON.parse(await running.line(/"event":"trouble"/))).toMatchObject({
+      time: expect.any(Number),
       code: 'nodes-unusable',
       message: expect.stringContaining('No node tells where it listens') as string,
     })

@@ -180,7 +180,13 @@ describe('--watch', () => {
     expect(code).toBe(0)
     // What the app wrote has started nothing.
     expect(stdout.match(/"event":"changed"/g)).toHaveLength(3)
-    expect(stdout.trimEnd().split('\n').at(-1)).toBe('{"event":"stopped","graceful":true}')
+    expect(stdout.trimEnd().split('\n').at(-1)).toMatch(/^\{"event":"stopped","graceful":true,"time":\d{13}\}$/)
+    expect(
+      stdout
+        .trimEnd()
+        .split('\n')
+        .filter((line) => !/"time":\d{13}/.test(line)),
+    ).toEqual([])
   })
 })
 

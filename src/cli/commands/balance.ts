@@ -68,7 +68,7 @@ export function addBalance(program: Command): void {
     .option('--print', 'write the configuration to standard output, and do nothing more')
     .option('--json', 'the nodes as JSON lines on standard output, whenever they change')
     .addHelpText('after', help)
-    .action(act<Flags>(async ({ terminal, options }) => balance(terminal, options)))
+    .action(act<Flags>(async ({ terminal, options }) => balance(terminal, options), { logs: true }))
 }
 
 async function balance(terminal: Terminal, flags: Flags): Promise<number> {

@@ -3,7 +3,7 @@ import type { Command } from 'commander'
 import { existing, runProgram } from '../../node/app-file.ts'
 import { act, leave, report } from '../action.ts'
 import { signalWhenOrphaned } from '../end-of-life.ts'
-import { createTerminal } from '../terminal.ts'
+import { createTerminal, withTimes } from '../terminal.ts'
 import { watched } from '../watch/watched.ts'
 
 const help = `
@@ -40,11 +40,11 @@ export function addRun(program: Command): void {
     .action(async (file: string, words: string[], _own: Flags, command: Command) => {
       const { watch, json } = command.optsWithGlobals<Flags>()
       if (watch === true && watched === null)
-        return act(async ({ terminal }) => (await import('../watch/watch.ts')).watch(terminal, file))(command)
+        return act(async ({ terminal }) => (await import('../watch/watch.ts')).watch(terminal, file), { logs: true })(command)
       try {
         process.argv = [process.execPath, existing(file), ...words]
       } catch (error) {
-        await leave(report(createTerminal(json === true), error))
+        await leave(report(withTimes(createTerminal(json === true)), error))
       }
       // To a program, a reader that goes away is an error.
       for (const stream of [process.stdout, process.stderr]) stream.removeAllListeners('error')

@@ -77,10 +77,12 @@ export function addStart(program: Command): void {
   for (const [heading, limits] of Object.entries(limitTables)) addLimitFlags(command, heading, limits)
   addOldFlags(command, wholeNumber(0))
   command.action(
-    act<StartOptions>(async ({ terminal, options, words: [file = ''] }) =>
-      options.watch === true && watched === null
-        ? (await import('../watch/watch.ts')).watch(terminal, file)
-        : (await import('../serve-app.ts')).start(terminal, options, file),
+    act<StartOptions>(
+      async ({ terminal, options, words: [file = ''] }) =>
+        options.watch === true && watched === null
+          ? (await import('../watch/watch.ts')).watch(terminal, file)
+          : (await import('../serve-app.ts')).start(terminal, options, file),
+      { logs: true },
     ),
   )
 }
