@@ -8,6 +8,7 @@
  *   GET  /admin/dead-letters/:position
  *   POST /admin/dead-letters/:position/redrive      drops it, and says so, when its id was used again
  *   POST /admin/dead-letters/:position/drop
+ *   POST /admin/dead-letters/redrive                many at once: redrive-route.ts
  *   GET  /admin/dead-events?after=0&limit=100       events that were set aside
  *   POST /admin/dead-events/:position/redrive
  *   POST /admin/dead-events/:position/drop
@@ -26,6 +27,7 @@ import type { DeadLetter } from '../home/contract.ts'
 import type { Link } from '../link/contract.ts'
 import { passOn } from '../link/pass-on.ts'
 import { asHeadraceError, reported, sendProblem } from './problem.ts'
+import { redriveRoute } from './redrive-route.ts'
 
 export interface AdminOptions extends GuardOptions {
   readonly link: Link
@@ -70,6 +72,7 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     await link.operations.drop(position)
     return { position, done: 'drop' }
   })
+  fastify.register(redriveRoute, { link })
   const events = passOn(() => link).operations
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-events', async ({ query }) => {
     const page = pageOf(query)

@@ -75,6 +75,7 @@ export interface DeadLetter extends Omit<Entry, 'suspect'> {
 
 /** What became of a dead letter that was to be tried again. */
 export interface Redriven {
+  readonly position: number
   readonly key: string
   /**
    * Undefined when the command waits again. Otherwise the same id was sent again after
@@ -253,11 +254,12 @@ export interface Home {
   deadLetters(options: { readonly after: number; readonly limit: number }): Promise<DeadLetter[]>
   deadLetter(position: number): Promise<DeadLetter | null>
   /**
-   * Parks a dead letter under its own position with no attempts, and forgets its outcome. Its key goes on (retryAt 0), unless
-   * another dead letter blocks it.
-   * Drops it instead when its id has been used since (`known`). Null when there is none.
+   * Parks dead letters under their own positions with no attempts, and forgets their outcomes, in one commit. Their keys
+   * go on (retryAt 0), unless another dead letter blocks them. Drops a letter instead when its id has been used since (`known`).
+   * `wanted` is asked about each letter that is there, in order of position, while nothing else writes to home.
+   * The answer has the letters that it has chosen, in that order.
    */
-  redrive(position: number): Promise<Redriven | null>
+  redrive(positions: readonly number[], wanted?: (letter: DeadLetter) => boolean): Promise<Redriven[]>
   /** Gives a dead letter up: its outcome stays 'failed', and its key goes on (retryAt 0) if it was blocked by it. Null when there is none. */
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null>
 

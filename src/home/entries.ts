@@ -1,5 +1,5 @@
 /** What every home does alike with the commands that it keeps. */
-import type { DeadLetter, Entry, KnownId, StoredOutcome } from './contract.ts'
+import type { DeadLetter, Entry, KnownId, Redriven, StoredOutcome } from './contract.ts'
 
 export interface Lookup {
   /** The outcome under an id, if it has one. */
@@ -27,7 +27,7 @@ export function sortOut(entries: readonly Entry[], { decided, waiting }: Lookup)
  * What home knows of a newer command under the id of a dead letter; undefined when
  * the letter may be tried again. A newer one that failed has changed nothing.
  */
-export function newerThan(
+function newerThan(
   { position }: DeadLetter,
   outcome: Pick<StoredOutcome, 'position' | 'status'> | undefined,
   waits: boolean,
@@ -37,7 +37,37 @@ export function newerThan(
 }
 
 /** The command of a dead letter, which is tried anew. */
-export function redriven(letter: DeadLetter): Entry {
+function redriven(letter: DeadLetter): Entry {
   const { code: _code, message: _message, diedAt: _diedAt, blocks: _blocks, ...entry } = letter
   return { ...entry, attempts: 0, kills: 0, suspect: false }
+}
+
+/** What home knows of the ids and keys of dead letters. */
+export interface AroundLetters {
+  readonly outcomes: ReadonlyMap<string, Pick<StoredOutcome, 'position' | 'status'>>
+  readonly waits: (id: string) => boolean
+  /** The dead letters that block their keys. */
+  readonly blocking: readonly Pick<DeadLetter, 'position' | 'key'>[]
+}
+
+export interface RedrivePlan {
+  readonly ends: Redriven[]
+  /** The commands that wait again. */
+  readonly parked: Entry[]
+  /** The keys that go on. */
+  readonly goOn: string[]
+}
+
+/** What a redrive makes of dead letters, given in order of position. An id applies once: of two letters under one id the first waits again. */
+export function planRedrive(letters: readonly DeadLetter[], { outcomes, waits, blocking }: AroundLetters): RedrivePlan {
+  const leaving = new Set(letters.map(({ position }) => position))
+  const held = new Set(blocking.flatMap(({ position, key }) => (leaving.has(position) ? [] : [key])))
+  const parked = new Map<string, Entry>()
+  const ends = letters.map((letter): Redriven => {
+    const { position, id, key, blocks } = letter
+    const known = newerThan(letter, outcomes.get(id), parked.has(id) || waits(id))
+    if (known === undefined) parked.set(id, redriven(letter))
+    return { position, key, known, blocked: !held.has(key) && (known === undefined || blocks) }
+  })
+  return { ends, parked: [...parked.values()], goOn: [...new Set(ends.flatMap(({ key, blocked }) => (blocked ? [key] : [])))] }
 }

@@ -78,6 +78,8 @@ async function append(home: Home, model: Model, random: Random): Promise<void> {
 /** Applies what waits first, or the parked commands of a key: some are done, one may fail, and those of its key behind it are parked. */
 async function applyBatch(home: Home, model: Model, random: Random): Promise<void> {
   const due = random.chance(0.4) ? random.pick(keys) : null
+  // A key that a dead letter blocks is never due.
+  if (due !== null && model.blocked.get(due) === null) return
   const from = due === null ? model.waiting : new Map(model.ordered(model.parked, due).map((entry) => [entry.position, entry]))
   const batch = model.ordered(from).slice(0, random.between(1, 6))
   const isHeld = (entry: Entry): boolean => entry.key !== due && model.blocked.has(entry.key)
@@ -142,7 +144,7 @@ async function raise(home: Home, model: Model, random: Random): Promise<void> {
   const letter = model.dead.get(position)
   model.dead.delete(position)
   const drops = random.chance(0.5)
-  const place = await (drops ? home.drop(position) : home.redrive(position))
+  const place = drops ? await home.drop(position) : ((await home.redrive([position]))[0] ?? null)
   if (letter === undefined) return assert.equal(place, null)
   const { entry } = letter
   assert.equal(place?.key, entry.key)

@@ -30,8 +30,8 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
         parked: [entryOf(2)],
         blocked: [{ key: 'k', retryAt: null }],
       })
-      assert.deepEqual(await home.redrive(1), { key: 'k', known: undefined, blocked: true })
-      assert.equal(await home.redrive(1), null)
+      assert.deepEqual(await home.redrive([1]), [{ position: 1, key: 'k', known: undefined, blocked: true }])
+      assert.deepEqual(await home.redrive([1]), [])
       await home.close()
       const again = await open()
       assert.deepEqual([(await again.outcomes(['id-1', 'id-9'])).size, await again.deadLetter(1)], [1, null])
@@ -40,6 +40,31 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.deepEqual(await again.parked(allOf('k')), [entryOf(1), entryOf(2)])
       await commitOf(again, { done: [1], outcomes: [outcomeOf(entryOf(1), 'rejected')] })
       assert.equal((await again.outcomes(['id-1'])).get('id-1')?.status, 'rejected')
+    })
+
+    onStore('come back together as far as they are wanted, each id once, and no key goes on that another one blocks', async (open) => {
+      const home = await open()
+      const entries = ['a', 'b', 'a', 'b', 'a'].map((key, place) => entryOf(place + 1, { key, ...(place === 4 && { id: 'id-1' }) }))
+      await commitOf(home, {
+        position: 5,
+        dead: entries.map((entry) => deadOf(entry, entry.position === 3 || entry.position === 4)),
+        outcomes: entries.slice(0, 4).map((entry) => outcomeOf(entry, 'failed')),
+        blocked: ['a', 'b'].map((key) => ({ key, retryAt: null })),
+      })
+      assert.deepEqual(await home.redrive([5, 4, 3, 9, 2, 1, 1], ({ position }) => position !== 4), [
+        { position: 1, key: 'a', known: undefined, blocked: true },
+        { position: 2, key: 'b', known: undefined, blocked: false },
+        { position: 3, key: 'a', known: undefined, blocked: true },
+        { position: 5, key: 'a', known: 'waiting', blocked: false },
+      ])
+      assert.deepEqual(await home.blockedKeys(), [
+        { key: 'a', retryAt: 0, parked: 2 },
+        { key: 'b', retryAt: null, parked: 1 },
+      ])
+      assert.deepEqual([...(await home.outcomes(['id-1', 'id-2', 'id-3', 'id-4'])).keys()], ['id-4'])
+      assert.deepEqual(positionsOf(await home.deadLetters({ after: 0, limit: 10 })), [4])
+      const { dead, parked } = await home.counts()
+      assert.deepEqual([dead, parked], [1, 3])
     })
 
     onStore('that are dropped keep their outcome, and let their key go when no other holds it', async (open) => {
@@ -70,11 +95,11 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       const [applied, failed, waits] = again as [Entry, Entry, Entry]
       await commitOf(home, { position: 7, outcomes: [outcomeOf(applied), outcomeOf(failed, 'failed')] })
       await home.append([waits])
-      assert.deepEqual(await home.redrive(1), { key: 'k', known: 'decided', blocked: false })
-      assert.deepEqual(await home.redrive(3), { key: 'k', known: 'waiting', blocked: false })
+      assert.deepEqual(await home.redrive([1]), [{ position: 1, key: 'k', known: 'decided', blocked: false }])
+      assert.deepEqual(await home.redrive([3]), [{ position: 3, key: 'k', known: 'waiting', blocked: false }])
       assert.deepEqual(await home.parked(allOf('k')), [])
       assert.equal((await home.outcomes(['id-1'])).get('id-1')?.status, 'committed')
-      assert.deepEqual(await home.redrive(2), { key: 'k', known: undefined, blocked: false })
+      assert.deepEqual(await home.redrive([2]), [{ position: 2, key: 'k', known: undefined, blocked: false }])
       assert.deepEqual(await home.blockedKeys(), [{ key: 'k', retryAt: null, parked: 1 }])
       assert.deepEqual(await home.parked(allOf('k')), [entryOf(2)])
       await commitOf(home, { done: [2], outcomes: [outcomeOf(entryOf(2)), outcomeOf(entryOf(4))] })
@@ -98,7 +123,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.equal((await home.counts()).outcomes, 2)
       await home.drop(1)
       assert.deepEqual(await forget(), ['a"b\\c'])
-      await home.redrive(2)
+      await home.redrive([2])
       assert.deepEqual(await forget(), [])
       assert.equal((await home.counts()).outcomes, 0)
     })

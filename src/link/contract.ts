@@ -153,6 +153,21 @@ export interface NodeStatus {
   readonly silentMs: number
 }
 
+/** A dead letter as it was listed. One that is redriven and fails again keeps its position, and has another `diedAt`. */
+export type ListedLetter = Pick<DeadLetter, 'position' | 'diedAt'>
+
+export interface RedriveStep {
+  /**
+   * What became of the first letters; the rest did not fit into this step. 'dropped': its id was used again since.
+   * 'gone': it was redriven or dropped before. 'later': it has no room now, and no later letter of its key may pass it.
+   */
+  readonly ends: readonly ('queued' | 'dropped' | 'gone' | 'later')[]
+  /** Why a letter has no room, in words; null when all had. */
+  readonly reason: string | null
+  /** How long the commands of the step before were waited for, in milliseconds. */
+  readonly waitedMs: number
+}
+
 /**
  * What operators ask. Arguments and answers are plain data, so that they cross a socket as JSON. Each has a row in `operationTable`.
  * A link that was written for a release lacks the optional ones; every link of Headrace has them.
@@ -172,6 +187,8 @@ export interface Operations {
    * only dropped, and the answer says what home knows of the newer command. Throws 'dead-letter-unknown'.
    */
   redrive(position: number): Promise<KnownId['known'] | undefined>
+  /** Redrives as many of these as there is room for, in one commit. They are given in order of position. To ask again redrives none twice. */
+  redriveMany?(letters: readonly ListedLetter[]): Promise<RedriveStep>
   /** Gives a dead letter up and lets its key go on. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
   blockedKeys(): Promise<BlockedKey[]>
@@ -233,6 +250,7 @@ const operationTable = {
   deadLetters: { by: 'owner' },
   deadLetter: { by: 'owner' },
   redrive: { by: 'owner', once: true },
+  redriveMany: { by: 'owner' },
   drop: { by: 'owner', once: true },
   blockedKeys: { by: 'owner' },
   deadEvents: { by: 'owner' },

@@ -75,6 +75,7 @@ function testOwner(changes: Partial<Link> = {}) {
       reached: async () => {},
       blockedKeys: nothing,
       deadEvents: nothing,
+      redriveMany: nothing,
       redriveEvent: nothing,
       dropEvent: nothing,
     },

@@ -27,6 +27,9 @@ interface Block {
   cancel: (() => void) | null
 }
 
+/** 'held': a dead letter blocks it. 'pausing': it waits for its next try. 'due' also while its commands are being applied. */
+export type KeyState = 'held' | 'pausing' | 'due' | 'free'
+
 export class BlockedKeys {
   readonly #blocks = new Map<string, Block>()
   readonly #due = new Set<string>()
@@ -48,6 +51,12 @@ export class BlockedKeys {
 
   has(key: string): boolean {
     return this.#blocks.has(key)
+  }
+
+  stateOf(key: string): KeyState {
+    const block = this.#blocks.get(key)
+    if (block === undefined) return 'free'
+    return block.retryAt === null ? 'held' : block.cancel === null ? 'due' : 'pausing'
   }
 
   /** Why nothing more may wait behind this key; null while it may. */

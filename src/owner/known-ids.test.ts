@@ -111,7 +111,7 @@ it('whoever asks while the queue in front may still have a command hears when it
 })
 
 it('whoever asks for a dead letter while it is redriven hears that it waits', async () => {
-  const redriven = { key: 'k', known: undefined, blocked: true }
+  const redriven = [{ position: 1, key: 'k', known: undefined, blocked: true }]
   const told = deferred<void>()
   let [moved, heard] = [false, false]
   const ids = new KnownIds({
@@ -133,7 +133,7 @@ it('whoever asks for a dead letter while it is redriven hears that it waits', as
     lateMs: 0,
     lookForNext: undefined,
   })
-  const redriving = ids.redrive(1)
+  const redriving = ids.redrive([1])
   const asked = ids.state({ command: 'thing.put', tenant: 'default', id: 'x' })
   await new Promise(setImmediate)
   told.resolve()

@@ -109,10 +109,10 @@ export class KnownIds {
     this.#parts.waiting.callers.refuse(idOf(address), null, error)
   }
 
-  /** Redrives a dead letter, as home does: whoever asks for its id meanwhile is told when that has ended. */
-  redrive(position: number): Promise<Redriven | null> {
+  /** Redrives dead letters, as home does: whoever asks for one of their ids meanwhile is told when that has ended. */
+  redrive(...letters: Parameters<Home['redrive']>): Promise<Redriven[]> {
     this.#redrives.begun += 1
-    const redriving = this.#parts.home.redrive(position).finally(() => {
+    const redriving = this.#parts.home.redrive(...letters).finally(() => {
       this.#redrives.ended += 1
     })
     this.#redriving = redriving.catch(() => undefined)

@@ -2,8 +2,8 @@
 import type { Home } from '../home/contract.ts'
 import type { Operations, OwnerOperationName } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import type { KnownIds } from './known-ids.ts'
 import type { EventRelay } from './queue/event-relay.ts'
+import type { Redrives } from './redrives.ts'
 import type { Waiting } from './waiting.ts'
 
 /** What only the node around an owner can tell. */
@@ -21,11 +21,11 @@ export const noServices: Services = {
 interface Operated {
   readonly home: Home
   readonly waiting: Waiting
-  readonly ids: KnownIds
+  readonly redrives: Redrives
   readonly relay: EventRelay
 }
 
-export function ownerOperations({ home, waiting, ids, relay }: Operated): Pick<Required<Operations>, OwnerOperationName> {
+export function ownerOperations({ home, waiting, redrives, relay }: Operated): Pick<Required<Operations>, OwnerOperationName> {
   const unknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }
@@ -35,13 +35,8 @@ export function ownerOperations({ home, waiting, ids, relay }: Operated): Pick<R
   return {
     deadLetters: (options) => home.deadLetters(options),
     deadLetter: async (position) => (await home.deadLetter(position)) ?? unknown(position),
-    redrive: async (position) => {
-      const letter = await home.deadLetter(position)
-      const { key, known, blocked } = (await ids.redrive(position)) ?? unknown(position)
-      if (known === undefined) waiting.redriven(key, letter?.input.length ?? 0)
-      if (blocked) waiting.dropped(key)
-      return known
-    },
+    redrive: async (position) => ((await redrives.one(position)) ?? unknown(position)).known,
+    redriveMany: (letters) => redrives.step(letters),
     drop: async (position) => {
       const { key, blocked } = (await home.drop(position)) ?? unknown(position)
       if (blocked) waiting.dropped(key)

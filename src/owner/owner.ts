@@ -50,6 +50,7 @@ import type { QueueWatch } from './queue/watch.ts'
 import { RateCounts } from './rates.ts'
 import { Stalls } from './stalls.ts'
 import { TenantCounts } from './tenant-counts.ts'
+import { Redrives } from './redrives.ts'
 import type { Waiting } from './waiting.ts'
 
 /** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
@@ -150,7 +151,7 @@ export class Owner implements Link {
       ...services,
       status: () => this.status(),
       readiness: async () => this.readiness,
-      ...ownerOperations({ home, waiting, ids: this.#ids, relay: parts.queues.relay }),
+      ...ownerOperations({ home, waiting, redrives: new Redrives(definition.options, waiting, this.#ids), relay: parts.queues.relay }),
     }
     this.#life.every(tickMs, 'idle', () => this.#tick())
     // By itself, since the other waits for home.

@@ -21,7 +21,7 @@ import type { HeadraceError } from '../std/errors.ts'
 import type { Accepted, Checked } from './accept.ts'
 import { Load } from './admission.ts'
 import { type BatchResult, decidedIn } from './batch.ts'
-import { BlockedKeys, chooseParked } from './blocked-keys.ts'
+import { BlockedKeys, chooseParked, type KeyState } from './blocked-keys.ts'
 import { type Answer, Callers } from './callers.ts'
 import { type Command, CommandState, entryOf } from './command.ts'
 import { Crowd, crowded } from './crowd.ts'
@@ -94,6 +94,10 @@ export class Waiting {
 
   isBlocked(key: string): boolean {
     return this.#keys.has(key)
+  }
+
+  stateOf(key: string): KeyState {
+    return this.#keys.stateOf(key)
   }
 
   // Commands come in.

@@ -107,7 +107,7 @@ async function merge(handover: Handover, home: AppFile, others: readonly AppFile
     const holds = page.filter(({ id, status }) =>
       status === 'failed' ? !decided.has(id) && records.commands.find(id) === null : (decided.get(id)?.status ?? 'failed') === 'failed',
     )
-    for (const { id } of holds) if (decided.has(id)) records.outcomes.forget(id)
+    for (const { id } of holds) if (decided.has(id)) records.outcomes.forget([id])
     records.outcomes.insert(holds.map(moved), openMs)
   }
   const message = `It waited in ${path} while the app ran without that file. Redrive it if it is still wanted.`

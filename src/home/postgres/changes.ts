@@ -67,8 +67,8 @@ export class Changes {
     })
   }
 
-  block(key: string): void {
-    this.#add(sql.block([{ key, retryAt: 0 }]))
+  goOn(keys: readonly string[]): void {
+    if (keys.length > 0) this.#add(sql.block(keys.map((key) => ({ key, retryAt: 0 }))))
   }
 
   freeKeys(): void {
@@ -82,14 +82,14 @@ export class Changes {
     })
   }
 
-  raise(position: number): void {
-    this.#add(sql.deleteLetter(position), () => {
-      this.#counts.dead -= 1
+  raise(positions: readonly number[]): void {
+    this.#add(sql.deleteLetters(positions), () => {
+      this.#counts.dead -= positions.length
     })
   }
 
-  forgetOutcome(id: string): void {
-    for (const part of sql.forgetOutcome(id)) this.#add(part)
+  forgetOutcomes(ids: readonly string[]): void {
+    if (ids.length > 0) this.add(...sql.forgetOutcomes(ids))
   }
 
   forgetEvents(numbers: readonly number[]): void {

@@ -29,7 +29,7 @@ import {
   type Redriven,
   type StoredOutcome,
 } from '../contract.ts'
-import { newerThan, redriven, sortOut } from '../entries.ts'
+import { planRedrive, sortOut } from '../entries.ts'
 import { homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessClosed } from '../failures.ts'
 import { closeSoon } from '../take-over.ts'
 import { PostgresBatch } from './batch.ts'
@@ -219,21 +219,25 @@ export class PostgresHome implements Home {
     return sql.lettersIn(rows)[0] ?? null
   }
 
-  redrive(position: number): Promise<Redriven | null> {
-    return this.#write<Redriven | null>(async (changes) => {
-      const letter = await this.deadLetter(position)
-      if (letter === null) return { result: null }
-      const { id, key } = letter
-      const [decided, waiting] = await this.#read(sql.outcomesOf([id]), sql.knownAmong([id]))
-      const known = newerThan(letter, sql.outcomesIn(decided).get(id), waiting.length > 0)
-      if (known !== undefined) return { result: { key, known, blocked: await this.#drop(changes, letter) } }
-      const [blocking] = await this.#read(sql.blockingLetters(key))
-      changes.forgetOutcome(id)
-      changes.raise(position)
-      changes.park([redriven(letter)])
-      const goesOn = blocking.length === (letter.blocks ? 1 : 0)
-      if (goesOn) changes.block(key)
-      return { result: { key, known, blocked: goesOn } }
+  redrive(positions: readonly number[], wanted: (letter: DeadLetter) => boolean = () => true): Promise<Redriven[]> {
+    return this.#write(async (changes) => {
+      const letters = sql.lettersIn((await this.#read(sql.lettersAt(positions)))[0]).filter(wanted)
+      if (letters.length === 0) return { result: [] }
+      const ids = letters.map(({ id }) => id)
+      const keys = letters.map(({ key }) => key)
+      const [decided, waiting, blocking] = await this.#read(sql.outcomesOf(ids), sql.knownAmong(ids), sql.blockingLetters(keys))
+      const known = sql.knownIn(waiting)
+      const { ends, parked, goOn } = planRedrive(letters, {
+        outcomes: sql.outcomesIn(decided),
+        waits: (id) => known.has(id),
+        blocking: sql.blockingIn(blocking),
+      })
+      changes.forgetOutcomes(parked.map(({ id }) => id))
+      changes.raise(letters.map(({ position }) => position))
+      changes.park(parked)
+      changes.goOn(goOn)
+      if (parked.length < letters.length) changes.freeKeys()
+      return { result: ends }
     })
   }
 
@@ -246,10 +250,10 @@ export class PostgresHome implements Home {
 
   /** Returns whether the key was blocked by the letter alone, and goes on. */
   async #drop(changes: Changes, { position, key, blocks }: DeadLetter): Promise<boolean> {
-    changes.raise(position)
-    const [blocking] = await this.#read(sql.blockingLetters(key))
+    changes.raise([position])
+    const [blocking] = await this.#read(sql.blockingLetters([key]))
     if (!blocks || blocking.length > 1) return false
-    changes.block(key)
+    changes.goOn([key])
     changes.freeKeys()
     return true
   }
@@ -422,4 +426,4 @@ export class PostgresHome implements Home {
 }
 
 type Make<T> = (changes: Changes) => Promise<{ readonly result: T } & Partial<sql.HomeRow>>
-type Rows = readonly [Row[], Row[]]
+type Rows = readonly [Row[], Row[], Row[]]

@@ -147,7 +147,9 @@ select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::bigint[
     listOf(outcomes, ({ at }) => at),
   )
 
-export const forgetOutcome = (id: string): Part[] => outcomeTables.map((table) => write(`delete from ${table} where id = $1`, id))
+/** Planned each time, like `foundIn`. */
+export const forgetOutcomes = (ids: readonly string[]): Part[] =>
+  outcomeTables.map((table) => ({ ...write(`delete from ${table} where id = any($1::text[])`, list(ids)), keep: false }))
 
 /**
  * The next dead letters by position, and the ids of those whose outcome is in this
@@ -293,10 +295,29 @@ export const letters = (after: number, limit: number): Part =>
 
 export const letterAt = (position: number): Part => ask('select letter from headrace.headrace_dead_letter where position = $1', position)
 
-export const blockingLetters = (key: string): Part =>
-  ask('select position from headrace.headrace_dead_letter where key = $1 and blocks', keyText(key))
+export const lettersAt = (positions: readonly number[]): Part => ({
+  ...ask('select letter from headrace.headrace_dead_letter where position = any($1::bigint[]) order by position', list(positions)),
+  keep: false,
+})
 
-export const deleteLetter = (position: number): Part => write('delete from headrace.headrace_dead_letter where position = $1', position)
+/** Dead letters have no index by key, and may be millions: they are read only if a dead letter blocks one of the keys. */
+export const blockingLetters = (keys: readonly string[]): Part => ({
+  ...ask(
+    `select position, key from headrace.headrace_dead_letter where blocks and key = any($1::text[])
+  and exists (select 1 from headrace.headrace_blocked_key where retry_at is null and key = any($1::text[]))`,
+    list(keys.map(keyText)),
+  ),
+  keep: false,
+})
+
+export function blockingIn(rows: readonly Row[]): Pick<DeadLetter, 'position' | 'key'>[] {
+  return rows.map(({ position, key }) => ({ position: Number(position), key: JSON.parse(String(key)) as string }))
+}
+
+export const deleteLetters = (positions: readonly number[]): Part => ({
+  ...write('delete from headrace.headrace_dead_letter where position = any($1::bigint[])', list(positions)),
+  keep: false,
+})
 
 export function lettersIn(rows: readonly Row[]): DeadLetter[] {
   return rows.map(({ letter }) => JSON.parse(String(letter)) as DeadLetter)

@@ -121,6 +121,12 @@ export class Commands {
       .run(key)
   }
 
+  /** Whether a dead letter blocks one of these keys. */
+  anyHeld(keys: readonly string[]): boolean {
+    const held = this.#file.run('select 1 from headrace_blocked_key where retry_at is null and key in (select value from json_each(?))')
+    return held.get(JSON.stringify(keys)) !== undefined
+  }
+
   blockedKeys(): BlockedKey[] {
     const rows = this.#file
       .run(

@@ -52,8 +52,11 @@ export class DeadLetters {
     })
   }
 
-  blocks(key: string): boolean {
-    return this.#file.run('select 1 from headrace_dead_letter where key = ? and blocks = 1').get(key) !== undefined
+  /** The letters that block these keys. */
+  blocking(keys: readonly string[]): Pick<DeadLetter, 'position' | 'key'>[] {
+    return this.#file
+      .run('select position, key from headrace_dead_letter where blocks = 1 and key in (select value from json_each(?))')
+      .all(JSON.stringify(keys)) as Pick<DeadLetter, 'position' | 'key'>[]
   }
 
   #letterOf({ position, letter, crc }: LetterRow): DeadLetter {

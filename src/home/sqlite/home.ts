@@ -115,10 +115,10 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.dead.find(position))
   }
 
-  redrive(position: number): Promise<Redriven | null> {
+  redrive(positions: readonly number[], wanted: (letter: DeadLetter) => boolean = () => true): Promise<Redriven[]> {
     return this.#commits.write(() => {
-      const letter = this.#records.dead.find(position)
-      return letter === null ? null : this.#records.redrive(letter)
+      const letters = [...new Set(positions)].sort((a, b) => a - b).flatMap((position) => this.#records.dead.find(position) ?? [])
+      return this.#records.redrive(letters.filter(wanted))
     })
   }
 

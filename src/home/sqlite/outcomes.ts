@@ -128,14 +128,14 @@ export class Outcomes {
     return found
   }
 
-  /** Forgets the outcome of a command that is tried again. */
-  forget(id: string): void {
-    const hash = this.#hash(id)
-    for (const n of this.#indexes.flatMap(({ ids }) => ids.find(hash))) {
+  /** Forgets the outcomes of commands that are tried again. */
+  forget(ids: readonly string[]): void {
+    const forgotten = new Set(ids)
+    const hashes = ids.map((id) => this.#hash(id))
+    for (const n of new Set(this.#indexes.flatMap((index) => hashes.flatMap((hash) => index.ids.find(hash))))) {
       if (n < this.#first) continue
-      const before = this.#read(n)
-      // Its id stays, so that the row has as many as the index knows.
-      const after = before.map((values): Values => (values[0] === id ? [id] : values))
+      // An id stays, so that the row has as many as the index knows.
+      const after = this.#read(n).map((values): Values => (forgotten.has(values[0]) ? [values[0]] : values))
       this.#file.run('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...sealed(after, n), n)
     }
   }

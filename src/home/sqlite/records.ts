@@ -6,7 +6,7 @@ import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
 import type { Decision } from '../../databases/participant-contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BatchRecord, DeadLetter, Entry, HomeCounts, KnownId, Redriven } from '../contract.ts'
-import { newerThan, redriven, sortOut } from '../entries.ts'
+import { planRedrive, sortOut } from '../entries.ts'
 import { Commands } from './commands.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { Events } from './events.ts'
@@ -70,22 +70,29 @@ export class Records {
     )
   }
 
-  redrive(letter: DeadLetter): Redriven {
-    const { id, key } = letter
-    const known = newerThan(letter, this.outcomes.find([id]).get(id), this.commands.find(id) !== null)
-    if (known !== undefined) return { key, known, blocked: this.drop(letter) }
-    this.outcomes.forget(id)
-    this.dead.delete(letter.position)
-    this.#park([redriven(letter)])
-    if (this.dead.blocks(key)) return { key, known, blocked: false }
-    this.commands.block(key, 0)
-    return { key, known, blocked: true }
+  redrive(letters: readonly DeadLetter[]): Redriven[] {
+    if (letters.length === 0) return []
+    const keys = [...new Set(letters.map(({ key }) => key))]
+    const { ends, parked, goOn } = planRedrive(letters, {
+      outcomes: this.outcomes.find(letters.map(({ id }) => id)),
+      waits: (id) => this.commands.find(id) !== null,
+      // Dead letters have no index by key, and may be millions.
+      blocking: this.commands.anyHeld(keys) ? this.dead.blocking(keys) : [],
+    })
+    this.outcomes.forget(parked.map(({ id }) => id))
+    for (const { position } of letters) this.dead.delete(position)
+    this.#park(parked)
+    for (const key of goOn) {
+      this.commands.block(key, 0)
+      this.commands.freeIfEmpty(key)
+    }
+    return ends
   }
 
   /** Returns whether the key was blocked by the letter alone, and goes on. */
   drop({ position, key, blocks }: DeadLetter): boolean {
     this.dead.delete(position)
-    if (!blocks || this.dead.blocks(key)) return false
+    if (!blocks || this.dead.blocking([key]).length > 0) return false
     this.commands.block(key, 0)
     this.commands.freeIfEmpty(key)
     return true

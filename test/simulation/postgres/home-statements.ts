@@ -134,8 +134,10 @@ for (const [n, table] of outcomeTables.entries()) {
       return { tag: 'TRUNCATE TABLE' }
     }),
   )
-  know(home.forgetOutcome('')[n] ?? '', function* (session, [id]) {
-    return done('DELETE', (yield* session.change(table, String(id), () => null)) === null ? 0 : 1)
+  know(home.forgetOutcomes([])[n] ?? '', function* (session, [ids]) {
+    let deleted = 0
+    for (const id of list(ids)) if ((yield* session.change(table, id, () => null)) !== null) deleted += 1
+    return done('DELETE', deleted)
   })
 }
 
