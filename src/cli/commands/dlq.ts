@@ -1,21 +1,26 @@
 /** `headrace dlq`: commands that failed for good, events that were set aside, and what becomes of them. */
-import { type Command, Option } from 'commander'
+import { type Command, InvalidArgumentError, Option } from 'commander'
 import { act } from '../action.ts'
 import type { LetterDocument } from '../../edge/admin.ts'
 import type { DeadItem } from '../../queue/feed-contract.ts'
 import { localDeadEvents, localDeadLetters } from '../home-reader.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { address, wholeNumber } from '../flags.ts'
+import { groupDocument, grouped, groupLines } from '../letters/groups.ts'
+import { type Filter, filterText, lettersOf, matches, type Page, pagesOf } from '../letters/source.ts'
 import { askNodeJson, defaultUrl } from '../remote.ts'
 import { count, counted, duration, table, type Terminal } from '../terminal.ts'
 
-interface Options {
+interface Options extends Filter {
   readonly url: string
   readonly adminToken?: string
   readonly data?: string
   readonly after?: number
   readonly limit?: number
   readonly events?: boolean
+  readonly each?: boolean
+  readonly byError?: boolean
+  readonly all?: boolean
 }
 
 const help = `
@@ -23,15 +28,21 @@ A command is dead-lettered when its code fails again and again while it runs
 alone. Its outcome is 'failed'. Redrive queues it again, ahead of what waits
 behind it; drop gives it up, and frees its key if it blocks that.
 
+ls groups dead letters by error; # stands for an id or a number. With --each,
+--after, --limit or --json it lists each letter. So it does into a pipe or a
+file, and the groups go to standard error.
+
 An event that can never be published is set aside. With --events, ls, redrive
 and drop are about those.
 
 Examples:
   headrace dlq ls
+  headrace dlq ls --each --command order.buy
   headrace dlq show 1042
   headrace dlq redrive 1042              after you have corrected the app
+  headrace dlq redrive --all
+  headrace dlq redrive --all --error 'no price for #'
   headrace dlq drop 1042
-  headrace dlq ls --json | jq -r .position | xargs -n1 headrace dlq redrive
   headrace dlq ls --data ./data          while no node runs there
   headrace dlq ls --events
   headrace dlq redrive --events 17       after the queue takes it
@@ -40,9 +51,11 @@ ${exitCodesHelp}`
 export function addDlq(program: Command): void {
   const group = program.command('dlq').description('dead letters: list, show, redrive, drop').addHelpText('after', help)
 
-  reading(group.command('ls').description('list dead letters, oldest first'))
-    .option('--after <position>', 'only those past this position', wholeNumber(0), 0)
-    .option('--limit <n>', 'at most this many', wholeNumber(1, 1_000), 100)
+  filtered(reading(group.command('ls').description('list dead letters by error, or each one, oldest first')))
+    .option('--each', 'one line for each dead letter')
+    .addOption(new Option('--by-error', 'only the groups, also with --json').conflicts(['each', 'after', 'limit', 'events']))
+    .option('--after <position>', 'only those past this position', wholeNumber(0))
+    .option('--limit <n>', 'at most this many (100)', wholeNumber(1, 1_000))
     .option('--events', 'list the events that were set aside')
     .action(act<Options>(async ({ terminal, options }) => (options.events === true ? listEvents : list)(terminal, options)))
 
@@ -50,12 +63,32 @@ export function addDlq(program: Command): void {
     group.command('show').description('show one dead letter, with its input and error').argument('<position>', 'as ls shows it'),
   ).action(act<Options>(async ({ terminal, options, words }) => show(terminal, options, position(words[0] ?? ''))))
 
-  for (const verb of ['redrive', 'drop'] as const) {
-    connected(group.command(verb).description(verb === 'redrive' ? 'queue dead letters again' : 'give dead letters up'))
-      .argument('<position...>', 'as ls shows them')
-      .option('--events', 'the positions are those of ls --events')
-      .action(act<Options>(async ({ terminal, options, words }) => change(terminal, options, verb, words.map(position))))
-  }
+  filtered(connected(group.command('redrive').description('queue dead letters again')))
+    .argument('[position...]', 'as ls shows them')
+    .addOption(new Option('--all', 'all that are there now and match, in batches').conflicts('events'))
+    .option('--events', 'the positions are those of ls --events')
+    .action(act<Options>(async ({ terminal, options, words }) => redrive(terminal, options, words.map(position))))
+
+  connected(group.command('drop').description('give dead letters up'))
+    .argument('<position...>', 'as ls shows them')
+    .option('--events', 'the positions are those of ls --events')
+    .action(act<Options>(async ({ terminal, options, words }) => change(terminal, options, 'drop', words.map(position))))
+}
+
+function filtered(command: Command): Command {
+  const options = [
+    new Option('--command <name>', 'only those of this command'),
+    new Option('--error <text>', 'only those with this code, or with this text in their error'),
+  ]
+  for (const option of options) command.addOption(option.argParser(filterValue).conflicts('events'))
+  return command
+}
+
+/** An unset variable of a shell must not match every letter, and of two filters neither may be dropped in silence. */
+function filterValue(text: string, before: string | undefined): string {
+  if (text.trim() === '') throw new InvalidArgumentError('It must not be empty.')
+  if (before !== undefined) throw new InvalidArgumentError('It may be given only once.')
+  return text
 }
 
 function connected(command: Command): Command {
@@ -78,19 +111,43 @@ function position(text: string): number {
 }
 
 async function list(terminal: Terminal, options: Options): Promise<number> {
+  const asksForEach = options.each === true || options.after !== undefined || options.limit !== undefined || terminal.json
+  // Scripts read the table from a pipe.
+  if (options.byError === true || (!asksForEach && process.stdout.isTTY)) await listGroups(terminal, options, terminal.print)
+  else if ((await listEach(terminal, options)) && !asksForEach) {
+    terminal.note('')
+    await listGroups(terminal, options, terminal.note)
+  }
+  return pointToEvents(terminal, options)
+}
+
+async function listGroups(terminal: Terminal, options: Options, write: (line: string) => void): Promise<void> {
+  const found = await grouped(lettersOf(pagesOf(options)), options)
+  for (const group of found.groups) terminal.document(groupDocument(group))
+  for (const line of found.matching === 0 ? [noneFound(options)] : groupLines(terminal, found)) write(line)
+}
+
+function noneFound(options: Options): string {
+  const past = (options.after ?? 0) === 0 ? '' : ` past ${options.after}`
+  return filterText(options) === '' ? `No dead letters${past}.` : `No dead letter${past} matches ${filterText(options)}.`
+}
+
+async function matchingPage(options: Options): Promise<Page> {
   const { after = 0, limit = 100 } = options
-  const { deadLetters, more } =
-    options.data === undefined
-      ? await askNodeJson<{ deadLetters: LetterDocument[]; more: boolean }>(
-          options,
-          'GET',
-          `/admin/dead-letters?after=${after}&limit=${limit}`,
-        )
-      : await localDeadLetters(options.data, { after, limit })
+  if (filterText(options) === '') return pagesOf(options)(after, limit)
+  const deadLetters: LetterDocument[] = []
+  for await (const letter of lettersOf(pagesOf(options), after))
+    if (matches(letter, options) && deadLetters.push(letter) === limit) return { deadLetters, more: true }
+  return { deadLetters, more: false }
+}
+
+/** Resolves with whether there were any. */
+async function listEach(terminal: Terminal, options: Options): Promise<boolean> {
+  const { deadLetters, more } = await matchingPage(options)
   for (const letter of deadLetters) terminal.document(letter)
   if (deadLetters.length === 0) {
-    terminal.print(after === 0 ? 'No dead letters.' : `No dead letters past ${after}.`)
-    return pointToEvents(terminal, options)
+    terminal.print(noneFound(options))
+    return false
   }
   const rows = deadLetters.map((letter) => [
     String(letter.position),
@@ -109,7 +166,7 @@ async function list(terminal: Terminal, options: Options): Promise<number> {
       ? `The first ${count(deadLetters.length)}; go on with --after ${deadLetters.at(-1)?.position}.`
       : `${counted(deadLetters.length, 'dead letter')}. headrace dlq show <position> tells more.`,
   )
-  return pointToEvents(terminal, options)
+  return true
 }
 
 /** Who looks for dead letters also hears of events that wait for a person. */
@@ -178,6 +235,19 @@ async function localLetter(data: string, at: number): Promise<LetterDocument> {
   if (letter?.position !== at)
     throw new CliError(exitCodes.failed, 'dead-letter-unknown', `There is no dead letter at position ${at}.`, 'List them: headrace dlq ls.')
   return letter
+}
+
+async function redrive(terminal: Terminal, options: Options, positions: readonly number[]): Promise<number> {
+  const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
+  const filter = filterText(options)
+  if (positions.length > 0) {
+    if (options.all === true || filter !== '') throw usage('Positions go with neither --all nor a filter.', 'Give the one or the other.')
+    return change(terminal, options, 'redrive', positions)
+  }
+  if (options.all !== true)
+    throw usage('Which dead letters?', `Name their positions, or all of them: ${`headrace dlq redrive --all ${filter}`.trimEnd()}`)
+  const [{ redriveAll }, { interruption }] = await Promise.all([import('../letters/redrive-all.ts'), import('../end-of-life.ts')])
+  return redriveAll(terminal, options, options, { signal: interruption() })
 }
 
 async function change(terminal: Terminal, options: Options, verb: 'redrive' | 'drop', positions: readonly number[]): Promise<number> {

@@ -1,0 +1,243 @@
+/** `headrace dlq redrive --all`, and `dlq ls` by error: on both homes, and whatever comes in between. */
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { describe, expect, it } from 'vitest'
+import { askAdmin } from '../../src/admin/ask.ts'
+import { redriveAll } from '../../src/cli/letters/redrive-all.ts'
+import type { Terminal } from '../../src/cli/terminal.ts'
+import { serve } from '../../src/edge/index.ts'
+import type { Link } from '../../src/link/contract.ts'
+import { broken } from '../../src/link/frames.ts'
+import { deferred } from '../../src/std/deferred.ts'
+import { serverMissing } from '../../src/testing/servers/index.ts'
+import { partsOf } from '../node/processes.ts'
+import { afterTest, type NotesOptions, notes, temporaryFolder } from '../support/apps.ts'
+import { newDatabase } from '../support/shared-servers.ts'
+import { get, headrace, onlyDocument, spawnHeadrace, startNode } from './headrace.ts'
+
+const token = 'a-token-that-is-long-enough'
+const environment = { HEADRACE_ADMIN_TOKEN: token }
+const missing = serverMissing('postgres')
+
+/** What becomes of the `nth` step, once the node has answered it. */
+type Meddle = (nth: number) => Promise<'answered' | 'lost'> | 'answered' | 'lost'
+
+/** A way to a node. `earlier`: like a node of a release that has no route for steps. */
+async function wayTo(url: string, meddle: Meddle | 'earlier'): Promise<string> {
+  let steps = 0
+  const server = createServer(async (request, response) => {
+    const isStep = request.url === '/admin/dead-letters/redrive'
+    const body = await text(request)
+    const path = isStep && meddle === 'earlier' ? '/admin/no-such-route' : request.url
+    const answer = await askAdmin(url + path, { method: request.method as 'POST', token, body: isStep ? body : undefined })
+    const answered = await answer.text()
+    if (isStep && meddle !== 'earlier' && (await meddle(++steps)) === 'lost') response.destroy()
+    else response.writeHead(answer.status).end(answered)
+  }).listen(0, '127.0.0.1')
+  afterTest(() => server.close().closeAllConnections())
+  await once(server, 'listening')
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+const upTo = (length: number): number[] => Array.from({ length }, (_, value) => value)
+
+/** An app in this process with so many dead letters: even values of 'note.run', odd ones of 'note.batch', on three keys. */
+async function served(letters: number, options: NotesOptions = {}) {
+  const state = { fails: (_value: number): boolean => true, tries: [] as number[] }
+  const does = ({ value }: { value: number }) => (state.tries.push(value) > 0 && state.fails(value) ? 'throw' : 'accept')
+  const n = notes({ retries: 0, does, ...options })
+  const server = await serve(n.app, { port: 0, logLevel: 'silent', operations: { port: 0, token } })
+  afterTest(() => server.close())
+  const send = (value: number) => n.app.submit(value % 2 === 0 ? n.run : n.batch, { key: `k${value % 3}`, value } as never)
+  await Promise.all(upTo(letters).map(send))
+  state.fails = () => false
+  state.tries = []
+  const url = server.operationsUrl as string
+  /** Each once, and those of a key in their order. */
+  const applied = async (values: readonly number[]): Promise<void> => {
+    await expect.poll(async () => (await n.app.status()).counts.waiting).toBe(0)
+    const byKey = (all: readonly number[]): number[] => all.toSorted((a, b) => (a % 3) - (b % 3))
+    expect(byKey(n.effects().map(({ value }) => value))).toEqual(byKey(values))
+  }
+  return { n, state, url, send, applied, dlq: (...words: string[]) => headrace(['dlq', ...words, '--url', url], { environment }) }
+}
+
+/** A run in this process. */
+async function run(url: string, filter = {}, stalledMsMax = 60_000) {
+  const said: string[] = []
+  let tally: Record<string, number> = {}
+  const say = (line = ''): void => void said.push(line)
+  const terminal = { print: say, note: say, style: (_: string, line: string) => line, document: (value: typeof tally) => (tally = value) }
+  const { signal } = new AbortController()
+  const end = await redriveAll(terminal as unknown as Terminal, { url, adminToken: token }, filter, { signal, stalledMsMax }).catch(
+    (error: Error) => error.message,
+  )
+  return { end, tally, said: said.join('\n') }
+}
+
+describe('headrace dlq ls', () => {
+  it('groups by error, and leaves the table and the JSON lines to scripts', async () => {
+    const { dlq, n } = await served(120)
+    await n.app.submit(n.batch, { key: 'k', value: 0.5 })
+    const [piped, each, groups, json] = await Promise.all([
+      dlq('ls'),
+      dlq('ls', '--each', '--error', 'not whole'),
+      dlq('ls', '--by-error', '--json'),
+      dlq('ls', '--json'),
+    ])
+    expect(piped.stdout.match(/^ +\d+ +note\./gm)).toHaveLength(100)
+    expect(piped.stdout).not.toContain('×')
+    expect(piped.stderr).toMatch(/^120× handler-failed in note\.run, note\.batch\n {2}> note # is poisoned\n.*^1× .*not whole/ms)
+    expect([each.stdout.match(/^ +\d+ +note\./gm)?.length, each.stderr]).toEqual([1, ''])
+    expect(JSON.parse(groups.stdout.split('\n')[0] ?? '')).toMatchObject({ count: 120, commands: { 'note.run': 60, 'note.batch': 60 } })
+    expect(json.stdout.match(/^\{.*"position".*\}$/gm)).toHaveLength(100)
+  })
+})
+
+describe('headrace dlq redrive --all', () => {
+  it('takes what its filters match, and says when they match nothing or are of no use', async () => {
+    const { dlq, applied } = await served(40)
+    const refused = [['--command', 'note.run'], ['--all', '7'], ['--all', '--error', ''], ['--all', '--events'], []]
+    const [none, ...usages] = await Promise.all([['--all', '--error', 'x y'], ...refused].map((words) => dlq('redrive', ...words)))
+    expect(none).toMatchObject({ code: 1, stdout: expect.stringContaining("No dead letter matches --error 'x y'") })
+    expect(usages.map(({ code }) => code)).toEqual(refused.map(() => 2))
+    const done = await dlq('redrive', '--all', '--command', 'note.run', '--error', 'note # is', '--json')
+    expect([done.code, onlyDocument(done)]).toEqual([0, { matched: 20, redriven: 20, dropped: 0, gone: 0, unknown: 0, left: 0 }])
+    await applied(upTo(20).map((half) => half * 2))
+  })
+
+  it('tries each letter once although all fail again, two runs meet, and answers are lost', async () => {
+    const { n, state, url } = await served(60)
+    state.fails = () => true
+    const losing = await wayTo(url, (nth) => (nth % 2 === 1 ? 'lost' : 'answered'))
+    const { redriveMany } = n.app.link.operations
+    // Both have listed the letters before either takes any.
+    const met = deferred<void>()
+    let steps = 0
+    Object.assign(n.app.link.operations, {
+      redriveMany: async (letters: never) => {
+        if (++steps === 2) met.resolve()
+        await met.promise
+        return redriveMany?.(letters)
+      },
+    })
+    const runs = await Promise.all([url, losing].map((way) => run(way, { command: 'note.run' })))
+    expect(runs).toMatchObject(Array(2).fill({ end: 0, tally: { matched: 30, left: 0, unknown: 0 } }))
+    await expect.poll(async () => (await n.app.status()).counts.dead).toBe(60)
+    expect(state.tries.toSorted((a, b) => a - b)).toEqual(upTo(30).map((half) => half * 2))
+  })
+
+  it('keeps the order of keys within small limits, and refuses no live caller', async () => {
+    const { url, send, n } = await served(150, { waitingCommandsMax: 200, keyParkedMax: 6, batchCommandsMax: 16 })
+    let isOver = false
+    const running = run(url).finally(() => (isOver = true))
+    for (let live = 1_000; !isOver; live++) expect(await send(live)).toMatchObject({ status: 'committed' })
+    expect(await running).toMatchObject({ end: 0, tally: { redriven: 150 } })
+    await expect.poll(async () => (await n.app.status()).counts.waiting).toBe(0)
+    const values = n.effects().map(({ value }) => value)
+    for (const key of upTo(3))
+      expect(values.filter((value) => value < 1_000 && value % 3 === key)).toEqual(upTo(50).map((third) => third * 3 + key))
+  })
+
+  it('gives up when the owner has no room, and says why and what is left', async () => {
+    const { url, send } = await served(4, { outcomesMax: 1_000 })
+    await Promise.all(upTo(996).map((half) => send(half * 2 + 1)))
+    expect(await run(url, {}, 50)).toMatchObject({ end: expect.stringContaining('outcomesMax is 1000'), tally: { redriven: 0, left: 4 } })
+  })
+
+  it.each(['node', 'owner'])('goes one at a time, with its filter, where the %s is of an earlier release', async (old) => {
+    const { n, url, applied } = await served(8)
+    const refuses: Link['operations']['redriveMany'] = () => Promise.reject(broken('a request for "redriveMany"'))
+    if (old === 'owner') Object.assign(n.app.link.operations, { redriveMany: refuses })
+    const { end, said } = await run(old === 'node' ? await wayTo(url, 'earlier') : url, { command: 'note.batch' })
+    expect([end, said]).toEqual([0, expect.stringMatching(/earlier release.*4 of 4/s)])
+    await applied([1, 3, 5, 7])
+  })
+
+  it('says at Ctrl-C how far it came, and the next run takes the rest', async () => {
+    const { n, url, applied } = await served(100)
+    const way = await wayTo(url, (nth) => {
+      if (nth === 2) running.child.kill('SIGINT')
+      return nth < 2 ? 'answered' : 'lost'
+    })
+    const running = spawnHeadrace(['dlq', 'redrive', '--all', '--url', way], { environment })
+    const { code, stdout } = await running.ended
+    const [, queued, unknown, left] = /^(\d+) of 100 .*\n(\d+) sent without an answer.*\n(\d+) left.*\nRun it again/.exec(stdout) ?? []
+    expect([code, queued, Number(unknown) + Number(left)]).toEqual([130, '8', 92])
+    expect((await n.app.status()).counts.dead).toBe(Number(left))
+    expect(await run(url)).toMatchObject({ end: 0, tally: { redriven: Number(left) } })
+    await applied(upTo(100))
+  })
+
+  it('refuses a step that is not a list of letters in order', async () => {
+    const { url } = await served(0)
+    const codeOf = async (body?: string) =>
+      ((await (await askAdmin(`${url}/admin/dead-letters/redrive`, { method: 'POST', token, body })).json()) as { code: string }).code
+    const unordered = JSON.stringify({ letters: [2, 1].map((position) => ({ position, diedAt: 1 })) })
+    expect(await Promise.all([undefined, '{', 'null', '{"letters":[{"position":1}]}', unordered].map(codeOf))).toEqual([
+      'body-missing',
+      'body-not-json',
+      ...Array(3).fill('parameter-invalid'),
+    ])
+  })
+
+  const app = `
+    import { existsSync } from 'node:fs'
+    import { accept, command, defineApp, query } from 'headrace'
+    import { postgres } from 'headrace/postgres'
+    import { sqlite } from 'headrace/sqlite'
+    const any = { '~standard': { version: 1, vendor: 'test', validate: (value) => ({ value }) } }
+    const url = process.env.LOG_URL
+    const schema = \`create table if not exists log (n \${url ? 'serial' : 'integer'} primary key, value integer not null)\`
+    const log = url ? postgres('log', { url, schema }) : sqlite('log', { schema })
+    const write = command('write', {
+      input: any, key: (value) => 'k' + (value % 3), databases: { log }, retries: 0,
+      load: async () => existsSync(process.env.SWITCH),
+      decide(isOn) {
+        if (!isOn) throw new Error('not yet')
+        return accept()
+      },
+      save: (_, accepted, { log }) => log.insertMany('log', accepted.map(({ input }) => ({ value: input }))),
+    })
+    const all = query('all', { input: any, databases: { log }, load: async (_, { log }) => (await log.sql\`select value from log order by value % 3, n\`).map((row) => row.value) })
+    export default defineApp({ name: 'log', commands: [write], queries: [all] })`
+
+  for (const home of ['SQLite', 'PostgreSQL']) {
+    const skipped = home === 'PostgreSQL' ? missing : null
+    it.skipIf(skipped !== null)(`outlives a kill of the owner on ${home}${skipped === null ? '' : ` (skipped: ${skipped})`}`, async () => {
+      const folder = temporaryFolder()
+      const file = join(folder, 'app.mjs')
+      writeFileSync(file, app)
+      const own = { ...environment, SWITCH: join(folder, 'on'), LOG_URL: home === 'SQLite' ? '' : await newDatabase('postgres') }
+      if (home === 'PostgreSQL') expect((await headrace(['migrate', file], { environment: own })).code).toBe(0)
+      const start = async (name: string) => {
+        const node = await startNode(file, join(folder, name), ['--log-level', 'silent'], {
+          environment: { ...own, HEADRACE_NODE_NAME: name },
+        })
+        afterTest(() => node.stop('SIGKILL'))
+        return node
+      }
+      const owner = await start('a')
+      const asked = home === 'SQLite' ? owner : await start('b')
+      const body = upTo(600).map((input) => JSON.stringify({ id: `id-${input}`, input }))
+      const headers = { 'content-type': 'application/x-ndjson' }
+      const failed = await (await fetch(`${owner.url}/commands/write`, { method: 'POST', headers, body: body.join('\n') })).text()
+      expect(failed.match(/"failed"/g)).toHaveLength(600)
+      writeFileSync(own.SWITCH, '')
+      const way = await wayTo(asked.url, (nth) => {
+        if (nth !== 3) return 'answered'
+        const pid = owner.child.pid as number
+        for (const each of [...partsOf(pid, 'owner'), ...(asked === owner ? [] : [pid])]) process.kill(each, 'SIGKILL')
+        return 'lost'
+      })
+      const { end, tally } = await run(way)
+      expect([end, tally['left'], (tally['redriven'] ?? 0) + (tally['gone'] ?? 0)]).toEqual([0, 0, 600])
+      const inOrder = upTo(600).sort((a, b) => (a % 3) - (b % 3))
+      await expect.poll(async () => (await get(`${asked.url}/queries/all`)).body, { timeout: 20_000 }).toEqual(inOrder)
+    })
+  }
+})
