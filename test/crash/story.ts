@@ -66,7 +66,8 @@ export async function tell(story: Story): Promise<Told> {
       if (story.queue === undefined || story.queue.url.startsWith(story.dataDir))
         broken.push(...(await lost(story.dataDir, load.sent, story.places)))
       const next = await epochOf(story.dataDir, story.places)
-      if (next < epoch || (next === epoch && process.over?.signal === null))
+      // Only a gentle stop proves that the start came so far: one that has lost its disk ends by itself, too.
+      if (next < epoch || (next === epoch && end.code === 0))
         broken.push(`4 only the owner commits: the epoch was ${epoch}, and after another start it is ${next}`)
       epoch = next
     } finally {
