@@ -7,6 +7,7 @@ import { standStill } from '../../src/testing/stand-still.ts'
 import { afterTest } from '../support/apps.ts'
 import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'
 import { call, post, startShop } from './fixture.ts'
+import { memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 
 describe('back-pressure', () => {
@@ -228,6 +229,20 @@ describe('limits of size and time', () => {
 })
 
 describe('a client that has gone', () => {
+  test('before its first answer is no failure in the log', async () => {
+    const { log, lines } = memoryLog()
+    const { url, gates } = await countingShop({ server: { logger: log, logLevel: undefined } })
+    const client = await rawClient(url)
+    client.send(postHead('/commands/gate.pass', { ...ndjson, 'transfer-encoding': 'chunked' }))
+    client.send(`${chunk('{"id":"a","input":{"gate":"g"}}\n')}0\r\n\r\n`)
+    await gates.reached('g')
+    client.socket.resetAndDestroy()
+    while ((await gaugeOf(url, 'headrace_http_bulk_requests')) > 0);
+    gates.open('g')
+    await call(`${url}/outcomes/gate.pass/a`, { headers: { accept: 'text/event-stream' } })
+    expect(lines.filter(({ level }) => level === 'error' || level === 'warn')).toEqual([])
+  })
+
   test('is not read from any more; lines that were taken go on, and the half line is not taken', async () => {
     const { url, gates, taken, app } = await countingShop()
     const client = await rawClient(url)
