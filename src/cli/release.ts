@@ -27,6 +27,13 @@ interface Claim {
   readonly prepared: number
 }
 
+/** What a release costs, in lines that fit a terminal. */
+const warning = [
+  'The next home knows no id of the lost one: every earlier id applies again.',
+  'A command that is sent again is applied twice, so stop retries and replays',
+  'before the app starts. Commands that waited in the lost home are not applied.',
+]
+
 /** Resolves with the exit code. */
 export async function release(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
   const { app, participants } = await givenDatabases(file, flags.url)
@@ -54,6 +61,7 @@ export async function release(terminal: Terminal, flags: ReleaseFlags, file: str
     const names = owned.map(({ participant, owner }) => `${participant.name} (of ${owner})`).join(', ')
     if (owned.length > 0) {
       const what = `Let any home of ${app.name} take ${names}: the one they belong to must be gone for good, or never be started again`
+      for (const line of warning) terminal.note(line)
       if (!(await confirmed(terminal, { what, yes: flags.yes }))) return exitCodes.failed
     }
     for (const { participant } of owned) await participant.forget([gid])

@@ -127,7 +127,8 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(claimed.code).toBe(3)
     expect(claimed.stdout).toContain('database-claimed')
 
-    expect((await stage.migrate(['--release', '--json'])).code).toBe(2)
+    const warned = { stderr: expect.stringContaining('every earlier id applies again') as string }
+    expect(await stage.migrate(['--release', '--json'])).toMatchObject({ code: 2, ...warned })
     await appKilledAt('transaction.after-decision', { file: stage.file, dataDir: first, id: 'm2', environment: stage.environment })
     const refused = await stage.migrate(['--release', '--yes', '--json'])
     expect(refused.code).toBe(1)
@@ -135,7 +136,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     await (await startNode(stage.file, first, [], { environment: stage.environment })).stop()
 
     const released = await stage.migrate(['--release', '--yes', '--json'])
-    expect(released.code, released.stderr).toBe(0)
+    expect(released).toMatchObject({ code: 0, ...warned })
     expect(onlyDocument(released)).toMatchObject({
       databases: [
         { name: 'stock', released: true },

@@ -165,6 +165,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     const gid = await leave('transaction.before-decision')
     const only = ['--url', `wallet=${maria.url}`]
     expect(await list(...only)).toMatchObject({ code: 1, doubts: [{ gid, state: 'home-unknown', home: null }] })
+    expect(onlyDocument(await tx(['show', gid, ...only, '--json']))).toMatchObject({ advice: { verdict: null } })
     // Under another name it is another database.
     expect(await list('--url', `purse=${maria.url}`)).toMatchObject({ code: 0, doubts: [] })
     expect(await list(...urls, '--deployment', 'other')).toMatchObject({ code: 0, doubts: [] })
@@ -250,6 +251,23 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     const done = await tx(['resolve', gid, 'forget', file, ...data, '--yes'])
     expect(done.code, done.stderr).toBe(0)
     expect((await list(file, ...data)).doubts).toEqual([])
+  })
+
+  it('says which verdict is safe when the home of an app is lost, and why', async () => {
+    const dataDir = join(folder.path, 'app')
+    await appKilledAt('transaction.after-decision', { file, dataDir, id: 'm3', environment })
+    const lost = [file, '--data', join(folder.path, 'lost')]
+    const { gid } = (await list(...lost)).doubts[0] as Doubt
+    const { stdout } = await tx(['show', gid, ...lost])
+    expect(stdout).toMatch(/'abort' is\s+safe: no caller has an outcome.*\s+After 'commit' a retry applies twice/)
+    expect(stdout.match(/headrace tx resolve .*/g)).toEqual([`headrace tx resolve ${gid} abort`])
+
+    const first = await tx(['resolve', gid, 'commit', '--url', `stock=${pg.url}`, '--yes'])
+    expect(first.stderr).toContain("After 'commit' a retry applies twice")
+    expect(onlyDocument(await tx(['show', gid, ...lost, '--json']))).toMatchObject({
+      advice: { verdict: 'commit', why: expect.stringContaining('a retry applies twice') as string },
+    })
+    expect((await tx(['resolve', gid, 'commit', ...lost, '--yes'])).code).toBe(0)
   })
 
   it('has no stats where no node of Headrace answers', async () => {

@@ -37,7 +37,8 @@ Examples:
 
 A database belongs to the home of the app that first wrote to it: the SQLite file
 that knows what was decided. When that file is gone for good, --release lets the
-next home have the database.
+next home have the database. That home knows no earlier id: a command that is
+sent again is applied again.
 
 Exit code 1 when something must be put right, 3 when a database was not reached.
 ${exitCodesHelp}`

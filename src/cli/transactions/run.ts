@@ -8,6 +8,7 @@ import { confirmed } from '../confirm.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { DatabaseFlags } from '../participants.ts'
 import { counted, type Terminal } from '../terminal.ts'
+import { adviceOn } from './advice.ts'
 import { printAway, printBranches, printDoubt, printDoubts } from './show.ts'
 import { openDeployments, type OpenOptions, type Deployments } from './deployments.ts'
 
@@ -59,8 +60,9 @@ async function lookTwice(deployments: Deployments, afterMs: number): Promise<Dou
 export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string): Promise<number> {
   return withDeployments(flags, { deployment: deploymentOf(gid) }, async (deployments) => {
     const doubt = await doubtOf(deployments, gid)
-    terminal.document(doubt)
-    printDoubt(terminal, doubt)
+    const advice = await adviceOn(onlyOneOf(deployments), doubt)
+    terminal.document({ ...doubt, advice: advice && { verdict: advice.verdict, why: advice.why.join(' ') } })
+    printDoubt(terminal, doubt, advice)
     printAway(terminal, deployments.away)
     return exitCodes.ok
   })
@@ -74,6 +76,7 @@ export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: stri
   return withDeployments(flags, { deployment: deploymentOf(gid), toWrite: true }, async (deployments) => {
     const doubt = await doubtOf(deployments, gid)
     terminal.note(`${gid} is ${doubt.state}: ${doubt.message}`)
+    for (const line of (await adviceOn(onlyOneOf(deployments), doubt))?.why ?? []) terminal.note(line)
     if (!(await confirmed(terminal, { what: question(doubt, wanted), yes: flags.yes }))) return exitCodes.failed
     const opened = onlyOneOf(deployments)
     await ended(opened, gid, wanted)

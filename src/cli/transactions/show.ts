@@ -3,6 +3,7 @@ import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transac
 import { parseGid } from '../../transaction/gid.ts'
 import { duration, type Style, table, type Terminal } from '../terminal.ts'
 import { shellWord } from '../../std/shell.ts'
+import type { Advice } from './advice.ts'
 import type { Away } from './deployments.ts'
 
 const stateStyles: Readonly<Record<DoubtState, Style>> = {
@@ -51,7 +52,7 @@ export function printDoubts(terminal: Terminal, doubts: readonly Doubt[]): void 
 }
 
 /** All that is known about one. */
-export function printDoubt(terminal: Terminal, doubt: Doubt): void {
+export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | null): void {
   const { gid, state, message, since, home, decision, branches } = doubt
   const parts = parseGid(gid)
   const made =
@@ -69,9 +70,10 @@ export function printDoubt(terminal: Terminal, doubt: Doubt): void {
   terminal.print()
   printBranches(terminal, branches)
   terminal.print()
-  const [first, ...more] = possibleVerdicts(doubt)
+  const [first, ...more] = advice?.verdict ? [advice.verdict] : possibleVerdicts(doubt)
   if (state !== 'heuristic' && state !== 'away') terminal.print(`  ${remedy(doubt) ?? ''}`)
   if (first === undefined) return
+  if (advice !== null) for (const line of ['', ...advice.why, '']) terminal.print(line && `  ${line}`)
   terminal.print(first === 'forget' ? '  When the databases are right:' : '  By hand, where nobody else will:')
   for (const verdict of [first, ...more]) terminal.print(`    headrace tx resolve ${shellWord(gid)} ${verdict}`)
 }
