@@ -104,6 +104,15 @@ export interface SeenBatch {
   readonly batch: number
 }
 
+/** The last batch of home, and the server that had it. */
+export type ServerBatch = Pick<SeenBatch, 'server' | 'batch'>
+
+/** Keeps the last batch that a node knows of for its next process. Each call has left the process when it returns. */
+export interface BatchMemory {
+  read(): ServerBatch | null
+  write(known: ServerBatch): void
+}
+
 /** What is older in a cache than home. */
 export interface Stale {
   /** The batch up to which this is known. */

@@ -7,7 +7,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { homeOfData } from './choice.ts'
 import type { DecidingHome, Home, HomeOptions, OpenHome, OpenReaders } from './contract.ts'
 import { appFilesOf, fileOf, filesOf, homeFileOf, homeServerOf, isOnServer, serverNamesOf } from './files.ts'
-import type { Life, SharedHome } from './nodes-contract.ts'
+import type { BatchMemory, Life, SharedHome } from './nodes-contract.ts'
 import { glanceAt } from './sqlite/look.ts'
 import { openFileReader } from './sqlite/reader.ts'
 import { openSqliteHome } from './sqlite/start.ts'
@@ -53,11 +53,11 @@ export const openHome: OpenHome = async (options) => {
 }
 
 /** The nodes of a home that several can share; null for a home in files, which has one. */
-export async function shareHome(options: HomeOptions, life: Life): Promise<SharedHome | null> {
+export async function shareHome(options: HomeOptions, life: Life, memory?: BatchMemory): Promise<SharedHome | null> {
   const handle = homeServerOf(options)
   if (handle === undefined) return null
   const { sharePostgresHome } = await import('./postgres/nodes.ts')
-  return sharePostgresHome(options, handle, life)
+  return sharePostgresHome(options, handle, life, memory)
 }
 
 async function reported<T extends Home>(home: T, app: string, startedAt: number): Promise<T> {

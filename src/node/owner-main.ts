@@ -16,6 +16,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { insist } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { leaveWarningsOfOpenFiles } from '../std/open-files.ts'
+import { BatchFile } from './batch-file.ts'
 import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
 import { OwnerWatch, type PastSent, pastMessages } from './owner-watch.ts'
@@ -56,6 +57,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
     leaveQueue,
     seen: patiently,
     life,
+    memory: new BatchFile(paths.lastBatch),
     version,
     links,
     past,

@@ -14,6 +14,8 @@ export interface NodePaths {
   readonly batchSigns: string
   readonly checkSigns: string
   readonly querySigns: string
+  /** The last batch that the node knows of (`batch-file.ts`). */
+  readonly lastBatch: string
 }
 
 export function makePaths(): NodePaths {
@@ -26,6 +28,7 @@ export function makePaths(): NodePaths {
     batchSigns: join(folder, 'batch'),
     checkSigns: join(folder, 'check'),
     querySigns: join(folder, 'queries'),
+    lastBatch: join(folder, 'last-batch'),
   }
 }
 

@@ -5,7 +5,7 @@
 import type { Definition } from '../app/definition.ts'
 import { limitTable } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
-import type { Life } from '../home/nodes-contract.ts'
+import type { BatchMemory, Life } from '../home/nodes-contract.ts'
 import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
@@ -26,6 +26,8 @@ export interface OpenAppOptions
   /** What becomes of a home in files once it is open. */
   readonly seen?: ((open: OpenHome) => OpenHome) | undefined
   readonly life: Life
+  /** Where the process of the owner may be started anew. */
+  readonly memory?: BatchMemory
   /** Of Headrace. */
   readonly version: string
   /** For the links of other nodes. */
@@ -61,10 +63,10 @@ function withRoomForOutcomes({ name: app, options }: Definition): Definition['op
 }
 
 async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
-  const { definition, identify, openLoader, seen, life, version, links = {}, services, ...parts } = options
+  const { definition, identify, openLoader, seen, life, memory, version, links = {}, services, ...parts } = options
   const identifier = new Identifier(identify, definition.options.queriesMax)
   const { nodeName = life.name, linkHost, linkPort } = definition.options
-  const home = await shareHome(homeOptions(options), { ...life, name: nodeName })
+  const home = await shareHome(homeOptions(options), { ...life, name: nodeName }, memory)
   if (home === null) {
     const owner = await openOwner({
       ...parts,

@@ -45,6 +45,8 @@ export interface HoldParts {
   /** Names the locks of this home among those of the database. */
   readonly lock: number
   readonly statementTimeoutMs: number
+  /** Hears of each batch before any caller does. */
+  readonly committed?: ((batch: number) => void) | undefined
 }
 
 export class Hold {
@@ -97,6 +99,7 @@ export class Hold {
       if (!(await this.#isCommitted(next.batch, error as HeadraceError))) throw nothingKept(error as HeadraceError)
       this.#now = { ...next, epoch: this.#now.epoch }
     }
+    this.#parts.committed?.(next.batch)
   }
 
   /** Nothing goes on after this; returns the first reason. */

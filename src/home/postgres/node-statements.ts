@@ -2,7 +2,7 @@
 import type { Row } from '../../databases/contract.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { Census, NodeAbout, NodeRow, Ownership, SeenBatch, Stale } from '../nodes-contract.ts'
+import type { Census, NodeAbout, NodeRow, Ownership, SeenBatch, ServerBatch, Stale } from '../nodes-contract.ts'
 import { stalePlaces } from './statements.ts'
 
 const ask = (text: string, ...values: readonly (string | number | boolean)[]): Part => ({
@@ -120,9 +120,20 @@ export const leave = (name: string, life: string): Part =>
 
 /**
  * The name of an opening of home. It also names the reign before it, when that
- * ended in order: then no batch that a node has seen of it is lost.
+ * ended in order: then no batch that a node has seen of it is lost. And it names the
+ * server, with the lowest batch at which home was taken there (`losses.ts`).
  */
-export const ownerAfter = (before: Ownership | null, name: string): string => (before?.closed === true ? `${name} ${before.reign}` : name)
+export function ownerAfter({ ownership: before, server, batch }: Census, name: string): string {
+  const taken = takenAt(before)
+  const lowest = taken?.server === server ? Math.min(taken.batch, batch) : batch
+  return [name, before?.closed === true ? before.reign : '-', server, lowest].join(' ')
+}
+
+/** Null when a node of 65c8e7d has taken home, or none. */
+export function takenAt(ownership: Ownership | null): ServerBatch | null {
+  const [, , server, batch] = ownership?.owner.split(' ') ?? []
+  return server === undefined ? null : { server, batch: Number(batch) }
+}
 
 /** An owner raises its epoch when it cannot know what became of a batch: from then on the numbers may be those of other batches. */
 const reignOf = ({ owner, epoch }: Row): string => `${String(owner).split(' ')[0]}:${String(epoch)}`

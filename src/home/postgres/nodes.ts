@@ -22,10 +22,11 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
 import type { Home, HomeOptions } from '../contract.ts'
 import { homeClosed } from '../failures.ts'
-import type { Census, Life, NodeAbout, NodeRow, SeenBatch, SharedHome, Stale } from '../nodes-contract.ts'
+import type { BatchMemory, Census, Life, NodeAbout, NodeRow, SeenBatch, SharedHome, Stale } from '../nodes-contract.ts'
 import { closeSoon, untilItAnswers } from '../take-over.ts'
 import { wentBack } from './hold.ts'
 import type { PostgresHome } from './home.ts'
+import { Losses } from './losses.ts'
 import * as sql from './node-statements.ts'
 import { mustBeHome, openPostgresHome, refuseOtherHome, type Taker } from './start.ts'
 
@@ -41,7 +42,12 @@ const beatTimeoutMs = 2_000
 const leaveMsMax = 500
 
 /** Throws 'database-claimed', 'database-unfit', 'queue-differs', and 'engine-unavailable' after `databaseWaitMs`. */
-export async function sharePostgresHome(options: HomeOptions, handle: ParticipantHandle, life: Life): Promise<SharedHome> {
+export async function sharePostgresHome(
+  options: HomeOptions,
+  handle: ParticipantHandle,
+  life: Life,
+  memory?: BatchMemory,
+): Promise<SharedHome> {
   const participant = (await handle.connect({ branchesMax: connectionsMax, app: options.app })) as PostgresParticipant
   try {
     const deadline = performance.now() + options.databaseWaitMs
@@ -55,7 +61,7 @@ export async function sharePostgresHome(options: HomeOptions, handle: Participan
       deadline,
       options,
     )
-    return new PostgresNodes(participant, handle, life, connection)
+    return new PostgresNodes(participant, handle, life, connection, new Losses({ app: options.app, database: participant.name }, memory))
   } catch (error) {
     await closeSoon(participant)
     throw error
@@ -74,6 +80,7 @@ class PostgresNodes implements SharedHome {
   readonly #participant: PostgresParticipant
   readonly #handle: ParticipantHandle
   readonly #self: Life
+  readonly #losses: Losses
   readonly #life = new Lifetime(homeClosed)
   #connection: PostgresConnection
   /** Resolves when there is another session in place of one that was lost, or whose server takes no writes. */
@@ -92,7 +99,8 @@ class PostgresNodes implements SharedHome {
   /** The last that was done. */
   #emptied: Emptying | null = null
 
-  constructor(participant: PostgresParticipant, handle: ParticipantHandle, life: Life, connection: PostgresConnection) {
+  constructor(participant: PostgresParticipant, handle: ParticipantHandle, life: Life, connection: PostgresConnection, losses: Losses) {
+    this.#losses = losses
     this.#participant = participant
     this.#handle = handle
     this.#self = life
@@ -115,11 +123,13 @@ class PostgresNodes implements SharedHome {
   async beat(about: NodeAbout): Promise<Census> {
     for (;;) {
       const known = this.#home?.batch ?? 0
+      const hear = this.#losses.asks()
       // First the sign, then the look: who takes home from this node has seen the one, or is seen by the other.
       const [present = [], seen = []] = await this.#tell(sql.sign(this.#self.name, this.#self.life, this.#stored(about)), sql.census())
       if (this.#owner !== null && !this.#isHeld) await this.#hold(this.#owner)
       const census = await this.#withSubscription(sql.censusIn(seen))
       if (present.length === 0 || census.ownership === null) await this.#refuseHidden()
+      hear(census)
       if (present.length === 0) await this.join(about)
       else if (census.batch < known) return { ...census, lost: wentBack(this.#participant.name, known, census.batch) }
       else return census
@@ -128,12 +138,17 @@ class PostgresNodes implements SharedHome {
 
   async open(options: HomeOptions, seen: Census): Promise<Home> {
     this.#life.check()
-    const owner = sql.ownerAfter(seen.ownership, randomUUID())
+    const owner = sql.ownerAfter(seen, randomUUID())
     await this.#hold(owner)
     try {
       const node = this.#self.name
       const check: Taker['check'] = (row, sign) => refuseChanged(row, sign, seen, { node, owner })
-      this.#home = await openPostgresHome(options, this.#handle, { node, owner, check })
+      this.#home = await openPostgresHome(options, this.#handle, {
+        node,
+        owner,
+        check,
+        committed: (batch) => this.#losses.committed(batch),
+      })
       return this.#home
     } catch (error) {
       // With a session that is lost, its lock is, too.

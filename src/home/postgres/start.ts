@@ -16,7 +16,7 @@ import type { HomeOptions } from '../contract.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
 import { claimOf } from '../../databases/sql/claims.ts'
 import { closeSoon, deploymentOf, mustBeFit, untilItAnswers } from '../take-over.ts'
-import { countWaiting, Hold } from './hold.ts'
+import { countWaiting, Hold, type HoldParts } from './hold.ts'
 import { type Found, PostgresHome } from './home.ts'
 import { holdSigns } from './node-statements.ts'
 import * as sql from './statements.ts'
@@ -39,6 +39,7 @@ export interface Taker {
    * `sign` is the last one of the node that owns it, which gives no other meanwhile; undefined when it has left.
    */
   readonly check: (row: Row | undefined, sign: Row | undefined) => void
+  readonly committed?: HoldParts['committed']
 }
 
 /** Throws 'database-claimed', 'database-unfit', 'queue-differs', 'tables-missing', and 'engine-unavailable' after `databaseWaitMs`. */
@@ -55,7 +56,7 @@ export async function openPostgresHome(options: HomeOptions, handle: Participant
       // When this one has taken it, and the answer was lost, the first look has told.
       if (row?.['owner'] !== owner) interrupted = row !== undefined && row['closed'] !== true
     }
-    const taking = (): Promise<Taken> => ready().then(() => takeTwice(participant, options, { node, owner, check: look }))
+    const taking = (): Promise<Taken> => ready().then(() => takeTwice(participant, options, { ...given, node, owner, check: look }))
     const taken = await untilItAnswers(taking, deadline, options)
     return new PostgresHome({ ...taken, participant, interrupted }, options)
   } catch (error) {
@@ -118,7 +119,7 @@ const readable = (): Part[] => [sql.waitingPast(0, 0, 0), sql.letters(0, 0), sql
 
 type Taken = Omit<Found, 'participant' | 'interrupted'>
 
-async function take(participant: PostgresParticipant, options: HomeOptions, { node, owner, check }: Taker): Promise<Taken> {
+async function take(participant: PostgresParticipant, options: HomeOptions, { node, owner, check, committed }: Taker): Promise<Taken> {
   const { app, queue, statementTimeoutMs } = options
   const { name } = participant
   // The wait for home ends before the statement does, and so tells what it waited for.
@@ -156,7 +157,7 @@ async function take(participant: PostgresParticipant, options: HomeOptions, { no
     crashPoint('take.after-commit')
     await participant.endOlder(lock, held.epoch)
     const counts = await countWaiting(participant)
-    return { lock, hold: new Hold({ participant, held, lock, statementTimeoutMs }, counts), tried: tried[0] ?? null }
+    return { lock, hold: new Hold({ participant, held, lock, statementTimeoutMs, committed }, counts), tried: tried[0] ?? null }
   } catch (error) {
     await branch.abort()
     if (!HeadraceError.is(error) || error.code !== 'gid-taken') throw error
