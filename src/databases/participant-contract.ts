@@ -114,6 +114,29 @@ export interface Finding {
   readonly remedy?: string
 }
 
+/** What a statement has waited for. */
+export interface Held {
+  /** Null where it is not known. */
+  readonly table: string | null
+  /** As `lockedRow` among the details of its error. */
+  readonly row: string | null
+}
+
+/** A transaction that has locks. What the engine does not tell, or not to this account, is null. */
+export interface Holder {
+  /** False: it has locks nearby, and may be the one. */
+  readonly isSure: boolean
+  /** Null for a prepared transaction. */
+  readonly session: number | null
+  readonly user: string | null
+  readonly application: string | null
+  readonly address: string | null
+  readonly state: string | null
+  readonly transactionMs: number | null
+  /** The statement by which a person ends its session. */
+  readonly endedBy: string | null
+}
+
 export interface Participant {
   readonly name: string
   readonly engine: string
@@ -174,6 +197,8 @@ export interface Participant {
   check(asHome?: boolean): Promise<Finding[]>
   /** Throws 'disk-full' unless the server can write about a megabyte more. Changes no table. */
   checkRoom?(): Promise<void>
+  /** Who holds a row or its table now, or may; the oldest transaction first. Takes no lock on a row. */
+  holders?(held: Held): Promise<Holder[]>
   /** Undoes open branches and refuses calls, also those under way. Waits for no server. Prepared branches stay. */
   close(): Promise<void>
 }

@@ -4,6 +4,7 @@
  *   await fastify.register(adminRoutes, { link, prefix: '/admin' })
  *
  *   GET  /admin/status
+ *   GET  /admin/doctor                              what is wrong now, cause first; 200 also then
  *   GET  /admin/dead-letters?after=0&limit=100
  *   GET  /admin/dead-letters/:position
  *   POST /admin/dead-letters/:position/redrive      drops it, and says so, when its id was used again
@@ -23,8 +24,10 @@ import { maxHeaderSize, type Server } from 'node:http'
 import type { FastifyPluginAsync } from 'fastify'
 import { guard, type GuardOptions } from '../admin/guard.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { shared } from '../std/shared.ts'
 import type { DeadLetter } from '../home/contract.ts'
 import type { Link } from '../link/contract.ts'
+import { diagnose } from '../link/diagnosis.ts'
 import { passOn } from '../link/pass-on.ts'
 import { asHeadraceError, reported, sendProblem } from './problem.ts'
 import { redriveRoute } from './redrive-route.ts'
@@ -54,6 +57,8 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     const counts = { ...status.counts, queued: status.counts.waiting, queuedBytes: status.counts.waitingBytes }
     return { app: name, pid: process.pid, node: process.version, dataDir, ...status, counts }
   })
+  const report = shared(() => diagnose(passOn(() => link).operations))
+  fastify.get('/doctor', () => report())
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-letters', async ({ query }) => {
     const page = pageOf(query)
     const found = await link.operations.deadLetters(page)

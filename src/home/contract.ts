@@ -277,6 +277,9 @@ export interface Home {
   /** Gives up an event that is set aside. False when there is none. */
   dropEvent(n: number): Promise<boolean>
 
+  /** Batches that are decided, and that their databases on servers have not all confirmed, since so many milliseconds. From memory. */
+  inDoubt?(): readonly { readonly databases: readonly string[]; readonly ms: number }[]
+
   /** Commits a small write of its own, to see whether home takes writes again after a failure that passes. */
   probe(): Promise<void>
   /** The names of the databases on servers beside home. */

@@ -152,6 +152,7 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
         throw error
       }
     },
+    inDoubt: () => [...unfinished.values()].map(({ names, since }) => ({ databases: names, ms: performance.now() - since })),
     /** What is decided and not finished is finished by the next start. */
     close(): Promise<void> {
       return life.close(async () => {

@@ -17,6 +17,7 @@ import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors.ts'
 import type { DeadLetter, BlockedKey, HomeCounts, KnownId, OutcomeStatus } from '../home/contract.ts'
 import type { DeadItem } from '../queue/feed-contract.ts'
+import type { Finding } from './finding-contract.ts'
 
 /** Longest time without an owner for which edges and nodes keep what they sent to the last one, in milliseconds. */
 export const awayMsMax = 30_000
@@ -198,6 +199,10 @@ export interface Operations {
   redriveEvent?(position: number): Promise<void>
   /** Gives up an event that is set aside. Throws 'dead-letter-unknown'. */
   dropEvent?(position: number): Promise<void>
+  /** What is wrong in the owner, and what is well. Answers within seconds, also while home does not. */
+  troubles?(): Promise<Finding[]>
+  /** Whether this node reaches each database on a server, by a new connection. Answers within seconds. */
+  databases?(): Promise<Finding[]>
   /** The nodes on this home. */
   nodes(): Promise<readonly NodeStatus[]>
   /** Lets a node drain, or take requests again. Throws 'node-unknown', and 'node-alone' where nobody could take over. */
@@ -256,6 +261,8 @@ const operationTable = {
   deadEvents: { by: 'owner' },
   redriveEvent: { by: 'owner', once: true },
   dropEvent: { by: 'owner', once: true },
+  troubles: { by: 'owner' },
+  databases: { by: 'node' },
   nodes: { by: 'node' },
   drain: { by: 'node' },
   reached: { by: 'node' },

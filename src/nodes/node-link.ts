@@ -29,14 +29,18 @@ import {
   type Settled,
   type Taken,
 } from '../link/contract.ts'
+import { finding, quotedMax, sentence } from '../link/finding-contract.ts'
+import { nodeFindings } from '../link/node-findings.ts'
 import { operate, operationsBy } from '../link/pass-on.ts'
 import { endedBefore } from '../link/sent.ts'
 import { check } from '../owner/accept.ts'
 import { noServices } from '../owner/operations.ts'
 import { describeOwned } from '../owner/owner.ts'
+import { type Sighting, TroubleLog } from '../owner/trouble-log.ts'
 import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import { errorMessage } from '../std/thrown.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import { unless, within } from '../std/within.ts'
 import type { Beats } from './beats.ts'
@@ -79,6 +83,7 @@ export class NodeLink implements Link, Holder {
     const link = new NodeLink(parts)
     try {
       await link.#tenure.begin()
+      TroubleLog.watch(parts.definition.name, link.#life, () => troublesOf(link.#tenure.beats))
       return link
     } catch (error) {
       await link.stop()
@@ -335,7 +340,7 @@ export class NodeLink implements Link, Holder {
 
   #operations(): Required<Operations> {
     const { home, services, host } = this.#parts
-    const { metrics, openapi } = { ...noServices, ...services }
+    const { metrics, openapi, databases } = { ...noServices, ...services }
     return {
       ...operationsBy(ownerOperationNames, (name, given) =>
         this.#askOwner((owner) => (carriageOf[name].once ? operate(owner, name, given).catch(mayBeDone) : operate(owner, name, given))),
@@ -344,6 +349,7 @@ export class NodeLink implements Link, Holder {
       readiness: async () => this.#readiness,
       metrics,
       openapi,
+      databases,
       nodes: () => this.#nodes(),
       drain: async (node, draining) => {
         const { census, signs } = this.#tenure.beats
@@ -384,6 +390,16 @@ export class NodeLink implements Link, Holder {
 /** For what an owner refuses that has ended in the middle: it may have been done, and the next one is not asked. */
 function mayBeDone(error: unknown): never {
   throw HeadraceError.is(error) && (error.code === 'fenced' || error.code === 'storage-failed') ? endedBefore() : error
+}
+
+/** While home does not answer, what is known of the others is old. */
+function troublesOf(beats: Beats): Sighting[] {
+  const away = (): string => `This node does not reach home. ${sentence(errorMessage(beats.trouble, quotedMax))}`
+  const findings =
+    beats.trouble === null
+      ? nodeFindings(nodesOf(beats)).filter(({ level }) => level === 'error')
+      : [finding('database', 'error', away(), 'Look after its server, and the network between it and this node.')]
+  return findings.map((found) => ({ check: found.check, explain: () => [found] }))
 }
 
 /** Balancers and load runs go to the urls, so a node that may be one of another database has none. */

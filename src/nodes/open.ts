@@ -9,6 +9,7 @@ import type { BatchMemory, Life } from '../home/nodes-contract.ts'
 import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
+import { databasesOperation } from '../owner/database-looks.ts'
 import { Identifier } from '../owner/identifier.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { Queries } from '../owner/queries.ts'
@@ -63,7 +64,8 @@ function withRoomForOutcomes({ name: app, options }: Definition): Definition['op
 }
 
 async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
-  const { definition, identify, openLoader, seen, life, memory, version, links = {}, services, ...parts } = options
+  const { definition, identify, openLoader, seen, life, memory, version, links = {}, services: given, ...parts } = options
+  const services = { ...given, databases: databasesOperation(definition.databases) }
   const identifier = new Identifier(identify, definition.options.queriesMax)
   const { nodeName = life.name, linkHost, linkPort } = definition.options
   const home = await shareHome(homeOptions(options), { ...life, name: nodeName }, memory)

@@ -50,6 +50,8 @@ export interface BatchResult {
   readonly parked: readonly { readonly command: Command; readonly entry: Entry }[]
   readonly blocked: BatchRecord['blocked']
   readonly dead: BatchRecord['dead']
+  /** What is behind `blocked` and `dead`. */
+  readonly verdicts: readonly Judged[]
   /** Keys of cached answers that must be dropped before the outcomes go out. */
   readonly invalidated: ReadonlySet<string>
   /** How many events the batch has added to those that wait to be published. */
@@ -128,6 +130,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
       parked: [...parked.values()],
       blocked: record.blocked,
       dead: record.dead,
+      verdicts,
       invalidated: work.invalidated,
       events: record.events.length,
       committed,

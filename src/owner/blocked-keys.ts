@@ -8,9 +8,11 @@
  *   free      nothing is parked any more: then the key is not in here.
  */
 import type { Limits } from '../app/options.ts'
-import type { BlockedKey, Entry } from '../home/contract.ts'
+import type { BlockedKey, DeadLetter, Entry } from '../home/contract.ts'
+import { quotedMax } from '../link/finding-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import type { Judged } from './judgement.ts'
 
 /**
  * How long after a start what is parked waits, in milliseconds: until edges have
@@ -19,7 +21,16 @@ import { Lifetime } from '../std/lifetime.ts'
  */
 const returnMs = 100
 
+/** The command that blocks a key, and its last error. */
+export type Cause = Pick<DeadLetter, 'command' | 'position' | 'acceptedAt' | 'code' | 'message'>
+
+export interface Blocked extends BlockedKey {
+  /** Null when no command of the key has failed under this owner: it may only be put off. */
+  readonly cause: Cause | null
+}
+
 interface Block {
+  cause: Cause | null
   /** Milliseconds since 1970, or null. */
   retryAt: number | null
   parked: number
@@ -73,8 +84,10 @@ export class BlockedKeys {
 
   /** Blocks a key until a time, or changes the time. */
   block(key: string, retryAt: number | null, parked = 0): void {
-    const block = this.#blocks.get(key) ?? { retryAt, parked: 0, cancel: null }
+    const block = this.#blocks.get(key) ?? { retryAt, parked: 0, cancel: null, cause: null }
     this.#blocks.set(key, block)
+    // Its dead letter was redriven or dropped.
+    if (block.retryAt === null && retryAt !== null) block.cause = null
     block.parked += parked
     block.retryAt = retryAt
     block.cancel?.()
@@ -90,6 +103,18 @@ export class BlockedKeys {
     })
   }
 
+  /** Notes why a key is blocked, for operators. */
+  explain({ entry: { key, command, position, acceptedAt }, letter, failure = letter ?? undefined }: Judged): void {
+    const block = this.#blocks.get(key)
+    if (block !== undefined)
+      block.cause = failure ? { command, position, acceptedAt, code: failure.code, message: failure.message.slice(0, quotedMax) } : null
+  }
+
+  /** Those that were blocked first come first. */
+  *all(): Iterable<Blocked> {
+    for (const [key, { retryAt, parked, cause }] of this.#blocks) yield { key, retryAt, parked, cause }
+  }
+
   /** One more command is parked behind the others of its key. */
   parkMore(key: string): void {
     const block = this.#blocks.get(key)
@@ -100,7 +125,9 @@ export class BlockedKeys {
   /** A parked command has its outcome. */
   parkedLess(key: string): void {
     const block = this.#blocks.get(key)
-    if (block !== undefined) block.parked -= 1
+    if (block === undefined) return
+    block.parked -= 1
+    block.cause = null
   }
 
   /** Keys whose parked commands are to be applied now; they are due no more. */

@@ -42,10 +42,14 @@ export class Impairment {
     )
   }
 
+  /** What a disk was found full with; null when it has room. */
+  get full(): HeadraceError | null {
+    return this.refusal ?? this.#full
+  }
+
   /** Why a write would not go through, in words; null when it would. */
   get reason(): string | null {
-    const full = this.refusal ?? this.#full
-    return full?.message ?? this.#servers.find(({ reason }) => reason !== null)?.reason ?? this.#writes.reason
+    return this.full?.message ?? this.#servers.find(({ reason }) => reason !== null)?.reason ?? this.#writes.reason
   }
 
   writeFailed(error: HeadraceError): void {

@@ -118,6 +118,8 @@ export interface Judged {
   /** Null while it is tried again. */
   readonly outcome: StoredOutcome | null
   readonly letter: DeadLetter | null
+  /** Why it is tried again; undefined when it has not failed, or is a dead letter. */
+  readonly failure?: Pick<DeadLetter, 'code' | 'message'>
 }
 
 export function judge(command: Command, error: unknown, limits: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): Judged {
@@ -128,15 +130,18 @@ export function judge(command: Command, error: unknown, limits: Pick<Limits, 're
   const entry = { ...command.entry, attempts }
   if (!hopeless && attempts <= (definition?.options.retries ?? retriesDefault) && entry.kills < killsMax) {
     const retryAt = Math.ceil(Date.now() + backoffMs(attempts - 1, limits.retryBaseMs, limits.retryMaxMs))
-    return { command, entry, blocks: true, retryAt, outcome: null, letter: null }
+    return { command, entry, blocks: true, retryAt, outcome: null, letter: null, failure: failureOf(error) }
   }
   return deadLettered(command, entry, error)
 }
 
+function failureOf(error: unknown): { readonly code: ErrorCode; readonly message: string } {
+  return { code: HeadraceError.is(error) ? error.code : 'handler-failed', message: errorMessage(error, messageMax) }
+}
+
 /** `entry` has its last try counted. */
 export function deadLettered(command: Command, entry: Entry, error: unknown): Judged {
-  const code: ErrorCode = HeadraceError.is(error) ? error.code : 'handler-failed'
-  const message = errorMessage(error, messageMax)
+  const { code, message } = failureOf(error)
   const blocks = command.definition?.options.onDeadLetter === 'block'
   const { suspect: _, ...kept } = entry
   const letter = { ...kept, code, message, diedAt: Date.now(), blocks }

@@ -193,6 +193,7 @@ export class Loop {
     const { definition, waiting, queries, queues, impairment } = this.#parts
     const { shown } = result.committed
     this.#parts.stalls.committed(result)
+    this.#parts.stalls.commitTook(result.times.commitMs)
     impairment.written()
     // All at once: from now on whoever asks for an outcome is told, or waits until it may be told.
     const dropped = queries.drop(result.invalidated)

@@ -2,17 +2,20 @@
 import type { Home } from '../home/contract.ts'
 import type { Operations, OwnerOperationName } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { shared } from '../std/shared.ts'
 import type { EventRelay } from './queue/event-relay.ts'
 import type { Redrives } from './redrives.ts'
+import type { Troubles } from './troubles.ts'
 import type { Waiting } from './waiting.ts'
 
 /** What only the node around an owner can tell. */
-export type Services = Omit<Operations, OwnerOperationName | 'status' | 'readiness'>
+export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness'>
 
 /** The answers where nobody tells. */
 export const noServices: Services = {
   metrics: async () => '',
   openapi: async () => '{}',
+  databases: async () => [],
   nodes: async () => [],
   drain: async () => {},
   reached: async () => {},
@@ -23,9 +26,10 @@ interface Operated {
   readonly waiting: Waiting
   readonly redrives: Redrives
   readonly relay: EventRelay
+  readonly troubles: Troubles
 }
 
-export function ownerOperations({ home, waiting, redrives, relay }: Operated): Pick<Required<Operations>, OwnerOperationName> {
+export function ownerOperations({ home, waiting, redrives, relay, troubles }: Operated): Pick<Required<Operations>, OwnerOperationName> {
   const unknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }
@@ -42,6 +46,7 @@ export function ownerOperations({ home, waiting, redrives, relay }: Operated): P
       if (blocked) waiting.dropped(key)
     },
     blockedKeys: () => home.blockedKeys(),
+    troubles: shared(() => troubles.findings()),
     deadEvents: (options) => home.deadEvents(options),
     redriveEvent: async (position) => {
       if (!(await relay.redrive(position))) unknownEvent(position)

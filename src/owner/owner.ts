@@ -51,6 +51,8 @@ import { RateCounts } from './rates.ts'
 import { Stalls } from './stalls.ts'
 import { TenantCounts } from './tenant-counts.ts'
 import { Redrives } from './redrives.ts'
+import { TroubleLog } from './trouble-log.ts'
+import { Troubles } from './troubles.ts'
 import type { Waiting } from './waiting.ts'
 
 /** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
@@ -146,12 +148,21 @@ export class Owner implements Link {
       lookForNext: parts.lookForNext,
     })
     this.#recovered = { waiting: waiting.load.inHome, redone: home.redone }
+    const { stalls, tenants } = this
+    const troubles = new Troubles({ databases: definition.databases, home, waiting, stalls, tenants, impairment: this.#impairment })
+    TroubleLog.watch(definition.name, this.#life, () => troubles.sight())
     this.operations = {
       ...noServices,
       ...services,
       status: () => this.status(),
       readiness: async () => this.readiness,
-      ...ownerOperations({ home, waiting, redrives: new Redrives(definition.options, waiting, this.#ids), relay: parts.queues.relay }),
+      ...ownerOperations({
+        home,
+        waiting,
+        redrives: new Redrives(definition.options, waiting, this.#ids),
+        relay: parts.queues.relay,
+        troubles,
+      }),
     }
     this.#life.every(tickMs, 'idle', () => this.#tick())
     // By itself, since the other waits for home.

@@ -12,6 +12,8 @@ import type { Command } from './command.ts'
 const keysMax = 1_000
 /** A key is forgotten when its next try is late by so many milliseconds: its commands were refused, or dropped. */
 const lateMsMax = 10_000
+/** Commits are slow when each of the last ones took the first time, and all together the second; they are told for the third. In milliseconds. */
+const slowMs = { each: 500, together: 3_000, told: 10_000 }
 
 /** 'keep' and 'read' move waiting commands to and from home. 'begin', 'handlers' and 'commit' are the steps of a batch. */
 export type Step = 'keep' | 'read' | 'begin' | 'handlers' | 'commit'
@@ -32,6 +34,8 @@ export interface HeldKey {
   readonly command: string
   readonly database: string
   readonly table: string | null
+  /** The row in that table, where the server names it. */
+  readonly row?: string | undefined
   /** Since a command of the key first gave way, with no outcome for the key since, in milliseconds. */
   readonly ms: number
 }
@@ -48,6 +52,7 @@ export class Stalls {
   readonly #now: () => number
   #work: { step: Step; stepAt: number; at: number; commands: number; failure: WorkInHand['failure'] } | null = null
   readonly #held = new Map<string, Omit<HeldKey, 'ms'> & { readonly since: number; readonly metAt: number }>()
+  #slow: { readonly count: number; readonly ms: number; readonly at: number } | null = null
 
   /** `retryMaxMs` is the longest pause between two tries of a key; `now` is a monotonic clock, in milliseconds. */
   constructor(retryMaxMs: number, now: () => number = () => performance.now()) {
@@ -75,14 +80,15 @@ export class Stalls {
   gaveWay(conflict: HeadraceError, table: string | null, commands: readonly Command[]): void {
     const metAt = this.#now()
     if (this.#held.size >= keysMax) this.#forget(metAt)
-    const { database, lockedTable = table } = conflict.details ?? {}
+    const { database, lockedTable = table, lockedRow } = conflict.details ?? {}
     const place = { database: String(database), table: lockedTable === null ? null : String(lockedTable) }
     for (const { entry } of commands) {
       const { key, command } = entry
       const known = this.#held.get(key)
       if (known === undefined && this.#held.size >= keysMax) continue
       const since = known === undefined || metAt - known.metAt > this.#forgetMs ? metAt : known.since
-      this.#held.set(key, { key, command, ...place, since, metAt })
+      const row = typeof lockedRow === 'string' ? lockedRow : undefined
+      this.#held.set(key, { key, command, ...place, row, since, metAt })
     }
   }
 
@@ -93,6 +99,17 @@ export class Stalls {
     }
     if (this.#held.size === 0) return
     for (const command of outcomes.keys()) if (!repeated.has(command)) this.#held.delete(command.entry.key)
+  }
+
+  /** The commit of a file holds the thread, so nobody sees it while it lasts. */
+  commitTook(ms: number): void {
+    this.#slow = ms < slowMs.each ? null : { count: (this.#slow?.count ?? 0) + 1, ms: (this.#slow?.ms ?? 0) + ms, at: this.#now() }
+  }
+
+  /** The last commits, and their time together; null unless they were slow. */
+  get slowCommits(): { readonly count: number; readonly ms: number } | null {
+    const slow = this.#slow
+    return slow !== null && slow.ms >= slowMs.together && this.#now() - slow.at <= slowMs.told ? slow : null
   }
 
   ended(): void {

@@ -21,7 +21,7 @@ import type { HeadraceError } from '../std/errors.ts'
 import type { Accepted, Checked } from './accept.ts'
 import { Load } from './admission.ts'
 import { type BatchResult, decidedIn } from './batch.ts'
-import { BlockedKeys, chooseParked, type KeyState } from './blocked-keys.ts'
+import { type Blocked, BlockedKeys, chooseParked, type KeyState } from './blocked-keys.ts'
 import { type Answer, Callers } from './callers.ts'
 import { type Command, CommandState, entryOf } from './command.ts'
 import { Crowd, crowded } from './crowd.ts'
@@ -98,6 +98,10 @@ export class Waiting {
 
   stateOf(key: string): KeyState {
     return this.#keys.stateOf(key)
+  }
+
+  blocked(): Iterable<Blocked> {
+    return this.#keys.all()
   }
 
   // Commands come in.
@@ -331,6 +335,7 @@ export class Waiting {
       this.#keys.block(key, retryAt)
       drained.delete(key)
     }
+    for (const verdict of result.verdicts) if (verdict.blocks) this.#keys.explain(verdict)
     for (const key of drained) this.#keys.goOn(key)
     const decided = result.outcomes.size - result.repeated.size
     this.load.outcomes += decided

@@ -29,6 +29,8 @@ describe.skipIf(why !== null)(`a small disk${because(why)}`, () => {
     const { id, ms } = await refused()
     expect(ms).toBeLessThan(refusalMsMax)
     expect(await get(`${node.url}/readyz`)).toMatchObject({ status: 503, body: { code: 'not-ready' } })
+    const { findings } = (await get(`${node.url}/admin/doctor`)).body
+    expect((findings as unknown[])[0]).toMatchObject({ check: 'disk', level: 'error' })
     free()
     await expect.poll(async () => (await get(`${node.url}/readyz`)).status, { timeout: 20_000 }).toBe(200)
     expect(await post(node.url, 'note.add', id, {})).toMatchObject({ status: 200, body: { status: 'committed' } })

@@ -1,53 +1,76 @@
-/** `headrace doctor`: whether this machine and this data directory are fit for a node, and what to do if not. */
-import type { Command } from 'commander'
+/** `headrace doctor`: whether this machine and this data directory are fit for a node, or with --url what is wrong with one that runs. */
+import { type Command, Option } from 'commander'
+import { type Finding, type Level, type Report, reportOf } from '../../link/finding-contract.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { act } from '../action.ts'
 import { checkFileSystem, checkFolder, checkSpace, existingFolder, judgeSync, measureSync } from '../doctor/disk.ts'
-import type { Finding, Level } from '../doctor/finding.ts'
 import { checkDatabases, checkOwner, checkPrivacy, contentsOf } from '../doctor/databases.ts'
 import { checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite, readClock } from '../doctor/machine.ts'
-import { exitCodes, exitCodesHelp } from '../exit.ts'
-import { dataOption } from '../flags.ts'
+import { examineNode } from '../doctor/node.ts'
+import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
+import { address, dataOption } from '../flags.ts'
+import { defaultUrl } from '../remote.ts'
 import { requireReadableData } from '../rights.ts'
-import { counted, table, type Terminal } from '../terminal.ts'
+import { counted, type Terminal, table, widthOf } from '../terminal.ts'
 
 interface Options {
   readonly data: string
+  /** True without an address. */
+  readonly url?: string | true
+  readonly adminToken?: string
 }
 
 const help = `
 Measures real syncs of the disk under the data directory, and examines the
 databases there when no node runs. Changes nothing.
 
+With --url it asks a running node instead, and says what is wrong now, cause
+first: databases, nodes, held rows, blocked keys, dead letters, tenants. Any
+node answers, within seconds.
+
 Examples:
   headrace doctor
   headrace doctor --data /var/lib/shop
+  headrace doctor --url :8080
   headrace doctor --json | jq '.findings[] | select(.level == "error")'
 
-Exit code 1 when something must be put right; warnings alone give 0.
+Exit code 1 when something must be put right, or could not be found out;
+warnings alone give 0.
 ${exitCodesHelp}`
 
 export function addDoctor(program: Command): void {
   program
     .command('doctor')
-    .description('check this machine and a data directory, and say what to do')
+    .description('check this machine or a running node, and say what to do')
     .addOption(dataOption('the data directory'))
+    // HEADRACE_URL alone does not turn the check of the machine into another one.
+    .addOption(new Option('--url [address]', 'ask this node; without an address, that of HEADRACE_URL or :8080').argParser(address))
+    .addOption(new Option('--admin-token <token>', 'as the node was started with').env('HEADRACE_ADMIN_TOKEN'))
     .option('--json', 'the findings as one JSON object')
     .addHelpText('after', help)
-    .action(act<Options>(async ({ terminal, options }) => doctor(terminal, options.data)))
+    .action(act<Options>(async ({ terminal, options }) => doctor(terminal, options)))
 }
 
-async function doctor(terminal: Terminal, dataDir: string): Promise<number> {
-  const findings = await examine(dataDir)
-  const errors = findings.filter(({ level }) => level === 'error').length
-  const warnings = findings.filter(({ level }) => level === 'warn').length
-  terminal.document({ ok: errors === 0, errors, warnings, findings })
+async function doctor(terminal: Terminal, { data, url, adminToken }: Options): Promise<number> {
+  const report: Report =
+    url === undefined ? reportOf(await examine(data)) : await examineNode({ url: url === true ? usualUrl() : url, adminToken })
+  const { ok, errors, warnings, unknown, findings } = report
+  terminal.document(report)
   print(terminal, findings)
-  const summary = [counted(errors, 'error'), counted(warnings, 'warning')].join(', ')
+  const summary = [counted(errors, 'error'), counted(warnings, 'warning'), ...(unknown > 0 ? [`${unknown} not found out`] : [])].join(', ')
   terminal.print()
   terminal.print(
-    errors > 0 ? terminal.style('red', summary) : warnings > 0 ? terminal.style('yellow', summary) : terminal.style('green', 'All well.'),
+    !ok ? terminal.style('red', summary) : warnings > 0 ? terminal.style('yellow', summary) : terminal.style('green', 'All well.'),
   )
-  return errors === 0 ? exitCodes.ok : exitCodes.failed
+  return ok ? exitCodes.ok : exitCodes.failed
+}
+
+function usualUrl(): string {
+  try {
+    return address(process.env['HEADRACE_URL'] || defaultUrl)
+  } catch (error) {
+    throw new CliError(exitCodes.usage, 'usage', `HEADRACE_URL is not valid. ${errorMessage(error)}`)
+  }
 }
 
 async function examine(dataDir: string): Promise<Finding[]> {
@@ -70,12 +93,30 @@ const marks: Readonly<Record<Level, readonly ['green' | 'dim' | 'yellow' | 'red'
   info: ['dim', '·'],
   warn: ['yellow', '!'],
   error: ['red', '✗'],
+  unknown: ['yellow', '?'],
 }
 
+/** Less room than this for the text, and lines are not broken. */
+const columnsMin = 30
+
 function print(terminal: Terminal, findings: readonly Finding[]): void {
-  const lines = table(findings.map(({ level, check, found }) => [terminal.style(...marks[level]), check, found]))
-  findings.forEach((finding, index) => {
-    terminal.print(lines[index])
-    if (finding.remedy !== undefined) terminal.print(`     ${terminal.style('dim', '→')} ${finding.remedy}`)
+  const heads = table(findings.map(({ level, check }) => [terminal.style(...(marks[level] ?? marks.unknown)), check, '.']))
+  findings.forEach(({ found, remedy }, index) => {
+    const head = (heads[index] ?? '').slice(0, -1)
+    printBroken(terminal, head, found)
+    if (remedy !== undefined) printBroken(terminal, `     ${terminal.style('dim', '→')} `, remedy)
   })
+}
+
+/** Breaks a text between words, and indents what follows. In a pipe a finding stays one line, for grep. */
+function printBroken(terminal: Terminal, head: string, text: string): void {
+  const indent = widthOf(head)
+  const room = terminal.live && terminal.columns - indent >= columnsMin ? terminal.columns - indent : Number.POSITIVE_INFINITY
+  const lines: string[] = []
+  for (const word of text.split(' ')) {
+    const longer = `${lines.at(-1)} ${word}`
+    if (lines.length > 0 && widthOf(longer) <= room) lines[lines.length - 1] = longer
+    else lines.push(word)
+  }
+  for (const [index, line] of lines.entries()) terminal.print((index === 0 ? head : ' '.repeat(indent)) + line)
 }

@@ -5,7 +5,7 @@ import { bytes, count, counted } from '../terminal.ts'
 import { closingAdvice } from '../../std/open-files.ts'
 import { isOpenToAll } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import { type Finding, finding } from './finding.ts'
+import { type Finding, finding } from '../../link/finding-contract.ts'
 
 export interface Contents {
   /** The SQLite files in the directory. */

@@ -3,7 +3,7 @@ import { closeSync, constants, existsSync, fdatasyncSync, accessSync, rmSync, st
 import { dirname, join, resolve } from 'node:path'
 import { createFile } from '../../std/private-files.ts'
 import { bytes, count, duration } from '../terminal.ts'
-import { type Finding, finding } from './finding.ts'
+import { type Finding, finding } from '../../link/finding-contract.ts'
 
 /** The directory itself, or the one it would be made in. */
 export function existingFolder(dataDir: string): string {

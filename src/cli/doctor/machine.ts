@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { availableParallelism, totalmem } from 'node:os'
 import { bytes, count } from '../terminal.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import { type Finding, finding } from './finding.ts'
+import { type Finding, finding } from '../../link/finding-contract.ts'
 
 const nodeMin = [20, 20, 0] as const
 

@@ -100,6 +100,11 @@ function isTypeChange(error: unknown, statement: string | undefined): boolean {
   return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }
 
+/** The `ctid` of the row at which a statement waited when it was ended. */
+function lockedRowOf(error: unknown): string | undefined {
+  return /^[^\n]*?(\(\d+, ?\d+\))/.exec(textFieldOf(error, 'where'))?.[1]?.replace(' ', '')
+}
+
 /** The table at whose row a statement waited when it was ended: `while locking tuple (0,1) in relation "product"`, in any language. */
 function lockedTableOf(error: unknown): string | undefined {
   if (!/^(55P03|57014|40P01)$/.test(sqlState(error))) return undefined
@@ -122,6 +127,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
   const constraint = textFieldOf(error, 'constraint')
   const code = sqlState(error)
   const lockedTable = lockedTableOf(error)
+  const lockedRow = lockedTable === undefined ? undefined : lockedRowOf(error)
   const said = shortened(errorMessage(error).split('\n')[0] ?? '', messageCharactersMax)
   const shown = statement?.replace(typesLine, (_, and) => (and === undefined ? ' ' : ' where'))
   const at = shown === undefined ? '' : ` in ${JSON.stringify(shortened(shown, statementCharactersMax))}`
@@ -135,6 +141,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
         ...(constraint === '' ? {} : { constraint }),
         ...violated(violatedNames(error, doing)),
         ...(lockedTable === undefined ? {} : { lockedTable }),
+        ...(lockedRow === undefined ? {} : { lockedRow }),
         ...(doing === 'connect' ? { connecting: true } : {}),
       },
       cause: error,

@@ -14,6 +14,7 @@ import type {
   Decision,
   PartitionEpoch,
   Finding,
+  Holder,
   Participant,
   PreparedBranch,
 } from '../participant-contract.ts'
@@ -21,6 +22,7 @@ import { type BranchHost, MysqlBranch, runAll } from './branch.ts'
 import { checkDatabase } from './check.ts'
 import type { MysqlDriver } from '../../connections/mysql/driver.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
+import { holdersIn } from './holders.ts'
 import { migrateDatabase, migrationText, moveDatabase } from './migrate.ts'
 import { readerOf } from '../sql/calls.ts'
 import { checkGid, decisionColumns, decisionOf } from '../sql/own-tables.ts'
@@ -244,6 +246,10 @@ export class MysqlParticipant implements Participant {
 
   async check(): Promise<Finding[]> {
     return checkDatabase(this.#options, (run) => this.#pools.withoutTables(run))
+  }
+
+  holders(): Promise<Holder[]> {
+    return this.#pools.withoutTables((connection) => holdersIn(connection, this.#options.statementTimeoutMs))
   }
 
   close(): Promise<void> {

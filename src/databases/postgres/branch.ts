@@ -448,8 +448,8 @@ export class PostgresBranch implements Branch {
 /** Why a statement was cancelled, with the table at which it was waiting then, if any. */
 function withLockedTable(why: HeadraceError, error: unknown): HeadraceError {
   if (!HeadraceError.is(error) || error.details?.['lockedTable'] === undefined) return why
-  const { database, lockedTable } = error.details
-  return new HeadraceError(why.code, why.message, { details: { ...why.details, database, lockedTable }, cause: why.cause })
+  const { database, lockedTable, lockedRow } = error.details
+  return new HeadraceError(why.code, why.message, { details: { ...why.details, database, lockedTable, lockedRow }, cause: why.cause })
 }
 
 const timesOf = ({ statementTimeoutMs, lockTimeoutMs }: BranchStart, idleTimeoutMs: number): string[] => [

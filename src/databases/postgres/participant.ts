@@ -8,7 +8,17 @@
  */
 import type { ReadDatabase, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { BranchEnd, BranchStart, Decision, Finding, Participant, PartitionEpoch, PreparedBranch } from '../participant-contract.ts'
+import type {
+  BranchEnd,
+  BranchStart,
+  Decision,
+  Finding,
+  Held,
+  Holder,
+  Participant,
+  PartitionEpoch,
+  PreparedBranch,
+} from '../participant-contract.ts'
 import { checkWhole } from '../../std/bounds.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { migrationMsMax, whenUnlocked } from '../sql/migration.ts'
@@ -19,6 +29,7 @@ import { checkPostgres } from './check.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import type { Connections } from './connections.ts'
 import { endOlder, lockOf } from './epoch-locks.ts'
+import { holdersIn } from './holders.ts'
 import { noResult, type Part, type Result } from '../../connections/postgres/flight.ts'
 import type { KnownOptions } from './options.ts'
 import { moveTables, type Run } from '../../connections/postgres/move.ts'
@@ -310,6 +321,15 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     } catch (error) {
       if (!HeadraceError.is(error)) throw error
       return [{ name: 'check', level: 'error', message: error.message }]
+    } finally {
+      connection.release()
+    }
+  }
+
+  async holders(held: Held): Promise<Holder[]> {
+    const connection = await this.#branches.take()
+    try {
+      return await holdersIn(connection, held, this.#callDeadlineMs)
     } finally {
       connection.release()
     }

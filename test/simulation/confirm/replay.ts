@@ -21,7 +21,7 @@ interface Answer {
 /** Ends of a wait that depend on the time. */
 const interrupted: ReadonlySet<string> = new Set(['55P03', '57014', '40P01'])
 const leftOut =
-  /^set (local )?(lock_timeout|statement_timeout|idle_in_transaction_session_timeout) =|current_setting\('server_version|to_regclass|has_schema_privilege|\.headrace_meta|^select count\(\*\)::int as number, min\(gid\)/
+  /^set (local )?(lock_timeout|statement_timeout|idle_in_transaction_session_timeout) =|current_setting\('server_version|to_regclass|has_schema_privilege|pg_blocking_pids|\.headrace_meta|^select count\(\*\)::int as number, min\(gid\)/
 const controls = /^(begin|commit|rollback|savepoint|release|set|prepare transaction)\b/
 const endings = /^(commit|prepare transaction|rollback prepared)\b/
 const ofQueue = /headrace_queue_/

@@ -1,0 +1,68 @@
+/**
+ * Who holds what a batch has waited for. A batch gives way within milliseconds, so the server
+ * seldom sees it wait. But the row itself names the transaction that has locked it: `xmax`.
+ * Nothing here takes a lock that a writer could meet.
+ *
+ * https://www.postgresql.org/docs/current/view-pg-locks.html
+ */
+import type { PostgresConnection } from '../../connections/postgres/connection.ts'
+import type { Row } from '../contract.ts'
+import type { Held, Holder } from '../participant-contract.ts'
+
+/** Transactions that are looked at, the oldest first. */
+const lookedAtMax = 200
+
+/** A prepared transaction has no pid. Without pg_read_all_stats, the age and the state of another role's session are null. */
+export const lockers = `with locks as materialized (select * from pg_locks where granted),
+blockers as materialized (
+  select unnest(pg_blocking_pids(pid)) as pid from pg_stat_activity
+  where datname = current_database() and wait_event_type = 'Lock' and starts_with(application_name, 'headrace:')),
+lockers as (
+  select l.virtualtransaction, l.pid, max(l.relation::regclass::text) filter (where c.relname = $1) as relation,
+    bool_or(l.mode in ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')
+      and coalesce(c.relname = $1, starts_with(c.relname, 'headrace_'))) as whole,
+    bool_or(l.mode = 'AccessExclusiveLock' and c.relname = $1) as unreadable
+  from locks l join pg_class c on c.oid = l.relation
+  where l.database = (select oid from pg_database where datname = current_database()) and l.pid is distinct from pg_backend_pid()
+    and l.mode not in ('AccessShareLock', 'ShareUpdateExclusiveLock') and c.relkind in ('r', 'p')
+    and (c.relname = $1 or $1 is null or l.pid in (select pid from blockers))
+  group by 1, 2)
+select l.pid::text, l.relation, l.unreadable::text,
+  (l.whole or coalesce(l.pid in (select pid from blockers), false))::text as sure,
+  coalesce(a.usename, p.owner)::text as "user", a.application_name as application, host(a.client_addr) as address, a.state, p.gid,
+  (extract(epoch from clock_timestamp() - coalesce(a.xact_start, p.prepared)) * 1000)::bigint::text as age, x.xids
+from lockers l
+cross join lateral (
+  select string_agg(transactionid::text, ' ') as xids from locks where virtualtransaction = l.virtualtransaction) x
+left join pg_stat_activity a on a.pid = l.pid
+left join pg_prepared_xacts p on l.pid is null and p.transaction::text = any(string_to_array(x.xids, ' '))
+order by coalesce(a.xact_start, p.prepared) nulls last
+limit ${lookedAtMax}`
+
+type Locker = Readonly<
+  Record<'pid' | 'relation' | 'unreadable' | 'sure' | 'user' | 'application' | 'address' | 'state' | 'gid' | 'age' | 'xids', string | null>
+>
+
+export async function holdersIn(connection: PostgresConnection, { table, row }: Held, deadlineMs: number): Promise<Holder[]> {
+  const ask = async (text: string, value: string | null): Promise<readonly Row[]> =>
+    (await connection.query(text, [value], 'call', deadlineMs)).rows
+  const all = (await ask(lockers, table?.split('.').at(-1) ?? null)) as readonly Locker[]
+  // The server has quoted the name.
+  const relation = all.find((locker) => locker.relation !== null)?.relation
+  const mayRead = row !== null && relation != null && all.every(({ unreadable }) => unreadable !== 'true')
+  // A role may lack the right to read it; the others are still known.
+  const rows = mayRead ? await ask(`select xmax::text from ${relation} where ctid = $1::tid`, row).catch(() => []) : []
+  return all.map(({ pid, sure, user, application, address, state, gid, age, xids }) => {
+    const isSure = sure === 'true' || rows.some(({ xmax }) => xids?.split(' ').includes(String(xmax)))
+    return {
+      isSure,
+      session: pid === null ? null : Number(pid),
+      user,
+      application: application || null,
+      address,
+      state: pid === null ? `prepared${gid === null ? '' : ` as '${gid}'`}` : state,
+      transactionMs: age === null ? null : Number(age),
+      endedBy: pid === null ? null : `select pg_terminate_backend(${pid})`,
+    }
+  })
+}

@@ -1,0 +1,126 @@
+import { join } from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { expect, test } from 'vitest'
+import { z } from 'zod'
+import { afterTest, notes, started, take, temporaryFolder } from '../../test/support/apps.ts'
+import { Remote } from '../../test/support/server-homes.ts'
+import { sqlite } from '../entries/sqlite.ts'
+import { type App, accept, command, defineApp } from '../index.ts'
+import { HeadraceError } from '../std/errors.ts'
+import type { NodeStatus } from './contract.ts'
+import { diagnose, type Examined } from './diagnosis.ts'
+import type { Finding } from './finding-contract.ts'
+import { nodeFindings } from './node-findings.ts'
+import { passOn } from './pass-on.ts'
+
+const examined = (app: App): Examined => passOn(() => app.link).operations
+const troubles = async (node: Examined): Promise<Finding[]> => (await diagnose(node)).findings.filter(({ remedy }) => remedy !== undefined)
+const poisoned = { does: ({ value }: { value: number }) => (value === 13 ? 'throw' : 'accept'), onDeadLetter: 'block' } as const
+const patiently = { timeout: 20_000 }
+
+async function blockedByLetter(dataDir = temporaryFolder()): Promise<App> {
+  const { app } = notes({ ...poisoned, retries: 0, dataDir })
+  await started(app)
+  await take(app, 'note.run', { key: 'a', value: 13 }).outcome
+  await take(app, 'note.run', { key: 'a', value: 1 }).kept()
+  await expect.poll(() => app.deadLetters.blockedKeys(), patiently).toMatchObject([{ parked: 1 }])
+  return app
+}
+
+test('names the dead letter that blocks a key with its error, also after a restart, and is well once it is dropped', async () => {
+  const dataDir = temporaryFolder()
+  const expected = [
+    {
+      check: 'blocked-keys',
+      level: 'error',
+      found: `The key "a", with 1 command waiting, is blocked by a dead letter of 'note.run': handler-failed: note 13 is poisoned.`,
+      remedy: expect.stringContaining('headrace dlq redrive 1 '),
+    },
+    { check: 'dead-letters', level: 'error', found: expect.stringMatching(/^1 dead letter\..*note 13 is poisoned/) },
+  ]
+  const first = await blockedByLetter(dataDir)
+  expect(await troubles(examined(first))).toMatchObject(expected)
+  await first.stop()
+  const app = await started(notes({ ...poisoned, dataDir }).app)
+  expect(await troubles(examined(app))).toMatchObject(expected)
+  await app.deadLetters.drop(1)
+  await expect.poll(() => diagnose(examined(app)), patiently).toMatchObject({ ok: true, errors: 0, warnings: 0, unknown: 0 })
+})
+
+test('names the error of a command that is tried again, once for all keys that have it', async () => {
+  const app = await started(notes({ ...poisoned, retries: 1_000, retryBaseMs: 5_000 }).app)
+  for (const key of ['a', 'b', 'c', 'd']) take(app, 'note.run', { key, value: 13 })
+  await expect
+    .poll(() => troubles(examined(app)), patiently)
+    .toMatchObject([{ check: 'blocked-keys', found: expect.stringMatching(/"a", "b", "c" and 1 more.*tried again.*note 13 is poisoned/) }])
+})
+
+test('names the tenant that sends most when commands are refused', async () => {
+  const app = await started(notes({ rates: { tenant: { commands: 2, seconds: 3_600 } } }).app)
+  const send = (tenant: string) => take(app, 'note.run', { key: 'a', value: 1 }, { tenant }).outcome
+  await Promise.allSettled([send('modest'), ...Array.from({ length: 30 }, () => send('greedy'))])
+  expect(await troubles(examined(app))).toContainEqual(
+    expect.objectContaining({ check: 'tenants', level: 'error', found: expect.stringContaining('"greedy" 30 (28 refused), "modest" 1') }),
+  )
+})
+
+test('says that another process holds a file, and which transaction a database has not confirmed', async () => {
+  const dataDir = temporaryFolder()
+  const held = await started(notes({ dataDir }).app)
+  const other = new DatabaseSync(join(dataDir, 'book.sqlite'))
+  afterTest(() => other.close())
+  other.exec('pragma busy_timeout = 10000; begin immediate')
+  const { outcome } = take(held, 'note.run', { key: 'a', value: 1 })
+
+  const remote = new Remote('wallet')
+  const file = sqlite('file', { schema: 'create table if not exists item (id text primary key not null)' })
+  const put = command('item.put', {
+    input: z.object({}),
+    key: () => 'all',
+    databases: { file, wallet: remote.handle },
+    async run({ id, databases }) {
+      for (const database of Object.values(databases)) await database.insertMany('item', [{ id }])
+      return accept()
+    },
+  })
+  const doubting = await started(defineApp({ name: 'doubting', commands: [put], dataDir: temporaryFolder() }))
+  remote.fault = (call) => (call === 'commitPrepared' ? 'lost-before' : null)
+  const confirmed = take(doubting, 'item.put', {}).outcome
+
+  const first = async (app: App): Promise<string> => (await troubles(examined(app))).map(({ check, found }) => `${check} ${found}`)[0] ?? ''
+  await expect.poll(() => first(held), patiently).toMatch(/^home Another process holds a SQLite file/)
+  await expect.poll(() => first(doubting), patiently).toMatch(/^in-doubt 1 transaction .*'wallet'/)
+  other.exec('rollback')
+  remote.fault = () => null
+  await Promise.all([outcome, confirmed])
+  for (const app of [held, doubting]) await expect.poll(() => first(app), patiently).toBe('')
+})
+
+test('does not call an owner of an earlier release well, and tells what that one can', async () => {
+  const app = await blockedByLetter()
+  const older = { ...examined(app), troubles: () => Promise.reject(new HeadraceError('link-broken')) }
+  expect(await troubles(older)).toMatchObject([
+    { check: 'blocked-keys', found: expect.stringContaining('note 13 is poisoned') },
+    { check: 'dead-letters' },
+    { check: 'troubles', level: 'unknown' },
+  ])
+  await app.deadLetters.drop(1)
+  expect(await diagnose(older)).toMatchObject({ ok: false, errors: 0, unknown: 1 })
+})
+
+test('says why an app does not run', async () => {
+  expect(await diagnose(examined(notes().app))).toMatchObject({
+    ok: false,
+    findings: [{ check: 'process', level: 'error', found: expect.stringContaining('start') }, { level: 'unknown' }],
+  })
+})
+
+test('tells a home without an owner, a node that is gone, and one that drains', () => {
+  const node = (name: string, state: NodeStatus['state'], owner = false): NodeStatus => {
+    return { name, state, owner, url: null, epoch: null, lag: 0, version: '1', silentMs: 7_000 }
+  }
+  const told = (...nodes: NodeStatus[]): string[] => nodeFindings(nodes).map(({ check, level }) => `${check} ${level}`)
+  expect(told(node('a', 'ready', true), node('b', 'ready'))).toEqual(['owner ok', 'nodes ok'])
+  expect(told(node('a', 'gone', true), node('b', 'ready'))).toEqual(['owner error', 'nodes error'])
+  expect(told(node('a', 'draining'))).toEqual(['owner error', 'draining warn', 'nodes ok'])
+})

@@ -1,0 +1,126 @@
+/**
+ * What is wrong with a running app, cause first: the answer of `headrace doctor --url`.
+ *
+ * It is asked when things are bad. So the questions go out side by side, none needs the
+ * answer of another, and all have one time limit. A question without an answer is a
+ * finding itself.
+ */
+import type { DeadLetter } from '../home/contract.ts'
+import { fieldOf } from '../std/thrown.ts'
+import { late } from '../std/within.ts'
+import type { NodeStatus, Operations, OwnerStatus } from './contract.ts'
+import {
+  type Asked,
+  asked,
+  type Finding,
+  finding,
+  type Level,
+  quotedMax,
+  type Report,
+  reportOf,
+  sentence,
+  some,
+} from './finding-contract.ts'
+import { nodeFindings } from './node-findings.ts'
+
+/** Longest wait for the answers, in milliseconds. The owner and the looks at databases give up earlier, and say why. */
+const answerMsMax = 4_000
+/** Dead letters that are read from an owner of an earlier release. */
+const olderLettersMax = 100
+
+export type Examined = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'>
+
+/** A check that stands earlier may be the cause of those behind it. */
+const causes = [
+  ...['process', 'database', 'owner', 'disk', 'held-row', 'home', 'in-doubt', 'nodes', 'blocked-keys', 'dead-letters', 'dead-events'],
+  ...['tenants', 'draining', 'troubles', 'ready'],
+]
+const urgency: Readonly<Record<Level, number>> = { error: 0, warn: 1, unknown: 2, info: 3, ok: 3 }
+
+export async function diagnose(node: Examined): Promise<Report> {
+  const ask = <T>(question: () => Promise<T>): Promise<Asked<T>> => asked(question, answerMsMax)
+  const [status, nodes, databases, troubles] = await Promise.all([
+    ask(() => node.status()),
+    ask(() => node.nodes()),
+    ask(() => node.databases()),
+    ask(() => node.troubles().catch((error: unknown) => (isUnknownCall(error) ? ofOlderOwner(node) : Promise.reject(error)))),
+  ])
+  // A process that runs tells the list of nodes from its memory.
+  if (!('answer' in status || 'answer' in nodes || 'answer' in troubles)) return reportOf(withoutProcess(nodes))
+  const reached = 'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [unknownDatabases(databases.why)]
+  const findings = [
+    ...reached,
+    ...ofNodes(nodes, reached),
+    ...('answer' in troubles ? troubles.answer : [unknownTroubles(troubles.why)]),
+    readiness(status, nodes),
+  ]
+  const place = ({ check }: Finding): number => (causes.includes(check) ? causes.indexOf(check) : causes.indexOf('troubles'))
+  return reportOf(findings.sort((a, b) => urgency[a.level] - urgency[b.level] || place(a) - place(b)))
+}
+
+/** How a link, and a server, of an earlier release refuse what they do not have. */
+const isUnknownCall = (error: unknown): boolean => ['link-broken', 'route-unknown'].includes(fieldOf(error, 'code') as string)
+
+async function ofOlderOwner(node: Examined): Promise<Finding[]> {
+  const [keys, letters] = await Promise.all([node.blockedKeys(), node.deadLetters({ after: 0, limit: olderLettersMax })])
+  const blocked = keys.filter(({ retryAt }) => retryAt === null)
+  const error = ({ code, message }: DeadLetter): string => `${code}: ${sentence(message.slice(0, quotedMax))}`
+  const blocking = letters.find(({ blocks }) => blocks)
+  const example = blocking === undefined ? '' : ` ${JSON.stringify(blocking.key)} by ${error(blocking)}`
+  const dead = `${letters.length === olderLettersMax ? 'At least ' : ''}${some(letters.length, 'dead letter')}.`
+  const remedy = 'See them: headrace dlq ls. Remove the cause, then redrive or drop them.'
+  return [
+    ...(blocked.length === 0
+      ? []
+      : [finding('blocked-keys', 'error', `Dead letters block ${some(blocked.length, 'key')}.${example}`, remedy)]),
+    ...(letters[0] === undefined ? [] : [finding('dead-letters', 'error', `${dead} The oldest with ${error(letters[0])}`, remedy)]),
+    finding(
+      'troubles',
+      'unknown',
+      'An earlier release of Headrace answers, which does not tell of held rows, tenants, or what home waits for.',
+      'Upgrade the nodes. Until then, read the log of the owner.',
+    ),
+  ]
+}
+
+function withoutProcess({ why, error }: { readonly why: string; readonly error: unknown }): Finding[] {
+  return [
+    error === late
+      ? finding(
+          'process',
+          'error',
+          `The process of the app does not answer: a handler holds its thread, the disk under a SQLite file hangs, or it is stopped, or starts anew and waits for a database. ${why}`,
+          'Read the log of this node: a process that hangs in a handler is killed and started again. If the log is silent, look after the disk and the machine.',
+        )
+      : finding('process', 'error', `The app does not run. ${why}`, 'Read the log of this node: it says why.'),
+    finding('troubles', 'unknown', 'Nothing is known of databases, other nodes, keys and tenants.', 'Ask another node, if there is one.'),
+  ]
+}
+
+const unknownDatabases = (why: string): Finding => finding('database', 'unknown', `The databases were not looked at. ${why}`, 'Ask again.')
+
+const unknownTroubles = (why: string): Finding =>
+  finding(
+    'troubles',
+    'unknown',
+    `The owner did not tell of keys, rows, tenants and dead letters. ${why}`,
+    'Ask the node that owns home, or read its log: headrace nodes',
+  )
+
+function ofNodes(nodes: Asked<readonly NodeStatus[]>, databases: readonly Finding[]): Finding[] {
+  if (!('answer' in nodes)) return [finding('nodes', 'unknown', `The nodes are not known. ${nodes.why}`, 'Ask another node.')]
+  const isShared = nodes.answer.length > 1
+  if (isShared && databases.some(({ level }) => level === 'error'))
+    return [finding('nodes', 'unknown', 'Nodes hear of each other through the database, so their list may be old.', 'Ask each node.')]
+  return nodeFindings(nodes.answer)
+}
+
+function readiness(status: Asked<OwnerStatus>, nodes: Asked<readonly NodeStatus[]>): Finding {
+  const remedy = 'Remove the cause: balancers that heed /readyz send this node nothing until then.'
+  if (!('answer' in status)) return finding('ready', 'error', `This node is not ready: it does not tell its state. ${status.why}`, remedy)
+  const { state, reason } = status.answer
+  if (state === 'ready' && reason === null) return finding('ready', 'ok', 'This node takes commands.')
+  const drains = 'answer' in nodes && nodes.answer.some((node) => node.state === 'draining' && reason?.includes(`'${node.name}' drains`))
+  const found = `This node is not ready. ${reason ?? `The app is ${state}.`}`
+  return drains ? finding('ready', 'info', found) : finding('ready', 'error', found, remedy)
+}

@@ -1,0 +1,64 @@
+/** What a check of `headrace doctor` says, of a machine or of a running node. */
+import { errorMessage } from '../std/thrown.ts'
+import { late, within } from '../std/within.ts'
+
+/** 'unknown': the check could not find out. That never counts as well. */
+export type Level = 'ok' | 'info' | 'warn' | 'error' | 'unknown'
+
+export interface Finding {
+  /** A stable name, for programs. */
+  readonly check: string
+  readonly level: Level
+  /** What was found, in figures. */
+  readonly found: string
+  /** What to do about it; not for 'ok' and 'info'. */
+  readonly remedy?: string
+  /** Figures for programs. */
+  readonly details?: Readonly<Record<string, unknown>>
+}
+
+export function finding(check: string, level: Level, found: string, remedy?: string, details?: Readonly<Record<string, unknown>>): Finding {
+  return { check, level, found, ...(remedy === undefined ? {} : { remedy }), ...(details === undefined ? {} : { details }) }
+}
+
+export interface Report {
+  /** Nothing must be put right, and every check has found out. */
+  readonly ok: boolean
+  readonly errors: number
+  readonly warnings: number
+  readonly unknown: number
+  readonly findings: readonly Finding[]
+}
+
+export function reportOf(findings: readonly Finding[]): Report {
+  const countOf = (wanted: Level): number => findings.filter(({ level }) => level === wanted).length
+  const [errors, warnings, unknown] = [countOf('error'), countOf('warn'), countOf('unknown')]
+  return { ok: errors + unknown === 0, errors, warnings, unknown, findings }
+}
+
+/** An answer, or why there is none. */
+export type Asked<T> = { readonly answer: T } | { readonly why: string; readonly error: unknown }
+
+/** Characters of an error that a finding quotes. */
+export const quotedMax = 300
+
+/** Never rejects. `error` is `late` when the time was up. */
+export async function asked<T>(ask: () => Promise<T>, ms: number): Promise<Asked<T>> {
+  try {
+    const answer = await within(ask(), ms)
+    return answer === late ? { why: `No answer within ${span(ms)}.`, error: late } : { answer }
+  } catch (error) {
+    return { why: sentence(errorMessage(error, quotedMax)), error }
+  }
+}
+
+export const sentence = (text: string): string => (/[.!?…]$/.test(text) ? text : `${text}.`)
+
+/** Milliseconds as a finding tells them: 4 s, 12 min, 3 h. */
+export function span(ms: number): string {
+  const seconds = Math.max(0, Math.round(ms / 1_000))
+  return seconds < 120 ? `${seconds} s` : seconds < 7_200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3_600)} h`
+}
+
+/** 1 key, 2 keys. */
+export const some = (count: number, noun: string): string => `${count.toLocaleString('en-US')} ${noun}${count === 1 ? '' : 's'}`

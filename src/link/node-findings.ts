@@ -1,0 +1,46 @@
+/** What the list of nodes tells a doctor, and the log: whether home has an owner, and which nodes are gone. */
+import type { NodeStatus } from './contract.ts'
+import { type Finding, finding, some, span } from './finding-contract.ts'
+
+/** Nodes that one finding names. */
+const namedMax = 5
+
+export function nodeFindings(nodes: readonly NodeStatus[]): Finding[] {
+  const owner = nodes.find((node) => node.owner)
+  const gone = nodes.filter(({ state }) => state === 'gone')
+  const draining = nodes.filter(({ state }) => state === 'draining')
+  const findings = [ownerFinding(owner)]
+  if (gone.length > 0)
+    findings.push(
+      finding(
+        'nodes',
+        'error',
+        `No sign of life from ${named(gone, ({ name, silentMs }) => `'${name}' for ${span(silentMs)}`)}.`,
+        'Start the node again, or look at its machine and its way to the database. The list forgets it after a minute.',
+        { gone: gone.map(({ name }) => name) },
+      ),
+    )
+  if (draining.length > 0)
+    findings.push(
+      finding('draining', 'warn', `Draining: ${named(draining, ({ name }) => `'${name}'`)}.`, 'To end that: headrace nodes resume NAME', {
+        draining: draining.map(({ name }) => name),
+      }),
+    )
+  if (gone.length === 0) findings.push(finding('nodes', 'ok', `${some(nodes.length, 'node')}, none gone.`))
+  return findings
+}
+
+function ownerFinding(owner: NodeStatus | undefined): Finding {
+  if (owner !== undefined && owner.state !== 'gone') return finding('owner', 'ok', `The node '${owner.name}' applies the commands.`)
+  return finding(
+    'owner',
+    'error',
+    owner === undefined ? 'No node owns home, so no command is applied.' : `The owner '${owner.name}' is gone, and no node has taken over.`,
+    "If this lasts, look for 'This node cannot become the owner' in the logs of the nodes, and resume one that drains.",
+  )
+}
+
+function named(nodes: readonly NodeStatus[], words: (node: NodeStatus) => string): string {
+  const more = nodes.length > namedMax ? [`${nodes.length - namedMax} more`] : []
+  return [...nodes.slice(0, namedMax).map(words), ...more].join(', ')
+}

@@ -1,0 +1,120 @@
+/** What a doctor is told of blocked keys and dead letters: which error is behind them. */
+import type { DeadLetter, Home } from '../home/contract.ts'
+import { type Asked, asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
+import type { Blocked, Cause } from './blocked-keys.ts'
+import { lookMsMax } from './database-looks.ts'
+
+/** Dead letters that are read, the oldest first, and at once: each comes with its input. */
+const lettersMax = 500
+const pageMax = 50
+/** Errors that are told, and keys that are named with each. */
+const errorsMax = 5
+const keysMax = 3
+/** A command that is still tried after so many milliseconds needs a person. */
+const passingMsMax = 5_000
+
+type Letter = Cause & Pick<DeadLetter, 'key' | 'blocks'>
+
+export interface Letters {
+  readonly dead: number
+  readonly deadEvents: number
+  /** Not all, where there are many. */
+  readonly first: readonly Letter[]
+}
+
+export function readLetters(home: Pick<Home, 'counts' | 'deadLetters'>): Promise<Asked<Letters>> {
+  const until = performance.now() + lookMsMax / 2
+  return asked(async () => {
+    const { dead, deadEvents = 0 } = await home.counts()
+    const first: Letter[] = []
+    while (first.length < Math.min(dead, lettersMax) && (first.length === 0 || performance.now() < until)) {
+      const page = await home.deadLetters({ after: first.at(-1)?.position ?? 0, limit: pageMax })
+      for (const { key, blocks, command, position, acceptedAt, code, message } of page)
+        first.push({ key, blocks, command, position, acceptedAt, code, message: message.slice(0, quotedMax) })
+      if (page.length < pageMax) break
+      // A file is read in this thread: batches get their turn.
+      await new Promise(setImmediate)
+    }
+    return { dead, deadEvents, first }
+  }, lookMsMax)
+}
+
+export function letterFindings(letters: Asked<Letters>): Finding[] {
+  if (!('answer' in letters))
+    return [finding('dead-letters', 'unknown', `Home did not tell of dead letters. ${letters.why}`, 'Ask again when it answers.')]
+  const { dead, deadEvents, first } = letters.answer
+  const [most] = groupsOf(first, ({ code, message }) => `${code} ${message}`)
+  const of = first.length < dead ? ` of the oldest ${first.length}` : ''
+  const commonest = most === undefined ? '' : ` ${most.length}${of} with ${inWords(most[0])}`
+  const remedy = 'See them: headrace dlq ls. Remove the cause, then redrive or drop them.'
+  const events = `${some(deadEvents, 'event')} set aside.`
+  return [
+    dead === 0
+      ? finding('dead-letters', 'ok', 'None.')
+      : finding('dead-letters', 'error', `${some(dead, 'dead letter')}.${commonest}`, remedy, { count: dead }),
+    ...(deadEvents === 0 ? [] : [finding('dead-events', 'error', events, 'See why: headrace dlq ls --events', { count: deadEvents })]),
+  ]
+}
+
+/** Those that a dead letter blocks come first, and among equals the error with the most keys. */
+export function keyFindings(blocked: readonly Blocked[], letters: Asked<Letters>): Finding[] {
+  const blocking = new Map(('answer' in letters ? letters.answer.first : []).filter(({ blocks }) => blocks).map((each) => [each.key, each]))
+  // Memory knows no dead letter from before this owner, and home knows which ones were dropped since.
+  const keys = blocked.map((each) => (each.retryAt === null ? { ...each, cause: blocking.get(each.key) ?? each.cause } : each))
+  const groups = groupsOf(keys, ({ retryAt, cause }) => `${retryAt === null} ${cause?.code} ${cause?.message}`)
+  groups.sort(([a], [b]) => Number(b.retryAt === null) - Number(a.retryAt === null))
+  const rest = groups.slice(errorsMax).flat()
+  const more = `${some(rest.length, 'more key')}, with other errors.`
+  return [
+    ...groups.slice(0, errorsMax).map(ofKeys),
+    ...(rest.length === 0 ? [] : [finding('blocked-keys', 'warn', more, 'GET /admin/blocked-keys lists all.', { count: rest.length })]),
+  ]
+}
+
+function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
+  const [{ retryAt, cause }] = group
+  const parked = group.reduce((sum, each) => sum + each.parked, 0)
+  const keys = group.slice(0, keysMax).map(({ key }) => key)
+  const which = `${namedKeys(keys, group.length)}, with ${some(parked, 'command')} waiting,`
+  const are = group.length === 1 ? 'is' : 'are'
+  const details = { keys, count: group.length, parked, ...(cause && { code: cause.code, error: cause.message, position: cause.position }) }
+  const told = (level: 'error' | 'warn', found: string, remedy: string): Finding => finding('blocked-keys', level, found, remedy, details)
+  if (retryAt === null)
+    return cause === null
+      ? told('error', `${which} ${are} blocked by a dead letter that was not read.`, 'See its error: headrace dlq ls')
+      : told(
+          'error',
+          `${which} ${are} blocked by a dead letter of '${cause.command}': ${inWords(cause)}`,
+          `Remove the cause, then: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? '. For all of them: headrace dlq redrive --all' : ''}`,
+        )
+  if (cause === null)
+    return told(
+      'warn',
+      `${which} ${are} put off: for a database, for a node that knows the command, or after a restart or a redrive.`,
+      'Nothing, if it passes. Else see that the databases answer, and that the newest version of the app runs.',
+    )
+  const ms = Date.now() - cause.acceptedAt
+  return told(
+    ms > passingMsMax ? 'error' : 'warn',
+    `${which} ${are} blocked by '${cause.command}', which came ${span(ms)} ago and is tried again: ${inWords(cause)}`,
+    'Remove the cause. After its last try the command becomes a dead letter.',
+  )
+}
+
+/** `count`: how many there are, with those that are not named. */
+export function namedKeys(keys: readonly string[], count: number): string {
+  const names = keys.map((key) => JSON.stringify(key)).join(', ')
+  return `The ${count === 1 ? 'key' : 'keys'} ${names}${count > keys.length ? ` and ${count - keys.length} more` : ''}`
+}
+
+const inWords = ({ code, message }: Cause): string => `${code}: ${sentence(message)}`
+
+/** The largest group comes first; each keeps the order of its members. */
+export function groupsOf<T>(all: readonly T[], nameOf: (each: T) => string): [T, ...T[]][] {
+  const groups = new Map<string, [T, ...T[]]>()
+  for (const each of all) {
+    const name = nameOf(each)
+    if (groups.get(name)?.push(each) === undefined) groups.set(name, [each])
+  }
+  return [...groups.values()].sort((a, b) => b.length - a.length)
+}

@@ -1,0 +1,182 @@
+/**
+ * What is wrong in an owner, for `headrace doctor --url` and for the log alike.
+ *
+ * Whether there is a trouble is known from memory, so it is known while home is silent.
+ * Only its explanation may ask a database, within a bound.
+ */
+import type { DatabaseHandle } from '../databases/contract.ts'
+import type { Home } from '../home/contract.ts'
+import { type Asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
+import { whoHolds } from './database-looks.ts'
+import type { Impairment } from './impairment.ts'
+import { groupsOf, keyFindings, type Letters, letterFindings, namedKeys, readLetters } from './key-findings.ts'
+import type { HeldKey, Stalls, Step, WorkInHand } from './stalls.ts'
+import type { TenantCounts, TenantsLately } from './tenant-counts.ts'
+import type { Sighting } from './trouble-log.ts'
+import type { Waiting } from './waiting.ts'
+
+/** A shorter wait, in milliseconds, is no trouble. */
+const troubleMsMin = 1_000
+/** Fewer refusals within some seconds are no flood. */
+const floodRefusalsMin = 10
+/** Tables whose holders are looked up, each on a connection of its own; and the keys and tenants that a finding names. */
+const tablesMax = 3
+const namedMax = 3
+
+export interface TroubleSources {
+  readonly databases: readonly DatabaseHandle[]
+  readonly home: Home
+  readonly waiting: Pick<Waiting, 'blocked'>
+  readonly stalls: Stalls
+  readonly tenants: TenantCounts
+  readonly impairment: Pick<Impairment, 'full'>
+}
+
+const waitsFor: Readonly<Record<Step, string>> = {
+  keep: 'home to keep them',
+  read: 'home to read waiting commands',
+  begin: 'their transaction to begin',
+  handlers: 'their handlers, or the statements of those',
+  commit: 'their commit',
+}
+
+export class Troubles {
+  readonly #sources: TroubleSources
+
+  constructor(sources: TroubleSources) {
+    this.#sources = sources
+  }
+
+  /** With a line for what is well, too. */
+  async findings(): Promise<Finding[]> {
+    const { home, tenants } = this.#sources
+    const letters = readLetters(home)
+    const found = (await Promise.all(this.sight(() => letters).map(async ({ explain }) => explain()))).flat()
+    const lacks = (...checks: string[]): boolean => found.every(({ check }) => !checks.includes(check))
+    if (lacks('home', 'disk', 'in-doubt')) found.push(finding('home', 'ok', 'No batch waits for it.'))
+    if (lacks('blocked-keys', 'held-row')) found.push(finding('blocked-keys', 'ok', 'None.'))
+    if (lacks('tenants')) found.push(ofTenants(tenants.read(namedMax)))
+    return [...found, ...letterFindings(await letters)]
+  }
+
+  /** Dead letters are not among them: each has its own line in the log. */
+  sight(letters: () => Promise<Asked<Letters>> = () => readLetters(this.#sources.home)): Sighting[] {
+    const { home, waiting, stalls, tenants, impairment } = this.#sources
+    const sightings: Sighting[] = []
+    const see = (check: string, explain: Sighting['explain']): unknown => sightings.push({ check, explain })
+    const { work, held: gaveWay } = stalls.read()
+    const { slowCommits } = stalls
+    const full = [impairment.full, work?.failure].find((error) => error?.code === 'disk-full')
+    if (full != null) see('disk', () => [ofDisk(full.message)])
+    else if (work !== null && work.ms >= troubleMsMin) see('home', async () => [await this.#ofWork(work)])
+    else if (slowCommits !== null) see('home', () => [ofSlowCommits(slowCommits)])
+
+    const held = gaveWay.filter(({ ms }) => ms >= troubleMsMin)
+    const tables = (): [HeldKey, ...HeldKey[]][] => groupsOf(held, ({ database, table }) => `${database} ${table}`).slice(0, tablesMax)
+    if (held.length > 0) see('held-row', () => Promise.all(tables().map((keys) => this.#ofHeld(keys))))
+
+    const doubts = (home.inDoubt?.() ?? []).filter(({ ms }) => ms >= troubleMsMin)
+    if (doubts.length > 0) see('in-doubt', () => [ofDoubts(doubts)])
+
+    const explained = new Set(gaveWay.map(({ key }) => key))
+    const blocked = () => [...waiting.blocked()].filter(({ key, retryAt }) => retryAt === null || !explained.has(key))
+    for (const { key, retryAt } of waiting.blocked()) {
+      if (retryAt !== null && explained.has(key)) continue
+      see('blocked-keys', async () => keyFindings(blocked(), await letters()))
+      break
+    }
+
+    const lately = tenants.read(namedMax)
+    if (lately.refused >= floodRefusalsMin) see('tenants', () => [ofTenants(lately)])
+    return sightings
+  }
+
+  async #ofWork({ step, ms, commands, failure }: WorkInHand): Promise<Finding> {
+    const { databases, home } = this.#sources
+    const details = { step, ms: Math.round(ms), commands, ...(failure && { code: failure.code }) }
+    const waits = `${commands === 0 ? 'Commands' : `A batch of ${some(commands, 'command')}`} waited ${span(ms)} so far for ${waitsFor[step]}.`
+    const found = failure === null ? waits : `${waits} The last try failed: ${sentence(failure.message.slice(0, quotedMax))}`
+    const isOnlyFiles = databases.every(({ engine }) => engine === 'sqlite')
+    // Home waits by timer for nothing but the lock of a file.
+    if (
+      failure === null
+        ? isOnlyFiles && (step === 'begin' || step === 'keep')
+        : failure.code === 'sql-busy' && /SQLite/.test(failure.message)
+    )
+      return finding(
+        'home',
+        'error',
+        `Another process holds a SQLite file of the app. ${found}`,
+        'Let that process end its transaction. `fuser FILE` lists who has the file open.',
+        details,
+      )
+    if (home.shared && (failure === null || failure.code === 'sql-busy')) {
+      const { found: who, remedy, holders } = await whoHolds(databases[0], { table: null, row: null })
+      if (holders[0]?.isSure === true)
+        return finding('home', 'error', `${found} A lock is in the way. ${who}`, remedy, { ...details, holders })
+    }
+    if (failure !== null)
+      return finding('home', 'error', found, 'Look after the database that the error names. The batch is tried again.', details)
+    if (step === 'handlers')
+      return finding('home', 'warn', found, 'Look for a slow handler or statement: all other commands wait for it.', details)
+    return finding('home', 'error', found, 'Look after the disk of the database, its synchronous standbys, and the network to it.', details)
+  }
+
+  /** The first key has waited longest. */
+  async #ofHeld(group: readonly [HeldKey, ...HeldKey[]]): Promise<Finding> {
+    const [{ database, table, row = null, command, ms }] = group
+    const handle = this.#sources.databases.find(({ name }) => name === database)
+    const { found, remedy, holders } = await whoHolds(handle, { table, row })
+    const keys = group.slice(0, namedMax).map(({ key }) => key)
+    const what = `a row ${table === null ? '' : `of '${table}' `}in '${database}'`
+    const waits = `${namedKeys(keys, group.length)} of '${command}' waited ${span(ms)} so far for ${what}.`
+    return finding('held-row', 'error', `${waits} ${found}`, remedy, {
+      database,
+      table,
+      keys,
+      count: group.length,
+      ms: Math.round(ms),
+      holders,
+    })
+  }
+}
+
+function ofDisk(error: string): Finding {
+  const found = `The disk is full, and commands are refused. ${sentence(error.slice(0, quotedMax))}`
+  return finding('disk', 'error', found, 'Make room. Commands are taken again by themselves; delete no file of a database.')
+}
+
+function ofSlowCommits({ count, ms }: NonNullable<Stalls['slowCommits']>): Finding {
+  const each = Math.round(ms / count)
+  const found = `Commits are slow: the last ${count === 1 ? `took ${each} ms` : `${count} took ${each} ms each`}.`
+  return finding('home', 'warn', found, 'Look after the disk of the database, and its synchronous standbys.', { step: 'commit', ms: each })
+}
+
+function ofDoubts(doubts: ReturnType<NonNullable<Home['inDoubt']>>): Finding {
+  const databases = [...new Set(doubts.flatMap((doubt) => doubt.databases))]
+  const ms = Math.round(Math.max(...doubts.map((doubt) => doubt.ms)))
+  return finding(
+    'in-doubt',
+    'error',
+    `${some(doubts.length, 'transaction')} decided up to ${span(ms)} ago, and not confirmed by all of ${databases.map((name) => `'${name}'`).join(', ')}. Their outcomes wait.`,
+    'Bring the database back; then they end by themselves. To see them: headrace tx ls',
+    { count: doubts.length, databases, ms },
+  )
+}
+
+function ofTenants({ overMs, refused, greediest }: TenantsLately): Finding {
+  if (greediest.length === 0) return finding('tenants', 'info', 'No commands lately.')
+  const sent = greediest.map(
+    (each) => `${JSON.stringify(each.tenant)} ${each.taken + each.refused}${each.refused === 0 ? '' : ` (${each.refused} refused)`}`,
+  )
+  const most = `Most commands in the last ${span(overMs)}: ${sent.join(', ')}.`
+  const details = { overMs: Math.round(overMs), refused, greediest }
+  if (refused === 0) return finding('tenants', 'info', most, undefined, details)
+  return finding(
+    'tenants',
+    refused < floodRefusalsMin ? 'warn' : 'error',
+    `More comes than may be written: the owner refused ${some(refused, 'command')}. ${most}`,
+    'Unless another trouble holds up the writes, ask the first tenant to slow down, or change its limit in `rates` of the app.',
+    details,
+  )
+}

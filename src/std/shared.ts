@@ -1,0 +1,10 @@
+/** Makes a call that runs once at a time: who asks while it runs gets the same answer. (`Rounds` would let them wait for a newer one.) */
+export function shared<T>(call: () => Promise<T>): () => Promise<T> {
+  let running: Promise<T> | null = null
+  return () => {
+    running ??= call().finally(() => {
+      running = null
+    })
+    return running
+  }
+}
