@@ -96,10 +96,12 @@ export class LinkServer {
   /** What the owner and all other edges count. */
   async #figures(asker: Connection): Promise<string> {
     const others = [...this.#connections].filter((connection) => connection !== asker)
-    const texts = await Promise.all([this.#parts.link.operations.metrics(), ...others.map((connection) => connection.figures())])
-    return `[${texts
-      .map((text) => text.slice(1, -1))
-      .filter((text) => text !== '')
-      .join()}]`
+    return joinFigures(await Promise.all([this.#parts.link.operations.metrics(), ...others.map((connection) => connection.figures())]))
   }
+}
+
+/** The metrics of several processes, each a JSON list, as one list. */
+export function joinFigures(lists: readonly string[]): string {
+  const items = lists.map((list) => list.slice(1, -1)).filter((text) => text !== '')
+  return `[${items.join()}]`
 }

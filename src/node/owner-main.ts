@@ -5,7 +5,7 @@ import type { OpenHome } from '../home/contract.ts'
 import type { Life } from '../home/nodes-contract.ts'
 import { keepDataPrivate } from '../home/privacy.ts'
 import type { NodeAddress, PastOwner } from '../link/contract.ts'
-import { LinkServer } from '../link/server.ts'
+import { joinFigures, LinkServer } from '../link/server.ts'
 import { createMetrics } from '../observe/metrics.ts'
 import { openApp, type RunningApp } from '../nodes/open.ts'
 import { blame } from '../owner/strays.ts'
@@ -43,7 +43,8 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
   if (past === null) definition.deprecations.forEach(warnDeprecated)
   keepDataPrivate({ ...definition, dataDir }, order.dataDir === undefined && definition.options.isDataDirDefault)
-  loaded(definition.queries.size > 0 || definition.identify !== null)
+  const hasReader = definition.queries.size > 0 || definition.identify !== null
+  loaded(hasReader)
   logFrom(definition.name, logCommands)
   // Before the first batch: it may have waited in home.
   strayRejections(definition.name, blame)
@@ -51,6 +52,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const reader = new ReaderLink(paths.reader)
   const watch = new OwnerWatch(paths, definition, past?.sent)
   const links = { watch, ...(past === null ? {} : { past: pastMessages(past) }) }
+  const ownFigures = async (): Promise<string> => metrics.figures(await owner.status())
   const owner: RunningApp = await openApp({
     definition,
     dataDir,
@@ -65,7 +67,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
     openLoader: async () => reader,
     identify: (headers) => reader.identify(headers, definition.options.queryTimeoutMs),
     services: {
-      metrics: async () => metrics.figures(await owner.status()),
+      metrics: async () => joinFigures(await Promise.all([ownFigures(), hasReader ? reader.figures() : '[]'])),
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
     },
   })

@@ -1,4 +1,4 @@
-/** The owner's way to the reader: a link like that of an edge, on which only queries are asked, and who is calling. */
+/** The owner's way to the reader: a link like that of an edge, on which only queries are asked, who is calling, and its metrics. */
 import { connect } from 'node:net'
 import type { QueryLoader, QueryMessage, Sender } from '../link/contract.ts'
 import { LinkClient } from '../link/client.ts'
@@ -6,6 +6,7 @@ import { answerLimit } from '../std/answer-limit.ts'
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { within } from '../std/within.ts'
 
 /** Queries of the owner that wait for the reader, and their characters. The owner bounds them before: `queriesMax`. */
 const waitingMax = 1_000_000
@@ -15,6 +16,9 @@ const awayMsMax = 10_000
 /** Readers that may end while they have one question: nothing else runs there. */
 const requestTriesMax = { ask: 2, identify: 2 }
 
+/** Longest wait of a scrape for the metrics of the reader, in milliseconds: a query may have its thread. */
+const figuresMsMax = 400
+
 /** What a check may answer instead of a caller. */
 const answers: ReadonlySet<ErrorCode> = new Set(['caller-unknown', 'caller-refused', 'identify-failed'])
 
@@ -22,6 +26,8 @@ export class ReaderLink implements QueryLoader {
   readonly #path: string
   /** Opened by the first question: an app that neither has queries nor asks who is calling has no reader. */
   #client: LinkClient | null = null
+  #figures = '[]'
+  #asking: Promise<string> | null = null
 
   constructor(path: string) {
     this.#path = path
@@ -53,6 +59,19 @@ export class ReaderLink implements QueryLoader {
     } finally {
       endLimit()
     }
+  }
+
+  /** The metrics of its process, as a JSON list: the last ones while it is busy, so that no sum falls. Never rejects. */
+  async figures(): Promise<string> {
+    this.#asking ??= this.#link()
+      .operations.metrics()
+      .catch(() => '[]')
+      .then((figures) => {
+        this.#asking = null
+        this.#figures = figures
+        return figures
+      })
+    return within(this.#asking, figuresMsMax, () => this.#figures)
   }
 
   #link(): LinkClient {

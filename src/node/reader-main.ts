@@ -1,5 +1,6 @@
 /** The process of the reader: queries and the check of who is calling run where no command waits for either. */
 import { rmSync } from 'node:fs'
+import { readerFigures } from '../observe/process-metrics.ts'
 import { leaveWarningsOfOpenFiles } from '../std/open-files.ts'
 import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
@@ -18,5 +19,5 @@ obey<ReaderOrder>(async (order, { logFrom }) => {
   logFrom(definition.name)
   strayRejections(definition.name)
   rmSync(paths.reader, { force: true })
-  return openReader({ definition, dataDir, path: paths.reader, signs: new SignWriter(paths.querySigns) })
+  return openReader({ definition, dataDir, path: paths.reader, signs: new SignWriter(paths.querySigns), figures: readerFigures() })
 })

@@ -15,6 +15,8 @@ export interface ReaderParts {
   /** Where the owner finds it. */
   readonly path: string
   readonly signs: Pick<SignWriter, 'say'>
+  /** What this process counts of itself, as a JSON list. Default: nothing. */
+  readonly figures?: () => Promise<string>
 }
 
 /** How often the reader shows that it gives queries their turn, in milliseconds. */
@@ -23,7 +25,13 @@ const signMs = 100
 const idleMsMin = 5_000
 
 /** Resolves when the owner can ask, with what ends it. */
-export async function openReader({ definition, dataDir, path, signs }: ReaderParts): Promise<{ stop(): Promise<void> }> {
+export async function openReader({
+  definition,
+  dataDir,
+  path,
+  signs,
+  figures = async () => '[]',
+}: ReaderParts): Promise<{ stop(): Promise<void> }> {
   const { databases, options, queries } = definition
   // With the first query: it comes through the owner, who makes the files of a new app.
   let opening: Promise<Readers> | undefined
@@ -72,7 +80,7 @@ export async function openReader({ definition, dataDir, path, signs }: ReaderPar
     recovered: { waiting: 0, redone: 0 },
   })
   // The owner asks for nothing else.
-  const link = { describe, ask, identify } as Link
+  const link = { describe, ask, identify, operations: { metrics: figures } } as Link
   const server = await LinkServer.open(link, { at: { path } })
   const life = new Lifetime()
   life.every(signMs, 'busy', sign)

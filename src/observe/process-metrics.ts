@@ -1,5 +1,6 @@
 /** What Node.js tells of the process: memory, CPU, the event loop. */
 import { collectDefaultMetrics, type Metric, Registry } from 'prom-client'
+import { countBusyTime } from './busy.ts'
 
 /** Made once: nothing can end the monitors that prom-client starts for them. */
 let shared: Registry | undefined
@@ -10,4 +11,12 @@ export function addProcessMetrics(registry: Registry): void {
     collectDefaultMetrics({ register: shared })
   }
   for (const { name } of shared.getMetricsAsArray()) registry.registerMetric(shared.getSingleMetric(name) as Metric)
+}
+
+/** Makes what tells the metrics of the reader's process, as a JSON list that can be added to that of other processes. */
+export function readerFigures(): () => Promise<string> {
+  const registry = new Registry()
+  addProcessMetrics(registry)
+  countBusyTime(registry, 'reader')
+  return async () => JSON.stringify(await registry.getMetricsAsJSON())
 }

@@ -4,12 +4,12 @@
  */
 import type { EventOptions } from '../../app/definition.ts'
 import type { QueuedEvent } from '../../home/contract.ts'
-import { type QueueEngine, type QueueTopic, standardGroup } from '../../queue/contract.ts'
+import { type GroupCounts, type QueueEngine, type QueueTopic, standardGroup } from '../../queue/contract.ts'
 import { topicLimitTable } from '../../queue/options.ts'
 import type { OpenTopic } from '../../queue/outlet.ts'
 import { Relay } from '../../queue/relay.ts'
 import { checkBounds } from '../../std/bounds.ts'
-import { tell } from '../../std/diagnostics.ts'
+import { listen, tell } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
@@ -37,6 +37,9 @@ export class EventRelay {
   readonly #declare = new Map<string, () => Promise<QueueTopic>>()
   /** The declarations of the start, until the relay asks for their topics. */
   readonly #declaring = new Map<string, Promise<QueueTopic>>()
+  /** Those that were declared. */
+  readonly #topics = new Map<string, QueueTopic>()
+  #looking: Promise<GroupCounts[]> | null = null
   readonly #feed: EventFeed
   readonly #relay: Relay<QueuedEvent>
 
@@ -68,8 +71,14 @@ export class EventRelay {
     if (target !== null)
       for (const [name, options] of Object.entries(target.topics)) {
         const { partitions, messagesMax } = checkBounds(topicLimitTable, options)
-        this.#declare.set(name, () => target.engine.declare({ name, partitions, groups: options.groups ?? [standardGroup], messagesMax }))
+        this.#declare.set(name, async () => {
+          const topic = await target.engine.declare({ name, partitions, groups: options.groups ?? [standardGroup], messagesMax })
+          this.#topics.set(name, topic)
+          return topic
+        })
       }
+    // Their consumers may be in no process that is scraped, or nowhere.
+    if (target !== null) this.#life.atClose(listen('headrace:queue-look', ({ add }) => add(target.engine.engine, this.#look())))
     for (const [name, declare] of this.#declare) {
       const declaring = declare()
       this.#declaring.set(name, declaring)
@@ -104,6 +113,25 @@ export class EventRelay {
   /** Publishes nothing more. What is not forgotten is published by the next start, under the same ids. */
   close(): Promise<void> {
     return this.#life.close(() => within(this.#relay.close(), closeMsMax))
+  }
+
+  /** Scrapes that come while the queue is slow share one look. */
+  #look(): Promise<GroupCounts[]> {
+    this.#looking ??= this.#counts().finally(() => {
+      this.#looking = null
+    })
+    return this.#looking
+  }
+
+  async #counts(): Promise<GroupCounts[]> {
+    const counts: GroupCounts[] = []
+    for (const [name, topic] of this.#topics) {
+      for (const group of await this.#life.during(topic.groups())) {
+        const paused = await this.#life.during(topic.isPaused(group))
+        counts.push({ topic: name, group, paused, partitions: await this.#life.during(topic.counts(group)) })
+      }
+    }
+    return counts
   }
 
   /** `close` does not wait for the calls to this topic, whose queue may be away. */
