@@ -44,7 +44,12 @@ export const edgeTable = Object.freeze({
   eventStreamsMax: number(1_000, 1, 1_000_000, 'Event streams open at once, shared among tenants; past it 429 streams-full.'),
   eventStreamMsMax: number(600_000, 10, timerMsMax, 'Longest life of one event stream; the client may open it again.'),
   heartbeatMs: number(15_000, 10, timerMsMax, 'Pause between the comments that keep an event stream open.'),
-  statusTimeoutMs: number(1_000, 10, timerMsMax, 'How long /readyz and /metrics wait for the state of the app.'),
+  statusTimeoutMs: number(
+    1_000,
+    10,
+    timerMsMax,
+    'How long /readyz and /metrics wait for the state of the app. An owner in a process of its own may be silent for this long, and at least for 2 seconds, before the node is not ready.',
+  ),
 })
 
 /** Limits of a server of our own. */

@@ -25,7 +25,7 @@ const reasonOf = async ({ app }: { readonly app: App }): Promise<string> => (awa
 
 /** Resolves when all of these nodes say so. */
 async function say(words: RegExp, ...all: { readonly app: App }[]): Promise<void> {
-  await expect.poll(() => Promise.all(all.map(reasonOf)), { timeout: 20_000 }).toEqual(all.map(() => expect.stringMatching(words)))
+  await expect.poll(() => Promise.all(all.map(reasonOf))).toEqual(all.map(() => expect.stringMatching(words)))
 }
 
 async function behindProxy(url: string): Promise<{ readonly proxy: TcpProxy; readonly url: string }> {
