@@ -50,7 +50,7 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
   ],
   [/^select zone.reset_val/, () => rowsOf('zone:text name:text', [])],
   [/^select set_config\('timezone'/, () => done('SELECT', 1)],
-  [/^select count\(\*\) from generate_series\(length/, () => rowsOf('count:int', [{ count: 1 }])],
+  [/^select count\(\*\) from generate_series\(length/, () => rowsOf('count:int', [{ count: 79_997 }])],
   [/^select 1$/, () => rowsOf('?column?:int', [{ '?column?': 1 }])],
   [
     /^\nselect a.attname as name/,
