@@ -1,7 +1,7 @@
 /** `headrace dlq redrive --all`, and `dlq ls` by error: on both homes, and whatever comes in between. */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -29,7 +29,7 @@ type Meddle = (nth: number) => Promise<'answered' | 'lost'> | 'answered' | 'lost
 /** A way to a node. `earlier`: like a node of a release that has no route for steps. */
 async function wayTo(url: string, meddle: Meddle | 'earlier'): Promise<string> {
   let steps = 0
-  const server = createServer(async (request, response) => {
+  const pass = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const isStep = request.url === '/admin/dead-letters/redrive'
     const body = await text(request)
     const path = isStep && meddle === 'earlier' ? '/admin/no-such-route' : request.url
@@ -37,7 +37,8 @@ async function wayTo(url: string, meddle: Meddle | 'earlier'): Promise<string> {
     const answered = await answer.text()
     if (isStep && meddle !== 'earlier' && (await meddle(++steps)) === 'lost') response.destroy()
     else response.writeHead(answer.status).end(answered)
-  }).listen(0, '127.0.0.1')
+  }
+  const server = createServer((request, response) => void pass(request, response).catch(() => response.destroy())).listen(0, '127.0.0.1')
   afterTest(() => server.close().closeAllConnections())
   await once(server, 'listening')
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
