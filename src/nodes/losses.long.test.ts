@@ -32,7 +32,9 @@ it.skipIf(missing !== null)(
     const ask = async (url: string, sql: string): Promise<number> => {
       const client = new pg.Client(url)
       await client.connect()
-      return Number((await client.query(sql).finally(() => client.end())).rows[0].n)
+      const { rows } = await client.query(sql)
+      await client.end()
+      return Number(rows[0].n)
     }
     const lastBatch = 'select batch as n from headrace.headrace_home'
 
