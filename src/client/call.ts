@@ -22,7 +22,10 @@ const pollMs = 1_000
 const commandFields = ['content-type', 'idempotency-key', 'prefer']
 /** One node may refuse what another one has applied: it is of another version, or a token has expired in between. */
 const ofCommands = { kind: 'command', isRefusal: (answer: unknown) => answer === 'refused' } as const
-const ofQueries = { kind: 'query', isRefusal: () => false } as const
+const ofQueries = {
+  kind: 'query',
+  isRefusal: (_: unknown, { status }: Reply) => status === 401 || status === 403 || status === 404,
+} as const
 
 /** `body` is the input as JSON. Throws ClientError. */
 export async function sendCommand(requests: Requests, call: Call, id: string, body: string | null): Promise<Outcome> {

@@ -66,16 +66,17 @@ export class Nodes {
     return this.#inUse.length > 0
   }
 
-  /** A node for one request, which must come to `answered`, `failed` or `left`. Null when there was none until `endAt`, or none will be. It is `shunned` only when there is no other. */
-  async take(endAt: number, signal: AbortSignal | undefined, shunned?: Node): Promise<Node | null> {
+  /** A node for one request, which must come to `answered`, `failed` or `left`. Null when there was none until `endAt`, or none will be. It is none of the `shunned`, which are not all. */
+  async take(endAt: number, signal: AbortSignal | undefined, shunned: readonly Node[] = none): Promise<Node | null> {
     for (let now = this.#clock.now(); ; ) {
       const node = this.#choose(now, shunned)
       if (node !== null) {
         node.inFlight += 1
         return node
       }
-      if (now >= endAt || signal?.aborted === true || this.#all.every(({ failure }) => isLasting(failure?.error))) return null
-      await this.#change(Math.min(...this.#all.map(({ restUntil }) => restUntil), endAt) - now, signal)
+      const all = without(this.#all, shunned)
+      if (now >= endAt || signal?.aborted === true || all.every(({ failure }) => isLasting(failure?.error))) return null
+      await this.#change(Math.min(...all.map(({ restUntil }) => restUntil), endAt) - now, signal)
       now = this.#clock.now()
       // A request that nobody waits for would only leave its command in doubt.
       if (now >= endAt || signal?.aborted) return null
@@ -116,12 +117,13 @@ export class Nodes {
     this.#wake()
   }
 
-  #choose(now: number, shunned: Node | undefined): Node | null {
-    const others = shunned === undefined ? this.#inUse : this.#inUse.filter((node) => node !== shunned)
-    const inUse = others.length > 0 ? others : this.#inUse
+  #choose(now: number, shunned: readonly Node[]): Node | null {
+    const inUse = without(this.#inUse, shunned)
+    const hasChoice = inUse.length > 0
     // A request that has waited for a silent node tries no other that may be one.
-    if (this.#inUse.length < this.#all.length && (shunned === undefined || others.length === 0)) {
-      const due = this.#all.find(({ failure, onTrial, restUntil }) => failure !== null && restUntil <= now && !(onTrial && this.anyInUse))
+    if (this.#inUse.length < this.#all.length && (shunned.length === 0 || !hasChoice)) {
+      const isDue = ({ failure, onTrial, restUntil }: Node): boolean => failure !== null && restUntil <= now && !(onTrial && hasChoice)
+      const due = without(this.#all, shunned).find(isDue)
       if (due !== undefined) {
         due.onTrial = true
         due.restUntil = now + trialAloneMs
@@ -153,6 +155,12 @@ export class Nodes {
   #wake(): void {
     for (const done of [...this.#waiting]) done()
   }
+}
+
+const none: readonly Node[] = []
+
+function without(nodes: readonly Node[], shunned: readonly Node[]): readonly Node[] {
+  return shunned.length === 0 ? nodes : nodes.filter((node) => !shunned.includes(node))
 }
 
 function lessLoaded(one: Node, other: Node, now: number): Node {

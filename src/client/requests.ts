@@ -7,7 +7,7 @@
  *   Retry-After, if the budget allows.
  * - **late**: the node is slow, or hangs. The request is sent again, to a node
  *   that looks faster. The first late try of a query goes on beside the others,
- *   since each of them begins its work anew. So does the first try of any call
+ *   since each of them begins its work anew. So does the try of any call
  *   whose node has fallen silent (`silent-nodes.ts`).
  * - **broken**: the node cannot work, or cannot be reached. It rests, and the
  *   request goes to another one. That takes nothing from the budget, since a
@@ -35,7 +35,7 @@ export interface Request<Answer> {
   /** The first try that is late is still heard. Only for requests that change nothing. */
   readonly lingers?: boolean
   /** It is tried at another node, too, when its own falls silent. `isRefusal`: an answer that only says no to the try that gets it. */
-  readonly hedge?: { readonly kind: 'command' | 'query'; readonly isRefusal: (answer: Answer) => boolean } | undefined
+  readonly hedge?: { readonly kind: 'command' | 'query'; readonly isRefusal: (answer: Answer, reply: Reply) => boolean } | undefined
   /** Hears of each reply after which the request is sent again. */
   readonly onRetry?: (reply: Reply) => void
 }
@@ -59,10 +59,9 @@ export interface Ended<Answer> {
 
 /** A try that is late, and still heard. */
 interface Slow {
-  readonly node: Node
   readonly reply: Reply
-  /** Of the tries before it. */
-  readonly inDoubt: boolean
+  /** The silent nodes at which the request waits. */
+  readonly silentAt: readonly Node[]
 }
 
 export interface RequestsOptions {
@@ -77,6 +76,8 @@ export interface RequestsOptions {
 const replyMsMaxDefault = 20_000
 /** The same for a node on trial while others work, so that one that hangs delays nobody for long. */
 const trialMsMax = 3_000
+/** Nodes at which one request waits because they are silent, and the one that it tries then. */
+const triesAtOnceMax = 3
 const pauseMsMin = 20
 const pauseMsMax = 1_000
 /** Replies that are no answers, or cannot be read, until the url or the `fetch` must be wrong. */
@@ -121,35 +122,41 @@ export class Requests {
     const { now } = this.#clock
     const { signal } = effort
     const silent = request.hedge === undefined ? undefined : this.#silent?.[request.hedge.kind]
+    const silentAt = slow?.silentAt ?? []
+    const isWatched = silentAt.length + 1 < Math.min(this.#options.urls.length, triesAtOnceMax)
     let last = slow?.reply ?? null
     let inDoubt = false
     let strange = 0
     for (let tries = 0; ; tries++) {
-      const node = await this.#nodes.take(endAt, signal, slow?.node)
+      const node = await this.#nodes.take(endAt, signal, silentAt)
       if (node === null) return { answer: undefined, reply: last ?? unsentAfter(this.#nodes.lastFailure), inDoubt }
       const sentAt = now()
-      const watch = slow === null ? silent?.watch(node) : undefined
-      const reply = await this.#exchange(node, request, endAt - sentAt, effort, watch)
+      const watch = isWatched ? silent?.watch(node) : undefined
+      let reply = await this.#exchange(node, request, endAt - sentAt, effort, watch)
       if (watch !== undefined) silent?.end(watch)
-      const { status } = reply
       const answer = answerTo(request, reply)
-      if (reply.lingering === undefined && (answer === undefined || status >= 400)) inDoubt ||= leavesDoubt(reply)
+      if (reply.lingering === undefined && (answer === undefined || reply.status >= 400)) inDoubt ||= leavesDoubt(reply)
       if (answer !== undefined) this.#nodes.answered(node, now() - sentAt)
-      if (answer !== undefined && request.hedge?.isRefusal(answer) === false) silent?.served(node)
+      if (answer !== undefined && request.hedge?.isRefusal(answer, reply) === false) silent?.served(node)
       if (answer !== undefined) return { answer, reply, inDoubt }
 
-      const problem = problemOf(reply)
-      const refused = status === 429 || ofLimits.has(problem?.code)
-      const retryAfterMs = reply.retryAfterMs ?? Number(problem?.['retryAfter'] ?? 0) * 1_000
       // A node that has no room is as good as one that answers when it has.
-      if (refused) this.#nodes.answered(node, Math.max(retryAfterMs, now() - sentAt))
+      if (isRefused(reply)) this.#nodes.answered(node, Math.max(retryAfterMsOf(reply), now() - sentAt))
       else if (signal?.aborted === true || (reply.late === true && !node.onTrial && watch?.alone !== true))
         this.#nodes.left(node, now() - sentAt)
       else this.#nodes.failed(node, reply)
-      if (reply.lingering !== undefined) return this.#beside(reply.lingering, request, effort, endAt, { node, reply, inDoubt })
+      if (reply.lingering !== undefined) {
+        const late = { reply, silentAt: watch?.limit?.lapsed === true ? [...silentAt, node] : silentAt }
+        const ended = await this.#beside(reply.lingering, request, effort, endAt, late)
+        inDoubt ||= ended.inDoubt
+        if (ended.isOpen !== true) return { ...ended, inDoubt }
+        reply = ended.reply
+      }
 
+      const { status } = reply
+      const refused = isRefused(reply)
       if (status === 0 ? reply.unreadable === true || reply.redirect !== undefined : !isPassingStatus(status)) strange += 1
-      const pauseMs = (refused ? retryAfterMs : 0) + (tries === 0 && !refused ? 0 : this.#backoffMs(tries))
+      const pauseMs = (refused ? retryAfterMsOf(reply) : 0) + (tries === 0 && !refused ? 0 : this.#backoffMs(tries))
       const goesOn = strange < strangeRepliesMax && now() + pauseMs < endAt && signal?.aborted !== true
       // While it is not known whether the command was applied, giving up helps nobody.
       const mayBeApplied = inDoubt || (slow !== null && request.method === 'POST')
@@ -161,25 +168,42 @@ export class Requests {
     }
   }
 
-  /** Further tries beside one that is late. The first answer counts, and ends the rest; a refusal counts only when both have ended. */
-  async #beside<Answer>(lingering: Lingering, request: Request<Answer>, effort: Effort, endAt: number, slow: Slow): Promise<Ended<Answer>> {
-    const settles = ({ answer }: Ended<Answer>): boolean => answer !== undefined && request.hedge?.isRefusal(answer) !== true
+  /**
+   * Further tries beside one that is late. The first answer counts, and ends the rest; a refusal counts only when both
+   * have ended. `isOpen`: a node that was silent has failed the try, and may well be the one that answers the next.
+   */
+  async #beside<Answer>(
+    lingering: Lingering,
+    request: Request<Answer>,
+    effort: Effort,
+    endAt: number,
+    slow: Slow,
+  ): Promise<Ended<Answer> & { readonly isOpen?: boolean }> {
+    const settles = ({ answer, reply }: Ended<Answer>): boolean => answer !== undefined && request.hedge?.isRefusal(answer, reply) !== true
     const ofSlow = new Limit(Math.max(0, endAt - this.#clock.now()), effort.signal)
     const ofOthers = new Limit(Number.POSITIVE_INFINITY, effort.signal)
     const heard = ofSlow.on(lingering.reply).then(
-      (reply) => {
-        const ended = { answer: answerTo(request, reply), reply, inDoubt: leavesDoubt(reply) }
-        if (settles(ended)) ofOthers.abort()
-        return ended
-      },
-      () => ({ answer: undefined, reply: slow.reply, inDoubt: true }),
+      (reply) => ({ answer: answerTo(request, reply), reply, inDoubt: leavesDoubt(reply) }),
+      (error: unknown) => ({
+        answer: undefined,
+        reply: ofSlow.signal.aborted ? slow.reply : { ...slow.reply, error, late: false },
+        inDoubt: true,
+      }),
     )
+    const hasFailed = ({ answer, reply }: Ended<Answer>): boolean =>
+      answer === undefined && reply !== slow.reply && slow.silentAt.length > 0
+    const first = heard.then((ended) => {
+      if (settles(ended) || hasFailed(ended)) ofOthers.abort()
+      return ended
+    })
     try {
       const others = await this.#tries({ ...request, lingers: false }, { ...effort, signal: ofOthers.signal }, endAt, slow)
       if (settles(others)) return { ...others, inDoubt: true }
-      const first = await heard
-      const last = first.answer !== undefined && (settles(first) || others.answer === undefined) ? first : others
-      return { ...last, inDoubt: slow.inDoubt || first.inDoubt || others.inDoubt }
+      const own = await first
+      const inDoubt = own.inDoubt || others.inDoubt
+      if (settles(own) || others.answer === undefined)
+        return { ...(own.reply === slow.reply ? others : own), inDoubt, isOpen: hasFailed(own) }
+      return { ...others, inDoubt }
     } finally {
       lingering.abort()
       ofSlow.end()
@@ -203,6 +227,14 @@ export class Requests {
   #backoffMs(tries: number): number {
     return backoffMs(tries, pauseMsMin, pauseMsMax, this.#clock.random)
   }
+}
+
+function isRefused(reply: Reply): boolean {
+  return reply.status === 429 || ofLimits.has(problemOf(reply)?.code)
+}
+
+function retryAfterMsOf(reply: Reply): number {
+  return reply.retryAfterMs ?? Number(problemOf(reply)?.['retryAfter'] ?? 0) * 1_000
 }
 
 function answerTo<Answer>(request: Request<Answer>, reply: Reply): Answer | undefined {

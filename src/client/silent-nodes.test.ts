@@ -121,6 +121,43 @@ test.each([
   expect(ends).toEqual([code])
 })
 
+test('a call goes back to a silent node that has failed it, when the other one says nothing', async () => {
+  const { tries, ends, send } = among()
+  send()
+  await pass(2_200)
+  tries[0]?.answer(503, 'not-ready')
+  await pass(1_200)
+  tries.findLast(({ node }) => node === 'a')?.answer()
+  await pass(0)
+  expect(ends).toEqual(['committed'])
+})
+
+test('a call waits for a node that rests rather than for the silent one again', async () => {
+  const { tries, ends, send } = among((each) => (tries.length === 2 ? each.answer(503, 'not-ready') : onlyB(each)))
+  send()
+  await pass(1_300)
+  expect([tries.map(({ node }) => node), ends]).toEqual([['a', 'b', 'b'], ['committed']])
+})
+
+test.each([
+  ['c', ['a', 'b', 'c'], ['committed']],
+  ['d', ['a', 'b', 'c'], []],
+])('a call passes two silent nodes, and no more: %s serves', async (serving, asked, ended) => {
+  const urls = ['a', 'b', 'c', 'd'].map((name) => `http://${name}`)
+  const { tries, ends, send } = among(({ node, answer }) => (node === serving ? answer() : undefined), urls)
+  send()
+  await pass(5_000)
+  expect([tries.map(({ node }) => node), ends]).toEqual([asked, ended])
+})
+
+test('a slow query is answered though another node does not know it', async () => {
+  const { client, tries } = among(({ node, answer }) => (node === 'b' ? answer(404, 'query-unknown') : undefined))
+  const asked = client.query.it({})
+  await pass(1_500)
+  tries[0]?.answer()
+  await expect(asked).resolves.toBeDefined()
+})
+
 test('a client of one address sends nothing twice before its time', async () => {
   const { tries, send } = among(undefined, ['http://a'])
   send()
