@@ -199,6 +199,8 @@ export interface Participant {
   checkRoom?(): Promise<void>
   /** Who holds a row or its table now, or may; the oldest transaction first. Takes no lock on a row. */
   holders?(held: Held): Promise<Holder[]>
+  /** Its server has fallen silent: later calls get new connections. Returns what ends the transactions of now that have heard nothing by then. */
+  doubt?(): () => void
   /** Undoes open branches and refuses calls, also those under way. Waits for no server. Prepared branches stay. */
   close(): Promise<void>
 }

@@ -350,6 +350,8 @@ export type OpenHome = (options: HomeOptions) => Promise<Home>
 export interface Readers {
   /** By the name of the handle. */
   database(name: string): ReadDatabase
+  /** Home has fallen silent so often. When that is news, later reads get new connections. */
+  hear(silences: number): void
   close(): Promise<void>
 }
 

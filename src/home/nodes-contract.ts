@@ -124,6 +124,8 @@ export interface Stale {
 export interface SharedHome {
   /** The address of this machine on its way to home: others that reach home likely reach it there. */
   readonly host: string
+  /** How often home has fallen silent. Connections of an earlier time may lead nowhere. */
+  readonly silences: number
   /** Enters this node. Throws 'node-name-taken' when another one of its name lives. */
   join(about: NodeAbout): Promise<void>
   /** Tells that this node lives, and hears who else does. It joins again when others took it for gone. */

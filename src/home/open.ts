@@ -76,7 +76,8 @@ export function openHomeAlone(options: Omit<HomeOptions, 'databaseWaitMs' | 'sta
 }
 
 export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
-  const readers = new Map<string, { readonly database: ReadDatabase; close(): void | Promise<void> }>()
+  const readers = new Map<string, { readonly database: ReadDatabase; doubt?(): unknown; close(): void | Promise<void> }>()
+  let known = 0
   const closeAll = async (): Promise<void> => {
     await Promise.all([...readers.values()].map(async (reader) => reader.close()))
   }
@@ -86,7 +87,7 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
       else {
         // It connects with the first query: a database that is away keeps nobody from reading the others.
         const participant = await handle.connect()
-        readers.set(handle.name, { database: participant.reader, close: () => participant.close() })
+        readers.set(handle.name, { database: participant.reader, doubt: () => participant.doubt?.(), close: () => participant.close() })
       }
     }
   } catch (error) {
@@ -98,6 +99,10 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
       const reader = readers.get(name)
       if (reader === undefined) throw new HeadraceError('internal', `There is no database '${name}' in this app.`)
       return reader.database
+    },
+    hear(silences) {
+      if (silences !== known) for (const reader of readers.values()) reader.doubt?.()
+      known = silences
     },
     close: closeAll,
   }

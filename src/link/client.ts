@@ -54,6 +54,8 @@ export interface LinkClientOptions {
   readonly expected?: boolean
   /** By the name of a request that runs code of the app: the processes that may end while they have it, since it may be what ends them. */
   readonly requestTriesMax?: Readonly<Record<string, number>>
+  /** Asks for signs of life also while nothing waits. */
+  readonly asksWhenIdle?: boolean
   /** The owner has gone. */
   readonly gone?: () => void
 }
@@ -187,6 +189,11 @@ export class LinkClient implements Link {
   /** Whether something waits here for longer than a moment that the owner may not have read. */
   get isUnread(): boolean {
     if (this.#waiting.size === 0) return this.#hasGivenUp
+    return this.isUnanswered
+  }
+
+  /** Whether there is no owner, or it has not given a sign of life that was asked for more than a moment ago. */
+  get isUnanswered(): boolean {
     return this.#state !== 'owned' || (this.#question !== null && performance.now() - this.#question.at > unreadMsMax)
   }
 
@@ -270,7 +277,7 @@ export class LinkClient implements Link {
   #askForLife(at = performance.now()): boolean {
     // The greeting is a question, too.
     if (this.#state !== 'owned') return true
-    if (this.#waiting.size === 0) return false
+    if (this.#waiting.size === 0 && this.#options.asksWhenIdle !== true) return false
     const number = this.#nextNumber()
     this.#question ??= { number, at }
     this.#frames.begin(toOwner.request)

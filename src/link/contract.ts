@@ -95,6 +95,8 @@ export interface QueryMessage extends Sender {
   readonly query: string
   /** The input as JSON text. */
   readonly input: string
+  /** From a node to its reader: as `silences` of a shared home. */
+  readonly silences?: number | undefined
 }
 
 /** What an edge has to know of an app that it does not load. */

@@ -156,10 +156,19 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const address = await TcpProxy.to(Number(url.port))
     onTestFinished(() => address.close())
     url.port = String(address.port)
-    const { app, add } = await started(countingApp(url.href, { statementTimeoutMs: 60_000 }))
-    await app.submit(add, { id: 'one' })
+    const { app, add, count } = await started(countingApp(url.href, { statementTimeoutMs: 60_000, queryTimeoutMs: 60_000 }))
+    await Promise.all([app.submit(add, { id: 'one' }), ...['a', 'b', 'c'].map((id) => app.query(count, { id }))])
     address.forget()
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
+    expect(await app.query(count, { id: 'one' })).toBe(2)
+  })
+
+  it('is not ready while it is cut off from the owner, though nobody sends it anything', async () => {
+    const { url, proxy } = await behindProxy()
+    const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
+    await app.submit(add, { id: 'one' })
+    proxy.hold()
+    await expect.poll(async () => (await app.status()).reason).toContain("cannot reach the node 'a'")
   })
 
   it('denies no id whose command another one still sends', async () => {

@@ -86,7 +86,8 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
     await home.close()
     throw error
   })
-  const queries: Queries = new Queries(definition, loader, () => freshness.current(queries))
+  const load: QueryLoader['load'] = (message, timeoutMs) => loader.load({ ...message, silences: home.silences }, timeoutMs)
+  const queries: Queries = new Queries(definition, { load }, () => freshness.current(queries))
   return NodeLink.open({
     ...parts,
     definition,

@@ -65,6 +65,7 @@ export class StandbyLink {
       waitingMax,
       waitingUnitsMax,
       expected: true,
+      asksWhenIdle: true,
       gone: () => this.#beats().look(),
     })
   }
@@ -92,11 +93,11 @@ export class StandbyLink {
     const owner = nodes.find(({ name }) => name === ownership?.node)
     const isConnected = client?.state === 'owned'
     const isLinked = owner !== undefined && ownership?.closed === false && this.#linked === ownership.owner
-    if (client === null || !isLinked || (isConnected && !client.isUnread)) this.#reach.heard()
+    if (client === null || !isLinked || !client.isUnanswered) this.#reach.heard()
     else if (this.#reach.isBroken(`${owner.name} ${owner.beat}`, isConnected, now)) {
-      // Its callers are better off at another node.
-      if (!isConnected) client.lose(new HeadraceError('not-ready', unreached(owner)), 'Nothing can be sent on.')
-      client.leave()
+      if (isConnected) client.leave()
+      // Its callers are better off at another node. The try to connect goes on: it may only be slow.
+      else client.lose(new HeadraceError('not-ready', unreached(owner)), 'Nothing can be sent on.')
     }
   }
 

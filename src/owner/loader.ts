@@ -11,7 +11,8 @@ import { errorMessage } from '../std/thrown.ts'
 
 export function loaderIn({ queries }: Definition, readers: Readers): QueryLoader {
   return {
-    async load({ query: name, input: text, tenant, caller: sender }, timeoutMs) {
+    async load({ query: name, input: text, tenant, caller: sender, silences = 0 }, timeoutMs) {
+      readers.hear(silences)
       const query = queries.get(name)
       if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
       const { input, caller: schema, databases: handles = {}, key, load } = query.definition

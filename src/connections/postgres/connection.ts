@@ -53,6 +53,8 @@ export interface Memory {
   settings: string | null
   /** Code of the app has had the client. */
   wasLent: boolean
+  /** By `performance.now()`. */
+  readonly greetedAt: number
   /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
   trustedUntil: number
   /** Tells the connection that has the client now that it has broken. */

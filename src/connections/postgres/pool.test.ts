@@ -1,5 +1,5 @@
 import pg from 'pg'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import { createLocks } from '../../lock/index.ts'
@@ -8,6 +8,7 @@ import { postgresFenced } from '../../lock/postgres/fence.ts'
 import { postgresQueue } from '../../queue/postgres/engine.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { ConnectionPool } from './pool.ts'
 
 const missing = serverMissing('postgres')
 
@@ -78,4 +79,27 @@ describe.skipIf(missing !== null)(`a session that PostgreSQL ends as it begins${
       await proxy.close()
     }
   })
+})
+
+it.skipIf(missing !== null)('a pool that is doubted hands out no old connection, and closes only those that wait in vain', async () => {
+  const url = new URL(await newDatabase('postgres'))
+  const proxy = await TcpProxy.to(Number(url.port))
+  url.port = String(proxy.port)
+  const users = new pg.Pool({ connectionString: url.href })
+  const pool = ConnectionPool.over(users, { name: 'test', connectTimeoutMs: 20_000, statementsMax: 0 })
+  onTestFinished(async () => {
+    await pool.destroy()
+    await users.end()
+    await proxy.close()
+  })
+  const [waiting, resting, idle] = [await pool.take(), await pool.take(), await pool.take()]
+  idle.release()
+  proxy.forget()
+  const asked = waiting.script('select 1', 'call', 60_000)
+  const leave = pool.doubt()
+  const fresh = await pool.take()
+  expect(await fresh.script('select 1', 'call', 60_000)).toHaveLength(1)
+  leave()
+  await expect(asked).rejects.toMatchObject({ code: 'engine-unavailable' })
+  expect(resting.lost).toBeNull()
 })

@@ -61,6 +61,7 @@ export class ConnectionPool {
   readonly #plans = new Plans()
   readonly #taken = new Set<PostgresConnection>()
   readonly #givenBack = new Wakeup()
+  #doubtedAt = Number.NEGATIVE_INFINITY
   /** Every client of a pool of our own, from before it connects until its socket is closed. Null: the pool is the user's. */
   readonly #clients: ReadonlySet<Client> | null
 
@@ -125,22 +126,24 @@ export class ConnectionPool {
       this.life.check()
       const connection = new PostgresConnection(this.options, client, memory, this.#over)
       this.#taken.add(connection)
-      if (known?.greeting.readOnly !== true || performance.now() < known.trustedUntil) return connection
+      if (known === undefined) return connection
+      if (known.greetedAt > this.#doubtedAt && (!known.greeting.readOnly || performance.now() < known.trustedUntil)) return connection
       // Its address may lead to a new primary by now.
       connection.destroy()
     }
   }
 
   /**
-   * For when the server has fallen silent. Returns what closes the connections of this moment that
-   * have heard nothing since: where the address leads to another server by then, each of them would
-   * wait for its own deadline. Of a pool of the user only those that are taken are known.
+   * For when the server has fallen silent: its address may lead to another one by now, and each connection would
+   * wait for its own deadline. None that there is now is handed out again. Returns what closes those that are
+   * taken now, and then wait for a server that has sent them nothing since.
    */
   doubt(): () => void {
-    const clients = (): Set<object> => new Set(this.#clients ?? [...this.#taken].map(({ client }) => client))
-    const before = new Map([...clients()].map((client) => [client, bytesReadBy(client)]))
+    this.#doubtedAt = performance.now()
+    const before = new Map([...this.#taken].map((connection) => [connection, bytesReadBy(connection.client)]))
     return () => {
-      for (const client of clients()) if (before.has(client) && before.get(client) === bytesReadBy(client)) cutOff(client)
+      for (const [connection, bytes] of before)
+        if (this.#taken.has(connection) && connection.pending > 0 && bytes === bytesReadBy(connection.client)) cutOff(connection.client)
     }
   }
 
@@ -200,6 +203,7 @@ export class ConnectionPool {
         prepared: new PreparedStatements(this.#plans),
         settings: null,
         wasLent: false,
+        greetedAt: performance.now(),
         trustedUntil: performance.now() + trustedMs,
         broke: null,
       }

@@ -159,8 +159,8 @@ export class PostgresParticipant implements Participant {
     return this.#branches.take()
   }
 
-  /** As `doubt` of its pool. */
   doubt(): () => void {
+    this.#readers?.pool.doubt()
     return this.#branches.pool.doubt()
   }
 

@@ -85,7 +85,7 @@ export class PostgresHome implements Home {
     return this.#hold.now.batch
   }
 
-  /** Returns what closes the connections that have heard nothing from now until then. */
+  /** Returns what closes the connections that wait, and have heard nothing from now until then. */
   doubt(): () => void {
     return this.#participant.doubt()
   }

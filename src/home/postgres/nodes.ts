@@ -77,6 +77,7 @@ interface Emptying {
 
 class PostgresNodes implements SharedHome {
   readonly host: string
+  silences = 0
   readonly #participant: PostgresParticipant
   readonly #handle: ParticipantHandle
   readonly #self: Life
@@ -90,7 +91,7 @@ class PostgresNodes implements SharedHome {
   #isHeld = false
   /** As this node opened it last. */
   #home: PostgresHome | null = null
-  /** Closes the connections of home that are silent since this session was; null while it is answered. */
+  /** Closes the connections that are silent since this session was; null while it is answered. */
   #leaveSilent: (() => void) | null = null
   /** The last session that fell silent. */
   #silent: PostgresConnection | null = null
@@ -270,9 +271,11 @@ class PostgresNodes implements SharedHome {
   async #renew(): Promise<void> {
     if (this.#connection.lost?.code === 'engine-timeout' && this.#connection !== this.#silent) {
       this.#silent = this.#connection
-      this.#leaveSilent = this.#home?.doubt() ?? null
-      // The pool would hand out one that is as silent.
-      this.#participant.doubt()()
+      this.silences += 1
+      const doubts = [this.#participant.doubt(), this.#home?.doubt()]
+      this.#leaveSilent = () => {
+        for (const leave of doubts) leave?.()
+      }
     }
     this.#connection.release()
     this.#connection = await this.#life.during(this.#participant.keep(), (late) => late.destroy())
