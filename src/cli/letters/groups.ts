@@ -38,12 +38,12 @@ export async function grouped(letters: AsyncIterable<LetterDocument>, filter: Fi
     if (!matches(letter, filter)) continue
     matching += 1
     const { code, command, position, diedAt, blocks } = letter
-    const error = errorPattern(letter)
-    const name = `${code} ${error}`
+    const pattern = errorPattern(letter)
+    const name = `${code} ${pattern}`
     if (!groups.has(name) && groups.size < groupsMax)
       groups.set(name, {
         code,
-        error,
+        error: pattern,
         count: 0,
         blocking: 0,
         commands: new Map(),
