@@ -3,6 +3,7 @@ import { edgeTable, serverTable } from '../edge/options.ts'
 import { linkTo } from '../node/node.ts'
 import { obey } from '../node/obey.ts'
 import type { NodePaths } from '../node/paths.ts'
+import { lastSign } from '../node/signs.ts'
 import { logOf, serveEdge, type ServerFlags } from './edge-server.ts'
 
 export interface EdgeOrder {
@@ -35,6 +36,7 @@ obey<EdgeOrder>(async ({ paths, flags, edges }) => {
       release: async () => link.close(),
       // The process that started the edges tells.
       listens: () => {},
+      ownerSign: () => lastSign(paths.batchSigns),
       counts: (figures) => {
         link.figures = figures
       },

@@ -24,6 +24,9 @@ import { LineBody } from './line-body.ts'
 import { prefixIn } from './prefix.ts'
 import { reported, sendProblem } from './problem.ts'
 
+/** Refusals of a node that works as it should. */
+const noFailures: ReadonlySet<string> = new Set(['overloaded', 'queue-full', 'queue-slow', 'key-blocked', 'stopping'])
+
 export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sender: Sender): void {
   const { headers } = request.raw
   const command = request.params.name
@@ -98,7 +101,9 @@ class Answer implements Caller {
 
   refused(error: HeadraceError): void {
     if (!this.#begin(error)) return
-    sendProblem(this.#reply, reported(error, this.#edge.log, 'a command failed', { command: this.#address.command }))
+    const problem = reported(error, this.#edge.log, 'a command failed', { command: this.#address.command })
+    if (problem.status >= 500 && !noFailures.has(error.code)) this.#edge.failures.inc()
+    sendProblem(this.#reply, problem)
   }
 
   /** False when the client has its answer: the owner comes too late. */

@@ -20,6 +20,8 @@ export interface Served {
   release(): Promise<void>
   /** The node listens there. It may be told before the start. */
   listens(...address: NodeAddress): void
+  /** The last sign that an owner in a process of its own gave of its batches; null when there is none. */
+  ownerSign?(): { readonly ageMs: number; readonly waitsForDisk: boolean } | null
   /** Takes what this process counts of itself, for the metrics of the node. */
   counts(figures: () => Promise<string>): void
 }

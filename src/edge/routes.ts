@@ -36,7 +36,7 @@ export interface RouteParts {
 
 /** Registers all routes on an instance of their own. */
 export function registerRoutes(fastify: FastifyInstance, { served, limits, bulkSockets, index, callersOnly, notFound }: RouteParts): Edge {
-  const edge = new Edge({ served, limits, log: fastify.log, prefix: fastify.prefix.replace(/\/$/, '') })
+  const edge = new Edge({ served, limits, server: fastify.server, log: fastify.log, prefix: fastify.prefix.replace(/\/$/, '') })
   served.counts(() => edge.figures())
   fastify.addHook('preClose', async () => edge.drain())
   parseBodies(fastify, edge, bulkSockets)

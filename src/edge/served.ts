@@ -35,7 +35,11 @@ function servedApp(app: App, log: Logger): Served {
       status: () => app.status(),
       // Unlike its link, the app has a state before its start and after its end.
       readiness: () => app.status(),
-      metrics: async () => metrics.figures(await app.status()),
+      metrics: async () => {
+        // An app that is not started has none.
+        const vitals = passed.operations.vitals?.().catch(() => undefined)
+        return metrics.figures(await app.status(), await vitals)
+      },
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
     },
   }

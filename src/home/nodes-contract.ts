@@ -14,6 +14,8 @@ export interface Life {
   readonly name: string
   /** Stays the same when a process of the node is started anew. */
   readonly life: string
+  /** Whether the node ends because it cannot go on. Then it stays listed, as one that has died, so that the others miss it. */
+  readonly hasFailed?: () => boolean
 }
 
 /** What a node says of itself. */
@@ -138,6 +140,8 @@ export interface SharedHome {
   open(options: HomeOptions, seen: Census): Promise<Home>
   /** Looks whether this node could open home, and changes nothing. Throws why it could not. */
   probe(): Promise<void>
+  /** Connections that the server would still give to the app. It needs none more itself. */
+  connectionsLeft(): Promise<number>
   /** Names the next owner; the one that is there hands home over to it. */
   propose(successor: string): Promise<void>
   /** Lets a node drain, or take requests again. False when there is no such node. */

@@ -18,6 +18,7 @@ import type { HeadraceError } from '../std/errors.ts'
 import type { DeadLetter, BlockedKey, HomeCounts, KnownId, OutcomeStatus } from '../home/contract.ts'
 import type { DeadItem } from '../queue/feed-contract.ts'
 import type { Finding } from './finding-contract.ts'
+import type { Vitals } from './vitals-contract.ts'
 
 /** Longest time without an owner for which edges and nodes keep what they sent to the last one, in milliseconds. */
 export const awayMsMax = 30_000
@@ -180,6 +181,7 @@ export interface Operations {
   readiness?(): Promise<Readiness>
   /** What the other processes of the node count: a JSON list of metrics, as `registry.getMetricsAsJSON()` of prom-client gives them. */
   metrics(): Promise<string>
+  vitals?(): Promise<Vitals>
   /** The OpenAPI document of the app for routes under this prefix, as JSON text. */
   openapi(prefix: string): Promise<string>
   deadLetters(options: { readonly after: number; readonly limit: number }): Promise<DeadLetter[]>
@@ -254,6 +256,7 @@ const operationTable = {
   readiness: { by: 'node' },
   metrics: { by: 'node', text: true },
   openapi: { by: 'node', text: true },
+  vitals: { by: 'node' },
   deadLetters: { by: 'owner' },
   deadLetter: { by: 'owner' },
   redrive: { by: 'owner', once: true },
@@ -319,6 +322,8 @@ export interface BatchWatch {
   alive(ms: number): void
   /** The commit is under way, or the begin on files: that takes as long as the disk needs. */
   commits(): void
+  /** Between batches, commands are put into a home in files, until `ended`. */
+  keeps?(): void
   /** The batch has ended, well or not. */
   ended(): void
 }

@@ -70,7 +70,7 @@ export interface Listening {
   readonly operationsUrl?: string | undefined
 }
 
-export type ToChild<Order> = { readonly kind: 'start'; readonly order: Order } | { readonly kind: 'stop' }
+export type ToChild<Order> = { readonly kind: 'start'; readonly order: Order } | { readonly kind: 'stop'; readonly failing?: boolean }
 
 export interface ChildOptions<Order> {
   /** For the log. */
@@ -123,9 +123,9 @@ export class Child<Order> {
   }
 
   /** Asks it to end, and ends it after `ms`; at once while the app is read for the first time. */
-  stop(ms: number): Promise<void> {
+  stop(ms: number, failing = false): Promise<void> {
     return this.#lifetime.close(async () => {
-      if (this.#process?.connected === true) this.#process.send({ kind: 'stop' } satisfies ToChild<Order>)
+      if (this.#process?.connected === true) this.#process.send({ kind: 'stop', failing } satisfies ToChild<Order>)
       if ((await within(this.#running, this.#readMs === null ? 0 : ms)) === late) this.#kill()
       await this.#running
     })

@@ -25,6 +25,7 @@ import type { OwnerOrder } from './owner-main.ts'
 import { pastOwner } from './owner-watch.ts'
 import { makePaths, type NodePaths } from './paths.ts'
 import type { ReaderOrder } from './reader-main.ts'
+import { lastSign } from './signs.ts'
 
 /** What one edge lets wait for an answer. The owner lets fewer wait, by the limits of the app: this is for the time without one. */
 const waitingMax = 1_000_000
@@ -54,6 +55,7 @@ export class Node implements Served {
   readonly #owner: Child<OwnerOrder>
   readonly #started: Promise<void>
   readonly #life = newLife()
+  #hasFailed = false
   #address: NodeAddress | null = null
   readonly #removeFolder = (): void => rmSync(this.paths.folder, { recursive: true, force: true })
   #reader: Child<ReaderOrder> | null = null
@@ -130,6 +132,7 @@ export class Node implements Served {
   }
 
   #fail(error: HeadraceError): void {
+    this.#hasFailed = true
     this.link.close(error)
     this.#failure.resolve(error)
     // An owner without its reader would keep home from other nodes. Whoever stops the node hears how that went.
@@ -149,6 +152,10 @@ export class Node implements Served {
     this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)
   }
 
+  ownerSign(): ReturnType<typeof lastSign> {
+    return lastSign(this.paths.batchSigns)
+  }
+
   counts(figures: () => Promise<string>): void {
     this.link.figures = figures
   }
@@ -158,7 +165,7 @@ export class Node implements Served {
   }
 
   async #stop(): Promise<void> {
-    await this.#owner.stop(this.limits.stopTimeoutMs + stopSlackMs)
+    await this.#owner.stop(this.limits.stopTimeoutMs + stopSlackMs, this.#hasFailed)
     await this.#reader?.stop(readerStopMsMax)
     this.link.close()
     process.off('exit', this.#removeFolder)

@@ -29,7 +29,8 @@ const orphanGuard = (ppid: number): string => `
   }, 250)`
 
 export interface Started extends Listening {
-  stop(): Promise<void>
+  /** `failing`: the node ends because it cannot go on. */
+  stop(failing: boolean): Promise<void>
 }
 
 /** Does what the parent says: starts, and stops with what `start` returned. */
@@ -61,7 +62,7 @@ export function obey<Order extends { readonly paths: NodePaths }>(start: (order:
       started.then(({ url, operationsUrl }) => tell({ kind: 'ready', listening: { url, operationsUrl } }), failed)
       return
     }
-    started?.then((running) => running.stop()).then(() => process.exit(0), failed)
+    started?.then((running) => running.stop(message.failing === true)).then(() => process.exit(0), failed)
   })
   tell({ kind: 'here' })
 }

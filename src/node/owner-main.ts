@@ -52,13 +52,14 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const reader = new ReaderLink(paths.reader)
   const watch = new OwnerWatch(paths, definition, past?.sent)
   const links = { watch, ...(past === null ? {} : { past: pastMessages(past) }) }
-  const ownFigures = async (): Promise<string> => metrics.figures(await owner.status())
+  const ownFigures = async (): Promise<string> => metrics.figures(...(await Promise.all([owner.status(), owner.operations.vitals?.()])))
+  let hasFailed = false
   const owner: RunningApp = await openApp({
     definition,
     dataDir,
     leaveQueue,
     seen: patiently,
-    life,
+    life: { ...life, hasFailed: () => hasFailed },
     memory: new BatchFile(paths.lastBatch),
     version,
     links,
@@ -94,7 +95,8 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const turning = new Lifetime()
   turning.every(turnEveryMs, 'idle', () => watch.turns())
   return {
-    async stop() {
+    async stop(failing) {
+      hasFailed = failing
       await owner.stop()
       await server.close()
       turning.end()

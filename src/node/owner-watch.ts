@@ -128,6 +128,10 @@ export class OwnerWatch implements BatchWatch, CheckWatch {
     this.#batch.say(phases.committing)
   }
 
+  keeps(): void {
+    this.#batch.say(phases.keeping)
+  }
+
   ended(): void {
     this.#batch.say(phases.idle)
   }
@@ -162,7 +166,8 @@ export class OwnerWatch implements BatchWatch, CheckWatch {
 export function pastOwner({ killed, signs: [batch, check] }: Ended, before?: PastSent): PastOwner & { readonly sent: PastSent } {
   const checked = check !== undefined && check.phase !== phases.idle ? check.sent : []
   // While a check has the thread, the batch only waits.
-  const applied = checked.length === 0 && batch !== undefined && batch.phase !== phases.idle ? batch : null
+  const applied =
+    checked.length === 0 && batch !== undefined && batch.phase !== phases.idle && batch.phase !== phases.keeping ? batch : null
   // One that was checked alone has ended its process, unless somebody else did.
   const guilty = [...(before?.guilty ?? []), ...(checked.length === 1 && !killed ? checked : [])].slice(-guiltyMax)
   return {

@@ -9,7 +9,7 @@
  * reads it but a timer, and whoever asks after a death. The same as messages to
  * the watching process would cost that process, which speaks HTTP, 5% of its time.
  */
-import { closeSync, openSync, readSync, writeSync } from 'node:fs'
+import { closeSync, fstatSync, openSync, readSync, writeSync } from 'node:fs'
 import { createFile } from '../std/private-files.ts'
 import { Silence } from '../std/silence.ts'
 
@@ -20,6 +20,8 @@ export const phases = {
   busy: 1,
   /** Waits for the disk, as long as that needs. */
   committing: 2,
+  /** The same between batches, for commands that are put into home. */
+  keeping: 3,
 } as const
 
 /** Something that an edge sent: the edge, and the number it has there. */
@@ -73,6 +75,23 @@ export class SignWriter {
     this.#bytes.writeUInt32LE(phase, 4)
     this.#bytes.writeUInt32LE(ms, 8)
     writeSync(this.#file, this.#bytes, 0, size, 0)
+  }
+}
+
+/** The age of the last sign in a file, and whether it tells of a wait for the disk. Null before the first, and when the node has ended. */
+export function lastSign(path: string): { readonly ageMs: number; readonly waitsForDisk: boolean } | null {
+  let file: number | undefined
+  try {
+    file = openSync(path, 'r')
+    const head = Buffer.alloc(headBytes)
+    readSync(file, head, 0, headBytes, 0)
+    const phase = head.readUInt32LE(4)
+    const ageMs = Math.max(1, Date.now() - fstatSync(file).mtimeMs)
+    return head.readUInt32LE(0) === 0 ? null : { ageMs, waitsForDisk: phase === phases.committing || phase === phases.keeping }
+  } catch {
+    return null
+  } finally {
+    if (file !== undefined) closeSync(file)
   }
 }
 

@@ -4,6 +4,7 @@ import { detach, tellDefect } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import { type Moment, now } from './current-answer.ts'
+import { MissedNodes } from './missed.ts'
 import type { Proofs } from './proofs.ts'
 import { Signs } from './signs.ts'
 
@@ -23,12 +24,15 @@ export interface BeatsParts {
 
 export class Beats {
   readonly signs = new Signs()
+  readonly missed = new MissedNodes()
   readonly #parts: BeatsParts
   readonly #life = new Lifetime()
   readonly #wakeup = new Wakeup()
   #census: Census
   /** Why home did not answer; null when it did. */
   trouble: unknown = null
+  /** When home answered last, on the monotonic clock. */
+  heardAt = 0
 
   /** This node has joined. */
   static async begin(parts: BeatsParts): Promise<Beats> {
@@ -74,6 +78,8 @@ export class Beats {
 
   #hear(census: Census): void {
     this.signs.hear(census)
+    this.heardAt = performance.now()
+    this.missed.hear(census, this.signs)
     if (this.proofs.hear(census)) this.look()
   }
 

@@ -49,6 +49,7 @@ import { OtherNames } from './other-names.ts'
 import { provenMsMax } from './proofs.ts'
 import { isNewer, successorOf } from './succession.ts'
 import { Tenure, type TenureParts } from './tenure.ts'
+import { NodeVitals } from './vitals.ts'
 
 /** Pause before a command is sent again to an owner that has refused it, and may not the next time, in milliseconds. */
 const releasePauseMs = 100
@@ -340,6 +341,7 @@ export class NodeLink implements Link, Holder {
 
   #operations(): Required<Operations> {
     const { home, services, host } = this.#parts
+    const vitals = new NodeVitals(this.#parts.name, home, this.#tenure)
     const { metrics, openapi, databases } = { ...noServices, ...services }
     return {
       ...operationsBy(ownerOperationNames, (name, given) =>
@@ -351,6 +353,7 @@ export class NodeLink implements Link, Holder {
       openapi,
       databases,
       nodes: () => this.#nodes(),
+      vitals: () => vitals.read(),
       drain: async (node, draining) => {
         const { census, signs } = this.#tenure.beats
         if (draining && successorOf({ self: node, census, signs }) === null) throw new HeadraceError('node-alone')

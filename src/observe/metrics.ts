@@ -3,12 +3,14 @@
  * (std/diagnostics.ts) and of the state of the app at the time of a scrape.
  *
  * Every app has a registry of its own. Names begin with `headrace_` and end
- * with the unit; label values are names of the app, never input of a caller.
+ * with the unit; label values are names of the app, never input of a caller
+ * (but for the tenants of a flood: `vital-metrics.ts`).
  */
 import { Gauge, Registry } from 'prom-client'
 import { addOldMetrics } from '../deprecated/observe/metrics.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import type { OwnerStatus } from '../link/contract.ts'
+import type { Vitals } from '../link/vitals-contract.ts'
 import type { AppEventName } from './app-events.ts'
 import { countBusyTime } from './busy.ts'
 import { type CacheFigures, listenToCache } from './cache-metrics.ts'
@@ -17,6 +19,7 @@ import { listenToQueues } from './queue-metrics.ts'
 import { listenToSagas } from './saga-metrics.ts'
 import { Counters, Histograms } from './series.ts'
 import { listenToTransactions } from './transaction-metrics.ts'
+import { vitalMetrics } from './vital-metrics.ts'
 
 export interface MetricsSource {
   readonly name: string
@@ -29,7 +32,7 @@ export interface Metrics {
   /** For metrics of the user, beside ours. */
   readonly registry: Registry
   /** What a scrape finds now, as a JSON list that can be added to that of other processes. */
-  figures(status: OwnerStatus): Promise<string>
+  figures(status: OwnerStatus, vitals?: Vitals | undefined): Promise<string>
   /** Listens no more. */
   close(): void
 }
@@ -42,7 +45,9 @@ export function createMetrics(source: MetricsSource): Metrics {
   addProcessMetrics(registry)
   countBusyTime(registry, 'owner')
   const cache = listenToCache(registry, source.name, durations)
+  const vital = vitalMetrics(registry, source.name)
   const closers = [
+    vital.close,
     ...listenToEvents(registry, source),
     listenToLocks(registry),
     ...listenToTransactions(registry, durations),
@@ -61,8 +66,9 @@ export function createMetrics(source: MetricsSource): Metrics {
   )
   return {
     registry,
-    figures: async (status) => {
+    figures: async (status, vitals) => {
       show(status)
+      vital.show(vitals ?? null)
       cache.show((status.cache ?? undefined) as CacheFigures | undefined)
       return JSON.stringify(await registry.getMetricsAsJSON())
     },

@@ -27,6 +27,7 @@ interface GroupSeries {
   readonly labels: { readonly engine: string; readonly topic: string; readonly group: string }
   readonly paused: boolean
   readonly leased: number
+  readonly unread: number
 }
 
 interface Look {
@@ -149,6 +150,7 @@ function showDepths(registry: Registry, ask: () => Promise<Look>): void {
       oldestPublishedAt !== null ? Math.max(0, Date.now() - oldestPublishedAt) / 1_000 : depth === 0 ? 0 : null,
   )
   perGroup('headrace_queue_leased_partitions', 'Partitions that a consumer has, in whichever process.', ({ leased }) => leased)
+  perGroup('headrace_queue_unread_messages', 'Messages of a group that has no consumer, and is not paused.', ({ unread }) => unread)
   perGroup('headrace_queue_paused', '1 while the group is paused.', ({ paused }) => (paused ? 1 : 0))
 }
 
@@ -188,6 +190,7 @@ function seriesOf(found: readonly (readonly [string, GroupCounts])[]): Look {
       labels: { engine, topic, group },
       paused,
       leased: partitions.filter(({ partition, leases }) => partition >= 0 && leases > 0).length,
+      unread: paused || partitions.some(({ leases }) => leases > 0) ? 0 : together(partitions).depth,
     })),
   }
 }

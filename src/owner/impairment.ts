@@ -13,10 +13,12 @@
  */
 import { isCrowded, isShutOut } from '../databases/failure-contract.ts'
 import type { Home } from '../home/contract.ts'
+import type { StorageTrouble } from '../link/vitals-contract.ts'
 import { Checkup } from '../std/checkup.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Lifetime } from '../std/lifetime.ts'
 import { isFatal, isOfTemporaryFile, isOutage } from './judgement.ts'
+import { troubleIn } from './vitals.ts'
 
 /** A server that has no connection for a question still serves batches if one has ended within so many milliseconds. */
 const writtenMsMax = 1_000
@@ -32,6 +34,8 @@ export class Impairment {
   /** What a disk was found full with, until the servers have shown room. */
   #full: HeadraceError | null = null
   #isDoubted = false
+  /** Of the last write, or question to a server, that has failed. */
+  #met: StorageTrouble | null = null
   #writtenAt = Number.NEGATIVE_INFINITY
 
   constructor(home: ProbedHome, life: Lifetime) {
@@ -52,7 +56,14 @@ export class Impairment {
     return this.full?.message ?? this.#servers.find(({ reason }) => reason !== null)?.reason ?? this.#writes.reason
   }
 
+  /** The kind of `reason`. */
+  get trouble(): StorageTrouble | null {
+    if (this.reason === null) return null
+    return (this.refusal ?? this.#full) !== null ? 'full' : (this.#met ?? 'away')
+  }
+
   writeFailed(error: HeadraceError): void {
+    this.#met = troubleIn(error)
     if (error.code === 'sql-busy' || isCrowded(error) || isShutOut(error)) this.#isDoubted = true
     const full = fullDiskIn(error)
     if (full === null) return
@@ -65,6 +76,7 @@ export class Impairment {
     this.#isDoubted = false
     this.#writtenAt = performance.now()
     this.#writes.passed()
+    if (this.reason === null) this.#met = null
   }
 
   /** Finds out whether a disk that was full has room again. Throws what ends the owner. */
@@ -102,6 +114,7 @@ export class Impairment {
     try {
       await this.#home.reach?.(name)
     } catch (error) {
+      this.#met = troubleIn(error)
       if (!isCrowded(error) || performance.now() - this.#writtenAt > writtenMsMax) throw error
     }
   }

@@ -134,7 +134,7 @@ export class Loop {
     for (const outage = new Outage(this.#context); commands.length > 0; ) {
       const startedAt = performance.now()
       try {
-        const known = await home.append(commands.map(({ entry }) => entry))
+        const known = await this.#append(commands)
         const decided = known.filter((each) => each.known === 'decided').map(({ id }) => id)
         waiting.kept(commands, known, decided.length === 0 ? new Map() : await this.#patient(() => home.outcomes(decided)))
         impairment.written()
@@ -146,6 +146,15 @@ export class Loop {
         commands = commands.filter((command) => !refused.has(command))
       }
     }
+  }
+
+  async #append(commands: readonly Command[]): ReturnType<Home['append']> {
+    const { home, watch } = this.#parts
+    const entries = commands.map(({ entry }) => entry)
+    if (home.shared || watch === null) return home.append(entries)
+    // A disk that hangs holds the thread: only the sign tells then.
+    watch.keeps?.()
+    return home.append(entries).finally(() => watch.ended())
   }
 
   async #readBack(): Promise<void> {

@@ -9,7 +9,7 @@ import type { Troubles } from './troubles.ts'
 import type { Waiting } from './waiting.ts'
 
 /** What only the node around an owner can tell. */
-export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness'>
+export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
 
 /** The answers where nobody tells. */
 export const noServices: Services = {

@@ -28,6 +28,7 @@ import type {
   Settled,
   Taken,
 } from '../link/contract.ts'
+import type { Vitals } from '../link/vitals-contract.ts'
 import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
@@ -53,6 +54,7 @@ import { TenantCounts } from './tenant-counts.ts'
 import { Redrives } from './redrives.ts'
 import { TroubleLog } from './trouble-log.ts'
 import { Troubles } from './troubles.ts'
+import { ownerVitals, troubleIn } from './vitals.ts'
 import type { Waiting } from './waiting.ts'
 
 /** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
@@ -154,6 +156,7 @@ export class Owner implements Link {
     this.operations = {
       ...noServices,
       ...services,
+      vitals: async () => this.vitals,
       status: () => this.status(),
       readiness: async () => this.readiness,
       ...ownerOperations({
@@ -269,6 +272,12 @@ export class Owner implements Link {
     // Who asks while home is away needs the rest of the status most.
     const { inHome: waiting, bytesInHome: waitingBytes, parked, outcomes } = this.#waiting.load
     return { ...this.#counted, waiting, waitingBytes, parked, outcomes }
+  }
+
+  get vitals(): Vitals {
+    const hasOwner = this.#state === 'ready' || this.#state === 'stopping'
+    const troubles = [this.#impairment.trouble, troubleIn(this.stalls.lastFailure)].filter((trouble) => trouble !== null)
+    return { hasOwner, troubles, owner: hasOwner ? ownerVitals(this.stalls, this.tenants) : null, shared: null }
   }
 
   /** Takes nothing more, brings what only this process knows to its end, and closes home, or leaves it to the node that is named. */

@@ -51,6 +51,7 @@ export class Stalls {
   readonly #forgetMs: number
   readonly #now: () => number
   #work: { step: Step; stepAt: number; at: number; commands: number; failure: WorkInHand['failure'] } | null = null
+  #failed: { readonly error: HeadraceError; readonly at: number } | null = null
   readonly #held = new Map<string, Omit<HeldKey, 'ms'> & { readonly since: number; readonly metAt: number }>()
   #slow: { readonly count: number; readonly ms: number; readonly at: number } | null = null
 
@@ -72,7 +73,15 @@ export class Stalls {
     this.#work.stepAt = this.#now()
   }
 
-  failed({ code, message }: HeadraceError): void {
+  /** The failure of the storage that work has met lately, also if that work has ended since: its commands may have been refused. */
+  get lastFailure(): HeadraceError | null {
+    const failed = this.#failed
+    return failed !== null && (this.#work?.failure != null || this.#now() - failed.at < lateMsMax) ? failed.error : null
+  }
+
+  failed(error: HeadraceError): void {
+    const { code, message } = error
+    this.#failed = { error, at: this.#now() }
     if (this.#work !== null) this.#work.failure = { code, message }
   }
 

@@ -71,6 +71,15 @@ export const subscribed = (): Part =>
 export const subscribing = (): Part =>
   ask('select 1 from pg_subscription join pg_database on pg_database.oid = subdbid where subenabled and datname = current_database()')
 
+/** By the limits of the server, the database and the role. Every role may count sessions, though it may not see what they are. */
+export const connectionsLeft = (): Part =>
+  ask(`select least(
+  current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+    - coalesce(current_setting('reserved_connections', true)::int, 0) - count(*),
+  (select nullif(datconnlimit, -1) from pg_database where datname = current_database()) - count(*) filter (where datname = current_database()),
+  (select nullif(rolconnlimit, -1) from pg_roles where rolname = session_user) - count(*) filter (where usename = session_user)
+) as free from pg_stat_activity where datid is not null and usesysid is not null`)
+
 export function censusIn(rows: readonly Row[]): Census {
   const [first = {}] = rows
   const there = rows.filter(({ name }) => name !== null)

@@ -171,6 +171,11 @@ class PostgresNodes implements SharedHome {
     }
   }
 
+  async connectionsLeft(): Promise<number> {
+    const [[row] = []] = await this.#tell(sql.connectionsLeft())
+    return Math.max(0, Number(row?.['free']))
+  }
+
   async propose(successor: string): Promise<void> {
     await this.#ask(sql.propose(successor))
   }
@@ -200,7 +205,7 @@ class PostgresNodes implements SharedHome {
     return this.#life.close(async () => {
       const { name, life } = this.#self
       // Behind all that this session was told; and nothing follows it, which would enter the node again.
-      await within(this.#send(sql.leave(name, life)), leaveMsMax).catch(() => undefined)
+      if (this.#self.hasFailed?.() !== true) await within(this.#send(sql.leave(name, life)), leaveMsMax).catch(() => undefined)
       this.#connection.destroy()
       await closeSoon(this.#participant)
     })

@@ -1,0 +1,39 @@
+/** What a node knows of its own health and of the other nodes, as figures for alerts. It is told in time, whatever a database does. */
+
+/** Why writes fail: a disk is full, a server has no connection left or is away, or another program has a file locked. */
+export const storageTroubles = ['full', 'crowded', 'away', 'locked'] as const
+export type StorageTrouble = (typeof storageTroubles)[number]
+
+export interface OwnerVitals {
+  /** For how long the work in hand has not come to a commit, all tries counted, in milliseconds; 0 while there is none. */
+  readonly batchMs: number
+  /** For how long the commit under way has run, in milliseconds; 0 while there is none. */
+  readonly commitMs: number
+  /** The tables with a row that another transaction holds, and for how long commands have waited for it. */
+  readonly held: readonly { readonly database: string; readonly table: string | null; readonly ms: number }[]
+  /** Commands a second that were lately refused since too many came. */
+  readonly refusedPerSecond: number
+  /** The tenants that have lately sent most. */
+  readonly greediest: readonly { readonly tenant: string; readonly takenPerSecond: number; readonly refusedPerSecond: number }[]
+}
+
+/** Of a node among those that share a home. */
+export interface SharedVitals {
+  readonly name: string
+  /** Since home last answered this node, in milliseconds. */
+  readonly homeSilentMs: number
+  /** Connections that the server of home would still give to the app; null when it did not tell in time. */
+  readonly connectionsLeft: number | null
+  /** The nodes that live, and those that are missed. A node that has left in order is not among them. */
+  readonly nodes: readonly { readonly name: string; readonly isUp: boolean }[]
+}
+
+export interface Vitals {
+  /** This node applies the commands, or is connected to the node that does. */
+  readonly hasOwner: boolean
+  readonly troubles: readonly StorageTrouble[]
+  /** Null while this node stands by. */
+  readonly owner: OwnerVitals | null
+  /** Null with a home in files. */
+  readonly shared: SharedVitals | null
+}

@@ -1,0 +1,56 @@
+import { expect, test } from 'vitest'
+import type { NodeRow } from '../home/nodes-contract.ts'
+import { MissedNodes } from './missed.ts'
+import { Signs } from './signs.ts'
+
+function watcher() {
+  let now = 0
+  const signs = new Signs(() => now)
+  const missed = new MissedNodes(() => now)
+  const beats = new Map<string, number>()
+  /** Lets so many seconds pass in which home lists the nodes that `live` and those that are `silent`. Returns who is missed then. */
+  return (seconds: number, live: string, silent = ''): string => {
+    for (const until = now + seconds * 1_000; now < until; now += 500) {
+      for (const name of live) beats.set(name, now)
+      const nodes = [...live, ...silent].map((name) => ({ name, beat: beats.get(name) ?? 0, about: { fit: true } }) as NodeRow)
+      signs.hear({ nodes })
+      missed.hear({ nodes }, signs)
+    }
+    return missed
+      .read()
+      .flatMap(({ name, isUp }) => (isUp ? [] : name))
+      .join('')
+  }
+}
+
+test('a node that fell silent is missed after home has forgotten it, also over a restart of another, until it is back', () => {
+  const pass = watcher()
+  pass(2, 'abc')
+
+  expect([pass(60, 'ab', 'c'), pass(60, 'ab'), pass(5, 'a'), pass(5, 'ad'), pass(2, 'ac')]).toEqual(['c', 'c', 'c', 'c', ''])
+})
+
+test('a node is not missed when another has taken its place, however soon', () => {
+  for (const seconds of [0.5, 10]) {
+    const pass = watcher()
+    pass(2, 'abc')
+    pass(seconds, 'ab', 'c')
+
+    expect(pass(10, 'abd', 'c')).toBe('')
+  }
+})
+
+test('a node is not missed that has left, even after a long stop, or that was never seen to live', () => {
+  const pass = watcher()
+  pass(2, 'abc', 'x')
+
+  expect([pass(5, 'ab', 'x'), pass(5, 'a', 'bx'), pass(1, 'a', 'x')]).toEqual(['', 'b', ''])
+})
+
+test('a node is missed for an hour at most', () => {
+  const pass = watcher()
+  pass(2, 'ab')
+  pass(60, 'a', 'b')
+
+  expect([pass(3_500, 'a'), pass(100, 'a')]).toEqual(['b', ''])
+})

@@ -1,0 +1,34 @@
+/** What only an edge can tell for alerts: its connections, and how its owner stands while that does not answer. */
+import type { Server } from 'node:net'
+import { Gauge, type Registry, type RegistryContentType } from 'prom-client'
+import { commitAgeGauge, hasOwnerGauge } from './vital-metrics.ts'
+
+/** An owner whose last sign is younger is at work, and only too busy to answer, in milliseconds. */
+const workingMsMax = 2_000
+
+/** Of several edges the fullest counts: each refuses by itself. A server without `maxConnections` has no such metrics. */
+export function countConnections(registry: Registry, server: Server): void {
+  if (!Number.isFinite(server.maxConnections)) return
+  const shared = { registers: [registry], aggregator: 'min' as const }
+  const help = 'Connections that an edge takes at once.'
+  new Gauge({ name: 'headrace_http_connections_max', help, ...shared }).set(server.maxConnections)
+  new Gauge({
+    name: 'headrace_http_connections_left',
+    help: 'Connections that the fullest edge would still take.',
+    ...shared,
+    async collect() {
+      const open = await new Promise<number>((resolve) => server.getConnections((error, count) => resolve(error === null ? count : 0)))
+      this.set(server.maxConnections - open)
+    },
+  })
+}
+
+/** `sign` is the last that the owner gave of its batches; null when there is none. */
+export function showSilentOwner(
+  registry: Registry<RegistryContentType>,
+  sign: { readonly ageMs: number; readonly waitsForDisk: boolean } | null,
+): void {
+  const registers = [registry]
+  new Gauge({ ...hasOwnerGauge, registers }).set(Number(sign !== null && sign.ageMs < workingMsMax))
+  if (sign?.waitsForDisk === true) new Gauge({ ...commitAgeGauge, registers }).set(sign.ageMs / 1_000)
+}

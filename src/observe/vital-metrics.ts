@@ -1,0 +1,116 @@
+/**
+ * The metrics that `docs/alerts.yml` is built on. They are gauges of how things stand
+ * now: a counter would begin anew with each owner, and need two scrapes to tell.
+ *
+ * The labels are `app_name` and `node_name`, since Prometheus often has `app` and
+ * `node` for its targets. Names of tenants are shown only while commands are refused.
+ */
+import { Gauge, type Registry } from 'prom-client'
+import { storageTroubles, type Vitals } from '../link/vitals-contract.ts'
+import { listen } from '../std/diagnostics.ts'
+import { shown } from '../std/shown.ts'
+
+/** Commits that must all be slow for a disk to be, and for how long the last of them counts, in milliseconds. */
+const recentCommits = 3
+const recentMs = 12_000
+/** Longest value of a label that a caller or a database has chosen, in UTF-16 units. */
+const labelUnitsMax = 100
+
+const label = (text: string): string => shown(text.slice(0, labelUnitsMax))
+
+/** An edge tells these two itself while the owner does not answer. */
+export const hasOwnerGauge = { name: 'headrace_has_owner', help: '1 while this node applies the commands, or reaches the node that does.' }
+export const commitAgeGauge = { name: 'headrace_commit_age_seconds', help: 'For how long the commit under way has run; 0 without one.' }
+
+type Series = readonly [value: number, labels?: Readonly<Record<string, string>>]
+
+/** `show` takes null from an app that does not run: then all of these are left out. */
+export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vitals | null): void; close(): void } {
+  const commits = { ms: [] as number[], at: 0 }
+  const close = listen('headrace:batch', (event) => {
+    if (event.app !== app) return
+    commits.at = performance.now()
+    if (commits.ms.push(event.commitMs) > recentCommits) commits.ms.shift()
+  })
+  const recentCommitMs = (): number =>
+    commits.ms.length < recentCommits || performance.now() - commits.at > recentMs ? 0 : Math.min(...commits.ms)
+
+  const shows: ((vitals: Vitals | null) => void)[] = []
+  const gauge = (about: { name: string; help: string; labelNames?: string[] }, read: (vitals: Vitals) => readonly Series[]): void => {
+    const metric = new Gauge({ ...about, registers: [registry] })
+    shows.push((vitals) => {
+      metric.reset()
+      // A gauge without labels would stay, at 0.
+      metric.remove({})
+      for (const [value, labels = {}] of vitals === null ? [] : read(vitals)) metric.set(labels, value)
+    })
+  }
+  const one = (value: number | null | undefined, per = 1): Series[] => (value == null ? [] : [[value / per]])
+
+  gauge(
+    { name: 'headrace_info', help: 'Always 1: the app, and the name of a node on a shared home.', labelNames: ['app_name', 'node_name'] },
+    ({ shared }) => [[1, { app_name: app, node_name: shared?.name ?? '' }]],
+  )
+  gauge({ name: 'headrace_owner', help: '1 on the node that applies the commands.' }, ({ owner }) => one(Number(owner !== null)))
+  gauge(hasOwnerGauge, ({ hasOwner }) => one(Number(hasOwner)))
+  gauge(
+    {
+      name: 'headrace_node_up',
+      help: 'The nodes as this one sees them: 0 for one that fell silent without leaving.',
+      labelNames: ['node_name'],
+    },
+    ({ shared }) => shared?.nodes.map(({ name, isUp }) => [Number(isUp), { node_name: name }]) ?? [],
+  )
+  gauge({ name: 'headrace_home_silent_seconds', help: 'Time since a shared home last answered this node.' }, ({ shared }) =>
+    one(shared?.homeSilentMs, 1_000),
+  )
+  gauge({ name: 'headrace_home_connections_left', help: 'Connections that the server of a shared home would still give.' }, ({ shared }) =>
+    one(shared?.connectionsLeft),
+  )
+  gauge(
+    {
+      name: 'headrace_storage_trouble',
+      help: '1 while writes fail: a disk is full, a server is crowded or away, or a file is locked.',
+      labelNames: ['trouble'],
+    },
+    ({ troubles }) => storageTroubles.map((trouble) => [Number(troubles.includes(trouble)), { trouble }]),
+  )
+  gauge(
+    { name: 'headrace_batch_age_seconds', help: 'For how long the batch under way has run, all tries counted; 0 without one.' },
+    ({ owner }) => one(owner?.batchMs, 1_000),
+  )
+  gauge(commitAgeGauge, ({ owner }) => one(owner?.commitMs, 1_000))
+  gauge({ name: 'headrace_recent_commit_seconds', help: 'Time of the fastest of the last three commits; 0 while idle.' }, ({ owner }) =>
+    one(owner && recentCommitMs(), 1_000),
+  )
+  gauge(
+    {
+      name: 'headrace_held_row_age_seconds',
+      help: 'For how long commands have waited for a row that another transaction holds; of five tables at most.',
+      labelNames: ['database', 'table'],
+    },
+    ({ owner }) => owner?.held.map(({ database, table, ms }) => [ms / 1_000, { database, table: label(table ?? '') }]) ?? [],
+  )
+  gauge(
+    { name: 'headrace_refused_commands_per_second', help: 'Commands that the owner has lately refused since too many came.' },
+    ({ owner }) => one(owner?.refusedPerSecond),
+  )
+  gauge(
+    {
+      name: 'headrace_tenant_commands_per_second',
+      help: 'While the owner refuses commands: what it has taken and refused of the five tenants that send most.',
+      labelNames: ['tenant', 'answer'],
+    },
+    ({ owner }) =>
+      (owner === null || owner.refusedPerSecond === 0 ? [] : owner.greediest).flatMap(({ tenant, takenPerSecond, refusedPerSecond }) => [
+        [takenPerSecond, { tenant: label(tenant), answer: 'taken' }],
+        [refusedPerSecond, { tenant: label(tenant), answer: 'refused' }],
+      ]),
+  )
+  return {
+    show: (vitals) => {
+      for (const show of shows) show(vitals)
+    },
+    close,
+  }
+}

@@ -1,0 +1,43 @@
+/** What the owner tells of its health (`link/vitals-contract.ts`). */
+import { isCrowded } from '../databases/failure-contract.ts'
+import type { OwnerVitals, StorageTrouble } from '../link/vitals-contract.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { isOfTemporaryFile } from './judgement.ts'
+import type { Stalls } from './stalls.ts'
+import type { TenantCounts } from './tenant-counts.ts'
+
+/** Tables, and tenants, that are named. */
+const namesMax = 5
+
+export function ownerVitals(stalls: Stalls, tenants: TenantCounts): OwnerVitals {
+  const { work, held } = stalls.read()
+  const { overMs, refused, greediest } = tenants.read(namesMax)
+  const seconds = Math.max(1, overMs / 1_000)
+  const tables = new Map<string, OwnerVitals['held'][number]>()
+  for (const { database, table, ms } of held) {
+    const name = `${database} ${table}`
+    if (tables.size < namesMax && !tables.has(name)) tables.set(name, { database, table, ms })
+  }
+  // After a failure the step stays while the next try is waited for.
+  const commits = work !== null && work.failure === null && (work.step === 'commit' || work.step === 'keep')
+  return {
+    batchMs: work?.ms ?? 0,
+    commitMs: commits ? work.stepMs : 0,
+    held: [...tables.values()],
+    refusedPerSecond: refused / seconds,
+    greediest: greediest.map((each) => ({
+      tenant: each.tenant,
+      takenPerSecond: each.taken / seconds,
+      refusedPerSecond: each.refused / seconds,
+    })),
+  }
+}
+
+/** The trouble that a failure of the storage shows, by itself or by its cause; null for one that a command or a transaction has alone. */
+export function troubleIn(error: unknown): StorageTrouble | null {
+  if (!HeadraceError.is(error)) return null
+  if (isCrowded(error)) return 'crowded'
+  if (error.code === 'disk-full') return isOfTemporaryFile(error) ? null : 'full'
+  if (error.code === 'sql-busy') return 'locked'
+  return troubleIn(error.cause) ?? (error.code === 'engine-unavailable' ? 'away' : null)
+}
