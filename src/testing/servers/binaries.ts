@@ -13,7 +13,7 @@ interface Program {
   readonly debianPackage: string
 }
 
-const table: Readonly<Record<ServerKind | 'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx' | 'openssl', Program>> = {
+const table: Readonly<Record<ServerKind | 'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx' | 'openssl' | 'prometheus', Program>> = {
   redis: { programs: ['redis-server'], debianPackage: 'redis-server' },
   postgres: { programs: ['postgres', 'initdb'], debianPackage: 'postgresql' },
   mariadb: { programs: ['mariadbd', 'mariadb-install-db'], debianPackage: 'mariadb-server' },
@@ -24,6 +24,7 @@ const table: Readonly<Record<ServerKind | 'pgbouncer' | 'amqp-publish' | 'haprox
   'nginx': { programs: ['nginx'], debianPackage: 'nginx' },
   'amqp-publish': { programs: ['amqp-publish'], debianPackage: 'amqp-tools' },
   'openssl': { programs: ['openssl'], debianPackage: 'openssl' },
+  'prometheus': { programs: ['prometheus', 'promtool'], debianPackage: 'prometheus' },
 }
 
 /**
