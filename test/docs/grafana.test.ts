@@ -1,10 +1,13 @@
 /** The dashboard that docs/production.md offers, against the metrics of a served app. */
-import { readFileSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { serve } from '../../src/edge/index.ts'
 import { accept, command, defineApp, query } from '../../src/index.ts'
+import { programPath, serverMissing } from '../../src/testing/servers/binaries.ts'
+import { because } from '../crash/disk.ts'
 import { call, post } from '../http/fixture.ts'
 import { root } from '../structure/tree.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -48,4 +51,31 @@ test('every metric of the dashboard is at /metrics, with the labels by which it 
   )
   expect(panels.length).toBeGreaterThan(9)
   expect(missing).toEqual([])
+})
+
+const why = serverMissing('prometheus')
+
+test.skipIf(why !== null)(`the dashboard says no while a node is dead, and only then${because(why)}`, () => {
+  const expr = panels.find(({ title }) => title === 'Takes commands')?.targets[0]?.expr.replaceAll('$instance', '.*')
+  // A value for each minute: b is dead in the second, and not ready in the fourth; at last Prometheus knows of no node.
+  const series = {
+    'up{job="shop",instance="a"}': '1 1 1 1 1 stale',
+    'up{job="shop",instance="b"}': '1 0 1 1 1 stale',
+    'up{job="other",instance="printer"}': '0 0 0 0 0 0',
+    'headrace_ready{job="shop",instance="a"}': '1 1 1 1 1 stale',
+    'headrace_ready{job="shop",instance="b"}': '1 stale 1 0 1 stale',
+  }
+  const played = {
+    interval: '1m',
+    input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
+    promql_expr_test: [1, 0, 1, 0, 1, 0].map((value, minute) => ({
+      expr,
+      eval_time: `${minute}m`,
+      exp_samples: [{ labels: '{}', value }],
+    })),
+  }
+  const file = path.join(temporaryFolder(), 'played.json')
+  writeFileSync(file, JSON.stringify({ tests: [played] }))
+  const { status, stdout, stderr } = spawnSync(programPath('promtool'), ['test', 'rules', file], { encoding: 'utf8' })
+  expect(status, stdout + stderr).toBe(0)
 })

@@ -1,0 +1,19 @@
+import { expect, it } from 'vitest'
+import { notes, started } from '../../test/support/apps.ts'
+import { HeadraceApp } from '../node/app.ts'
+
+it('the status is told while home does not tell its counts', async () => {
+  const n = notes()
+  let isSilent = false
+  const app = new HeadraceApp(n.app.definition, {
+    seen: (open) => async (options) => {
+      const home = await open(options)
+      const counts = home.counts.bind(home)
+      return Object.assign(home, { counts: () => (isSilent ? new Promise<never>(() => {}) : counts()) })
+    },
+  })
+  await started(app)
+  isSilent = true
+  await app.submit(n.run, { key: 'a', value: 1 })
+  expect(await app.status()).toMatchObject({ state: 'ready', reason: null, counts: { outcomes: 1 } })
+})
