@@ -122,7 +122,7 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
     servers: [...participants.keys()],
     reach: ask,
     async checkRoom(): Promise<void> {
-      await Promise.all([...participants.values()].map((participant) => participant.checkRoom?.()))
+      await Promise.all([...participants.values()].map(async (participant) => participant.checkRoom?.()))
     },
     async begin(databases: readonly string[], ids: readonly string[]): Promise<Batch> {
       // Home is closed last, and would take a verdict on a command that has failed for the stop.

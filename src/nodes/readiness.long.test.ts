@@ -153,7 +153,9 @@ describe('a single node is not ready', () => {
   it.skipIf(missing !== null).each(outages)('while a database beside home, or the queue in front, is %s', async (_, fault) => {
     const { proxy, url } = await behindProxy(await newDatabase('postgres'))
     const beside = await filling(url, 'a', true)
-    const queued = await started(notes({ queue: postgresQueue({ url }), queuePartitions: 1 }))
+    const queued = notes({ queuePartitions: 1 })
+    onTestFinished(() => queued.app.stop())
+    await queued.app.start({ queue: postgresQueue({ url }) })
     await say(/^ready$/, beside, queued)
     proxy[fault]()
     await say(/'big'/, beside)
