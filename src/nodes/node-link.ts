@@ -397,12 +397,13 @@ function mayBeDone(error: unknown): never {
 
 /** While home does not answer, what is known of the others is old. */
 function troublesOf(beats: Beats): Sighting[] {
-  const away = (): string => `This node does not reach home. ${sentence(errorMessage(beats.trouble, quotedMax))}`
-  const findings =
-    beats.trouble === null
-      ? nodeFindings(nodesOf(beats)).filter(({ level }) => level === 'error')
-      : [finding('database', 'error', away(), 'Look after its server, and the network between it and this node.')]
-  return findings.map((found) => ({ check: found.check, explain: () => [found] }))
+  if (beats.trouble === null)
+    return nodeFindings(nodesOf(beats)).flatMap((found) =>
+      found.level === 'error' ? [{ check: found.check, explain: () => [found] }] : [],
+    )
+  const found = `This node does not reach home. ${sentence(errorMessage(beats.trouble, quotedMax))}`
+  const remedy = 'Look after its server, and the network between it and this node.'
+  return [{ check: 'database', hides: ['owner', 'nodes'], explain: () => [finding('database', 'error', found, remedy)] }]
 }
 
 /** Balancers and load runs go to the urls, so a node that may be one of another database has none. */

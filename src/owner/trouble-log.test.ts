@@ -6,13 +6,14 @@ import { Lifetime } from '../std/lifetime.ts'
 import { Stalls } from './stalls.ts'
 import { TroubleLog } from './trouble-log.ts'
 
-/** `looks` has a character for each look: x where the trouble is seen. */
+/** `looks` has a character for each look: x where the trouble is seen, h where another one hides it. */
 async function logged(looks: string, isClosed = false): Promise<string[]> {
   const notices = heard('headrace:notice')
   const life = new Lifetime()
   const log = new TroubleLog('watched', life)
   const disk = { check: 'disk', explain: () => [finding('disk', 'error', 'It is full.', 'Make room.')] }
-  for (const look of looks) await log.look(look === 'x' ? [disk] : [])
+  const hiding = { check: 'database', hides: ['disk'], explain: () => [] }
+  for (const look of looks) await log.look(look === 'x' ? [disk] : look === 'h' ? [hiding] : [])
   if (isClosed) life.end()
   return notices.filter(({ app }) => app === 'watched').map(({ message }) => message.replace(/\d+ s/, 'N s'))
 }
@@ -26,6 +27,10 @@ test('logs a trouble once when it has lasted, and once when it is over', async (
 test('logs nothing of troubles that pass, and no end of one that comes and goes', async () => {
   expect(await logged('xxxx.'.repeat(20), true)).toEqual([])
   expect(await logged(`xxxxx${'....x'.repeat(20)}`)).toEqual([began])
+})
+
+test('does not call a trouble over that another one hides', async () => {
+  expect(await logged(`xxxxx${'h'.repeat(20)}`)).toEqual([began])
 })
 
 test('an owner that leaves does not say that a trouble is over', async () => {

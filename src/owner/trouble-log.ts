@@ -16,6 +16,8 @@ const endLooks = 5
 /** A trouble that is known from memory. Only `explain` may ask a database, and it never rejects. */
 export interface Sighting {
   readonly check: string
+  /** Checks that see nothing while this trouble lasts: theirs is not over for that. */
+  readonly hides?: readonly string[]
   explain(): Promise<readonly Finding[]> | readonly Finding[]
 }
 
@@ -49,7 +51,7 @@ export class TroubleLog {
   async look(sightings: readonly Sighting[]): Promise<void> {
     const now = performance.now()
     for (const [check, watched] of this.#watched) {
-      if (sightings.some((sighting) => sighting.check === check)) continue
+      if (sightings.some((sighting) => sighting.check === check || sighting.hides?.includes(check))) continue
       const hasBegun = watched.seen >= beginLooks
       if (hasBegun && ++watched.missed < endLooks) continue
       this.#watched.delete(check)

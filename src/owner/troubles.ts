@@ -63,12 +63,12 @@ export class Troubles {
   sight(letters: () => Promise<Asked<Letters>> = () => readLetters(this.#sources.home)): Sighting[] {
     const { home, waiting, stalls, tenants, impairment } = this.#sources
     const sightings: Sighting[] = []
-    const see = (check: string, explain: Sighting['explain']): unknown => sightings.push({ check, explain })
+    const see = (check: string, explain: Sighting['explain'], hides: string[] = []): unknown => sightings.push({ check, explain, hides })
     const { work, held: gaveWay } = stalls.read()
     const { slowCommits } = stalls
     const full = [impairment.full, work?.failure].find((error) => error?.code === 'disk-full')
-    if (full != null) see('disk', () => [ofDisk(full.message)])
-    else if (work !== null && work.ms >= troubleMsMin) see('home', async () => [await this.#ofWork(work)])
+    if (full != null) see('disk', () => [ofDisk(full.message)], ['held-row'])
+    else if (work !== null && work.ms >= troubleMsMin) see('home', async () => [await this.#ofWork(work)], ['held-row'])
     else if (slowCommits !== null) see('home', () => [ofSlowCommits(slowCommits)])
 
     const held = gaveWay.filter(({ ms }) => ms >= troubleMsMin)
@@ -119,7 +119,13 @@ export class Troubles {
       return finding('home', 'error', found, 'Look after the database that the error names. The batch is tried again.', details)
     if (step === 'handlers')
       return finding('home', 'warn', found, 'Look for a slow handler or statement: all other commands wait for it.', details)
-    return finding('home', 'error', found, 'Look after the disk of the database, its synchronous standbys, and the network to it.', details)
+    return finding(
+      'home',
+      'error',
+      found,
+      'Look after the database: whether it runs, its disk, its synchronous standbys, and the network to it.',
+      details,
+    )
   }
 
   /** The first key has waited longest. */

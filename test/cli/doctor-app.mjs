@@ -7,8 +7,7 @@ import { z } from 'zod'
 
 const url = process.env.SHOP_URL
 const pool = process.env.OWN_POOL ? new pg.Pool({ connectionString: url, max: 6 }) : undefined
-const schema = 'create table if not exists counter (id varchar(20) primary key, n bigint not null)'
-const shop = url.startsWith('postgres') ? postgres('shop', pool ? { pool, schema } : { url, schema }) : mysql('shop', { url, schema })
+const shop = url.startsWith('postgres') ? postgres('shop', pool ? { pool } : { url }) : mysql('shop', { url })
 
 const add = command('counter.add', {
   input: z.object({ id: z.string() }),

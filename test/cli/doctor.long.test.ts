@@ -8,6 +8,8 @@ import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import { describe, expect, type TestContext, test, vi } from 'vitest'
 import { askAdmin } from '../../src/admin/ask.ts'
+import { mysql } from '../../src/entries/mysql.ts'
+import { postgres } from '../../src/entries/postgres.ts'
 import type { Finding, Report } from '../../src/link/finding-contract.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
@@ -31,8 +33,10 @@ async function started({ onTestFinished }: TestContext, url: string, more = {}, 
 
 async function migrated(server: 'postgres' | 'mariadb'): Promise<string> {
   const url = await newDatabase(server)
-  const { code, stderr } = await headrace(['migrate', app], { environment: { SHOP_URL: url } })
-  expect(code, stderr).toBe(0)
+  const schema = 'create table if not exists counter (id varchar(20) primary key, n bigint not null)'
+  const participant = await (server === 'postgres' ? postgres : mysql)('shop', { url, schema }).connect()
+  await participant.migrate()
+  await participant.close()
   return url
 }
 

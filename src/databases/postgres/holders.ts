@@ -13,7 +13,7 @@ import type { Held, Holder } from '../participant-contract.ts'
 const lookedAtMax = 200
 
 /** A prepared transaction has no pid. Without pg_read_all_stats, the age and the state of another role's session are null. */
-export const lockers = `with locks as materialized (select * from pg_locks where granted),
+const lockers = `with locks as materialized (select * from pg_locks where granted),
 blockers as materialized (
   select unnest(pg_blocking_pids(pid)) as pid from pg_stat_activity
   where datname = current_database() and wait_event_type = 'Lock' and starts_with(application_name, 'headrace:')),

@@ -1,6 +1,5 @@
 /** The statements of a branch of a transaction over several databases: markers, decisions, epochs, and what is prepared. */
 import { endOlder, holdEpoch } from '../../../dist/databases/postgres/epoch-locks.js'
-import { lockers } from '../../../dist/databases/postgres/holders.js'
 import { heldEpochs, markerPart, raisedEpochs } from '../../../dist/databases/postgres/own-tables.js'
 import { world } from '../world.ts'
 import type { Result, Session, Statement } from './contract.ts'
@@ -9,8 +8,7 @@ import { SqlError } from './transaction.ts'
 import { list, type Row } from './wire.ts'
 
 // Only the log wants to know who holds a lock. A server may keep that from a role.
-know(
-  lockers,
+knowOnce(/pg_blocking_pids/, () =>
   atOnce(() => {
     throw new SqlError('42501', 'permission denied for view pg_locks')
   }),
