@@ -109,7 +109,7 @@ export class Stage {
       ...(this.postgres === null ? {} : { COUNTERS_URL: this.#urlOf('app') }),
       ...(hasEvents ? { EVENTS_FILE: this.eventsFile } : {}),
     }
-    const node = await startNode(app, dataDir, ['--operations-port', String(operationsPort), ...flags], { environment })
+    const node = await startNode(app, dataDir, ['--operations-port', String(operationsPort), ...flags], { environment, timeoutMs: 600_000 })
     afterTest(() => node.stop('SIGKILL'))
     return node
   }

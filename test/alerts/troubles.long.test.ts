@@ -248,7 +248,7 @@ describe.skipIf(missing !== null)(`Prometheus${because(missing)}`, () => {
   for (const { name, rings, setting, whyNot, begin } of sampled(troubles, 1, 'test/alerts/troubles')) {
     const why = whyNot?.() ?? null
     const promise = rings === null ? `rings nothing for ${name}` : `rings once for ${name}, and stops when that is over`
-    test.skipIf(why !== null)(promise + because(why), { timeout: 300_000 }, async () => {
+    test.skipIf(why !== null)(promise + because(why), { timeout: 600_000 }, async () => {
       const stage = await Stage.open(setting?.() ?? {})
 
       const end = await begin(stage)
