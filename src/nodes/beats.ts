@@ -1,5 +1,6 @@
 /** Gives this node's signs of life, and hears those of the others: now and then, and at once when the owner is looked for. */
 import type { Census, NodeAbout, SharedHome } from '../home/nodes-contract.ts'
+import { type Deferred, deferred } from '../std/deferred.ts'
 import { detach, tellDefect } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { Wakeup } from '../std/wakeup.ts'
@@ -29,6 +30,8 @@ export class Beats {
   readonly #life = new Lifetime()
   readonly #wakeup = new Wakeup()
   #census: Census
+  /** Who waits for the next look. */
+  #next: Deferred<boolean> | null = null
   /** Why home did not answer; null when it did. */
   trouble: unknown = null
   /** When home answered last, on the monotonic clock. */
@@ -62,6 +65,13 @@ export class Beats {
     this.#wakeup.wake()
   }
 
+  /** Looks, and tells whether home has answered a look that began after this call. Never resolves after `stop`. */
+  answers(): Promise<boolean> {
+    this.look()
+    this.#next ??= deferred()
+    return this.#next.promise
+  }
+
   stop(): void {
     this.#life.end()
   }
@@ -71,8 +81,11 @@ export class Beats {
     for (;;) {
       await this.#wakeup.wait({ signal, ms: this.#parts.hurry() ? hurryMs : beatMs })
       if (signal.aborted) return
+      const waiting = this.#next
+      this.#next = null
       // A node without signs of life is taken for gone.
       await this.#beat().catch(tellDefect)
+      waiting?.resolve(this.trouble === null)
     }
   }
 

@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { awayMsMax, type CommandMessage, type Link } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { HeldCommand, HeldCommands, waitingUnitsMax } from './held.ts'
+import { HeldCommand, HeldCommands, type Holder, waitingUnitsMax } from './held.ts'
 
 const message: CommandMessage = {
   command: 'c',
@@ -15,16 +15,23 @@ const message: CommandMessage = {
   suspect: false,
 }
 
-it('a command that an owner may have applied is not refused as if nobody had', () => {
+const holder: Holder = {
+  hold: () => false,
+  refusal: async () => new HeadraceError('not-ready'),
+  answered: () => {},
+  keyOf: () => null,
+}
+
+it('a command that an owner may have applied is not refused as if nobody had', async () => {
   const heard: string[] = []
-  const refusing = (code: 'owner-changed' | 'stopping'): Pick<Link, 'take'> => ({
+  const refusing = (code: 'owner-changed' | 'stopping' | 'command-unknown'): Pick<Link, 'take'> => ({
     take: (_message, caller) => {
       caller.refused(new HeadraceError(code))
       return { keep: () => {} }
     },
   })
   const command = (): HeldCommand =>
-    new HeldCommand({ hold: (_command, { code }) => code === 'owner-changed', answered: () => {}, keyOf: () => null }, 1, message, {
+    new HeldCommand({ ...holder, hold: (_command, { code }) => code === 'owner-changed' }, 1, message, {
       settled: () => {},
       kept: () => {},
       refused: ({ code }) => heard.push(code),
@@ -36,10 +43,14 @@ it('a command that an owner may have applied is not refused as if nobody had', (
   passedOn.send(refusing('stopping'))
   neverSent.giveUp(new HeadraceError('stopping'))
   expect(heard).toEqual(['stopping', 'outcome-unknown', 'outcome-unknown', 'stopping'])
+
+  const toOlder = command()
+  toOlder.send(refusing('owner-changed'))
+  toOlder.send(refusing('command-unknown'))
+  await expect.poll(() => heard.slice(4)).toEqual(['outcome-unknown'])
 })
 
 it('a node without an owner keeps no more text than its bound, however few the commands are', () => {
-  const holder = { hold: () => false, answered: () => {}, keyOf: () => null }
   const caller = { settled: () => {}, kept: () => {}, refused: () => {} }
   const large = { ...message, input: 'x'.repeat(waitingUnitsMax / 1024) }
   const held = new HeldCommands()
@@ -51,7 +62,7 @@ it('a node without an owner keeps no more text than its bound, however few the c
 it('a command under which owner after owner fails is given back to its caller, once that one has waited long enough', () => {
   const refused = vi.fn()
   const command = (): HeldCommand =>
-    new HeldCommand({ hold: () => true, answered: () => {}, keyOf: () => null }, 1, message, { settled: () => {}, kept: () => {}, refused })
+    new HeldCommand({ ...holder, hold: () => true }, 1, message, { settled: () => {}, kept: () => {}, refused })
   const [often, once] = [command(), command()]
   const failure = new HeadraceError('storage-failed')
   for (let owners = 0; owners < 10; owners++) often.refused(failure)

@@ -1,5 +1,6 @@
 /** A command on its way to whoever owns home. When the owner changes before it has its answer, it is sent to the next one. */
 import { awayMsMax, type Caller, type CommandAddress, type CommandMessage, type Link, type Settled, type Taken } from '../link/contract.ts'
+import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 
 /** What waits at a node for an answer of the owner. The owner lets fewer wait, by the limits of the app: this is for the time without one. */
@@ -17,6 +18,8 @@ const notTaken: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
 export interface Holder {
   /** Keeps a command that an owner gave back. False when the error is for its caller. */
   hold(command: HeldCommand, error: HeadraceError): boolean
+  /** What a caller is told of a command that the owner does not know. Never rejects. */
+  refusal(command: string, unknown: HeadraceError): Promise<HeadraceError>
   answered(): void
   /** The key of a command, as the owner finds it; null when that takes time, or the owner refuses it. */
   keyOf(message: CommandMessage, sent: Caller['sent']): string | null
@@ -106,6 +109,11 @@ export class HeldCommand implements Caller, Taken {
     this.#taken = null
     const isInVain = error.code === 'storage-failed' && ++this.#failedOwners >= failedOwnersMax && this.isLate
     if (!isInVain && this.#holder.hold(this, error)) return
+    if (error.code === 'command-unknown') detach(this.#holder.refusal(this.name, error).then((refusal) => this.#refuse(refusal)))
+    else this.#refuse(error)
+  }
+
+  #refuse(error: HeadraceError): void {
     this.#holder.answered()
     this.#caller.refused(this.#wasSent && notTaken.has(error.code) ? new HeadraceError('outcome-unknown') : error)
   }

@@ -105,7 +105,7 @@ export class NodeLink implements Link, Holder {
     this.#otherNames = new OtherNames({
       self: parts.name,
       beats: () => this.#tenure.beats,
-      isComing: (command) => this.#isComing(command),
+      has: (command) => this.#has(command),
       signal: this.#life.signal,
     })
     this.identity = identityRule(parts.definition)
@@ -119,8 +119,7 @@ export class NodeLink implements Link, Holder {
     }
     this.#order += 1
     this.#unanswered += 1
-    const told = this.#has(message.command) ? caller : this.#otherNames.careful(message.command, caller)
-    const command = new HeldCommand(this, this.#order, message, told)
+    const command = new HeldCommand(this, this.#order, message, caller)
     const { link } = this.#tenure
     if (link !== null && !this.#isEarly(message.command) && !this.#held.precede(command)) command.send(link)
     else if (!this.#held.isFull) this.#keep(command)
@@ -146,6 +145,10 @@ export class NodeLink implements Link, Holder {
     return true
   }
 
+  refusal(command: string, unknown: HeadraceError): Promise<HeadraceError> {
+    return this.#otherNames.refusal(command, unknown)
+  }
+
   #has(command: string): boolean {
     return this.#parts.definition.commands.has(command)
   }
@@ -155,10 +158,13 @@ export class NodeLink implements Link, Holder {
     return HeadraceError.is(error) && error.code === 'command-unknown' && this.#isComing(command)
   }
 
-  /** As `#nextKnows`, also where this node has not heard yet of the node that knows. */
-  async #anyKnows(command: string, error: unknown): Promise<boolean> {
-    if (!HeadraceError.is(error) || error.code !== 'command-unknown') return false
-    return this.#isComing(command) || (!this.#has(command) && this.#otherNames.isComing(command))
+  /** Throws the refusal for the caller, unless the owner did not know a command and the next one will. */
+  async #mustCome(command: string, error: unknown): Promise<void> {
+    if (!HeadraceError.is(error) || error.code !== 'command-unknown') throw error
+    if (this.#isComing(command)) return
+    const refusal = await this.refusal(command, error)
+    // This node may have heard of the next owner only now.
+    if (!this.#isComing(command)) throw refusal
   }
 
   /** Whether the owner does not know a command, and the next one will: until then it is held, and so is what comes behind it of its key. */
@@ -255,8 +261,8 @@ export class NodeLink implements Link, Holder {
       const known = await this.#askOwner((owner) => owner.outcome(address))
       return known.state === 'unknown' && (mayCome || this.#mayCome) ? { state: 'pending' } : known
     } catch (error) {
-      if (await this.#anyKnows(address.command, error)) return { state: 'pending' }
-      throw error
+      await this.#mustCome(address.command, error)
+      return { state: 'pending' }
     }
   }
 
@@ -274,7 +280,9 @@ export class NodeLink implements Link, Holder {
         return await this.#askOwner((owner) => owner.awaitOutcome(address, signal), signal)
       } catch (error) {
         const isMissing = HeadraceError.is(error) && error.code === 'outcome-missing'
-        if (signal.aborted || !(isMissing ? mayCome || this.#mayCome : await this.#anyKnows(address.command, error))) throw error
+        if (!isMissing) await this.#mustCome(address.command, error)
+        else if (!mayCome && !this.#mayCome) throw error
+        if (signal.aborted) throw isMissing ? error : new HeadraceError('wait-aborted', undefined, { cause: signal.reason })
         await pause(releasePauseMs, signal)
       }
     }

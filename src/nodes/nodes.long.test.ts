@@ -202,7 +202,7 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     await expect.poll(() => old.app.deadLetters.list()).toMatchObject([{ id: 'counter.reset/default/late', code: 'command-unknown' }])
   })
 
-  it('refuse a command that the newer version of the app has no more', async () => {
+  it('deny a command that the newer version of the app has no more once the old node has left', async () => {
     const url = await database()
     const old = await started(countingApp(url, { nodeName: 'a' }, true))
     const newer = await started(countingApp(url, { nodeName: 'b' }))
@@ -217,7 +217,9 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
       () => old.app.link.outcome(address),
       () => old.app.link.awaitOutcome(address, signal),
     ])
-      await expect(call()).rejects.toMatchObject({ code: 'command-unknown' })
+      await expect(call()).rejects.toMatchObject({ code: 'not-ready' })
+    await old.app.stop()
+    await expect.poll(() => newer.app.link.outcome(address).catch((error: unknown) => error)).toMatchObject({ code: 'command-unknown' })
   })
 
   it('count together how often commands come, and begin anew at most once with each owner', async () => {

@@ -66,6 +66,22 @@ describe.skipIf(missing !== null)(`an old node${because(missing)}`, () => {
     expect(await Promise.all([send(old, 'new', '1'), codeOf(ask(old, 'fresh'))])).toEqual(['not-ready', 'not-ready'])
   })
 
+  it('denies no command of a newer node that drains, and neither does that node', async () => {
+    const url = await database()
+    const [old, newer] = [await node(url, 'a'), await node(url, 'b', { commands: ['new'] })]
+    expect(await send(newer, 'new', '1')).toBe('b')
+    await newer.link.operations.drain('b', true)
+    for (const app of [old, newer])
+      await expect.poll(() => nodes(app), { timeout: 15_000 }).toMatchObject([{ owner: true }, { owner: false }])
+    const address = { command: 'new', tenant: 'default', id: '2' }
+    for (const app of [old, newer]) {
+      const asked = [app.link.outcome(address), app.link.awaitOutcome(address, AbortSignal.timeout(15_000))]
+      expect(await Promise.all([send(app, 'new', '1'), ...asked.map(codeOf)])).toEqual(['not-ready', 'not-ready', 'not-ready'])
+    }
+    await newer.link.operations.drain('b', false)
+    await expect.poll(() => send(old, 'new', '1'), { timeout: 15_000 }).toBe('b')
+  })
+
   it('passes a bulk request and a query on to a newer owner, and denies what no node has', async () => {
     const url = await database()
     const old = await node(url, 'a')
@@ -78,6 +94,21 @@ describe.skipIf(missing !== null)(`an old node${because(missing)}`, () => {
     expect(await ask(old, 'fresh')).toBe('"b"')
     expect(await bulk(server.url, 'none', lines)).toMatchObject({ status: 404, json: { code: 'command-unknown' } })
     expect([await send(old, 'none', '1'), await codeOf(ask(old, 'none'))]).toEqual(['command-unknown', 'query-unknown'])
+  })
+
+  it('denies a name after one look at home', async () => {
+    const url = await database()
+    const old = await node(url, 'a')
+    const client = await connected(url)
+    const beats = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
+    const looks: number[] = []
+    // Signs are given meanwhile, too.
+    for (let n = 0; n < 20; n++) {
+      const before = await beats()
+      expect(await send(old, 'none', '1')).toBe('command-unknown')
+      looks.push((await beats()) - before)
+    }
+    expect(looks).toContain(1)
   })
 
   it('shares its looks at home among all unknown names, and lets no more than a thousand wait', async () => {

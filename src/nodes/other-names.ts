@@ -1,36 +1,35 @@
 /**
- * Commands and queries that the app of this node does not have. While versions
- * change, another node may have them, and a 404 is final for its caller. So a name
- * is denied only by signs of life that were read after it came.
+ * Commands that the owner does not have, and queries that this node does not have.
+ * While versions change, another node may have them, and a 404 is final for its caller.
+ * So a name is denied only when no living node has it, by signs of life that were read
+ * after it came. A lone node must look too: only home tells that it is still alone.
  *
  * Callers choose these names. However many come, they share the looks at home, and
  * none of them is held with the commands that wait for an owner.
  */
 import { isName } from '../app/command.ts'
 import type { NodeRow } from '../home/nodes-contract.ts'
-import type { Caller } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
-import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Rounds } from '../std/rounds.ts'
+import { unless, within } from '../std/within.ts'
 import type { Beats } from './beats.ts'
 
 /** Callers that wait for a look. Past it, the last look answers. */
 const waitingMax = 1_000
-/** Between two looks, in milliseconds. */
-const gatherMs = 50
-/** Longest wait for home, and the pause while it lasts, in milliseconds. Past it, the last look answers. */
+/** From the start of one look to the next, in milliseconds: each writes a sign of life. */
+const gapMs = 25
+/** Longest wait for home, in milliseconds. Past it, the last look answers. */
 const lookMsMax = 1_000
-const lookPauseMs = 10
-/** The queries of a node count until it has given no sign for so long, in milliseconds. */
+/** The names of a node count until it has given no sign for so long, in milliseconds. */
 const silentMsMax = 5_000
 
 export interface OtherNamesParts {
   /** The name of this node. */
   readonly self: string
-  readonly beats: () => Pick<Beats, 'census' | 'signs' | 'look'>
-  /** Whether home goes to a node that knows a command, or has just gone there. */
-  readonly isComing: (command: string) => boolean
+  readonly beats: () => Pick<Beats, 'census' | 'signs' | 'answers'>
+  /** Whether the app of this node has a command. */
+  readonly has: (command: string) => boolean
   /** Aborts when this node stops. */
   readonly signal: AbortSignal
 }
@@ -39,31 +38,21 @@ export class OtherNames {
   readonly #parts: OtherNamesParts
   readonly #looks: Rounds
   #waiting = 0
+  #lookedAt = Number.NEGATIVE_INFINITY
 
   constructor(parts: OtherNamesParts) {
     this.#parts = parts
     this.#looks = new Rounds(
       () => this.#look(),
-      () => pause(gatherMs, parts.signal),
+      () => this.#gap(),
     )
   }
 
-  /** Whether a command that the owner did not know will be known, by what the nodes say now. */
-  async isComing(command: string): Promise<boolean> {
-    await this.#lookFor(command)
-    return this.#parts.isComing(command)
-  }
-
-  /** The same caller, who is told to send its command again where the 404 of the owner came too early. Later commands have passed it by then. */
-  careful(command: string, caller: Caller): Caller {
-    const refuse = async (error: HeadraceError): Promise<void> =>
-      caller.refused((await this.isComing(command)) ? elsewhere('command', command) : error)
-    return {
-      sent: caller.sent,
-      settled: (outcome) => caller.settled(outcome),
-      kept: () => caller.kept(),
-      refused: (error) => (error.code === 'command-unknown' ? detach(refuse(error)) : caller.refused(error)),
-    }
+  /** The 404 of the owner when no node has the command, else 'not-ready': such a node may own home later, or have applied the id. */
+  async refusal(command: string, unknown: HeadraceError): Promise<HeadraceError> {
+    const isKnown = (): boolean => this.#parts.has(command) || this.#others.some(({ about }) => about.commands.includes(command))
+    if (!isKnown()) await this.#lookFor(command)
+    return isKnown() ? elsewhere('command', command) : unknown
   }
 
   /** The answer of the owner to a query; null when no node has the query. Throws 'not-ready' when only a standby has it. */
@@ -93,19 +82,22 @@ export class OtherNames {
     this.#waiting -= 1
   }
 
+  async #gap(): Promise<void> {
+    const leftMs = this.#lookedAt + gapMs - performance.now()
+    if (leftMs > 0) await pause(leftMs, this.#parts.signal)
+  }
+
   async #look(): Promise<void> {
-    const { signal } = this.#parts
-    const beats = this.#parts.beats()
-    const until = performance.now() + lookMsMax
-    // The first answer may be to a question from before.
-    for (let answers = 0; answers < 2; answers++) {
-      const { census } = beats
-      beats.look()
-      while (beats.census === census && !signal.aborted && performance.now() < until) await pause(lookPauseMs, signal)
+    const { beats, signal } = this.#parts
+    this.#lookedAt = performance.now()
+    const until = this.#lookedAt + lookMsMax
+    while (!signal.aborted && performance.now() < until) {
+      if ((await within(unless(beats().answers(), signal), until - performance.now())) !== false) return
+      await pause(gapMs, signal)
     }
   }
 }
 
 function elsewhere(kind: 'command' | 'query', name: string): HeadraceError {
-  return new HeadraceError('not-ready', `Only a node with another version of the app has the ${kind} '${name}'. Send it again.`)
+  return new HeadraceError('not-ready', `The ${kind} '${name}' is only in the app of a node that is not the owner. Send it again.`)
 }
