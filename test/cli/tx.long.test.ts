@@ -253,14 +253,15 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect((await list(file, ...data)).doubts).toEqual([])
   })
 
-  it('says which verdict is safe when the home of an app is lost, and why', async () => {
+  it('calls a verdict safe only when a database proves it, while the home of an app is not found', async () => {
     const dataDir = join(folder.path, 'app')
     await appKilledAt('transaction.after-decision', { file, dataDir, id: 'm3', environment })
     const lost = [file, '--data', join(folder.path, 'lost')]
     const { gid } = (await list(...lost)).doubts[0] as Doubt
     const { stdout } = await tx(['show', gid, ...lost])
-    expect(stdout).toMatch(/'abort' is\s+safe: no caller has an outcome.*\s+After 'commit' a retry applies twice/)
-    expect(stdout.match(/headrace tx resolve .*/g)).toEqual([`headrace tx resolve ${gid} abort`])
+    expect(stdout).toMatch(/No verdict is safe while home may exist.*SQLite files.*After 'commit' a retry applies twice/s)
+    // Home lives, and has decided to commit.
+    expect(onlyDocument(await tx(['show', gid, ...lost, '--json']))).toMatchObject({ advice: { verdict: null, ifHomeIsLost: null } })
 
     const first = await tx(['resolve', gid, 'commit', '--url', `stock=${pg.url}`, '--yes'])
     expect(first.stderr).toContain("After 'commit' a retry applies twice")

@@ -1,5 +1,7 @@
 /**
- * Which verdict is safe for a transaction whose home is lost for good.
+ * Which verdict is safe for a transaction whose home cannot be asked. Only a database
+ * that has ended it proves one: a home that is not found looks like one that is lost,
+ * and may have decided to commit. Whether it is lost, only a person knows.
  *
  * The home of an app has the ids of its commands, and an outcome goes out only when
  * every database has committed. So no caller was told of a batch that is prepared,
@@ -13,26 +15,51 @@ import type { Doubt } from '../../transaction/doubts.ts'
 const claimsMax = 1_000
 
 export interface Advice {
-  /** Null when the evidence allows no advice. */
+  /** The verdict that is safe whatever became of home; null when the evidence proves none. */
   readonly verdict: 'commit' | 'abort' | null
+  /** The verdict for a home that is gone for good; null when the evidence allows no advice. */
+  readonly ifHomeIsLost: 'commit' | 'abort' | null
   /** Why, in lines that fit a terminal. */
   readonly why: readonly string[]
 }
 
-/** Null where home is known, or nothing is left to end. */
-export async function adviceOn(deployment: Deployment, { state, verdict, branches }: Doubt): Promise<Advice | null> {
-  if (state !== 'home-unknown' || !branches.some((branch) => branch.state === 'prepared')) return null
-  if (verdict === 'abort') return { verdict, why: ["Only 'abort' is safe: a database has undone it."] }
-  if (verdict === null && branches.some((branch) => branch.state === 'away'))
-    return { verdict, why: ['No verdict is safe while a database does not answer: it may have ended there.'] }
+/** Null where home is known, or nothing is left to end. `mayHaveFiles`: the app may have SQLite files, which nobody asks here. */
+export async function adviceOn(deployment: Deployment, doubt: Doubt, mayHaveFiles: boolean): Promise<Advice | null> {
+  const { state, verdict, branches } = doubt
+  const advice = (...why: readonly string[]): Advice => ({ verdict, ifHomeIsLost: verdict, why })
+  if (!branches.some((branch) => branch.state === 'prepared')) return null
+  if (mayHaveEnded(doubt)) return advice('No verdict is safe while a database does not answer: it may have ended there.')
+  if (state !== 'home-unknown') return null
+  if (verdict === 'abort') return advice("Only 'abort' is safe: a database has undone it.")
   const isOfApp = await isHomeOfApp(deployment)
-  if (verdict === 'commit') return { verdict, why: ["Only 'commit' is safe: a database has committed it.", ...(isOfApp ? retried : [])] }
-  return isOfApp ? { verdict: 'abort', why: unanswered } : { verdict: null, why: unproven }
+  if (verdict === 'commit') return advice("Only 'commit' is safe: a database has committed it.", ...(isOfApp ? retried : []))
+  if (!isOfApp) return advice(...unproven)
+  return mayHaveFiles
+    ? advice(...unfound, ...inFiles, ...unanswered)
+    : { ...advice(...unfound, ...inNone, ...unanswered), ifHomeIsLost: 'abort' }
 }
 
+/** Whether nothing proves a verdict, and a database other than home does not answer: `resolve` then refuses both. */
+export function mayHaveEnded({ home, verdict, branches }: Doubt): boolean {
+  return verdict === null && branches.some(({ participant, state }) => state === 'away' && participant !== home)
+}
+
+const unfound = [
+  'No verdict is safe while home may exist: it may have decided to commit, and',
+  'a node that starts on it ends the transaction. Look for home first (--data).',
+  '',
+]
+
+const inNone = ["If home is gone for good, and all databases of the app are given, use 'abort':"]
+
+const inFiles = [
+  'If home is gone for good, look into the SQLite files that the app has left.',
+  "If one has the rows of this batch, only 'commit' keeps the databases alike.",
+  "If none has, and all other databases of the app are given, use 'abort':",
+]
+
 const unanswered = [
-  "If home is gone for good, and all databases of the app are given, 'abort' is",
-  'safe: no caller has an outcome of this batch, and a retry then applies once.',
+  'no caller has an outcome of this batch, and a retry then applies once.',
   "After 'commit' a retry applies twice, because the ids were lost with home.",
 ]
 

@@ -32,6 +32,8 @@ export interface Deployments {
   readonly databases: readonly string[]
   /** Databases that could not be asked. */
   readonly away: readonly Away[]
+  /** The app has SQLite files, or was not given. */
+  readonly mayHaveFiles: boolean
   /** Everything in doubt, of all deployments, oldest first. */
   doubts(): Promise<Doubt[]>
   close(): Promise<void>
@@ -78,6 +80,7 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
       deployments,
       databases: handles.map(({ name }) => name),
       away,
+      mayHaveFiles: given.app === null || others.length > 0,
       async doubts() {
         const lists = await Promise.all(deployments.map((opened) => listDoubts(opened)))
         return lists.flat().sort((a, b) => (a.since ?? Infinity) - (b.since ?? Infinity))

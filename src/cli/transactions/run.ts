@@ -60,8 +60,8 @@ async function lookTwice(deployments: Deployments, afterMs: number): Promise<Dou
 export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string): Promise<number> {
   return withDeployments(flags, { deployment: deploymentOf(gid) }, async (deployments) => {
     const doubt = await doubtOf(deployments, gid)
-    const advice = await adviceOn(onlyOneOf(deployments), doubt)
-    terminal.document({ ...doubt, advice: advice && { verdict: advice.verdict, why: advice.why.join(' ') } })
+    const advice = await adviceOn(onlyOneOf(deployments), doubt, deployments.mayHaveFiles)
+    terminal.document({ ...doubt, advice: advice && { ...advice, why: advice.why.filter((line) => line !== '').join(' ') } })
     printDoubt(terminal, doubt, advice)
     printAway(terminal, deployments.away)
     return exitCodes.ok
@@ -76,7 +76,7 @@ export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: stri
   return withDeployments(flags, { deployment: deploymentOf(gid), toWrite: true }, async (deployments) => {
     const doubt = await doubtOf(deployments, gid)
     terminal.note(`${gid} is ${doubt.state}: ${doubt.message}`)
-    for (const line of (await adviceOn(onlyOneOf(deployments), doubt))?.why ?? []) terminal.note(line)
+    for (const line of (await adviceOn(onlyOneOf(deployments), doubt, deployments.mayHaveFiles))?.why ?? []) terminal.note(line)
     if (!(await confirmed(terminal, { what: question(doubt, wanted), yes: flags.yes }))) return exitCodes.failed
     const opened = onlyOneOf(deployments)
     await ended(opened, gid, wanted)

@@ -3,7 +3,7 @@ import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transac
 import { parseGid } from '../../transaction/gid.ts'
 import { duration, type Style, table, type Terminal } from '../terminal.ts'
 import { shellWord } from '../../std/shell.ts'
-import type { Advice } from './advice.ts'
+import { type Advice, mayHaveEnded } from './advice.ts'
 import type { Away } from './deployments.ts'
 
 const stateStyles: Readonly<Record<DoubtState, Style>> = {
@@ -70,11 +70,13 @@ export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | nu
   terminal.print()
   printBranches(terminal, branches)
   terminal.print()
-  const [first, ...more] = advice?.verdict ? [advice.verdict] : possibleVerdicts(doubt)
+  const [first, ...more] = advice?.ifHomeIsLost ? [advice.ifHomeIsLost] : possibleVerdicts(doubt)
   if (state !== 'heuristic' && state !== 'away') terminal.print(`  ${remedy(doubt) ?? ''}`)
-  if (first === undefined) return
   if (advice !== null) for (const line of ['', ...advice.why, '']) terminal.print(line && `  ${line}`)
-  terminal.print(first === 'forget' ? '  When the databases are right:' : '  By hand, where nobody else will:')
+  if (first === undefined) return
+  const isUnproven = state === 'home-unknown' && doubt.verdict === null
+  if (first === 'forget') terminal.print('  When the databases are right:')
+  else terminal.print(isUnproven ? '  Only if home is gone for good:' : '  By hand, where nobody else will:')
   for (const verdict of [first, ...more]) terminal.print(`    headrace tx resolve ${shellWord(gid)} ${verdict}`)
 }
 
@@ -108,9 +110,11 @@ function remedy({ state, gid }: Doubt): string | null {
 }
 
 /** What `resolve` would not refuse, as far as can be told. */
-function possibleVerdicts({ state, home, verdict, branches }: Doubt): readonly DoubtVerdict[] {
+function possibleVerdicts(doubt: Doubt): readonly DoubtVerdict[] {
+  const { state, home, verdict, branches } = doubt
   if (!branches.some((branch) => branch.state === 'prepared')) return state === 'heuristic' ? ['forget'] : []
   if (verdict !== null) return [verdict]
+  if (mayHaveEnded(doubt)) return []
   return home === null || state === 'away' ? ['commit', 'abort'] : ['abort']
 }
 
