@@ -109,10 +109,16 @@ export interface SeenBatch {
 /** The last batch of home, and the server that had it. */
 export type ServerBatch = Pick<SeenBatch, 'server' | 'batch'>
 
-/** Keeps the last batch that a node knows of for its next process. Each call has left the process when it returns. */
+/** The last batch that a node knows of. */
+export interface KnownBatch extends ServerBatch {
+  /** When the node heard of it first, in milliseconds since 1970. */
+  readonly at: number
+}
+
+/** Keeps the last batch that a node knows of for its next process. Each call has left the process when it returns, and none throws. */
 export interface BatchMemory {
-  read(): ServerBatch | null
-  write(known: ServerBatch): void
+  read(): KnownBatch | null
+  write(known: KnownBatch): void
 }
 
 /** What is older in a cache than home. */

@@ -1,30 +1,45 @@
 /**
  * The last batch that a node knows of, in a file in memory: the next owner process of
  * the node finds it there, however the last one ended. It costs one small write a batch.
+ *
+ * It serves a line of the log, and is written when a batch is committed already. So a
+ * file that fails, as on a full disk, fails nothing else: the next process knows less.
  */
 import { existsSync, openSync, readFileSync, writeSync } from 'node:fs'
-import type { BatchMemory, ServerBatch } from '../home/nodes-contract.ts'
+import type { BatchMemory, KnownBatch } from '../home/nodes-contract.ts'
 import { writeFile } from '../std/private-files.ts'
 
-/** Each write has this size, so none needs more room than the file has. */
+/** Each write has this size, so it covers the one before, and only the first needs room. */
 const fileBytes = 64
 
 export class BatchFile implements BatchMemory {
   readonly #path: string
-  readonly #file: number
+  #file: number | null = null
 
   constructor(path: string) {
-    if (!existsSync(path)) writeFile(path, ''.padEnd(fileBytes))
     this.#path = path
-    this.#file = openSync(path, 'r+')
   }
 
-  read(): ServerBatch | null {
-    const [server, batch] = readFileSync(this.#path, 'utf8').trim().split(' ')
-    return server === undefined || batch === undefined ? null : { server, batch: Number(batch) }
+  read(): KnownBatch | null {
+    try {
+      const [server = '', batch, at] = readFileSync(this.#path, 'utf8').trim().split(' ')
+      return at === undefined ? null : { server, batch: Number(batch), at: Number(at) }
+    } catch {
+      return null
+    }
   }
 
-  write({ server, batch }: ServerBatch): void {
-    writeSync(this.#file, `${server} ${batch}`.padEnd(fileBytes), 0)
+  write({ server, batch, at }: KnownBatch): void {
+    try {
+      this.#file ??= this.#open()
+      writeSync(this.#file, `${server} ${batch} ${at}`.padEnd(fileBytes), 0)
+    } catch {
+      // The next batch tries again.
+    }
+  }
+
+  #open(): number {
+    if (!existsSync(this.#path)) writeFile(this.#path, '')
+    return openSync(this.#path, 'r+')
   }
 }

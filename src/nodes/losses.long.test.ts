@@ -62,10 +62,10 @@ it.skipIf(missing !== null)(
     await expect.poll(owner, longer).toBe('b')
     await b.order(10)
     const lost = { database: 'counters', lostFrom: kept + 1, lostTo: last }
-    expect(named).toEqual([lost])
+    expect(named).toMatchObject([lost])
 
     a.way.leadTo(standby.port)
-    await expect.poll(() => named, longer).toEqual([lost, lost])
+    await expect.poll(() => named, longer).toMatchObject([lost, lost])
     await a.order(1)
     expect(named).toHaveLength(2)
   },

@@ -217,7 +217,7 @@ function followed(name: string): HeadraceError {
 export function wentBack(name: string, known: number, found: number): HeadraceError {
   return new HeadraceError(
     'fenced',
-    `PostgreSQL '${name}' ends at batch ${found}, but batch ${known} was committed and answered: it was restored, or a standby that was behind took over. What came after batch ${found} is lost. Start again to go on from there.`,
+    `PostgreSQL '${name}' ends at batch ${found}, but batch ${known} was committed and answered: it was restored, or a standby that was behind took over. What came after batch ${found} is lost, and the next owner goes on from there.`,
     { details: { database: name, known, found } },
   )
 }

@@ -8,13 +8,19 @@
  * again. That owner has written down at which batch it took home.
  */
 import { tell } from '../../std/diagnostics.ts'
-import type { BatchMemory, Census, ServerBatch } from '../nodes-contract.ts'
+import type { BatchMemory, Census, KnownBatch, ServerBatch } from '../nodes-contract.ts'
 import { takenAt } from './node-statements.ts'
+
+/** How far home was is noted so often, in milliseconds, and so many notes are kept: an hour. */
+const noteEveryMs = 1_000
+const notesMax = 3_600
 
 export class Losses {
   readonly #names: { readonly app: string; readonly database: string }
   readonly #memory: BatchMemory | undefined
-  #known: ServerBatch | null
+  #known: KnownBatch | null
+  /** Oldest first. Every batch after `batch` was committed after `at`. */
+  #notes: { readonly batch: number; readonly at: number }[] = []
   /** The server before the one that home is on. */
   #left: string | null = null
   #named = 0
@@ -27,20 +33,23 @@ export class Losses {
 
   /** Before any caller hears of the batch. */
   committed(batch: number): void {
-    if (this.#known !== null && batch > this.#known.batch) this.#know({ server: this.#known.server, batch })
+    if (this.#known !== null && batch > this.#known.batch) this.#know(this.#known.server, batch)
   }
 
   /** Before home is asked: it must have all that is known now. Returns what hears the answer. */
   asks(): (census: Census) => void {
-    const [known, named] = [this.#known, this.#named]
+    const [known, named, askedAt] = [this.#known, this.#named, Date.now()]
     return (census) => {
       // Another answer has shown the loss meanwhile.
       if (named !== this.#named) return
       const { server, batch } = census
       const found = known === null ? batch : this.#lowest(census, known)
+      const latest = this.#known
       const isLost = known !== null && found < known.batch
-      if (isLost) this.#name(found + 1, known.batch)
-      this.#know({ server, batch: isLost ? batch : Math.max(batch, this.#known?.batch ?? 0) })
+      if (isLost) this.#name(found, latest ?? known)
+      // What was committed meanwhile may be on the server before: the next answer tells whether home has it.
+      if (isLost || latest === null || batch >= latest.batch) this.#know(server, batch)
+      this.#note(batch, askedAt)
     }
   }
 
@@ -52,18 +61,29 @@ export class Losses {
     return isLater && taken?.server === server ? Math.min(taken.batch, batch) : batch
   }
 
-  #know(known: ServerBatch): void {
+  #know(server: string, batch: number): void {
     const before = this.#known
-    if (before?.server === known.server && before.batch === known.batch) return
-    if (before !== null && before.server !== known.server) this.#left = before.server
-    this.#known = known
-    this.#memory?.write(known)
+    if (before?.server === server && before.batch === batch) return
+    if (before !== null && before.server !== server) this.#left = before.server
+    this.#known = { server, batch, at: Date.now() }
+    this.#memory?.write(this.#known)
   }
 
-  #name(from: number, to: number): void {
+  #note(batch: number, at: number): void {
+    if (Math.abs(at - (this.#notes.at(-1)?.at ?? 0)) < noteEveryMs) return
+    if (this.#notes.push({ batch, at }) > notesMax) this.#notes.shift()
+  }
+
+  #name(kept: number, last: KnownBatch): void {
     this.#named += 1
+    this.#notes = this.#notes.filter(({ batch }) => batch <= kept)
     const { app, database } = this.#names
-    const message = `PostgreSQL '${database}' has lost batches ${from} to ${to}, and any later ones that this node has not seen: it was restored, or a standby that was behind took over. Their commands were answered and are undone, and their ids apply again.`
-    tell('headrace:notice', () => ({ app, level: 'error', message, details: { database, lostFrom: from, lostTo: to } }))
+    const after = this.#notes.at(-1)?.at
+    const lostAfter = after === undefined ? null : new Date(after).toISOString()
+    const lostUntil = new Date(last.at).toISOString()
+    const when = lostAfter === null ? `until ${lostUntil}` : `between ${lostAfter} and ${lostUntil}`
+    const message = `PostgreSQL '${database}' has lost batches ${kept + 1} to ${last.batch}, committed ${when}, and any later ones that this node has not seen: it was restored, or a standby that was behind took over. Their commands were answered and are undone, and their ids apply again.`
+    const details = { database, lostFrom: kept + 1, lostTo: last.batch, lostAfter, lostUntil }
+    tell('headrace:notice', () => ({ app, level: 'error', message, details }))
   }
 }
