@@ -5,7 +5,6 @@
  */
 import type { ErrorCode } from '../std/error-table.ts'
 import type { HeadraceError } from '../std/errors.ts'
-import type { BatchResult } from './batch.ts'
 import type { Command } from './command.ts'
 
 /** Held keys that are remembered. Those that were held first stay. */
@@ -101,7 +100,7 @@ export class Stalls {
     }
   }
 
-  committed({ outcomes, repeated }: Pick<BatchResult, 'outcomes' | 'repeated'>): void {
+  committed({ outcomes, repeated }: { outcomes: ReadonlyMap<Command, unknown>; repeated: ReadonlySet<Command> }): void {
     if (this.#work !== null) {
       this.#work.at = this.#now()
       this.#work.failure = null
