@@ -111,6 +111,8 @@ export type ServerBatch = Pick<SeenBatch, 'server' | 'batch'>
 
 /** The last batch that a node knows of. */
 export interface KnownBatch extends ServerBatch {
+  /** The server on which home had been taken last then; '-' when home did not say. */
+  readonly takenOn: string
   /** When the node heard of it first, in milliseconds since 1970. */
   readonly at: number
 }

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { BatchFile } from './batch-file.ts'
 
-const known = { server: '1798371207000', batch: Number.MAX_SAFE_INTEGER, at: 1_798_371_208_000 }
+const known = { server: '1798371207000', batch: Number.MAX_SAFE_INTEGER, takenOn: '1798371206000', at: 1_798_371_208_000 }
 
 function folder(): string {
   const path = mkdtempSync(join(tmpdir(), 'headrace-batch-'))

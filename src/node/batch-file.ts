@@ -22,17 +22,17 @@ export class BatchFile implements BatchMemory {
 
   read(): KnownBatch | null {
     try {
-      const [server = '', batch, at] = readFileSync(this.#path, 'utf8').trim().split(' ')
-      return at === undefined ? null : { server, batch: Number(batch), at: Number(at) }
+      const [server = '', batch, takenOn = '', at] = readFileSync(this.#path, 'utf8').trim().split(' ')
+      return at === undefined ? null : { server, batch: Number(batch), takenOn, at: Number(at) }
     } catch {
       return null
     }
   }
 
-  write({ server, batch, at }: KnownBatch): void {
+  write({ server, batch, takenOn, at }: KnownBatch): void {
     try {
       this.#file ??= this.#open()
-      writeSync(this.#file, `${server} ${batch} ${at}`.padEnd(fileBytes), 0)
+      writeSync(this.#file, `${server} ${batch} ${takenOn} ${at}`.padEnd(fileBytes), 0)
     } catch {
       // The next batch tries again.
     }

@@ -8,8 +8,8 @@
  * again. That owner has written down at which batch it took home.
  */
 import { tell } from '../../std/diagnostics.ts'
-import type { BatchMemory, Census, KnownBatch, ServerBatch } from '../nodes-contract.ts'
-import { takenAt } from './node-statements.ts'
+import type { BatchMemory, Census, KnownBatch } from '../nodes-contract.ts'
+import { takings } from './node-statements.ts'
 
 /** How far home was is noted so often, in milliseconds, and so many notes are kept: an hour. */
 const noteEveryMs = 1_000
@@ -33,7 +33,7 @@ export class Losses {
 
   /** Before any caller hears of the batch. */
   committed(batch: number): void {
-    if (this.#known !== null && batch > this.#known.batch) this.#know(this.#known.server, batch)
+    if (this.#known !== null && batch > this.#known.batch) this.#know({ ...this.#known, batch })
   }
 
   /** Before home is asked: it must have all that is known now. Returns what hears the answer. */
@@ -43,29 +43,32 @@ export class Losses {
       // Another answer has shown the loss meanwhile.
       if (named !== this.#named) return
       const { server, batch } = census
+      const takenOn = takings(census.ownership)[0]?.server ?? '-'
       const found = known === null ? batch : this.#lowest(census, known)
       const latest = this.#known
       const isLost = known !== null && found < known.batch
       if (isLost) this.#name(found, latest ?? known)
       // What was committed meanwhile may be on the server before: the next answer tells whether home has it.
-      if (isLost || latest === null || batch >= latest.batch) this.#know(server, batch)
+      if (isLost || latest === null || batch >= latest.batch) this.#know({ server, batch, takenOn })
       this.#note(batch, askedAt)
     }
   }
 
   /** The lowest batch that home has ended at since this one was known. */
-  #lowest({ server, batch, ownership }: Census, known: ServerBatch): number {
-    const taken = takenAt(ownership)
+  #lowest({ server, batch, ownership }: Census, known: KnownBatch): number {
+    const all = takings(ownership)
+    const seen = all.findIndex((each) => each.server === known.takenOn)
+    const later = seen >= 0 ? all.slice(0, seen) : all.filter((each) => each.server === server)
     // On a server that this node has seen before, home may have been taken before the known batch.
-    const isLater = server !== known.server && server !== this.#left
-    return isLater && taken?.server === server ? Math.min(taken.batch, batch) : batch
+    const since = later.filter((each) => each.server !== known.server && each.server !== this.#left)
+    return Math.min(batch, ...since.map((each) => each.batch))
   }
 
-  #know(server: string, batch: number): void {
+  #know({ server, batch, takenOn }: Omit<KnownBatch, 'at'>): void {
     const before = this.#known
-    if (before?.server === server && before.batch === batch) return
+    if (before?.server === server && before.batch === batch && before.takenOn === takenOn) return
     if (before !== null && before.server !== server) this.#left = before.server
-    this.#known = { server, batch, at: Date.now() }
+    this.#known = { server, batch, takenOn, at: Date.now() }
     this.#memory?.write(this.#known)
   }
 

@@ -127,21 +127,27 @@ export const forget = (name: string, seenBeat: number): Part =>
 export const leave = (name: string, life: string): Part =>
   ask('delete from headrace.headrace_node where name = $1 and life = $2 returning 1', name, life)
 
+/** Servers that the name of an opening lists. */
+const takingsMax = 4
+
 /**
  * The name of an opening of home. It also names the reign before it, when that
  * ended in order: then no batch that a node has seen of it is lost. And it names the
- * server, with the lowest batch at which home was taken there (`losses.ts`).
+ * last servers, each with the lowest batch at which home was taken there (`losses.ts`).
  */
 export function ownerAfter({ ownership: before, server, batch }: Census, name: string): string {
-  const taken = takenAt(before)
-  const lowest = taken?.server === server ? Math.min(taken.batch, batch) : batch
-  return [name, before?.closed === true ? before.reign : '-', server, lowest].join(' ')
+  const earlier = takings(before)
+  const here = earlier[0]?.server === server ? earlier.shift() : undefined
+  const all = [{ server, batch: Math.min(here?.batch ?? batch, batch) }, ...earlier].slice(0, takingsMax)
+  return [name, before?.closed === true ? before.reign : '-', ...all.map((each) => `${each.server}@${each.batch}`)].join(' ')
 }
 
-/** Null when a node of 65c8e7d has taken home, or none. */
-export function takenAt(ownership: Ownership | null): ServerBatch | null {
-  const [, , server, batch] = ownership?.owner.split(' ') ?? []
-  return server === undefined ? null : { server, batch: Number(batch) }
+/** Where home was taken, the latest first. A node of 65c8e7d that takes home leaves none. */
+export function takings(ownership: Ownership | null): ServerBatch[] {
+  return (ownership?.owner.split(' ').slice(2) ?? []).map((each) => {
+    const [server = '', batch] = each.split('@')
+    return { server, batch: Number(batch) }
+  })
 }
 
 /** An owner raises its epoch when it cannot know what became of a batch: from then on the numbers may be those of other batches. */
