@@ -89,7 +89,9 @@ export class Stalls {
     const metAt = this.#now()
     if (this.#held.size >= keysMax) this.#forget(metAt)
     const { database, lockedTable = table, lockedRow } = conflict.details ?? {}
-    const place = { database: String(database), table: lockedTable === null ? null : String(lockedTable) }
+    // Only the statement tells the schema.
+    const named = table?.endsWith(`.${lockedTable}`) ? table : lockedTable
+    const place = { database: String(database), table: named === null ? null : String(named) }
     for (const { entry } of commands) {
       const { key, command } = entry
       const known = this.#held.get(key)

@@ -26,6 +26,13 @@ async function holding(url: string, text: string): Promise<number> {
   return rows[0].pid
 }
 
+/** Reads the table `report` as a query of the app does, and does not wait for the answer. */
+async function reading(url: string): Promise<void> {
+  const client = await connected(url)
+  await client.query("set application_name = 'headrace:counters:reads'")
+  client.query('select from report').catch(() => undefined)
+}
+
 /** Sends a command, and waits until the first finding says this. */
 function cause(app: App, found: RegExp): Promise<Finding> {
   add(app)
@@ -44,6 +51,32 @@ describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : skippe
     const share = 'select * from counter for share'
     const [first, second] = [await holding(url, share), await holding(url, share)]
     await cause(app, new RegExp(`may be held by session ${first} .*, or session ${second} `))
+  })
+
+  test.each([
+    ['locks a table of that name in another schema', 'lock table archive.counter in share mode'],
+    ['holds a row of a table of that name in another schema', 'update archive.counter set n = 0'],
+    ['keeps a query of the app waiting', 'lock table step in access share mode; lock table report'],
+  ])('an innocent session is not named that %s', async (_, text) => {
+    const url = await database()
+    const app = await running(url)
+    await (await connected(url)).query('create schema archive; create table archive.counter as table counter; create table report ()')
+    await holding(url, text)
+    await reading(url)
+    const pid = await holding(url, lockRow)
+    const { details } = await cause(app, /The key "hot" .* held by session/)
+    expect(details?.['holders']).toMatchObject([{ session: pid, isSure: true }])
+  })
+
+  test('an innocent session is not blamed for a slow commit', async () => {
+    const url = await database()
+    const app = await running(url)
+    await (await connected(url)).query(`create table report ();
+      create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(4); return null; end';
+      create constraint trigger slowly after insert on step initially deferred for each row execute function slowly()`)
+    await holding(url, 'lock table report')
+    await reading(url)
+    expect((await cause(app, /for their commit|Commits are slow/)).found).not.toContain('held by')
   })
 
   test('a prepared transaction is named by its name', async () => {

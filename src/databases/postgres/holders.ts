@@ -12,23 +12,33 @@ import type { Held, Holder } from '../participant-contract.ts'
 /** Transactions that are looked at, the oldest first. */
 const lookedAtMax = 200
 
-/** A prepared transaction has no pid. Without pg_read_all_stats, the age and the state of another role's session are null. */
+/**
+ * $1 is the table, and $2 its schema where the statement names one. Errors of the server name none. So of several tables
+ * with that name, the one that the search path finds is meant, and transactions with locks on the others are only suspects.
+ * Without a table, a lock is sure to be in the way if it is on a whole table of home, or a writer of this database waits for it.
+ *
+ * A prepared transaction has no pid. Without pg_read_all_stats, the age and the state of another role's session are null.
+ */
 const lockers = `with locks as materialized (select * from pg_locks where granted),
 blockers as materialized (
   select unnest(pg_blocking_pids(pid)) as pid from pg_stat_activity
-  where datname = current_database() and wait_event_type = 'Lock' and starts_with(application_name, 'headrace:')),
+  where datname = current_database() and wait_event_type = 'Lock' and wait_event <> 'advisory'
+    and starts_with(application_name, 'headrace:') and application_name = current_setting('application_name')),
+named as materialized (
+  select c.oid, count(*) over () = 1 or pg_table_is_visible(c.oid) as meant from pg_class c join pg_namespace n on n.oid = c.relnamespace
+  where c.relname = $1 and c.relkind in ('r', 'p') and coalesce(n.nspname = $2, true)),
 lockers as (
-  select l.virtualtransaction, l.pid, max(l.relation::regclass::text) filter (where c.relname = $1) as relation,
+  select l.virtualtransaction, l.pid, max(l.relation::regclass::text) filter (where named.meant) as relation,
     bool_or(l.mode in ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')
-      and coalesce(c.relname = $1, starts_with(c.relname, 'headrace_'))) as whole,
-    bool_or(l.mode = 'AccessExclusiveLock' and c.relname = $1) as unreadable
-  from locks l join pg_class c on c.oid = l.relation
+      and case when $1 is null then c.relnamespace = to_regnamespace('headrace') else named.meant end) as whole,
+    bool_or(l.mode = 'AccessExclusiveLock' and named.meant) as unreadable
+  from locks l join pg_class c on c.oid = l.relation left join named on named.oid = c.oid
   where l.database = (select oid from pg_database where datname = current_database()) and l.pid is distinct from pg_backend_pid()
     and l.mode not in ('AccessShareLock', 'ShareUpdateExclusiveLock') and c.relkind in ('r', 'p')
-    and (c.relname = $1 or $1 is null or l.pid in (select pid from blockers))
+    and (named.oid is not null or $1 is null or l.pid in (select pid from blockers))
   group by 1, 2)
 select l.pid::text, l.relation, l.unreadable::text,
-  (l.whole or coalesce(l.pid in (select pid from blockers), false))::text as sure,
+  (l.whole or $1 is null and l.pid in (select pid from blockers))::text as sure,
   coalesce(a.usename, p.owner)::text as "user", a.application_name as application, host(a.client_addr) as address, a.state, p.gid,
   (extract(epoch from clock_timestamp() - coalesce(a.xact_start, p.prepared)) * 1000)::bigint::text as age, x.xids
 from lockers l
@@ -44,16 +54,19 @@ type Locker = Readonly<
 >
 
 export async function holdersIn(connection: PostgresConnection, { table, row }: Held, deadlineMs: number): Promise<Holder[]> {
-  const ask = async (text: string, value: string | null): Promise<readonly Row[]> =>
-    (await connection.query(text, [value], 'call', deadlineMs)).rows
-  const all = (await ask(lockers, table?.split('.').at(-1) ?? null)) as readonly Locker[]
+  const ask = async (text: string, ...values: (string | null)[]): Promise<readonly Row[]> =>
+    (await connection.query(text, values, 'call', deadlineMs)).rows
+  const [name = null, schema = null] = table?.split('.').reverse() ?? []
+  const all = (await ask(lockers, name, schema)) as readonly Locker[]
   // The server has quoted the name.
   const relation = all.find((locker) => locker.relation !== null)?.relation
   const mayRead = row !== null && relation != null && all.every(({ unreadable }) => unreadable !== 'true')
   // A role may lack the right to read it; the others are still known.
   const rows = mayRead ? await ask(`select xmax::text from ${relation} where ctid = $1::tid`, row).catch(() => []) : []
-  return all.map(({ pid, sure, user, application, address, state, gid, age, xids }) => {
-    const isSure = sure === 'true' || rows.some(({ xmax }) => xids?.split(' ').includes(String(xmax)))
+  const ofRow = all.find(({ xids }) => rows.some(({ xmax }) => xids?.split(' ').includes(String(xmax))))
+  return all.map((locker) => {
+    const { pid, sure, user, application, address, state, gid, age } = locker
+    const isSure = ofRow === undefined ? sure === 'true' : locker === ofRow
     return {
       isSure,
       session: pid === null ? null : Number(pid),
