@@ -23,7 +23,7 @@ import { addTx } from './commands/tx.ts'
 import { addVersion } from './commands/version.ts'
 import { CliError, exitCodes, exitCodesHelp } from './exit.ts'
 import { version } from '../node/package.ts'
-import { createTerminal, outliveReaders } from './terminal.ts'
+import { createTerminal, outliveReaders, withTimes } from './terminal.ts'
 
 const help = `
 Examples:
@@ -92,7 +92,9 @@ try {
   const [message = '', ...suggestion] = error.message.replace(/^error: /, '').split('\n')
   const proposal = suggestion.join(' ').replace(/^\((.*)\)$/, '$1 ')
   const hint = `${proposal}See ${commandPath()} --help.`
-  await leave(report(createTerminal(asJson), new CliError(exitCodes.usage, 'usage', message, hint)))
+  const terminal = createTerminal(asJson)
+  const logs = ['start', 'run', 'balance'].includes(process.argv.slice(2).find((word) => word !== '--json') ?? '')
+  await leave(report(logs ? withTimes(terminal) : terminal, new CliError(exitCodes.usage, 'usage', message, hint)))
 }
 
 /** The command that was called, as far as it is one: `headrace dlq show`. */

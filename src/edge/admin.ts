@@ -61,8 +61,11 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
   fastify.get('/doctor', () => report())
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-letters', async ({ query }) => {
     const page = pageOf(query)
-    const found = await link.operations.deadLetters(page)
-    return { deadLetters: found.map(letterDocument), more: found.length === page.limit }
+    const bound =
+      query['bytes'] === undefined ? null : { bytesMax: Math.max(1, wholeNumber('bytes', query['bytes'], Number.MAX_SAFE_INTEGER)) }
+    const found = await link.operations.deadLetters({ ...page, ...bound })
+    // The owner does not tell whether bytes have ended the page.
+    return { deadLetters: found.map(letterDocument), more: bound === null ? found.length === page.limit : found.length > 0 }
   })
   fastify.get<{ Params: { position: string } }>('/dead-letters/:position', async ({ params }) =>
     letterDocument(await link.operations.deadLetter(positionOf(params))),

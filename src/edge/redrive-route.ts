@@ -44,6 +44,6 @@ function lettersIn(body: unknown): ListedLetter[] {
     const [position, diedAt] = [fieldOf(each, 'position'), fieldOf(each, 'diedAt')]
     if (typeof position !== 'number' || !Number.isSafeInteger(position) || position <= before || typeof diedAt !== 'number') throw invalid()
     before = position
-    return { position, diedAt }
+    return { position, diedAt, frees: fieldOf(each, 'frees') === true }
   })
 }

@@ -73,6 +73,14 @@ export interface DeadLetter extends Omit<Entry, 'suspect'> {
   readonly blocks: boolean
 }
 
+/** Dead letters past a position, oldest first. */
+export interface LetterPage {
+  readonly after: number
+  readonly limit: number
+  /** The page ends with the letter that brings it to so many stored bytes. An owner of an earlier release does not heed it. */
+  readonly bytesMax?: number
+}
+
 /** What became of a dead letter that was to be tried again. */
 export interface Redriven {
   readonly position: number
@@ -251,7 +259,9 @@ export interface Home {
   counts(): Promise<HomeCounts>
   blockedKeys(): Promise<BlockedKey[]>
 
-  deadLetters(options: { readonly after: number; readonly limit: number }): Promise<DeadLetter[]>
+  deadLetters(page: LetterPage): Promise<DeadLetter[]>
+  /** The stored size of each of these dead letters that is there, by position. It reads no input. */
+  letterBytes(positions: readonly number[]): Promise<Map<number, number>>
   deadLetter(position: number): Promise<DeadLetter | null>
   /**
    * Parks dead letters under their own positions with no attempts, and forgets their outcomes, in one commit. Their keys

@@ -16,6 +16,10 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       const expected = [letters[1], letters[2], letters[0]]
       assert.deepEqual(await again.deadLetters({ after: 0, limit: 10 }), expected)
       assert.deepEqual(positionsOf(await again.deadLetters({ after: 1, limit: 1 })), [2])
+      const bytes = await again.letterBytes([1, 9])
+      assert.deepEqual([...bytes], [[1, JSON.stringify(letters[1]).length]])
+      assert.deepEqual(positionsOf(await again.deadLetters({ after: 0, limit: 10, bytesMax: 1 })), [1])
+      assert.deepEqual(positionsOf(await again.deadLetters({ after: 0, limit: 10, bytesMax: (bytes.get(1) ?? 0) + 1 })), [1, 2])
       assert.deepEqual(await again.deadLetter(3), letters[0])
       assert.equal(await again.deadLetter(9), null)
       assert.equal((await again.counts()).dead, 3)

@@ -15,7 +15,7 @@
  */
 import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors.ts'
-import type { DeadLetter, BlockedKey, HomeCounts, KnownId, OutcomeStatus } from '../home/contract.ts'
+import type { BlockedKey, DeadLetter, HomeCounts, KnownId, LetterPage, OutcomeStatus } from '../home/contract.ts'
 import type { DeadItem } from '../queue/feed-contract.ts'
 import type { Finding } from './finding-contract.ts'
 import type { Vitals } from './vitals-contract.ts'
@@ -158,7 +158,10 @@ export interface NodeStatus {
 }
 
 /** A dead letter as it was listed. One that is redriven and fails again keeps its position, and has another `diedAt`. */
-export type ListedLetter = Pick<DeadLetter, 'position' | 'diedAt'>
+export type ListedLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
+  /** The letter that blocks its key will be redriven too: this one is taken whatever the limits say. */
+  readonly frees?: boolean
+}
 
 export interface RedriveStep {
   /**
@@ -184,7 +187,7 @@ export interface Operations {
   vitals?(): Promise<Vitals>
   /** The OpenAPI document of the app for routes under this prefix, as JSON text. */
   openapi(prefix: string): Promise<string>
-  deadLetters(options: { readonly after: number; readonly limit: number }): Promise<DeadLetter[]>
+  deadLetters(page: LetterPage): Promise<DeadLetter[]>
   /** Throws 'dead-letter-unknown'. */
   deadLetter(position: number): Promise<DeadLetter>
   /**

@@ -55,6 +55,41 @@ test('names the error of a command that is tried again, once for all keys that h
     .toMatchObject([{ check: 'blocked-keys', found: expect.stringMatching(/"a", "b", "c" and 1 more.*tried again.*note 13 is poisoned/) }])
 })
 
+test('counts errors that differ only in their ids as one, and offers to redrive no others', async () => {
+  const app = await started(notes({ does: ({ value }) => (value % 1 === 0 ? 'throw' : 'accept'), onDeadLetter: 'block', retries: 0 }).app)
+  for (const key of ['x', 'y']) await take(app, 'note.batch', { key, value: 0.5 }).outcome
+  for (const value of [1, 2, 3]) await take(app, 'note.run', { key: `k${value}`, value }).outcome
+  expect(await troubles(examined(app))).toMatchObject([
+    { details: { count: 3 }, remedy: expect.stringMatching(/redrive --all --command note\.run --error 'note # is poisoned'$/) },
+    { details: { count: 2 } },
+    { found: '5 dead letters. 3 with handler-failed: note # is poisoned.' },
+  ])
+})
+
+test('says that events wait for a queue that is away, until it is back', async () => {
+  let isAway = true
+  const append = async (messages: readonly unknown[]) => {
+    if (isAway) throw new HeadraceError('engine-unavailable', 'The broker is away.')
+    return messages.map(() => 'kept')
+  }
+  const queue = { engine: 'memory', declare: async () => ({ partitions: 1, append }), close: async () => {} } as never
+  const place = command('place', {
+    input: z.number(),
+    key: () => 'k',
+    databases: { shop: sqlite('shop', { schema: 'create table if not exists t (v integer)' }) },
+    run: async () => accept({}, { emit: [{ topic: 'placed', message: 1 }] }),
+  })
+  const app = await started(
+    defineApp({ name: 'shop', commands: [place], dataDir: temporaryFolder(), events: { topics: { placed: {} }, queue } }),
+  )
+  await app.submit(place, 1)
+  await expect
+    .poll(() => troubles(examined(app)), patiently)
+    .toMatchObject([{ check: 'events', level: 'error', found: expect.stringMatching(/'placed'.*The broker is away.*1 event/) }])
+  isAway = false
+  await expect.poll(() => troubles(examined(app)), patiently).toEqual([])
+})
+
 test('names the tenant that sends most when commands are refused', async () => {
   const app = await started(notes({ rates: { tenant: { commands: 2, seconds: 3_600 } } }).app)
   const send = (tenant: string) => take(app, 'note.run', { key: 'a', value: 1 }, { tenant }).outcome

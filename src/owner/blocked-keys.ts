@@ -22,7 +22,7 @@ import type { Judged } from './judgement.ts'
 const returnMs = 100
 
 /** The command that blocks a key, and its last error. */
-export type Cause = Pick<DeadLetter, 'command' | 'position' | 'acceptedAt' | 'code' | 'message'>
+export type Cause = Pick<DeadLetter, 'id' | 'command' | 'position' | 'acceptedAt' | 'code' | 'message'>
 
 export interface Blocked extends BlockedKey {
   /** Null when no command of the key has failed under this owner: it may only be put off. */
@@ -104,10 +104,10 @@ export class BlockedKeys {
   }
 
   /** Notes why a key is blocked, for operators. */
-  explain({ entry: { key, command, position, acceptedAt }, letter, failure = letter ?? undefined }: Judged): void {
+  explain({ entry: { id, key, command, position, acceptedAt }, letter, failure = letter ?? undefined }: Judged): void {
     const block = this.#blocks.get(key)
     if (block !== undefined)
-      block.cause = failure ? { command, position, acceptedAt, code: failure.code, message: failure.message.slice(0, quotedMax) } : null
+      block.cause = failure ? { id, command, position, acceptedAt, code: failure.code, message: failure.message.slice(0, quotedMax) } : null
   }
 
   /** Those that were blocked first come first. */

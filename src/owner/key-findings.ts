@@ -1,12 +1,18 @@
 /** What a doctor is told of blocked keys and dead letters: which error is behind them. */
 import type { DeadLetter, Home } from '../home/contract.ts'
 import { type Asked, asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
+import { errorPattern } from '../std/error-pattern.ts'
+import { shellWord } from '../std/shell.ts'
 import type { Blocked, Cause } from './blocked-keys.ts'
 import { lookMsMax } from './database-looks.ts'
 
 /** Dead letters that are read, the oldest first, and at once: each comes with its input. */
 const lettersMax = 500
 const pageMax = 50
+const pageBytesMax = 1024 ** 2
+const pagesMax = 20
+/** Characters of a pattern by which errors are told apart. */
+const patternMax = 200
 /** Errors that are told, and keys that are named with each. */
 const errorsMax = 5
 const keysMax = 3
@@ -18,6 +24,8 @@ type Letter = Cause & Pick<DeadLetter, 'key' | 'blocks'>
 export interface Letters {
   readonly dead: number
   readonly deadEvents: number
+  /** Events that wait to be published. */
+  readonly events: number
   /** Not all, where there are many. */
   readonly first: readonly Letter[]
 }
@@ -25,17 +33,18 @@ export interface Letters {
 export function readLetters(home: Pick<Home, 'counts' | 'deadLetters'>): Promise<Asked<Letters>> {
   const until = performance.now() + lookMsMax / 2
   return asked(async () => {
-    const { dead, deadEvents = 0 } = await home.counts()
+    const { dead, deadEvents = 0, events } = await home.counts()
     const first: Letter[] = []
-    while (first.length < Math.min(dead, lettersMax) && (first.length === 0 || performance.now() < until)) {
-      const page = await home.deadLetters({ after: first.at(-1)?.position ?? 0, limit: pageMax })
-      for (const { key, blocks, command, position, acceptedAt, code, message } of page)
-        first.push({ key, blocks, command, position, acceptedAt, code, message: message.slice(0, quotedMax) })
-      if (page.length < pageMax) break
+    for (let pages = 0; pages < pagesMax && first.length < Math.min(dead, lettersMax); pages++) {
+      const limit = Math.min(pageMax, lettersMax - first.length)
+      const page = await home.deadLetters({ after: first.at(-1)?.position ?? 0, limit, bytesMax: pageBytesMax })
+      for (const { id, key, blocks, command, position, acceptedAt, code, message } of page)
+        first.push({ id, key, blocks, command, position, acceptedAt, code, message: message.slice(0, quotedMax) })
+      if (page.length === 0 || performance.now() > until) break
       // A file is read in this thread: batches get their turn.
       await new Promise(setImmediate)
     }
-    return { dead, deadEvents, first }
+    return { dead, deadEvents, events, first }
   }, lookMsMax)
 }
 
@@ -43,9 +52,9 @@ export function letterFindings(letters: Asked<Letters>): Finding[] {
   if (!('answer' in letters))
     return [finding('dead-letters', 'unknown', `Home did not tell of dead letters. ${letters.why}`, 'Ask again when it answers.')]
   const { dead, deadEvents, first } = letters.answer
-  const [most] = groupsOf(first, ({ code, message }) => `${code} ${message}`)
+  const [most] = groupsOf(first, (letter) => `${letter.code} ${patternOf(letter.key, letter)}`)
   const of = first.length < dead ? ` of the oldest ${first.length}` : ''
-  const commonest = most === undefined ? '' : ` ${most.length}${of} with ${inWords(most[0])}`
+  const commonest = most === undefined ? '' : ` ${most.length}${of} with ${inWords(inCommon(most))}`
   const remedy = 'See them: headrace dlq ls. Remove the cause, then redrive or drop them.'
   const events = `${some(deadEvents, 'event')} set aside.`
   return [
@@ -61,7 +70,10 @@ export function keyFindings(blocked: readonly Blocked[], letters: Asked<Letters>
   const blocking = new Map(('answer' in letters ? letters.answer.first : []).filter(({ blocks }) => blocks).map((each) => [each.key, each]))
   // Memory knows no dead letter from before this owner, and home knows which ones were dropped since.
   const keys = blocked.map((each) => (each.retryAt === null ? { ...each, cause: blocking.get(each.key) ?? each.cause } : each))
-  const groups = groupsOf(keys, ({ retryAt, cause }) => `${retryAt === null} ${cause?.code} ${cause?.message}`)
+  const groups = groupsOf(
+    keys,
+    ({ key, retryAt, cause }) => `${retryAt === null} ${cause?.command} ${cause?.code} ${cause && patternOf(key, cause)}`,
+  )
   groups.sort(([a], [b]) => Number(b.retryAt === null) - Number(a.retryAt === null))
   const rest = groups.slice(errorsMax).flat()
   const more = `${some(rest.length, 'more key')}, with other errors.`
@@ -72,12 +84,17 @@ export function keyFindings(blocked: readonly Blocked[], letters: Asked<Letters>
 }
 
 function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
-  const [{ retryAt, cause }] = group
+  const [{ key, retryAt, cause }] = group
   const parked = group.reduce((sum, each) => sum + each.parked, 0)
   const keys = group.slice(0, keysMax).map(({ key }) => key)
   const which = `${namedKeys(keys, group.length)}, with ${some(parked, 'command')} waiting,`
   const are = group.length === 1 ? 'is' : 'are'
-  const details = { keys, count: group.length, parked, ...(cause && { code: cause.code, error: cause.message, position: cause.position }) }
+  const details = {
+    keys,
+    count: group.length,
+    parked,
+    ...(cause && { code: cause.code, lastError: cause.message, position: cause.position }),
+  }
   const told = (level: 'error' | 'warn', found: string, remedy: string): Finding => finding('blocked-keys', level, found, remedy, details)
   if (retryAt === null)
     return cause === null
@@ -85,7 +102,7 @@ function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
       : told(
           'error',
           `${which} ${are} blocked by a dead letter of '${cause.command}': ${inWords(cause)}`,
-          `Remove the cause, then: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? '. For all of them: headrace dlq redrive --all' : ''}`,
+          `Remove the cause, then: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? `. For all letters with this error: ${redriveAll(key, cause)}` : ''}`,
         )
   if (cause === null)
     return told(
@@ -105,6 +122,23 @@ function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
 export function namedKeys(keys: readonly string[], count: number): string {
   const names = keys.map((key) => JSON.stringify(key)).join(', ')
   return `The ${count === 1 ? 'key' : 'keys'} ${names}${count > keys.length ? ` and ${count - keys.length} more` : ''}`
+}
+
+/** Without the last word of a message that was cut, so that it is a part of the pattern that `dlq` finds. */
+function patternOf(key: string, { id, message }: Cause): string {
+  const whole = message.length < quotedMax ? message : message.slice(0, message.lastIndexOf(' ') + 1)
+  return errorPattern({ id, key, message: whole }).slice(0, patternMax)
+}
+
+/** The first, with the pattern for its message where the messages differ. */
+function inCommon([first, ...others]: readonly [Letter, ...Letter[]]): Cause {
+  return others.every(({ message }) => message === first.message) ? first : { ...first, message: patternOf(first.key, first) }
+}
+
+function redriveAll(key: string, cause: Cause): string {
+  // A terminal shows control characters as escapes, which would match nothing.
+  const error = /^\P{C}*/u.exec(patternOf(key, cause))?.[0].trim() || cause.code
+  return `headrace dlq redrive --all --command ${shellWord(cause.command)} --error ${shellWord(error)}`
 }
 
 const inWords = ({ code, message }: Cause): string => `${code}: ${sentence(message)}`

@@ -151,7 +151,15 @@ export class Owner implements Link {
     })
     this.#recovered = { waiting: waiting.load.inHome, redone: home.redone }
     const { stalls, tenants } = this
-    const troubles = new Troubles({ databases: definition.databases, home, waiting, stalls, tenants, impairment: this.#impairment })
+    const troubles = new Troubles({
+      databases: definition.databases,
+      home,
+      waiting,
+      stalls,
+      tenants,
+      impairment: this.#impairment,
+      relay: parts.queues.relay,
+    })
     TroubleLog.watch(definition.name, this.#life, () => troubles.sight())
     this.operations = {
       ...noServices,
@@ -162,7 +170,7 @@ export class Owner implements Link {
       ...ownerOperations({
         home,
         waiting,
-        redrives: new Redrives(definition.options, waiting, this.#ids),
+        redrives: new Redrives(definition.options, waiting, this.#ids, home),
         relay: parts.queues.relay,
         troubles,
       }),

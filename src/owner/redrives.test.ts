@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { type NotesOptions, notes, started } from '../../test/support/apps.ts'
+import { type NotesOptions, notes, started, take } from '../../test/support/apps.ts'
 import type { ListedLetter } from '../link/contract.ts'
 import { passOn } from '../link/pass-on.ts'
 
@@ -52,6 +52,22 @@ describe('a step of a redrive', () => {
     for (const value of [1, 2]) await n.app.enqueue(n.run, { key: 'a', value })
     expect(await ends(letters)).toEqual(['queued'])
     await applied([0, 1, 2])
+  })
+
+  it('leaves half of waitingCommandsMax in all when letters only join a key that stays blocked', async () => {
+    const { n, letters } = await withLetters(['a', 'a', 'a', 'a'])
+    await n.app.stop()
+    const { ends } = await withLetters(['a'], { dataDir: n.dataDir, onDeadLetter: 'block', waitingCommandsMax: 4 })
+    await ends(letters)
+    expect(await ends(letters)).toEqual(['gone', 'gone', 'later', 'later'])
+  })
+
+  it('reads a bounded number of bytes, also of letters that it does not take', async () => {
+    const { n, state, ends } = await withLetters([], { batchBytesMax: 256 * 1024 })
+    state.fails = () => true
+    for (let value = 0; value < 9; value++) await take(n.app, 'note.run', { key: 'a', value, more: 'x'.repeat(200_000) }).outcome
+    const others = (await n.app.deadLetters.list()).map(({ position }) => ({ position, diedAt: 1 }))
+    expect(await ends(others)).toEqual(Array(7).fill('gone'))
   })
 
   it('puts nothing more on a key that waits for its next try', async () => {

@@ -9,11 +9,12 @@
  * - it takes half of the room that the limits leave at most;
  * - a key gets letters only while nothing of it is parked, since its live commands wait behind them.
  *
- * A key that a dead letter blocks takes any number: the letters before that one must be
- * parked before it, and its redrive is what makes room.
+ * A key that a dead letter blocks takes any number if that letter is redriven too: the letters
+ * before that one must be parked before it, and its redrive is what makes room. Otherwise
+ * nothing of the key is applied, so its letters fill half of a limit in all.
  */
 import type { Limits } from '../app/options.ts'
-import type { DeadLetter, Redriven } from '../home/contract.ts'
+import type { DeadLetter, Home, Redriven } from '../home/contract.ts'
 import type { ListedLetter, RedriveStep } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { Mutex } from '../std/mutex.ts'
@@ -23,17 +24,21 @@ import type { Waiting } from './waiting.ts'
 /** Longest wait of a step for the one before it, and the pause between two looks, in milliseconds. */
 const appliedMsMax = 1_000
 const lookMs = 2
+/** Bytes that a step reads beyond batchBytesMax: letters have keys and errors besides their inputs. */
+const besidesBytesMax = 1024 ** 2
 
 export class Redrives {
   readonly #limits: Limits
   readonly #waiting: Waiting
   readonly #ids: Pick<KnownIds, 'redrive'>
+  readonly #home: Pick<Home, 'letterBytes'>
   readonly #turn = new Mutex()
   /** Keys that steps have made due, and that were still due at the last look: those of the last step, and older ones. */
   #last: readonly string[] = []
   #older: readonly string[] = []
 
-  constructor(limits: Limits, waiting: Waiting, ids: Pick<KnownIds, 'redrive'>) {
+  constructor(limits: Limits, waiting: Waiting, ids: Pick<KnownIds, 'redrive'>, home: Pick<Home, 'letterBytes'>) {
+    this.#home = home
     this.#limits = limits
     this.#waiting = waiting
     this.#ids = ids
@@ -52,7 +57,7 @@ export class Redrives {
       const waitedMs = Math.round(performance.now() - startedAt)
       const room = this.#limits.batchCommandsMax - this.#older.length
       if (room <= 0) return { ends: [], reason: 'The commands that were redriven before are still being applied.', waitedMs }
-      const listed = letters.slice(0, room)
+      const listed = await this.#readable(letters.slice(0, room))
       const choice = new Choice(this.#limits, this.#waiting, listed)
       const positions = listed.map(({ position }) => position)
       const redriven = await this.#redrive(positions, (letter) => choice.takes(letter))
@@ -61,6 +66,17 @@ export class Redrives {
     } finally {
       this.#turn.release()
     }
+  }
+
+  /** The first letters, as many as may be read at once; at least one. */
+  async #readable(letters: readonly ListedLetter[]): Promise<ListedLetter[]> {
+    const sizes = await this.#home.letterBytes(letters.map(({ position }) => position))
+    let room = this.#limits.batchBytesMax + besidesBytesMax
+    return letters.filter(({ position }) => {
+      const fits = room > 0
+      room -= sizes.get(position) ?? 0
+      return fits
+    })
   }
 
   /** A key that live callers keep busy may be due for long: it is waited for once, and then only counted. */
@@ -90,8 +106,8 @@ class Choice {
   reason: string | null = null
   readonly #limits: Limits
   readonly #waiting: Waiting
-  /** When each letter died, by its position. */
-  readonly #listed: ReadonlyMap<number, number>
+  /** By position. */
+  readonly #listed: ReadonlyMap<number, ListedLetter>
   readonly #takenOfKey = new Map<string, number>()
   readonly #laterKeys = new Set<string>()
   readonly #later = new Set<number>()
@@ -103,12 +119,12 @@ class Choice {
   constructor(limits: Limits, waiting: Waiting, listed: readonly ListedLetter[]) {
     this.#limits = limits
     this.#waiting = waiting
-    this.#listed = new Map(listed.map(({ position, diedAt }) => [position, diedAt]))
+    this.#listed = new Map(listed.map((letter) => [letter.position, letter]))
   }
 
   takes(letter: DeadLetter): boolean {
     const { position, key, input, diedAt } = letter
-    if (position > this.#end || this.#listed.get(position) !== diedAt) return false
+    if (position > this.#end || this.#listed.get(position)?.diedAt !== diedAt) return false
     if (this.#taken > 0 && this.#bytes + input.length > this.#limits.batchBytesMax) {
       this.#end = position
       return false
@@ -133,16 +149,19 @@ class Choice {
       .map((position) => ends.get(position) ?? (this.#later.has(position) ? 'later' : 'gone'))
   }
 
-  #whyLater({ key, input, blocks }: DeadLetter): string | null {
+  #whyLater({ position, key, input, blocks }: DeadLetter): string | null {
     const { keyParkedMax, waitingCommandsMax, waitingBytesMax } = this.#limits
     const { load } = this.#waiting
     const state = this.#waiting.stateOf(key)
-    if (state === 'held' && blocks) return null
+    if (state === 'held' && (blocks || this.#listed.get(position)?.frees === true)) return null
     if (state !== 'held' && (state !== 'free' || (this.#takenOfKey.get(key) ?? 0) * 2 >= keyParkedMax))
       return `Commands of the key ${JSON.stringify(key)} are parked, and its dead letters wait until those are applied.`
     const waiting = load.inHome + load.inQueue
+    // What stays parked must not take half of the rest again in each step.
+    const weight = state === 'held' ? 2 : 1
     const isOverHalf =
-      (this.#taken + 1) * 2 > waitingCommandsMax - waiting || (this.#bytes + input.length) * 2 > waitingBytesMax - load.bytesInHome
+      (this.#taken + 1) * 2 > waitingCommandsMax - waiting * weight ||
+      (this.#bytes + input.length) * 2 > waitingBytesMax - load.bytesInHome * weight
     if (isOverHalf && waiting + this.#taken > 0)
       return `${waiting} commands (${load.bytesInHome} bytes) wait; waitingCommandsMax is ${waitingCommandsMax}, waitingBytesMax ${waitingBytesMax}.`
     return load.refusal(input.length)?.message ?? null

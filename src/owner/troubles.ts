@@ -8,8 +8,10 @@ import type { DatabaseHandle } from '../databases/contract.ts'
 import type { Home } from '../home/contract.ts'
 import { type Asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
 import { whoHolds } from './database-looks.ts'
+import type { HeldTopic } from '../queue/relay.ts'
 import type { Impairment } from './impairment.ts'
 import { groupsOf, keyFindings, type Letters, letterFindings, namedKeys, readLetters } from './key-findings.ts'
+import type { EventRelay } from './queue/event-relay.ts'
 import type { HeldKey, Stalls, Step, WorkInHand } from './stalls.ts'
 import type { TenantCounts, TenantsLately } from './tenant-counts.ts'
 import type { Sighting } from './trouble-log.ts'
@@ -30,6 +32,7 @@ export interface TroubleSources {
   readonly stalls: Stalls
   readonly tenants: TenantCounts
   readonly impairment: Pick<Impairment, 'full'>
+  readonly relay: Pick<EventRelay, 'held'>
 }
 
 const waitsFor: Readonly<Record<Step, string>> = {
@@ -49,17 +52,18 @@ export class Troubles {
 
   /** With a line for what is well, too. */
   async findings(): Promise<Finding[]> {
-    const { home, tenants } = this.#sources
+    const { home, tenants, relay } = this.#sources
     const letters = readLetters(home)
     const found = (await Promise.all(this.sight(() => letters).map(async ({ explain }) => explain()))).flat()
     const lacks = (...checks: string[]): boolean => found.every(({ check }) => !checks.includes(check))
     if (lacks('home', 'disk', 'in-doubt')) found.push(finding('home', 'ok', 'No batch waits for it.'))
     if (lacks('blocked-keys', 'held-row')) found.push(finding('blocked-keys', 'ok', 'None.'))
     if (lacks('tenants')) found.push(ofTenants(tenants.read(namedMax)))
-    return [...found, ...letterFindings(await letters)]
+    const read = await letters
+    return [...found, ...ofEvents(relay.held, 'answer' in read ? read.answer.events : null), ...letterFindings(read)]
   }
 
-  /** Dead letters are not among them: each has its own line in the log. */
+  /** Dead letters and events that wait are not among them: they have their own lines in the log. */
   sight(letters: () => Promise<Asked<Letters>> = () => readLetters(this.#sources.home)): Sighting[] {
     const { home, waiting, stalls, tenants, impairment } = this.#sources
     const sightings: Sighting[] = []
@@ -91,10 +95,16 @@ export class Troubles {
     return sightings
   }
 
-  async #ofWork({ step, ms, commands, failure }: WorkInHand): Promise<Finding> {
+  async #ofWork({ step, stepMs, ms, commands, failure }: WorkInHand): Promise<Finding> {
     const { databases, home } = this.#sources
     const details = { step, ms: Math.round(ms), commands, ...(failure && { code: failure.code }) }
-    const waits = `${commands === 0 ? 'Commands' : `A batch of ${some(commands, 'command')}`} waited ${span(ms)} so far for ${waitsFor[step]}.`
+    const batch = commands === 0 ? 'Commands' : `A batch of ${some(commands, 'command')}`
+    if (failure === null && stepMs < troubleMsMin) {
+      const slow = `The work in hand has taken ${span(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[step]}.`
+      return finding('home', 'warn', slow, 'Ask again to see which step is slow: all other commands wait for it.', details)
+    }
+    // The steps begin anew with each try.
+    const waits = `${batch} waited ${span(failure === null ? stepMs : ms)} so far for ${waitsFor[step]}.`
     const found = failure === null ? waits : `${waits} The last try failed: ${sentence(failure.message.slice(0, quotedMax))}`
     const isOnlyFiles = databases.every(({ engine }) => engine === 'sqlite')
     // Home waits by timer for nothing but the lock of a file.
@@ -128,15 +138,16 @@ export class Troubles {
     )
   }
 
-  /** The first key has waited longest. */
+  /** The first key has waited longest. The others may wait for other rows, and other sessions. */
   async #ofHeld(group: readonly [HeldKey, ...HeldKey[]]): Promise<Finding> {
-    const [{ database, table, row = null, command, ms }] = group
+    const [{ key, database, table, row = null, command, ms }] = group
     const handle = this.#sources.databases.find(({ name }) => name === database)
     const { found, remedy, holders } = await whoHolds(handle, { table, row })
     const keys = group.slice(0, namedMax).map(({ key }) => key)
     const what = `a row ${table === null ? '' : `of '${table}' `}in '${database}'`
-    const waits = `${namedKeys(keys, group.length)} of '${command}' waited ${span(ms)} so far for ${what}.`
-    return finding('held-row', 'error', `${waits} ${found}`, remedy, {
+    const waits = `${namedKeys([key], 1)} of '${command}' waited ${span(ms)} so far for ${what}.`
+    const more = group.length === 1 ? '' : ` ${some(group.length - 1, 'more key')} ${group.length === 2 ? 'waits' : 'wait'} there.`
+    return finding('held-row', 'error', `${waits} ${found}${more}`, remedy, {
       database,
       table,
       keys,
@@ -150,6 +161,26 @@ export class Troubles {
 function ofDisk(error: string): Finding {
   const found = `The disk is full, and commands are refused. ${sentence(error.slice(0, quotedMax))}`
   return finding('disk', 'error', found, 'Make room. Commands are taken again by themselves; delete no file of a database.')
+}
+
+/** `events`: how many wait, of all topics; null where home did not tell. */
+function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] {
+  const isFull = ({ error }: HeldTopic): boolean => error.code === 'queue-full'
+  const lasting = held.filter(({ ms }) => ms >= troubleMsMin)
+  const first = lasting.find((each) => !isFull(each)) ?? lasting[0]
+  if (first === undefined) return []
+  const { topic, error, ms } = first
+  const more = lasting.length === 1 ? '' : ` So it is with ${some(lasting.length - 1, 'more topic')}.`
+  const waiting = events === null ? '' : ` Waiting: ${some(events, 'event')}.`
+  return [
+    finding(
+      'events',
+      isFull(first) ? 'warn' : 'error',
+      `Nothing could be published to '${topic}' for ${span(ms)}: ${sentence(error.message.slice(0, quotedMax))}${more}${waiting}`,
+      `Look after ${isFull(first) ? 'the consumers of the topic' : 'the queue'}. No event is lost, but at eventsMax commands are refused.`,
+      { topic, code: error.code, ms: Math.round(ms), count: events },
+    ),
+  ]
 }
 
 function ofSlowCommits({ count, ms }: NonNullable<Stalls['slowCommits']>): Finding {

@@ -43,11 +43,20 @@ const heldMsMax = 60_000
 
 /** Why the items of a topic wait, and until when, in milliseconds of `performance.now()`. */
 interface Hold {
-  readonly code: string
+  readonly error: HeadraceError
+  /** The first of the failures. */
+  readonly since: number
   readonly failures: number
   readonly until: number
   /** The topic is not passed over any more. */
   isOver: boolean
+}
+
+/** A topic that has taken nothing for so many milliseconds, and why. */
+export interface HeldTopic {
+  readonly topic: string
+  readonly error: HeadraceError
+  readonly ms: number
 }
 
 export class Relay<Item extends FeedItem> {
@@ -70,6 +79,14 @@ export class Relay<Item extends FeedItem> {
     this.#outlet = new Outlet(topics, this.#life.signal)
     this.#reports = reports
     this.#running = this.#run()
+  }
+
+  /** Not those that are only remembered: a topic whose items wait is tried again soon after its pause. */
+  get held(): HeldTopic[] {
+    const now = performance.now()
+    return [...this.#holds]
+      .filter(([topic, { isOver, until }]) => !isOver || this.#busy.has(topic) || now < until + retryMaxMs)
+      .map(([topic, { error, since }]) => ({ topic, error, ms: now - since }))
   }
 
   /** The feed has new items. */
@@ -189,9 +206,9 @@ export class Relay<Item extends FeedItem> {
     const before = this.#holds.get(topic)
     const failures = before?.failures ?? 0
     const until = performance.now() + backoffMs(failures, retryBaseMs, retryMaxMs)
-    this.#holds.set(topic, { code, failures: failures + 1, until, isOver: false })
+    this.#holds.set(topic, { error, since: before?.since ?? performance.now(), failures: failures + 1, until, isOver: false })
     this.#hasHeld = true
-    if (code !== before?.code && code !== 'queue-full' && !this.#life.isOver) this.#reports.held(topic, error)
+    if (code !== before?.error.code && code !== 'queue-full' && !this.#life.isOver) this.#reports.held(topic, error)
   }
 }
 

@@ -26,12 +26,13 @@ const missing = serverMissing('postgres')
 /** What becomes of the `nth` step, once the node has answered it. */
 type Meddle = (nth: number) => Promise<'answered' | 'lost'> | 'answered' | 'lost'
 
-/** A way to a node. `earlier`: like a node of a release that has no route for steps. */
-async function wayTo(url: string, meddle: Meddle | 'earlier'): Promise<string> {
+/** A way to a node. `earlier`: like a node of a release that has no route for steps. The first steps get the statuses `refusals`. */
+async function wayTo(url: string, meddle: Meddle | 'earlier', refusals: number[] = []): Promise<string> {
   let steps = 0
   const pass = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const isStep = request.url === '/admin/dead-letters/redrive'
     const body = await text(request)
+    if (isStep && refusals.length > 0) return void response.writeHead(refusals.shift() as number).end('{}')
     const path = isStep && meddle === 'earlier' ? '/admin/no-such-route' : request.url
     const answer = await askAdmin(url + path, { method: request.method as 'POST', token, body: isStep ? body : undefined })
     const answered = await answer.text()
@@ -92,10 +93,27 @@ describe('headrace dlq ls', () => {
     ])
     expect(piped.stdout.match(/^ +\d+ +note\./gm)).toHaveLength(100)
     expect(piped.stdout).not.toContain('×')
-    expect(piped.stderr).toMatch(/^120× handler-failed in note\.run, note\.batch\n {2}> note # is poisoned\n.*^1× .*not whole/ms)
+    expect(piped.stderr).toMatch(/^100× handler-failed in note\.run, note\.batch\n {2}> note # is poisoned\n.*dlq ls --by-error/ms)
+    expect(piped.stderr).not.toContain('not whole')
     expect([each.stdout.match(/^ +\d+ +note\./gm)?.length, each.stderr]).toEqual([1, ''])
     expect(JSON.parse(groups.stdout.split('\n')[0] ?? '')).toMatchObject({ count: 120, commands: { 'note.run': 60, 'note.batch': 60 } })
     expect(json.stdout.match(/^\{.*"position".*\}$/gm)).toHaveLength(100)
+  })
+
+  it('keeps its filter in its hints, and offers to go on only where there is more', async () => {
+    const { dlq } = await served(4)
+    const [cut, whole, groups] = await Promise.all(
+      [['--limit', '1'], ['--limit', '2'], ['--by-error']].map((words) => dlq('ls', '--command', 'note.run', ...words)),
+    )
+    expect(cut?.stdout).toContain('go on with --command note.run --after 1.')
+    expect(whole?.stdout).not.toContain('go on')
+    expect(groups?.stdout).toContain('redrive --all --command note.run\n')
+  })
+
+  it('asks for pages of a bounded number of bytes', async () => {
+    const { url } = await served(3)
+    const answer = await askAdmin(`${url}/admin/dead-letters?bytes=1`, { method: 'GET', token })
+    expect(await answer.json()).toMatchObject({ deadLetters: [{ position: 1 }], more: true })
   })
 })
 
@@ -142,6 +160,25 @@ describe('headrace dlq redrive --all', () => {
     const values = n.effects().map(({ value }) => value)
     for (const key of upTo(3))
       expect(values.filter((value) => value < 1_000 && value % 3 === key)).toEqual(upTo(50).map((third) => third * 3 + key))
+  })
+
+  it('frees a key whose commands fill home, although its first letters do not block it', async () => {
+    const before = await served(4)
+    await before.n.app.stop()
+    const { n, url, state, send, applied } = await served(0, { dataDir: before.n.dataDir, onDeadLetter: 'block', waitingCommandsMax: 2 })
+    state.fails = (value) => value === 6
+    await send(6)
+    for (const value of [9, 12]) await n.app.enqueue(n.run, { key: 'k0', value })
+    state.fails = () => false
+    expect(await run(url, {}, 5_000)).toMatchObject({ end: 0, tally: { redriven: 5 } })
+    await applied([0, 1, 2, 3, 6, 9, 12])
+  })
+
+  it('tries again when a balancer has no node, and is in no doubt about a step that was refused', async () => {
+    const { url } = await served(2)
+    expect(await run(await wayTo(url, () => 'answered', [503, 502]))).toMatchObject({ end: 0, tally: { redriven: 2 } })
+    const other = await served(2)
+    expect((await run(await wayTo(other.url, () => 'answered', [403]))).tally).toMatchObject({ unknown: 0, left: 2 })
   })
 
   it('gives up when the owner has no room, and says why and what is left', async () => {

@@ -60,6 +60,10 @@ describe('the command line', () => {
     expect(onlyDocument(unknown)).toMatchObject({ error: { code: 'usage' } })
   })
 
+  it('gives a usage error a time where the JSON lines are a log', async () => {
+    expect(onlyDocument(await headrace(['--json', 'start', 'app.ts', '--port', 'x']))).toMatchObject({ time: expect.any(Number) as number })
+  })
+
   it('writes no colours where nobody sees them', async () => {
     const { stdout, stderr } = await headrace(['doctor', '--data', folder.path])
     expect(stdout + stderr).not.toContain('\u001b[')

@@ -30,7 +30,7 @@ behind it; drop gives it up, and frees its key if it blocks that.
 
 ls groups dead letters by error; # stands for an id or a number. With --each,
 --after, --limit or --json it lists each letter. So it does into a pipe or a
-file, and the groups go to standard error.
+file, and the groups of the listed letters go to standard error.
 
 An event that can never be published is set aside. With --events, ls, redrive
 and drop are about those.
@@ -113,18 +113,21 @@ function position(text: string): number {
 async function list(terminal: Terminal, options: Options): Promise<number> {
   const asksForEach = options.each === true || options.after !== undefined || options.limit !== undefined || terminal.json
   // Scripts read the table from a pipe.
-  if (options.byError === true || (!asksForEach && process.stdout.isTTY)) await listGroups(terminal, options, terminal.print)
-  else if ((await listEach(terminal, options)) && !asksForEach) {
-    terminal.note('')
-    await listGroups(terminal, options, terminal.note)
+  if (options.byError === true || (!asksForEach && process.stdout.isTTY)) await listGroups(terminal, options)
+  else {
+    const page = await matchingPage(options)
+    listEach(terminal, options, page)
+    // Of the table alone: a script that polls must not have the owner read every letter.
+    if (!asksForEach && page.deadLetters.length > 0)
+      for (const line of ['', ...groupLines(terminal, await grouped(page.deadLetters, options), options, page.more)]) terminal.note(line)
   }
   return pointToEvents(terminal, options)
 }
 
-async function listGroups(terminal: Terminal, options: Options, write: (line: string) => void): Promise<void> {
+async function listGroups(terminal: Terminal, options: Options): Promise<void> {
   const found = await grouped(lettersOf(pagesOf(options)), options)
   for (const group of found.groups) terminal.document(groupDocument(group))
-  for (const line of found.matching === 0 ? [noneFound(options)] : groupLines(terminal, found)) write(line)
+  for (const line of found.matching === 0 ? [noneFound(options)] : groupLines(terminal, found, options)) terminal.print(line)
 }
 
 function noneFound(options: Options): string {
@@ -136,18 +139,19 @@ async function matchingPage(options: Options): Promise<Page> {
   const { after = 0, limit = 100 } = options
   if (filterText(options) === '') return pagesOf(options)(after, limit)
   const deadLetters: LetterDocument[] = []
-  for await (const letter of lettersOf(pagesOf(options), after))
-    if (matches(letter, options) && deadLetters.push(letter) === limit) return { deadLetters, more: true }
+  for await (const letter of lettersOf(pagesOf(options), after)) {
+    if (!matches(letter, options)) continue
+    if (deadLetters.length === limit) return { deadLetters, more: true }
+    deadLetters.push(letter)
+  }
   return { deadLetters, more: false }
 }
 
-/** Resolves with whether there were any. */
-async function listEach(terminal: Terminal, options: Options): Promise<boolean> {
-  const { deadLetters, more } = await matchingPage(options)
+function listEach(terminal: Terminal, options: Options, { deadLetters, more }: Page): void {
   for (const letter of deadLetters) terminal.document(letter)
   if (deadLetters.length === 0) {
     terminal.print(noneFound(options))
-    return false
+    return
   }
   const rows = deadLetters.map((letter) => [
     String(letter.position),
@@ -163,10 +167,9 @@ async function listEach(terminal: Terminal, options: Options): Promise<boolean> 
   terminal.print()
   terminal.print(
     more
-      ? `The first ${count(deadLetters.length)}; go on with --after ${deadLetters.at(-1)?.position}.`
+      ? `The first ${count(deadLetters.length)}; go on with ${`${filterText(options)} --after`.trimStart()} ${deadLetters.at(-1)?.position}.`
       : `${counted(deadLetters.length, 'dead letter')}. headrace dlq show <position> tells more.`,
   )
-  return true
 }
 
 /** Who looks for dead letters also hears of events that wait for a person. */

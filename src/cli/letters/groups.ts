@@ -1,8 +1,8 @@
 /** Dead letters by their error, the most frequent first. */
 import type { LetterDocument } from '../../edge/admin.ts'
 import { count, counted, duration, shortened, type Terminal } from '../terminal.ts'
-import { errorPattern } from './error-pattern.ts'
-import { type Filter, matches } from './source.ts'
+import { errorPattern } from '../../std/error-pattern.ts'
+import { type Filter, filterText, matches } from './source.ts'
 
 export interface ErrorGroup {
   readonly code: string
@@ -31,7 +31,7 @@ const shownGroupsMax = 20
 const shownCommandsMax = 3
 const shownErrorMax = 300
 
-export async function grouped(letters: AsyncIterable<LetterDocument>, filter: Filter): Promise<Grouped> {
+export async function grouped(letters: AsyncIterable<LetterDocument> | Iterable<LetterDocument>, filter: Filter): Promise<Grouped> {
   const groups = new Map<string, ErrorGroup>()
   let matching = 0
   for await (const letter of letters) {
@@ -64,8 +64,10 @@ export async function grouped(letters: AsyncIterable<LetterDocument>, filter: Fi
 
 export const groupDocument = (group: ErrorGroup): unknown => ({ ...group, commands: Object.fromEntries(group.commands) })
 
-/** No line begins with a bare number: a script that takes positions from the first column finds none. */
-export function groupLines({ style }: Terminal, { groups, matching }: Grouped): string[] {
+/** No line begins with a bare number: a script that takes positions from the first column finds none. `isPart`: more letters may match. */
+export function groupLines({ style }: Terminal, { groups, matching }: Grouped, filter: Filter, isPart = false): string[] {
+  const given = filterText(filter)
+  const narrowed = given || '[--error <text>] [--command <name>]'
   const shown = groups.slice(0, shownGroupsMax)
   const others = matching - shown.reduce((sum, group) => sum + group.count, 0)
   const ago = (at: number): string => `${duration(Math.max(0, Date.now() - at))} ago`
@@ -83,8 +85,9 @@ export function groupLines({ style }: Terminal, { groups, matching }: Grouped): 
   return [
     ...lines,
     ...(others === 0 ? [] : [`${count(others)}× other errors`, '']),
-    `In all: ${counted(matching, 'dead letter')}. # stands for an id or a number.`,
-    style('dim', 'List them: headrace dlq ls --each [--error <text>] [--command <name>]'),
-    style('dim', 'Redrive them: headrace dlq redrive --all [--error <text>] [--command <name>]'),
+    `${isPart ? 'These are the first' : 'In all:'} ${counted(matching, 'dead letter')}. # stands for an id or a number.`,
+    ...(isPart ? [style('dim', `Group all of them: headrace dlq ls --by-error ${given}`.trimEnd())] : []),
+    style('dim', `List them: headrace dlq ls --each ${narrowed}`),
+    style('dim', `Redrive them: headrace dlq redrive --all ${narrowed}`),
   ]
 }

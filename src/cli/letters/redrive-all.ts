@@ -19,7 +19,7 @@ import { askNodeJson, type RemoteOptions } from '../remote.ts'
 import { count, counted, duration, type Terminal } from '../terminal.ts'
 import { type Filter, filterText, lettersOf, matches, pagesOf } from './source.ts'
 
-type Letter = ListedLetter & { readonly key: string }
+type Letter = ListedLetter & Pick<LetterDocument, 'key' | 'blocks'>
 
 export interface RunBounds {
   /** Ends the run after the step that is on its way. */
@@ -41,7 +41,17 @@ const retry = { baseMs: 20, maxMs: 500 }
 const progressMs = 2_000
 
 /** Besides those that the table of errors calls passing: the node, its balancer or its owner is being replaced. */
-const passing: ReadonlySet<string> = new Set(['node-unreachable', 'answer-unreadable', 'fenced', 'storage-failed'])
+const passing: ReadonlySet<string> = new Set([
+  'node-unreachable',
+  'answer-unreadable',
+  'fenced',
+  'storage-failed',
+  'http-502',
+  'http-503',
+  'http-504',
+])
+/** The request was turned away before the owner saw it. */
+const refused = /^(admin-refused|parameter-invalid|http-4\d\d)$/
 
 /** Resolves with the exit code. Once the letters are listed, it tells how far it came however it ends. */
 export async function redriveAll(terminal: Terminal, node: RemoteOptions, filter: Filter, bounds: RunBounds): Promise<number> {
@@ -59,7 +69,7 @@ export async function redriveAll(terminal: Terminal, node: RemoteOptions, filter
   }
   const startedAt = performance.now()
   try {
-    for (let rest = letters, idle = 0; rest.length > 0; ) {
+    for (let rest = withFrees(letters), idle = 0; rest.length > 0; ) {
       const later = await run.pass(rest, letters.length)
       idle = later.length < rest.length ? 0 : idle + 1
       if (idle > 0) await pause(backoffMs(idle - 1, retry.baseMs, retry.maxMs), bounds.signal)
@@ -70,6 +80,12 @@ export async function redriveAll(terminal: Terminal, node: RemoteOptions, filter
   }
   if (isCut) terminal.print(`One run takes ${count(runLettersMax)} dead letters. Run it again for the others.`)
   return isCut ? exitCodes.failed : exitCodes.ok
+}
+
+/** Marks the letters whose key this run will free. */
+function withFrees(letters: readonly Letter[]): Letter[] {
+  const freed = new Set(letters.filter(({ blocks }) => blocks).map(({ key }) => key))
+  return letters.map((letter) => (freed.has(letter.key) ? { ...letter, frees: true } : letter))
 }
 
 interface Tally {
@@ -124,13 +140,13 @@ class Run {
     const letters: Letter[] = []
     let seen = 0
     // A node that is not there at all is not waited for.
-    for await (const letter of lettersOf((after, limit) => (after === 0 ? read(after, limit) : this.#insist(() => read(after, limit))))) {
+    for await (const letter of lettersOf((...page) => (page[0] === 0 ? read(...page) : this.#insist(() => read(...page))))) {
       this.#signal.throwIfAborted()
       this.#movedAt = performance.now()
       seen += 1
       if (!matches(letter, filter)) continue
       if (letters.length === runLettersMax) return { letters, seen, isCut: true }
-      letters.push({ position: letter.position, diedAt: letter.diedAt, key: letter.key })
+      letters.push({ position: letter.position, diedAt: letter.diedAt, key: letter.key, blocks: letter.blocks })
     }
     return { letters, seen, isCut: false }
   }
@@ -199,11 +215,13 @@ class Run {
 
   async #step(letters: readonly Letter[]): Promise<RedriveStep> {
     if (this.#singly) return { ends: [await this.#single(letters[0] as Letter)], reason: null, waitedMs: 0 }
-    const body = JSON.stringify({ letters: letters.map(({ position, diedAt }) => ({ position, diedAt })) })
+    const body = JSON.stringify({ letters: letters.map(({ position, diedAt, frees }) => ({ position, diedAt, frees })) })
+    const unknownBefore = this.#unknown
     this.#unknown = letters.length
     try {
       return await askNodeJson<RedriveStep>({ ...this.#node, body }, 'POST', '/admin/dead-letters/redrive')
     } catch (error) {
+      if (isInstance(error, CliError) && refused.test(error.code)) this.#unknown = unknownBefore
       if (!isInstance(error, CliError) || (error.code !== 'route-unknown' && error.code !== 'http-404')) throw error
       this.#unknown = 0
       this.#singly = true

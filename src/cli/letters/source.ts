@@ -5,7 +5,7 @@ import { isInstance } from '../../std/thrown.ts'
 import { CliError } from '../exit.ts'
 import { localDeadLetters } from '../home-reader.ts'
 import { askNodeJson, type RemoteOptions } from '../remote.ts'
-import { errorPattern } from './error-pattern.ts'
+import { errorPattern } from '../../std/error-pattern.ts'
 
 export interface Source extends RemoteOptions {
   readonly data?: string | undefined
@@ -23,17 +23,17 @@ export interface Page {
   readonly more: boolean
 }
 
-export type ReadPage = (after: number, limit: number) => Promise<Page>
+export type ReadPage = (after: number, limit: number, bytes?: number) => Promise<Page>
 
-/** Letters of the first page and of any page, and about how many characters a page has: the owner reads it in one go, with all inputs. */
+/** Letters of the first page and of any page, and about how many characters a page has: the owner reads it in one go, with all inputs. Earlier releases heed only the number of letters. */
 const firstPageLetters = 100
 const pageLettersMax = 1_000
 const pageCharactersMax = 4 * 1024 ** 2
 
 export function pagesOf(source: Source): ReadPage {
-  return (after, limit) =>
+  return (after, limit, bytes) =>
     source.data === undefined
-      ? askNodeJson(source, 'GET', `/admin/dead-letters?after=${after}&limit=${limit}`)
+      ? askNodeJson(source, 'GET', `/admin/dead-letters?after=${after}&limit=${limit}${bytes === undefined ? '' : `&bytes=${bytes}`}`)
       : localDeadLetters(source.data, { after, limit })
 }
 
@@ -41,7 +41,7 @@ export function pagesOf(source: Source): ReadPage {
 export async function* lettersOf(read: ReadPage, after = 0): AsyncGenerator<LetterDocument> {
   let [position, limit] = [after, firstPageLetters]
   for (;;) {
-    const page = await read(position, limit).catch((error: unknown) => {
+    const page = await read(position, limit, pageCharactersMax).catch((error: unknown) => {
       if (isInstance(error, CliError) && error.code === 'message-too-large' && limit > 1) return null
       throw error
     })

@@ -24,6 +24,7 @@ import {
   type HomeCounts,
   type HomeOptions,
   type KnownId,
+  type LetterPage,
   noCounts,
   type QueuedEvent,
   type Redriven,
@@ -209,9 +210,14 @@ export class PostgresHome implements Home {
     return sql.blockedIn(rows)
   }
 
-  async deadLetters({ after, limit }: { readonly after: number; readonly limit: number }): Promise<DeadLetter[]> {
-    const [rows] = await this.#read(sql.letters(after, limit))
+  async deadLetters({ after, limit, bytesMax }: LetterPage): Promise<DeadLetter[]> {
+    const [rows] = await this.#read(sql.letters(after, limit, bytesMax))
     return sql.lettersIn(rows)
+  }
+
+  async letterBytes(positions: readonly number[]): Promise<Map<number, number>> {
+    const [rows] = await this.#read(sql.letterBytes(positions))
+    return new Map(rows.map(({ position, bytes }) => [Number(position), Number(bytes)]))
   }
 
   async deadLetter(position: number): Promise<DeadLetter | null> {

@@ -290,8 +290,24 @@ export const insertLetters = (letters: readonly DeadLetter[]): Part =>
     listOf(letters, (letter) => JSON.stringify(letter)),
   )
 
-export const letters = (after: number, limit: number): Part =>
-  ask('select letter from headrace.headrace_dead_letter where position > $1 order by position limit $2', after, limit)
+export const letters = (after: number, limit: number, bytesMax = Number.MAX_SAFE_INTEGER): Part =>
+  ask(
+    `select letter from (
+  select position, letter, sum(octet_length(letter)) over (order by position) - octet_length(letter) as before
+  from (select position, letter from headrace.headrace_dead_letter where position > $1 order by position limit $2) page) summed
+where before < $3 order by position`,
+    after,
+    limit,
+    bytesMax,
+  )
+
+export const letterBytes = (positions: readonly number[]): Part => ({
+  ...ask(
+    'select position, octet_length(letter) as bytes from headrace.headrace_dead_letter where position = any($1::bigint[])',
+    list(positions),
+  ),
+  keep: false,
+})
 
 export const letterAt = (position: number): Part => ask('select letter from headrace.headrace_dead_letter where position = $1', position)
 

@@ -29,11 +29,18 @@ export class DeadLetters {
     })
   }
 
-  list(after: number, limit: number): DeadLetter[] {
+  list(after: number, limit: number, bytesMax?: number): DeadLetter[] {
     const rows = this.#file
       .run('select position, letter, crc from headrace_dead_letter where position > ? order by position limit ?')
-      .all(after, limit) as LetterRow[]
+      .all(after, bytesMax === undefined ? limit : this.#fitting(after, limit, bytesMax)) as LetterRow[]
     return rows.map((row) => this.#letterOf(row))
+  }
+
+  bytes(positions: readonly number[]): Map<number, number> {
+    const rows = this.#file
+      .run('select position, octet_length(letter) as bytes from headrace_dead_letter where position in (select value from json_each(?))')
+      .all(JSON.stringify(positions)) as { position: number; bytes: number }[]
+    return new Map(rows.map(({ position, bytes }) => [position, bytes]))
   }
 
   find(position: number): DeadLetter | null {
@@ -57,6 +64,16 @@ export class DeadLetters {
     return this.#file
       .run('select position, key from headrace_dead_letter where blocks = 1 and key in (select value from json_each(?))')
       .all(JSON.stringify(keys)) as Pick<DeadLetter, 'position' | 'key'>[]
+  }
+
+  /** How many letters begin within so many bytes. `octet_length` reads no text. */
+  #fitting(after: number, limit: number, bytesMax: number): number {
+    const rows = this.#file
+      .run('select octet_length(letter) as bytes from headrace_dead_letter where position > ? order by position limit ?')
+      .all(after, limit) as { bytes: number }[]
+    let [count, sum] = [0, 0]
+    while (count < rows.length && sum < bytesMax) sum += rows[count++]?.bytes ?? 0
+    return count
   }
 
   #letterOf({ position, letter, crc }: LetterRow): DeadLetter {

@@ -10,6 +10,7 @@ import type {
   Entry,
   HomeCounts,
   KnownId,
+  LetterPage,
   QueuedEvent,
   Redriven,
   StoredOutcome,
@@ -107,8 +108,12 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.commands.blockedKeys())
   }
 
-  async deadLetters({ after, limit }: { readonly after: number; readonly limit: number }): Promise<DeadLetter[]> {
-    return this.#commits.read(() => this.#records.dead.list(after, limit))
+  async deadLetters({ after, limit, bytesMax }: LetterPage): Promise<DeadLetter[]> {
+    return this.#commits.read(() => this.#records.dead.list(after, limit, bytesMax))
+  }
+
+  async letterBytes(positions: readonly number[]): Promise<Map<number, number>> {
+    return this.#commits.read(() => this.#records.dead.bytes(positions))
   }
 
   async deadLetter(position: number): Promise<DeadLetter | null> {

@@ -7,7 +7,7 @@ import type { QueuedEvent } from '../../home/contract.ts'
 import { type GroupCounts, type QueueEngine, type QueueTopic, standardGroup } from '../../queue/contract.ts'
 import { topicLimitTable } from '../../queue/options.ts'
 import type { OpenTopic } from '../../queue/outlet.ts'
-import { Relay } from '../../queue/relay.ts'
+import { type HeldTopic, Relay } from '../../queue/relay.ts'
 import { checkBounds } from '../../std/bounds.ts'
 import { listen, tell } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors.ts'
@@ -97,6 +97,10 @@ export class EventRelay {
         },
       },
     )
+  }
+
+  get held(): HeldTopic[] {
+    return this.#relay.held
   }
 
   /** Events were committed. */

@@ -1,7 +1,6 @@
 /** What the errors of dead letters have in common: a message without its ids and numbers. */
-import type { LetterDocument } from '../../edge/admin.ts'
 
-type Failed = Pick<LetterDocument, 'message' | 'key' | 'id'>
+type Failed = Readonly<Record<'message' | 'key' | 'id', string>>
 
 const quoted = /"[^"\n]*"|'[^'\n]*'|`[^`\n]*`/g
 const word = /[\p{L}\p{N}_-]+/gu
