@@ -54,8 +54,10 @@ export function addDlq(program: Command): void {
   filtered(reading(group.command('ls').description('list dead letters by error, or each one, oldest first')))
     .option('--each', 'one line for each dead letter')
     .addOption(new Option('--by-error', 'only the groups, also with --json').conflicts(['each', 'after', 'limit', 'events']))
-    .option('--after <position>', 'only those past this position', wholeNumber(0))
-    .option('--limit <n>', 'at most this many (100)', wholeNumber(1, 1_000))
+    .addOption(
+      new Option('--after <position>', 'only those past this position').argParser(wholeNumber(0)).default(0).implies({ each: true }),
+    )
+    .addOption(new Option('--limit <n>', 'at most this many').argParser(wholeNumber(1, 1_000)).default(100).implies({ each: true }))
     .option('--events', 'list the events that were set aside')
     .action(act<Options>(async ({ terminal, options }) => (options.events === true ? listEvents : list)(terminal, options)))
 
@@ -111,7 +113,7 @@ function position(text: string): number {
 }
 
 async function list(terminal: Terminal, options: Options): Promise<number> {
-  const asksForEach = options.each === true || options.after !== undefined || options.limit !== undefined || terminal.json
+  const asksForEach = options.each === true || terminal.json
   // Scripts read the table from a pipe.
   if (options.byError === true || (!asksForEach && process.stdout.isTTY)) await listGroups(terminal, options)
   else {
