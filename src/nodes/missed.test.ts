@@ -40,6 +40,38 @@ test('a node is not missed when another has taken its place, however soon', () =
   }
 })
 
+test('of two dead nodes, one is still missed when the other is back or replaced', () => {
+  for (const seconds of [0.5, 2, 10])
+    for (const [comes, stays] of ['bc', 'cb', 'dc']) {
+      const pass = watcher()
+      pass(2, 'abc')
+      pass(seconds, 'ac', 'b')
+      pass(60, 'a', 'bc')
+
+      expect(pass(5, `a${comes}`)).toBe(stays)
+    }
+})
+
+test('a node that dies during the restart of another is still missed after it', () => {
+  for (const comes of 'bd') {
+    const pass = watcher()
+    pass(2, 'abc')
+    pass(2, 'ac')
+    pass(10, 'a', 'c')
+
+    expect([pass(5, `a${comes}`, 'c'), pass(5, `a${comes}e`, 'c')]).toEqual(['c', ''])
+  }
+})
+
+test('a node that has left long ago needs no replacement', () => {
+  const pass = watcher()
+  pass(2, 'abc')
+  pass(200, 'ac')
+  pass(10, 'a', 'c')
+
+  expect(pass(5, 'ad', 'c')).toBe('')
+})
+
 test('a node is not missed that has left, even after a long stop, or that was never seen to live', () => {
   const pass = watcher()
   pass(2, 'abc', 'x')
