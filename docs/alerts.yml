@@ -3,7 +3,8 @@
 #
 # An app is told from others by `job` and its name. Keep the rules in one group and in
 # this order: a symptom stays silent while an alert above it, for its cause, is pending
-# or firing. `for` outlasts one scrape, so that a restart or a change of the owner
+# or firing. A lesser alert silences only what it explains, never a whole critical one.
+# `for` outlasts one scrape, so that a restart or a change of the owner
 # rings nothing; `keep_firing_for` keeps such a change from ending an alert.
 groups:
   - name: headrace
@@ -19,11 +20,11 @@ groups:
       - record: headrace:owner
         expr: headrace:node and on (job, instance) headrace_owner == 1
 
-      # 1 while some node of the app reaches an owner, else 0.
+      # 1 while some node of the app reaches an owner, else 0; also for an hour after its last target has gone.
       - record: headrace:app_has_owner
         expr: |
           max by (job, app_name) (headrace_has_owner * on (job, instance) group_left (app_name) headrace:node)
-          or 0 * max by (job, app_name) (headrace:node)
+          or 0 * max by (job, app_name) (max_over_time(headrace:node[1h]))
 
       - record: headrace:storage_trouble
         expr: (headrace_storage_trouble == 1) * on (job, instance) group_left (app_name, node_name) headrace:node
@@ -73,6 +74,15 @@ groups:
           summary: "A database of {{ $labels.app_name }} has no connections left."
           action: "End the idle sessions of the program that has most of them, or raise max_connections."
 
+      - alert: HeadraceDatabaseLocked
+        expr: max by (job, app_name) (headrace:storage_trouble{trouble="locked"})
+        for: 20s
+        keep_firing_for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Another program has locked a database of {{ $labels.app_name }}."
+          action: "End the program or the transaction that holds the lock (headrace doctor --url); the app then goes on by itself."
+
       # A node that alone hears nothing from home is cut off: HeadraceNodeDown tells that.
       - alert: HeadraceDatabaseAway
         expr: |
@@ -81,7 +91,7 @@ groups:
             or min by (job, app_name) (
               headrace_home_silent_seconds * on (job, instance) group_left (app_name) headrace:node) > 3
           )
-          unless on (job, app_name) ALERTS{alertname=~"HeadraceDiskFull|HeadraceDatabaseConnections"}
+          unless on (job, app_name) ALERTS{alertname=~"Headrace(DiskFull|DatabaseConnections|DatabaseLocked)"}
         for: 20s
         keep_firing_for: 30s
         labels: { severity: critical }
@@ -97,7 +107,7 @@ groups:
             or headrace:owner and on (job, instance) (headrace_commit_age_seconds > 1)
             or headrace:node{node_name=""} and on (job, instance) (
               headrace_commit_age_seconds > 0 unless on (job, instance) headrace_info))
-          unless on (job, app_name) ALERTS{alertname=~"HeadraceDiskFull|HeadraceDatabaseAway"}
+          unless on (job, app_name) ALERTS{alertname=~"Headrace(DiskFull|DatabaseAway|DatabaseLocked)"}
         for: 20s
         keep_firing_for: 30s
         labels: { severity: critical }
@@ -108,7 +118,7 @@ groups:
       - alert: HeadraceNoOwner
         expr: |
           headrace:app_has_owner == 0
-          unless on (job, app_name) ALERTS{alertname=~"Headrace(DiskFull|DiskSlow|DatabaseAway|DatabaseConnections)"}
+          unless on (job, app_name) ALERTS{alertname=~"Headrace(DiskFull|DiskSlow|DatabaseAway|DatabaseConnections|DatabaseLocked)"}
         for: 25s
         keep_firing_for: 30s
         labels: { severity: critical }
@@ -116,24 +126,26 @@ groups:
           summary: "No node of {{ $labels.app_name }} applies commands."
           action: "Read in the log of a node why its owner does not start, mend that, and start the node again."
 
-      # In turn: the others miss it; they hear from it, and Prometheus does not; it answers,
-      # and does not reach the owner that others have; it has never got through its start.
+      # In turn: the others miss it; Prometheus reaches others, and not this one; it answers,
+      # and does not reach the owner that others have; its target has never got through a start.
       - alert: HeadraceNodeDown
         expr: |
           max by (job, app_name, node_name) (
             (headrace_node_up == 0) * on (job, instance) group_left (app_name) headrace:node
-            or headrace:node and on (job, instance) up == 0 and on (job, app_name, node_name)
-              (headrace_node_up == 1) * on (job, instance) group_left (app_name) headrace:node
+            or headrace:node and on (job, instance) up == 0
+              and on (job, app_name) (headrace:node and on (job, instance) up == 1)
             or headrace:node and on (job, instance) headrace_has_owner == 0
               and on (job, app_name) headrace:app_has_owner == 1
-            or label_replace(headrace_has_owner == 0 unless on (job, instance) headrace:node, "node_name", "$1", "instance", "(.*)"))
+            or label_replace(
+              (headrace_has_owner == 0 or up == 0 and on (job) headrace:app_has_owner == 1)
+              unless on (job, instance) headrace:node, "node_name", "$1", "instance", "(.*)"))
           unless on (job, app_name, node_name) headrace:storage_trouble{trouble="crowded"}
         for: 30s
         keep_firing_for: 15s
         labels: { severity: warning }
         annotations:
           summary: "The node {{ $labels.node_name }} is dead, frozen or cut off, or cannot start its app."
-          action: "Read the end of its log, mend what that names, and start the node again or another one in its place."
+          action: "Read the end of its log, mend what that names and start it again; if it is gone for good, remove its target from Prometheus."
 
       - alert: HeadraceHttpConnections
         expr: |
@@ -148,9 +160,8 @@ groups:
 
       - alert: HeadraceRowHeld
         expr: |
-          max by (job, app_name) (
-            headrace:storage_trouble{trouble="locked"}
-            or (headrace:node and on (job, instance) headrace_held_row_age_seconds > 5))
+          max by (job, app_name) (headrace:node and on (job, instance) headrace_held_row_age_seconds > 5)
+          unless on (job, app_name) ALERTS{alertname="HeadraceDatabaseLocked"}
         for: 20s
         keep_firing_for: 30s
         labels: { severity: warning }
@@ -162,6 +173,7 @@ groups:
 
       - alert: HeadraceDeadLetters
         expr: headrace:dead_letters > 0
+        keep_firing_for: 30s
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.app_name }} has dead letters: {{ $value }}."
@@ -169,6 +181,7 @@ groups:
 
       - alert: HeadraceDeadEvents
         expr: headrace:dead_events > 0
+        keep_firing_for: 30s
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.app_name }} has events that can never go out: {{ $value }}."
@@ -213,26 +226,11 @@ groups:
           summary: "Transactions of {{ $labels.app_name }} are in doubt, and hold their rows."
           action: "See with headrace tx ls which database they wait for, and bring it back."
 
-      # Apps for which an alert above tells why commands wait, or are refused.
+      # Apps for which an alert above tells why no command gets through.
       - record: headrace:explained
         expr: |
           max by (job, app_name) (ALERTS{alertname=~
-            "Headrace(DiskFull|DiskSlow|DatabaseAway|DatabaseConnections|NoOwner|RowHeld)"})
-
-      # The tenant is no label: the alert would begin anew whenever another one sends more.
-      - alert: HeadraceFlood
-        expr: |
-          max by (job, app_name) (
-            headrace_refused_commands_per_second * on (job, instance) group_left (app_name) headrace:node) > 1
-          unless on (job, app_name) (headrace:explained or ALERTS{alertname="HeadraceEventsWait"})
-        for: 25s
-        keep_firing_for: 30s
-        labels: { severity: warning }
-        annotations:
-          summary: >-
-            More commands come to {{ $labels.app_name }} than it takes
-            {{- range printf "topk(1, sum by (tenant) (headrace_tenant_commands_per_second and on (job, instance) headrace:node{job=%q, app_name=%q}))" $labels.job $labels.app_name | query }}, most of them from the tenant {{ .Labels.tenant }}{{ end }}.
-          action: "Ask that tenant to slow down, or limit it with the option rates of the app."
+            "Headrace(DiskFull|DiskSlow|DatabaseAway|DatabaseConnections|DatabaseLocked|NoOwner)"})
 
       - alert: HeadraceTakesNoCommands
         expr: |
@@ -245,19 +243,51 @@ groups:
           summary: "No node of {{ $labels.app_name }} is ready."
           action: "Ask /readyz of a node for the reason, and remove it."
 
-      # In turn: a batch does not end; commands wait in home, and not only behind dead
-      # letters; a node that has an owner goes on answering with errors.
+      # The tenant is no label: the alert would begin anew whenever another one sends more.
+      - alert: HeadraceFlood
+        expr: |
+          max by (job, app_name) (
+            headrace_refused_commands_per_second * on (job, instance) group_left (app_name) headrace:node) > 1
+          unless on (job, app_name) (
+            headrace:explained or ALERTS{alertname=~"Headrace(TakesNoCommands|RowHeld|EventsWait)"}
+            or headrace:node and on (job, instance) headrace_batch_age_seconds > 10)
+        for: 25s
+        keep_firing_for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            More commands come to {{ $labels.app_name }} than it takes
+            {{- range printf "topk(1, sum by (tenant) (headrace_tenant_commands_per_second and on (job, instance) headrace:node{job=%q, app_name=%q}))" $labels.job $labels.app_name | query }}, most of them from the tenant {{ .Labels.tenant }}{{ end }}.
+          action: "Ask that tenant to slow down, or limit it with the option rates of the app."
+
+      - alert: HeadraceRateLimited
+        expr: |
+          max by (job, app_name) (
+            headrace_rate_limited_commands_per_second * on (job, instance) group_left (app_name) headrace:node) > 1
+          unless on (job, app_name) ALERTS{alertname="HeadraceFlood"}
+        for: 25s
+        keep_firing_for: 30s
+        labels: { severity: info }
+        annotations:
+          summary: >-
+            A rate limit of {{ $labels.app_name }} refuses commands
+            {{- range printf "topk(1, headrace_tenant_commands_per_second{answer='refused'} > 0 and on (job, instance) headrace:node{job=%q, app_name=%q})" $labels.job $labels.app_name | query }}, most of them from the tenant {{ .Labels.tenant }}{{ end }}.
+          action: "Ask that tenant to slow down, or raise its limit in the option rates of the app."
+
+      # In turn: a batch does not end; a node that has an owner goes on answering with errors;
+      # commands wait, and not for a flood, nor only behind dead letters or held rows.
       - alert: HeadraceNoOutcomes
         expr: |
           max by (job, app_name) (
             headrace:node and on (job, instance) headrace_batch_age_seconds > 10
-            or headrace:node and on (job, instance) (
-              headrace_oldest_waiting_age_seconds > 10
-              unless (headrace_dead_letters > 0 and headrace_parked_commands == headrace_waiting_commands))
-            or headrace:node and on (job, instance) (
-              increase(headrace_http_failed_commands_total[35s]) > 0 and headrace_has_owner == 1))
-          unless on (job, app_name) (
-            headrace:explained or ALERTS{alertname=~"HeadraceFlood|HeadraceTakesNoCommands"})
+            or headrace:node and on (job, instance) (headrace_http_failing_seconds > 10 and headrace_has_owner == 1)
+            or (
+              headrace:node and on (job, instance) headrace_oldest_unparked_age_seconds > 10
+              or headrace:node and on (job, instance) (
+                headrace_oldest_waiting_age_seconds > 10 unless (headrace_dead_letters > 0 and headrace_parked_commands > 0))
+              unless on (job, app_name) ALERTS{alertname="HeadraceRowHeld"}
+            ) unless on (job, app_name) ALERTS{alertname="HeadraceFlood"})
+          unless on (job, app_name) (headrace:explained or ALERTS{alertname="HeadraceTakesNoCommands"})
         for: 25s
         keep_firing_for: 30s
         labels: { severity: critical }

@@ -102,7 +102,7 @@ class Answer implements Caller {
   refused(error: HeadraceError): void {
     if (!this.#begin(error)) return
     const problem = reported(error, this.#edge.log, 'a command failed', { command: this.#address.command })
-    if (problem.status >= 500 && !noFailures.has(error.code)) this.#edge.failures.inc()
+    if (problem.status >= 500 && !noFailures.has(error.code)) this.#edge.commandFailed()
     sendProblem(this.#reply, problem)
   }
 

@@ -11,8 +11,12 @@ export interface OwnerVitals {
   readonly commitMs: number
   /** The tables with a row that another transaction holds, and for how long commands have waited for it. */
   readonly held: readonly { readonly database: string; readonly table: string | null; readonly ms: number }[]
-  /** Commands a second that were lately refused since too many came. */
+  /** Age of the oldest command whose key is not blocked, in milliseconds; 0 while there is none. */
+  readonly unparkedMs: number
+  /** Commands a second that were lately refused since the app had no room. */
   readonly refusedPerSecond: number
+  /** Commands a second that a rate limit has lately refused. */
+  readonly limitedPerSecond: number
   /** The tenants that have lately sent most. */
   readonly greediest: readonly { readonly tenant: string; readonly takenPerSecond: number; readonly refusedPerSecond: number }[]
 }

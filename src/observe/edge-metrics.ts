@@ -1,10 +1,35 @@
-/** What only an edge can tell for alerts: its connections, and how its owner stands while that does not answer. */
+/** What only an edge can tell for alerts: its connections, its failures, and how its owner stands while that does not answer. */
 import type { Server } from 'node:net'
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client'
 import { commitAgeGauge, hasOwnerGauge } from './vital-metrics.ts'
 
 /** An owner whose last sign is younger is at work, and only too busy to answer, in milliseconds. */
 const workingMsMax = 2_000
+/** Failures with a longer gap between them do not belong together, in milliseconds. */
+const gapMsMax = 15_000
+
+/**
+ * Returns what to call at each failure. A counter would not do: it cannot tell one failure from many at every
+ * interval of scrapes, and its sum falls when one of several edges answers late.
+ */
+export function timeFailures(registry: Registry, now: () => number = () => performance.now()): () => void {
+  let first = Number.NEGATIVE_INFINITY
+  let last = first
+  new Gauge({
+    name: 'headrace_http_failing_seconds',
+    help: 'For how long commands have kept getting an error of the node in place of an outcome; an overload or a stop does not count.',
+    registers: [registry],
+    aggregator: 'max',
+    collect() {
+      this.set(now() - last > gapMsMax ? 0 : (last - first) / 1_000)
+    },
+  })
+  return () => {
+    const at = now()
+    if (at - last > gapMsMax) first = at
+    last = at
+  }
+}
 
 /** Of several edges the fullest counts: each refuses by itself. A server without `maxConnections` has no such metrics. */
 export function countConnections(registry: Registry, server: Server): void {

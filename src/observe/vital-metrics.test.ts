@@ -17,7 +17,7 @@ const owning = (more: Partial<OwnerVitals>): Vitals => ({
   hasOwner: true,
   troubles: [],
   shared: null,
-  owner: { batchMs: 0, commitMs: 0, held: [], refusedPerSecond: 0, greediest: [], ...more },
+  owner: { batchMs: 0, commitMs: 0, held: [], unparkedMs: 0, refusedPerSecond: 0, limitedPerSecond: 0, greediest: [], ...more },
 })
 
 test('a tenant is named only while commands are refused, shortened and as text', async () => {
@@ -28,6 +28,7 @@ test('a tenant is named only while commands are refused, shortened and as text',
   expect(ofTenants(await scrape(owning({ greediest, refusedPerSecond: 4 })))).toContain(
     `headrace_tenant_commands_per_second{tenant="\\\\u001b\\"${'x'.repeat(98)}",answer="refused"} 4`,
   )
+  expect(ofTenants(await scrape(owning({ greediest, limitedPerSecond: 4 })))).toHaveLength(2)
   expect(ofTenants(await scrape(owning({ greediest })))).toEqual([])
 })
 

@@ -92,8 +92,16 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
     ({ owner }) => owner?.held.map(({ database, table, ms }) => [ms / 1_000, { database, table: label(table ?? '') }]) ?? [],
   )
   gauge(
-    { name: 'headrace_refused_commands_per_second', help: 'Commands that the owner has lately refused since too many came.' },
+    { name: 'headrace_oldest_unparked_age_seconds', help: 'Age of the oldest waiting command whose key is not blocked; 0 without one.' },
+    ({ owner }) => one(owner?.unparkedMs, 1_000),
+  )
+  gauge(
+    { name: 'headrace_refused_commands_per_second', help: 'Commands that the owner has lately refused since it had no room.' },
     ({ owner }) => one(owner?.refusedPerSecond),
+  )
+  gauge(
+    { name: 'headrace_rate_limited_commands_per_second', help: 'Commands that the owner has lately refused for a rate limit.' },
+    ({ owner }) => one(owner?.limitedPerSecond),
   )
   gauge(
     {
@@ -102,10 +110,12 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
       labelNames: ['tenant', 'answer'],
     },
     ({ owner }) =>
-      (owner === null || owner.refusedPerSecond === 0 ? [] : owner.greediest).flatMap(({ tenant, takenPerSecond, refusedPerSecond }) => [
-        [takenPerSecond, { tenant: label(tenant), answer: 'taken' }],
-        [refusedPerSecond, { tenant: label(tenant), answer: 'refused' }],
-      ]),
+      (owner === null || owner.refusedPerSecond + owner.limitedPerSecond === 0 ? [] : owner.greediest).flatMap(
+        ({ tenant, takenPerSecond, refusedPerSecond }) => [
+          [takenPerSecond, { tenant: label(tenant), answer: 'taken' }],
+          [refusedPerSecond, { tenant: label(tenant), answer: 'refused' }],
+        ],
+      ),
   )
   return {
     show: (vitals) => {

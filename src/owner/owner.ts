@@ -54,7 +54,7 @@ import { TenantCounts } from './tenant-counts.ts'
 import { Redrives } from './redrives.ts'
 import { TroubleLog } from './trouble-log.ts'
 import { Troubles } from './troubles.ts'
-import { ownerVitals, troubleIn } from './vitals.ts'
+import { oldestUnparkedMs, ownerVitals, troubleIn } from './vitals.ts'
 import type { Waiting } from './waiting.ts'
 
 /** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
@@ -285,7 +285,12 @@ export class Owner implements Link {
   get vitals(): Vitals {
     const hasOwner = this.#state === 'ready' || this.#state === 'stopping'
     const troubles = [this.#impairment.trouble, troubleIn(this.stalls.lastFailure)].filter((trouble) => trouble !== null)
-    return { hasOwner, troubles, owner: hasOwner ? ownerVitals(this.stalls, this.tenants) : null, shared: null }
+    const unparkedMs = oldestUnparkedMs(
+      this.#waiting,
+      this.#parts.queues.commands?.oldestPublishedAt ?? null,
+      (this.#parts.now ?? Date.now)(),
+    )
+    return { hasOwner, troubles, owner: hasOwner ? ownerVitals(this.stalls, this.tenants, unparkedMs) : null, shared: null }
   }
 
   /** Takes nothing more, brings what only this process knows to its end, and closes home, or leaves it to the node that is named. */

@@ -11,7 +11,7 @@ test('names the greediest tenant among any number of quiet ones, with its refusa
   counts.refused('greedy', 'rate-limited')
   counts.refused('greedy', 'input-invalid')
 
-  expect(counts.read(1)).toMatchObject({ refused: 2, greediest: [{ tenant: 'greedy', taken: 499, refused: 2 }] })
+  expect(counts.read(1)).toMatchObject({ refused: 2, limited: 1, greediest: [{ tenant: 'greedy', taken: 499, refused: 2 }] })
   expect(counts.read(10_000).greediest.length).toBeLessThanOrEqual(1_000)
 })
 
@@ -26,5 +26,5 @@ test('forgets a flood ten seconds after its end', () => {
   }
 
   expect(after(5_000)).toMatchObject({ overMs: 5_000, refused: 1 })
-  expect(after(5_000)).toEqual({ overMs: 5_000, refused: 0, greediest: [] })
+  expect(after(5_000)).toEqual({ overMs: 5_000, refused: 0, limited: 0, greediest: [] })
 })

@@ -29,12 +29,14 @@ export interface TenantsLately {
   readonly overMs: number
   /** Of all tenants. */
   readonly refused: number
+  /** Those of them that a rate limit refused: the app had room for them. */
+  readonly limited: number
   /** The one that sent most comes first. */
   readonly greediest: readonly TenantCount[]
 }
 
 const sent = ({ taken, refused }: Count): number => taken + refused
-const newSpan = (since: number) => ({ since, refused: 0, tenants: new Map<string, Count>() })
+const newSpan = (since: number) => ({ since, refused: 0, limited: 0, tenants: new Map<string, Count>() })
 
 export class TenantCounts {
   readonly #now: () => number
@@ -59,6 +61,7 @@ export class TenantCounts {
     if (wasTaken && count.taken > 0) count.taken -= 1
     count.refused += 1
     this.#span.refused += 1
+    if (code === 'rate-limited') this.#span.limited += 1
   }
 
   /** To be called about once a second, so that no command has to read the clock. */
@@ -78,6 +81,7 @@ export class TenantCounts {
     return {
       overMs: this.#now() - this.#before.since,
       refused: this.#before.refused + this.#span.refused,
+      limited: this.#before.limited + this.#span.limited,
       greediest: [...sums.values()].sort((a, b) => sent(b) - sent(a)).slice(0, limit),
     }
   }

@@ -5,13 +5,23 @@ import { HeadraceError } from '../std/errors.ts'
 import { isOfTemporaryFile } from './judgement.ts'
 import type { Stalls } from './stalls.ts'
 import type { TenantCounts } from './tenant-counts.ts'
+import type { Waiting } from './waiting.ts'
 
 /** Tables, and tenants, that are named. */
 const namesMax = 5
 
-export function ownerVitals(stalls: Stalls, tenants: TenantCounts): OwnerVitals {
+/** What only home has came after what is in memory. `inQueueSince` is of the oldest command in a queue in front. */
+export function oldestUnparkedMs(waiting: Waiting, inQueueSince: number | null, now: number): number {
+  let since = inQueueSince ?? now
+  for (const commands of waiting.everywhere)
+    for (const { entry, stage } of commands)
+      if (entry.acceptedAt < since && stage !== 'over' && !waiting.isBlocked(entry.key)) since = entry.acceptedAt
+  return Math.max(0, now - since)
+}
+
+export function ownerVitals(stalls: Stalls, tenants: TenantCounts, unparkedMs: number): OwnerVitals {
   const { work, held } = stalls.read()
-  const { overMs, refused, greediest } = tenants.read(namesMax)
+  const { overMs, refused, limited, greediest } = tenants.read(namesMax)
   const seconds = Math.max(1, overMs / 1_000)
   const tables = new Map<string, OwnerVitals['held'][number]>()
   for (const { database, table, ms } of held) {
@@ -24,7 +34,9 @@ export function ownerVitals(stalls: Stalls, tenants: TenantCounts): OwnerVitals 
     batchMs: work?.ms ?? 0,
     commitMs: commits ? work.stepMs : 0,
     held: [...tables.values()],
-    refusedPerSecond: refused / seconds,
+    unparkedMs,
+    refusedPerSecond: (refused - limited) / seconds,
+    limitedPerSecond: limited / seconds,
     greediest: greediest.map((each) => ({
       tenant: each.tenant,
       takenPerSecond: each.taken / seconds,

@@ -1,5 +1,6 @@
 /** Counters, on PostgreSQL where COUNTERS_URL names one, with all that the troubles of the alerts need. */
 import { existsSync } from 'node:fs'
+import { setTimeout } from 'node:timers/promises'
 import { accept, command, defineApp, query } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { sqlite, sqliteQueue } from 'headrace/sqlite'
@@ -24,6 +25,7 @@ const add = command('counter.add', {
 })
 
 const limited = command('limited', { input, key: () => 'limited', rates: { tenant: { commands: 2, seconds: 1 } }, run: () => accept() })
+const slow = command('slow', { input, key: () => 'slow', run: () => setTimeout(100, accept()) })
 const emits = command('emits', { input, key: () => 'emits', run: () => accept(null, { emit: [{ topic: 'counted', message: 1 }] }) })
 const fails = command('fails', { input, key: () => 'fails', retries: 0, onDeadLetter: 'block', run: () => JSON.parse('{') })
 
@@ -37,7 +39,7 @@ const stuck = command('stuck', {
 
 export default defineApp({
   name: 'counters',
-  commands: [add, limited, emits, fails, stuck],
+  commands: [add, limited, slow, emits, fails, stuck],
   queries: [query('one', { input: z.object({}), load: () => 1 })],
   identify: { headers: ['x-tenant'], check: ({ headers }) => ({ tenant: headers['x-tenant'] ?? 'modest' }) },
   ...(EVENTS_FILE === undefined ? {} : { events: { queue: sqliteQueue({ file: EVENTS_FILE }), topics: { counted: {} } } }),

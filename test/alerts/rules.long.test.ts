@@ -37,8 +37,6 @@ interface Story {
   readonly isAlone?: true
   /** The nodes that differ from healthy ones, so many seconds into the trouble. */
   during(seconds: number): Nodes
-  /** Things stay so to the end. */
-  readonly lasts?: true
 }
 
 const upOf = (name: string): string => `headrace_node_up{node_name="${name}"}`
@@ -79,7 +77,8 @@ const symptoms = (seconds: number): Scrape => ({
   headrace_batch_age_seconds: seconds,
   headrace_oldest_waiting_age_seconds: seconds,
   headrace_refused_commands_per_second: 50,
-  headrace_http_failed_commands_total: seconds,
+  headrace_oldest_unparked_age_seconds: seconds,
+  headrace_http_failing_seconds: seconds,
 })
 /** The owner says `more`; in the middle `b` takes over, and one scrape finds no owner. */
 const overTakeOver =
@@ -94,9 +93,8 @@ const mail = ',topic="orders",group="mail"'
 const stories: readonly Story[] = [
   { name: 'idle', rings: null, during: () => ({}) },
   {
-    name: 'left-in-order',
-    rings: null,
-    lasts: true,
+    name: 'broken-file-after-a-stop',
+    ...cDown,
     during: () => ({ a: owner('a', {}, ['a', 'b']), b: standby('b', {}, ['a', 'b']), c: null }),
   },
   {
@@ -108,9 +106,9 @@ const stories: readonly Story[] = [
   { name: 'restarted-alone', rings: null, isAlone: true, during: (seconds) => (seconds < 15 ? { a: null } : {}) },
   { name: 'one-bad-moment', rings: null, during: (seconds) => (seconds < 15 ? all({ ...symptoms(14), [trouble('away')]: 1 }) : {}) },
   {
-    name: 'one-failed-request',
-    rings: null,
-    during: (seconds) => ({ a: owner('a', { headrace_http_failed_commands_total: seconds < 20 ? 0 : 1 }) }),
+    name: 'dead-over-a-deploy',
+    ...cDown,
+    during: (seconds) => ({ a: owner('a', seconds < 30 ? misses : {}, ['a', 'b']), b: standby('b', {}, ['a', 'b']), c: null }),
   },
   { name: 'dead', ...cDown, during: () => ({ a: owner('a', misses), b: standby('b', misses), c: null }) },
   { name: 'frozen-edge', ...cDown, during: () => ({ c: null }) },
@@ -118,7 +116,7 @@ const stories: readonly Story[] = [
   {
     name: 'cut-from-owner',
     ...cDown,
-    during: (seconds) => ({ c: standby('c', { ...edgeOnly, headrace_http_failed_commands_total: seconds }) }),
+    during: (seconds) => ({ c: standby('c', { ...edgeOnly, headrace_http_failing_seconds: seconds }) }),
   },
   {
     name: 'cut-from-home',
@@ -134,6 +132,7 @@ const stories: readonly Story[] = [
     during: (seconds) => all({ ...symptoms(seconds), ...edgeOnly, headrace_home_silent_seconds: seconds }),
   },
   { name: 'full', rings: 'HeadraceDiskFull', during: (seconds) => all(symptoms(seconds), { [trouble('full')]: 1 }) },
+  { name: 'locked', rings: 'HeadraceDatabaseLocked', during: (seconds) => all(symptoms(seconds), { [trouble('locked')]: 1 }) },
   { name: 'slow', rings: 'HeadraceDiskSlow', during: (seconds) => all({}, { ...symptoms(seconds), headrace_recent_commit_seconds: 0.8 }) },
   {
     name: 'hanging',
@@ -161,28 +160,45 @@ const stories: readonly Story[] = [
     rings: 'HeadraceFlood',
     during: overTakeOver((seconds) => ({
       'headrace_refused_commands_per_second': 40,
+      'headrace_rate_limited_commands_per_second': 5,
+      'headrace_oldest_unparked_age_seconds': seconds,
       'headrace_oldest_waiting_age_seconds': seconds,
       'headrace_tenant_commands_per_second{tenant="greedy",answer="refused"}': 40,
       'headrace_tenant_commands_per_second{tenant="modest",answer="taken"}': 3,
     })),
   },
+  {
+    name: 'limited',
+    rings: 'HeadraceRateLimited',
+    during: overTakeOver(() => ({
+      'headrace_rate_limited_commands_per_second': 4,
+      'headrace_tenant_commands_per_second{tenant="greedy",answer="refused"}': 4,
+      'headrace_tenant_commands_per_second{tenant="large",answer="taken"}': 300,
+    })),
+  },
   { name: 'waiting', rings: 'HeadraceNoOutcomes', during: overTakeOver((seconds) => ({ headrace_oldest_waiting_age_seconds: seconds })) },
-  { name: 'stuck-batch', rings: 'HeadraceNoOutcomes', during: (seconds) => all({}, { headrace_batch_age_seconds: seconds }) },
+  { name: 'stuck-batch', rings: 'HeadraceNoOutcomes', during: (seconds) => all({}, { ...symptoms(seconds), headrace_ready: 1 }) },
   {
     name: 'failing',
     rings: 'HeadraceNoOutcomes',
-    during: (seconds) => all({ headrace_http_failed_commands_total: Math.min(seconds, 75) }),
+    during: (seconds) => all({ headrace_http_failing_seconds: seconds }),
   },
-  { name: 'unready', rings: 'HeadraceTakesNoCommands', during: () => all({ headrace_ready: 0 }) },
+  { name: 'unready', rings: 'HeadraceTakesNoCommands', during: (seconds) => all(symptoms(seconds)) },
   {
     name: 'dead-letter',
     rings: 'HeadraceDeadLetters',
     during: overTakeOver((seconds) => ({
       headrace_dead_letters: 1,
       headrace_parked_commands: 4,
-      headrace_waiting_commands: 4,
+      headrace_waiting_commands: 5,
+      headrace_oldest_unparked_age_seconds: 0.1,
       headrace_oldest_waiting_age_seconds: seconds,
     })),
+  },
+  {
+    name: 'counted-late',
+    rings: 'HeadraceDeadLetters',
+    during: (seconds) => all({}, { headrace_dead_letters: Number(seconds < 59 || seconds >= 74) }),
   },
   { name: 'dead-event', rings: 'HeadraceDeadEvents', during: overTakeOver(() => ({ headrace_dead_events: 1 })) },
   {
@@ -204,20 +220,22 @@ const stories: readonly Story[] = [
   },
 ]
 
-function seriesOf(story: Story): { series: string; values: string }[] {
-  const healthy: Nodes = story.isAlone ? { a: single() } : all({})
-  const times = Array.from({ length: last / scrapeEvery + 1 }, (_, index) => index * scrapeEvery)
-  const scrapes = times.map(
-    (time): Nodes => ({ ...healthy, ...(time >= begin && (time < end || story.lasts) ? story.during(time - begin) : {}) }),
-  )
-  return Object.keys(healthy).flatMap((node) => {
-    const told = scrapes.map((nodes): NonNullable<Scrape> => ({ up: Number(nodes[node] !== null), ...nodes[node] }))
+/** The series of the targets that `at` gives for each second. */
+function scraped(job: string, app: string, everySeconds: number, at: (second: number) => Nodes): { series: string; values: string }[] {
+  const scrapes = Array.from({ length: last / everySeconds + 1 }, (_, index) => at(index * everySeconds))
+  return [...new Set(scrapes.flatMap((nodes) => Object.keys(nodes)))].flatMap((node) => {
+    const told = scrapes.map((nodes): NonNullable<Scrape> => (node in nodes ? { up: Number(nodes[node] !== null), ...nodes[node] } : {}))
     return [...new Set(told.flatMap((each) => Object.keys(each)))].map((name) => {
-      const [metric, labels = '}'] = name.replace('APP', story.name).split('{')
-      const series = `${metric}{job="apps",instance="${story.name}-${node}"${labels === '}' ? '' : ','}${labels}`
+      const [metric, labels = '}'] = name.replace('APP', app).split('{')
+      const series = `${metric}{job="${job}",instance="${app}-${node}"${labels === '}' ? '' : ','}${labels}`
       return { series, values: told.map((each) => each[name] ?? 'stale').join(' ') }
     })
   })
+}
+
+function seriesOf({ name, isAlone, during }: Story): { series: string; values: string }[] {
+  const healthy: Nodes = isAlone ? { a: single() } : all({})
+  return scraped('apps', name, scrapeEvery, (time) => ({ ...healthy, ...(time >= begin && time < end ? during(time - begin) : {}) }))
 }
 
 function promtool(...args: string[]): string {
@@ -258,12 +276,10 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
       stories.flatMap(({ name, rings, labels = '' }) =>
         rings === null ? [] : [{ labels: `{alertname="${rings}",app_name="${name}"${labels}}`, value }],
       )
-    const said = (alertname: string, app: string, summary: string) => ({
+    const said = (alertname: string, app: string, summary: string, severity = 'warning') => ({
       eval_time: `${ringsBy}s`,
       alertname,
-      exp_alerts: [
-        { exp_labels: { job: 'apps', app_name: app, severity: 'warning' }, exp_annotations: { summary, action: actionOf(alertname) } },
-      ],
+      exp_alerts: [{ exp_labels: { job: 'apps', app_name: app, severity }, exp_annotations: { summary, action: actionOf(alertname) } }],
     })
     const failures = played({
       input_series: stories.flatMap(seriesOf),
@@ -275,6 +291,7 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
       ],
       alert_rule_test: [
         said('HeadraceFlood', 'flood', 'More commands come to flood than it takes, most of them from the tenant greedy.'),
+        said('HeadraceRateLimited', 'limited', 'A rate limit of limited refuses commands, most of them from the tenant greedy.', 'info'),
         said('HeadraceRowHeld', 'held', 'Commands of held wait for another transaction, which holds a row of stock.'),
       ],
     })
@@ -283,6 +300,73 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
     expect(alerts.map(({ alert }) => alert).filter((alert) => !stories.some(({ rings }) => rings === alert))).toEqual([
       'HeadraceEventsWait',
     ])
+  })
+
+  /** Plays each for the second half of the time, after `before`; and expects what has fired, and what still does. */
+  function rung(
+    everySeconds: number,
+    cases: Readonly<Record<string, [before: Nodes, after: (seconds: number) => Nodes, ...rings: string[]]>>,
+  ) {
+    const exp_samples = Object.entries(cases).flatMap(([job, [, , ...rings]]) =>
+      rings.map((name) => ({ labels: `{job="${job}",alertname="Headrace${name}"}`, value: 1 })),
+    )
+    return played({
+      interval: `${everySeconds}s`,
+      input_series: Object.entries(cases).flatMap(([job, [before, after]]) =>
+        scraped(job, job, everySeconds, (second) => (second < 90 ? before : after(second - 90))),
+      ),
+      promql_expr_test: ['max_over_time(ALERTS{alertstate="firing"}[10m])', 'ALERTS{alertstate="firing"}'].map((alerts) => ({
+        expr: `sum by (job, alertname) (${alerts})`,
+        eval_time: `${last}s`,
+        exp_samples,
+      })),
+    })
+  }
+
+  test('ring a critical alert while a lesser one fires', () => {
+    const lesser = {
+      RateLimited: { headrace_rate_limited_commands_per_second: 2 },
+      Flood: { headrace_refused_commands_per_second: 2 },
+      RowHeld: { 'headrace_held_row_age_seconds{table="stock"}': 60 },
+      DeadLetters: { headrace_dead_letters: 1, headrace_parked_commands: 1 },
+    }
+    const beside = (name: keyof typeof lesser, series: string, value: number, rings: string): Parameters<typeof rung>[1][string] => [
+      { a: single(lesser[name]) },
+      () => ({ a: single({ ...lesser[name], [series]: value }) }),
+      name,
+      rings,
+    ]
+
+    expect(
+      rung(scrapeEvery, {
+        'flood-failing': beside('Flood', 'headrace_http_failing_seconds', 60, 'NoOutcomes'),
+        'limited-waiting': beside('RateLimited', 'headrace_oldest_waiting_age_seconds', 60, 'NoOutcomes'),
+        'held-unready': beside('RowHeld', 'headrace_ready', 0, 'TakesNoCommands'),
+        'held-failing': beside('RowHeld', 'headrace_http_failing_seconds', 60, 'NoOutcomes'),
+        'held-stuck': beside('RowHeld', 'headrace_batch_age_seconds', 60, 'NoOutcomes'),
+        'held-waiting': beside('RowHeld', 'headrace_oldest_unparked_age_seconds', 60, 'NoOutcomes'),
+        'dead-waiting': beside('DeadLetters', 'headrace_oldest_unparked_age_seconds', 60, 'NoOutcomes'),
+      }),
+    ).toBe('')
+  })
+
+  test('ring when targets go or change, but not for a node that has left with its target', () => {
+    const two = { a: owner('a', {}, ['a', 'b']), b: standby('b', {}, ['a', 'b']) }
+
+    expect(
+      rung(scrapeEvery, {
+        dropped: [{ a: single() }, () => ({}), 'NoOwner'],
+        moved: [{ a: single() }, () => ({ d: null }), 'NoOwner'],
+        deployed: [all({}), () => ({ ...two, d: null }), 'NodeDown'],
+        left: [all({}), (seconds) => (seconds < 15 ? { ...two, c: null } : two)],
+      }),
+    ).toBe('')
+  })
+
+  test.each([15, 5, 1])('ring nothing for a few seconds of failed requests, with a scrape each %i s', (every) => {
+    const blip = (seconds: number): Nodes => ({ a: single({ headrace_http_failing_seconds: seconds < 23 ? Math.min(seconds + 1, 8) : 0 }) })
+
+    expect(rung(every, { blip: [{ a: single() }, blip] })).toBe('')
   })
 
   test('ring for events that have piled up for five minutes, and for a node that never gets through its start', () => {

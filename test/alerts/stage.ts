@@ -1,4 +1,4 @@
-/** Real nodes under a little load, and a real Prometheus with the rules of docs/alerts.yml, whose clock runs five times as fast. */
+/** Real nodes under a little load, and a real Prometheus with the rules of docs/alerts.yml, whose clock runs faster. */
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,13 +13,12 @@ import { root } from '../structure/tree.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
-const times = 5
-export const scaledMs = (seconds: number): number => (seconds * 1_000) / times
 
 /** Durations, and ages above a second that metrics are compared with. */
-const rules = readFileSync(join(root, 'docs/alerts.yml'), 'utf8')
-  .replace(/\b(\d+)s\b/g, (_, seconds) => `${scaledMs(Number(seconds))}ms`)
-  .replace(/(_seconds\b[^>]*> )([2-9]|\d\d+)\b/g, (_, before, seconds) => `${before}${Number(seconds) / times}`)
+const rules = (times: number): string =>
+  readFileSync(join(root, 'docs/alerts.yml'), 'utf8')
+    .replace(/\b(\d+)s\b/g, (_, seconds) => `${(Number(seconds) * 1_000) / times}ms`)
+    .replace(/(_seconds\b[^>]*> )([2-9]|\d\d+)\b/g, (_, before, seconds) => `${before}${Number(seconds) / times}`)
 
 export interface Setting {
   /** So many nodes on PostgreSQL. Default: one, on SQLite. */
@@ -27,6 +26,8 @@ export interface Setting {
   readonly dataDir?: string
   readonly flags?: readonly string[]
   readonly hasEvents?: boolean
+  /** How many times as fast the clock of Prometheus runs. Default: 5, which leaves no time for a restart. */
+  readonly times?: number
 }
 
 export interface Member {
@@ -48,10 +49,16 @@ export class Stage {
   readonly eventsFile = join(this.folder, 'events.sqlite')
   postgres: Server | null = null
   readonly #setting: Setting
+  readonly #times: number
   #prometheus = ''
 
   private constructor(setting: Setting) {
     this.#setting = setting
+    this.#times = setting.times ?? 5
+  }
+
+  scaledMs(seconds: number): number {
+    return (seconds * 1_000) / this.#times
   }
 
   /** Resolves when Prometheus knows all nodes. The first of them is the owner. */
@@ -65,7 +72,8 @@ export class Stage {
       const member = { name: `node-${place + 1}`, operationsPort, brokenBy: join(folder, `broken-${place}`) }
       members.push({ ...member, node: await stage.#startNode(member) })
     }
-    const prometheus = await startPrometheus({ rules, targets, scrapeMs: scaledMs(15), scrapeTimeoutMs: scaledMs(15) })
+    const scrapeMs = stage.scaledMs(15)
+    const prometheus = await startPrometheus({ rules: rules(stage.#times), targets, scrapeMs, scrapeTimeoutMs: scrapeMs })
     afterTest(() => prometheus.stop())
     stage.#prometheus = prometheus.url
     await expect.poll(() => stage.#ask('headrace:node'), { timeout: 60_000 }).toHaveLength(members.length)

@@ -15,7 +15,7 @@ import { because, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../crash/
 import { type Part, partsOf } from '../node/processes.ts'
 import { afterTest } from '../support/apps.ts'
 import { sampled } from '../support/sample.ts'
-import { type Member, processesOf, type Setting, Stage, scaledMs } from './stage.ts'
+import { type Member, processesOf, type Setting, Stage } from './stage.ts'
 
 interface Trouble {
   readonly name: string
@@ -99,15 +99,29 @@ const troubles: readonly Trouble[] = [
     begin: breakFile('reader'),
   },
   {
-    name: 'a rolling restart, and a node that leaves',
-    rings: null,
-    setting: three,
+    name: 'an app file that a node cannot read after it was stopped in order',
+    rings: /^HeadraceNodeDown: The node node-2 /,
+    setting: two,
     begin: async (stage) => {
-      for (const member of stage.members.slice(0, 2)) {
+      const { last } = stage
+      await last.node.stop()
+      writeFileSync(last.brokenBy, '')
+      await expect(stage.restart(last)).rejects.toThrow()
+      return () => {
+        rmSync(last.brokenBy)
+        return stage.restart(last)
+      }
+    },
+  },
+  {
+    name: 'a rolling restart',
+    rings: null,
+    setting: () => ({ nodes: 2, times: 2 }),
+    begin: async (stage) => {
+      for (const member of stage.members) {
         await member.node.stop()
         await stage.restart(member)
       }
-      await stage.last.node.stop()
       return () => {}
     },
   },
@@ -208,6 +222,15 @@ const troubles: readonly Trouble[] = [
   {
     name: 'a flood',
     rings: /^HeadraceFlood: .* from the tenant gr"eedy\.$/,
+    setting: () => ({ flags: ['--in-flight-max', '2'] }),
+    begin: async (stage) => {
+      const ends = Array.from({ length: 8 }, () => stage.keepSending('slow', { name: '' }, 50, 'gr"eedy'))
+      return () => Promise.all(ends.map((end) => end()))
+    },
+  },
+  {
+    name: 'a tenant over its rate',
+    rings: /^HeadraceRateLimited: .* from the tenant gr"eedy\.$/,
     begin: async (stage) => stage.keepSending('limited', { name: '' }, 10, 'gr"eedy'),
   },
   {
@@ -226,13 +249,14 @@ const troubles: readonly Trouble[] = [
   {
     name: 'a dead letter that blocks its key, over a change of the owner',
     rings: /^HeadraceDeadLetters/,
-    setting: two,
+    setting: () => ({ nodes: 2, times: 2 }),
     begin: async (stage) => {
       const admin = (path: string, method: 'GET' | 'POST' = 'GET') =>
         askAdmin(`http://127.0.0.1:${stage.last.operationsPort}/admin/${path}`, { method })
       await stage.send('fails', { name: '' })
       await expect.poll(() => stage.firing(), { timeout: 60_000 }).toHaveLength(1)
       await stage.first.node.stop()
+      await stage.restart(stage.first)
       return async () => {
         const [, position] = /"position":(\d+)/.exec(await (await admin('dead-letters')).text()) ?? []
         expect((await admin(`dead-letters/${position}/drop`, 'POST')).ok).toBe(true)
@@ -255,7 +279,7 @@ describe.skipIf(missing !== null)(`Prometheus${because(missing)}`, () => {
       const expected = rings === null ? [] : [expect.stringMatching(rings)]
       await expect.poll(() => stage.firing(), patiently).toEqual(expected)
       // Symptoms have their time to ring, too.
-      await pause(scaledMs(rings === null ? 60 : 35))
+      await pause(stage.scaledMs(rings === null ? 60 : 35))
       expect(await stage.firing()).toEqual(expected)
       await end()
       await expect.poll(() => stage.firing(), patiently).toEqual([])
