@@ -56,6 +56,7 @@ describe('closing', () => {
     const { url, server } = await startShop({ server: { drainDelayMs: 3_000 } })
     const closing = server.close()
     expect((await call(`${url}/readyz`)).json['code']).toBe('stopping')
+    expect((await (await fetch(`${url}/metrics`)).text()).match(/^headrace_ready.*/gm)).toEqual(['headrace_ready 0'])
     expect((await post(`${url}/commands/echo.any`, 1, key)).json).toMatchObject({ status: 'committed' })
     await closing
     await expect(fetch(`${url}/livez`)).rejects.toThrow()
