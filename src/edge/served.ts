@@ -38,7 +38,7 @@ function servedApp(app: App, log: Logger): Served {
       metrics: async () => {
         // An app that is not started has none.
         const vitals = passed.operations.vitals?.().catch(() => undefined)
-        return metrics.figures(await app.status(), await vitals)
+        return metrics.figures(app.status(), vitals)
       },
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
     },

@@ -52,7 +52,7 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const reader = new ReaderLink(paths.reader)
   const watch = new OwnerWatch(paths, definition, past?.sent)
   const links = { watch, ...(past === null ? {} : { past: pastMessages(past) }) }
-  const ownFigures = async (): Promise<string> => metrics.figures(...(await Promise.all([owner.status(), owner.operations.vitals?.()])))
+  const ownFigures = async (): Promise<string> => metrics.figures(owner.status(), owner.operations.vitals?.())
   let hasFailed = false
   const owner: RunningApp = await openApp({
     definition,

@@ -166,12 +166,14 @@ test('the process is observed once, however many apps come and go', async () => 
   expect(observe).not.toHaveBeenCalled()
 })
 
-test('a queue that is silent leaves the figures time to reach a scrape', async () => {
+test('a queue and a home that are silent leave the figures time to reach a scrape', async () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
   onTestFinished(listen('headrace:queue-look', ({ add }) => add('silent', new Promise(() => {}))))
   const told = vi.fn()
-  const scraped = metricsOf('a').figures(status).then(told)
+  const scraped = metricsOf('a')
+    .figures(new Promise((resolve) => setTimeout(resolve, 400, status)))
+    .then(told)
   await vi.advanceTimersByTimeAsync(resolveEdgeOptions({}, {}).statusTimeoutMs * 0.6)
   await new Promise(setImmediate)
   expect(told).toHaveBeenCalled()

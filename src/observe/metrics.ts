@@ -31,8 +31,8 @@ export interface MetricsSource {
 export interface Metrics {
   /** For metrics of the user, beside ours. */
   readonly registry: Registry
-  /** What a scrape finds now, as a JSON list that can be added to that of other processes. */
-  figures(status: OwnerStatus, vitals?: Vitals | undefined): Promise<string>
+  /** What a scrape finds now, as a JSON list that can be added to that of other processes. Queues are asked while the state is on its way. */
+  figures(status: OwnerStatus | Promise<OwnerStatus>, vitals?: Vitals | Promise<Vitals | undefined> | undefined): Promise<string>
   /** Listens no more. */
   close(): void
 }
@@ -46,12 +46,13 @@ export function createMetrics(source: MetricsSource): Metrics {
   countBusyTime(registry, 'owner')
   const cache = listenToCache(registry, source.name, durations)
   const vital = vitalMetrics(registry, source.name)
+  const queues = listenToQueues(registry, durations)
   const closers = [
     vital.close,
     ...listenToEvents(registry, source),
     listenToLocks(registry),
     ...listenToTransactions(registry, durations),
-    ...listenToQueues(registry, durations),
+    ...queues.closers,
     ...listenToSagas(registry, durations),
     cache.close,
   ]
@@ -66,12 +67,14 @@ export function createMetrics(source: MetricsSource): Metrics {
   )
   return {
     registry,
-    figures: async (status, vitals) => {
-      show(status)
-      vital.show(vitals ?? null)
-      cache.show((status.cache ?? undefined) as CacheFigures | undefined)
-      return JSON.stringify(await registry.getMetricsAsJSON())
-    },
+    figures: (...asked) =>
+      queues.during(async () => {
+        const [status, vitals] = await Promise.all(asked)
+        show(status)
+        vital.show(vitals ?? null)
+        cache.show((status.cache ?? undefined) as CacheFigures | undefined)
+        return JSON.stringify(await registry.getMetricsAsJSON())
+      }),
     close: () => {
       for (const close of closers.splice(0)) close()
     },

@@ -30,7 +30,7 @@ type Scrape = (series: string) => number | undefined
 
 function listening(lookTimeoutMs?: number): () => Promise<Scrape> {
   const registry = new Registry()
-  closers.push(...listenToQueues(registry, [0.1, 1, 60], lookTimeoutMs))
+  closers.push(...listenToQueues(registry, [0.1, 1, 60], lookTimeoutMs).closers)
   return async () => {
     const lines = (await registry.metrics()).split('\n')
     return (series) => {

@@ -35,19 +35,25 @@ interface Look {
   readonly groups: readonly GroupSeries[]
 }
 
+export interface QueueMetrics {
+  /** Asks for the depths at once, and shows these to the scrape, whatever it waits for first. */
+  readonly during: <T>(scrape: () => Promise<T>) => Promise<T>
+  readonly closers: readonly (() => void)[]
+}
+
 export function listenToQueues(
   registry: Registry,
   durations: readonly number[],
   lookTimeoutMs: number = lookTimeoutMsDefault,
-): (() => void)[] {
+): QueueMetrics {
   const failures = new Counters(
     registry,
     'headrace_queue_look_failures_total',
     'Scrapes for which an engine did not tell the depths of its queues in time.',
     ['engine'],
   )
-  showDepths(registry, () => askQueues(lookTimeoutMs, (engine) => failures.add(1, engine)))
-  return [listenToPublishers(registry, durations), listenToConsumers(registry, durations)]
+  const during = showDepths(registry, () => askQueues(lookTimeoutMs, (engine) => failures.add(1, engine)))
+  return { during, closers: [listenToPublishers(registry, durations), listenToConsumers(registry, durations)] }
 }
 
 function listenToPublishers(registry: Registry, durations: readonly number[]): () => void {
@@ -108,8 +114,10 @@ function listenToConsumers(registry: Registry, durations: readonly number[]): ()
 }
 
 /** Gauges that are asked for together: one look answers them all. */
-function showDepths(registry: Registry, ask: () => Promise<Look>): void {
+function showDepths(registry: Registry, ask: () => Promise<Look>): QueueMetrics['during'] {
   let asking: Promise<Look> | null = null
+  /** That of the newest scrape under way. */
+  let ahead: Promise<Look> | null = null
   const look = (): Promise<Look> => {
     asking ??= ask().finally(() => {
       asking = null
@@ -123,7 +131,7 @@ function showDepths(registry: Registry, ask: () => Promise<Look>): void {
       labelNames,
       registers: [registry],
       async collect() {
-        const seen = await look()
+        const seen = await (ahead ?? look())
         this.reset()
         fill(this, seen)
       },
@@ -152,23 +160,35 @@ function showDepths(registry: Registry, ask: () => Promise<Look>): void {
   perGroup('headrace_queue_leased_partitions', 'Partitions that a consumer has, in whichever process.', ({ leased }) => leased)
   perGroup('headrace_queue_unread_messages', 'Messages of a group that has no consumer, and is not paused.', ({ unread }) => unread)
   perGroup('headrace_queue_paused', '1 while the group is paused.', ({ paused }) => (paused ? 1 : 0))
+  return async (scrape) => {
+    const own = look()
+    ahead = own
+    try {
+      return (await Promise.all([scrape(), own]))[0]
+    } finally {
+      if (ahead === own) ahead = null
+    }
+  }
 }
 
 async function askQueues(timeoutMs: number, failed: (engine: string) => void): Promise<Look> {
   const answers: Promise<readonly (readonly [string, GroupCounts])[]>[] = []
+  const silent = new Set<string>()
   tell('headrace:queue-look', () => ({
     add(engine, answer) {
       answers.push(
         within(answer, timeoutMs, () => null)
           .catch(() => null)
           .then((groups) => {
-            if (groups === null) failed(engine)
+            if (groups === null) silent.add(engine)
             return (groups ?? []).map((group) => [engine, group] as const)
           }),
       )
     },
   }))
-  return seriesOf((await Promise.all(answers)).flat())
+  const found = (await Promise.all(answers)).flat()
+  for (const engine of silent) failed(engine)
+  return seriesOf(found)
 }
 
 /** Past `seriesMax` partitions a group is one series; past `seriesMax` groups the rest is left out. */

@@ -23,7 +23,6 @@ import type { OnFull } from './append-lane.ts'
 import {
   checkQueueName,
   groupUnknown,
-  type GroupCounts,
   type NewMessage,
   queueClosed,
   type QueueEngine,
@@ -31,6 +30,7 @@ import {
   topicFull,
   standardGroup,
 } from './contract.ts'
+import { DepthLooks } from './depth-looks.ts'
 import { checkBounds, checkNames } from '../std/bounds.ts'
 import { Consumption } from './consumption.ts'
 import { tellError } from './failure.ts'
@@ -142,7 +142,7 @@ class MessageQueue implements Queue {
   readonly #consumptions = new Set<Consumption>()
   readonly #schedules: Schedules
   readonly #companion: Companion | null
-  #looking: Promise<GroupCounts[]> | null = null
+  readonly #looks = new DepthLooks()
 
   constructor(options: QueueOptions) {
     if (typeof options?.engine?.declare !== 'function')
@@ -160,7 +160,15 @@ class MessageQueue implements Queue {
       append: (name, at, schedule) => this.#appendDue(name, at, schedule),
       onError,
     })
-    this.#life.atClose(listen('headrace:queue-look', ({ add }) => add(engine.engine, this.#look())))
+    this.#life.atClose(
+      listen('headrace:queue-look', ({ add }) => {
+        for (const [name, known] of this.#topics)
+          add(
+            engine.engine,
+            this.#looks.at(name, () => this.#countsOf(known)),
+          )
+      }),
+    )
     this.producer = { publish: (topic, message, publishing) => this.#publish(topic, message, publishing) }
     this.consumer = {
       run: (topic, handler, running = {}) =>
@@ -204,12 +212,7 @@ class MessageQueue implements Queue {
   async counts(): Promise<LeasedGroupCounts[]> {
     const counts: LeasedGroupCounts[] = []
     // One after the other: who looks is not to take all connections of the engine.
-    for (const known of [...this.#topics.values()]) {
-      const topic = (await known.catch(() => null))?.topic
-      if (topic === undefined) continue
-      for (const group of await topic.groups())
-        counts.push({ topic: topic.name, group, paused: await topic.isPaused(group), partitions: withLeased(await topic.counts(group)) })
-    }
+    for (const known of [...this.#topics.values()]) counts.push(...(await this.#countsOf(known)))
     return counts
   }
 
@@ -304,12 +307,13 @@ class MessageQueue implements Queue {
     return consumption
   }
 
-  /** One look at a time, however often metrics ask while the engine is slow. */
-  #look(): Promise<GroupCounts[]> {
-    this.#looking ??= this.counts().finally(() => {
-      this.#looking = null
-    })
-    return this.#looking
+  async #countsOf(known: Promise<Known>): Promise<LeasedGroupCounts[]> {
+    const topic = (await known.catch(() => null))?.topic
+    if (topic === undefined) return []
+    const counts: LeasedGroupCounts[] = []
+    for (const group of await topic.groups())
+      counts.push({ topic: topic.name, group, paused: await topic.isPaused(group), partitions: withLeased(await topic.counts(group)) })
+    return counts
   }
 
   #known(name: string): Promise<Known> {

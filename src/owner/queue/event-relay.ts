@@ -5,6 +5,7 @@
 import type { EventOptions } from '../../app/definition.ts'
 import type { QueuedEvent } from '../../home/contract.ts'
 import { type GroupCounts, type QueueEngine, type QueueTopic, standardGroup } from '../../queue/contract.ts'
+import { DepthLooks } from '../../queue/depth-looks.ts'
 import { topicLimitTable } from '../../queue/options.ts'
 import type { OpenTopic } from '../../queue/outlet.ts'
 import { type HeldTopic, Relay } from '../../queue/relay.ts'
@@ -39,7 +40,7 @@ export class EventRelay {
   readonly #declaring = new Map<string, Promise<QueueTopic>>()
   /** Those that were declared. */
   readonly #topics = new Map<string, QueueTopic>()
-  #looking: Promise<GroupCounts[]> | null = null
+  readonly #looks = new DepthLooks()
   readonly #feed: EventFeed
   readonly #relay: Relay<QueuedEvent>
 
@@ -78,7 +79,16 @@ export class EventRelay {
         })
       }
     // Their consumers may be in no process that is scraped, or nowhere.
-    if (target !== null) this.#life.atClose(listen('headrace:queue-look', ({ add }) => add(target.engine.engine, this.#look())))
+    if (target !== null)
+      this.#life.atClose(
+        listen('headrace:queue-look', ({ add }) => {
+          for (const [name, topic] of this.#topics)
+            add(
+              target.engine.engine,
+              this.#looks.at(name, () => this.#counts(name, topic)),
+            )
+        }),
+      )
     for (const [name, declare] of this.#declare) {
       const declaring = declare()
       this.#declaring.set(name, declaring)
@@ -119,21 +129,11 @@ export class EventRelay {
     return this.#life.close(() => within(this.#relay.close(), closeMsMax))
   }
 
-  /** Scrapes that come while the queue is slow share one look. */
-  #look(): Promise<GroupCounts[]> {
-    this.#looking ??= this.#counts().finally(() => {
-      this.#looking = null
-    })
-    return this.#looking
-  }
-
-  async #counts(): Promise<GroupCounts[]> {
+  async #counts(name: string, topic: QueueTopic): Promise<GroupCounts[]> {
     const counts: GroupCounts[] = []
-    for (const [name, topic] of this.#topics) {
-      for (const group of await this.#life.during(topic.groups())) {
-        const paused = await this.#life.during(topic.isPaused(group))
-        counts.push({ topic: name, group, paused, partitions: await this.#life.during(topic.counts(group)) })
-      }
+    for (const group of await this.#life.during(topic.groups())) {
+      const paused = await this.#life.during(topic.isPaused(group))
+      counts.push({ topic: name, group, paused, partitions: await this.#life.during(topic.counts(group)) })
     }
     return counts
   }
