@@ -294,8 +294,8 @@ export interface Home {
   probe(): Promise<void>
   /** The names of the databases on servers beside home. */
   readonly servers?: readonly string[]
-  /** Throws why no batch could begin on one of those now. */
-  reach?(server: string): Promise<void>
+  /** Throws why no batch could begin on one of those now. Without `mayWrite` it leaves no trace there, and a server that is read-only passes. */
+  reach?(server: string, mayWrite: boolean): Promise<void>
   /** As `checkRoom` of a participant, for each database on a server that can tell, home included. */
   checkRoom?(): Promise<void>
   /**

@@ -91,10 +91,17 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
   const life = new Lifetime()
   let questions = 0
   // By a branch, as a batch would: readers have other connections, and can do without a primary.
-  const ask = async (name: string): Promise<void> => {
+  const ask = async (name: string, mayWrite = true): Promise<void> => {
     const gid = `ask_${epoch.deployment}_${epoch.epoch}_${++questions}`
-    const branch = await participants.get(name)?.begin({ gid, epochs: [epoch], statementTimeoutMs, lockTimeoutMs: rowWaitMs })
-    await branch?.abort()
+    // To hold the row of an epoch is a write for the server.
+    const branch = await participants
+      .get(name)
+      ?.begin({ gid, epochs: mayWrite ? [epoch] : [], statementTimeoutMs, lockTimeoutMs: rowWaitMs })
+    try {
+      if (!mayWrite && branch !== undefined) await branch.database.sql`select 1`
+    } finally {
+      await branch?.abort()
+    }
   }
   const presence = new Presence(ask, life)
   const shows = async (name: string, gid: string): Promise<boolean> => {

@@ -48,10 +48,12 @@ export async function diagnose(node: Examined): Promise<Report> {
   // A process that runs tells the list of nodes from its memory.
   if (!('answer' in status || 'answer' in nodes || 'answer' in troubles)) return reportOf(withoutProcess(nodes))
   const reached = 'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [unknownDatabases(databases.why)]
+  // A look of now says more of a database than what the owner remembers.
+  const isNew = ({ check }: Finding): boolean => check !== 'database' || reached.every(({ level }) => level !== 'error')
   const findings = [
     ...reached,
     ...ofNodes(nodes, reached),
-    ...('answer' in troubles ? troubles.answer : [unknownTroubles(troubles.why)]),
+    ...('answer' in troubles ? troubles.answer.filter(isNew) : [unknownTroubles(troubles.why)]),
     readiness(status, nodes),
   ]
   const place = ({ check }: Finding): number => (causes.includes(check) ? causes.indexOf(check) : causes.indexOf('troubles'))

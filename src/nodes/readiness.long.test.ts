@@ -149,7 +149,69 @@ it.skipIf(noDisk !== null)(`no node is ready while the disk of PostgreSQL is ful
   for (const { app, put } of [standby, single]) await app.submit(put, {})
 })
 
+const noRoom = `create function no_room() returns trigger language plpgsql as
+      $$begin raise exception 'No space left on device' using errcode = '53100'; end$$`
+
+const troublesOf = async ({ app }: { readonly app: App }) => (await app.link.operations.vitals?.())?.troubles
+
+describe.skipIf(missing !== null)('a node with a database beside home', () => {
+  it('does not write to it while idle, and stays ready without it for the commands that do not use it', async () => {
+    const direct = await newDatabase('postgres')
+    const { proxy, url } = await behindProxy(direct)
+    const far = postgres('far', { url, schema: 'create table if not exists item (id text primary key)' })
+    const participant = await far.connect()
+    await participant.migrate()
+    await participant.close()
+    const shared = { input: z.object({}) }
+    const near = command('near', { ...shared, key: () => 'near', databases: { small: sqlite('small') }, run: async () => accept() })
+    const put = command('put', {
+      ...shared,
+      key: () => 'put',
+      databases: { far },
+      async run({ id, databases }) {
+        await databases.far.insertMany('item', [{ id }])
+        return accept()
+      },
+    })
+    const commands = [near, put]
+    const node = await started({ app: defineApp({ name: 'both', dataDir: temporaryFolder(), commands }) })
+    const client = await connected(direct)
+    // Whoever locks a row writes its transaction there.
+    const locker = async () => (await client.query('select xmax::text from headrace.headrace_epoch')).rows
+    const before = await locker()
+    await pause(1_200)
+    expect(await locker()).toEqual(before)
+    proxy.hold()
+    await expect.poll(() => troublesOf(node)).toEqual(['away'])
+    expect(await reasonOf(node)).toBe('ready')
+    expect(await node.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'database', level: 'error' }))
+    expect(await node.app.submit(near, {})).toMatchObject({ status: 'committed' })
+    proxy.heal()
+    await expect.poll(() => troublesOf(node)).toEqual([])
+    await client.query(`${noRoom}; create trigger no_room before insert on item execute function no_room()`)
+    const together = [node.app.submit(put, {}), node.app.submit(near, {})]
+    expect([...(await Promise.all(together.map(codeOf))), await reasonOf(node)]).toEqual(['disk-full', 'nothing', 'ready'])
+  })
+})
+
 describe('a single node is not ready', () => {
+  it.skipIf(missing !== null)('while the queue in front answers, but takes no command', async () => {
+    const url = await newDatabase('postgres')
+    const queued = notes({ queuePartitions: 1, queueTimeoutMs: 1_000 })
+    onTestFinished(() => queued.app.stop())
+    await queued.app.start({ queue: postgresQueue({ url }) })
+    const client = await connected(url)
+    await client.query(noRoom)
+    for (const table of ['message', 'status'])
+      await client.query(`create trigger no_room before insert on headrace_queue_${table} execute function no_room()`)
+    await codeOf(queued.app.submit(queued.run, { key: 'a', value: 1 }))
+    // Longer than it takes to count the messages again.
+    await pause(1_500)
+    expect([await reasonOf(queued), await troublesOf(queued)]).toEqual([expect.stringContaining('no disk space'), ['full']])
+    await client.query('drop function no_room cascade')
+    await say(/^ready$/, queued)
+  })
+
   it.skipIf(missing !== null).each(outages)('while a database beside home, or the queue in front, is %s', async (_, fault) => {
     const { proxy, url } = await behindProxy(await newDatabase('postgres'))
     const beside = await filling(url, 'a', true)
@@ -160,6 +222,7 @@ describe('a single node is not ready', () => {
     proxy[fault]()
     await say(/'big'/, beside)
     await say(/^The queue of the commands/, queued)
+    expect(await troublesOf(queued)).toEqual(['away'])
     proxy.heal()
     await say(/^ready$/, beside, queued)
   })

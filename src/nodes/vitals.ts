@@ -7,7 +7,7 @@ import { Rounds } from '../std/rounds.ts'
 import { within } from '../std/within.ts'
 import type { Tenure } from './tenure.ts'
 
-/** Longest wait for home to count its connections, in milliseconds: a scrape has a second, and asks the queues next. */
+/** Longest wait for home to count its connections, in milliseconds: a scrape has a second. */
 const countMsMax = 400
 
 export class NodeVitals {
@@ -22,6 +22,7 @@ export class NodeVitals {
   }
 
   async read(): Promise<Vitals> {
+    const wasOwner = this.#tenure.role === 'owner'
     const connectionsLeft = await within(this.#counting.next(), countMsMax, () => null).catch(() => null)
     const { role, owner, link, beats } = this.#tenure
     const own = role === 'owner' ? owner?.vitals : undefined
@@ -30,7 +31,8 @@ export class NodeVitals {
     return {
       hasOwner: own?.hasOwner ?? (link as LinkClient | null)?.state === 'owned',
       troubles: [...(own?.troubles ?? []), ...(ofSigns === 'full' || ofSigns === 'crowded' ? [ofSigns] : [])],
-      owner: own?.owner ?? null,
+      // The status of the same scrape was then that of a standby, which counts no dead letters.
+      owner: wasOwner ? (own?.owner ?? null) : null,
       shared: { name: this.#name, homeSilentMs: performance.now() - beats.heardAt, connectionsLeft, nodes: beats.missed.read() },
     }
   }

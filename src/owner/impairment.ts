@@ -7,16 +7,23 @@
  *                       fit where no batch does, so a server must also show that it has room.
  *   home refuses        After a batch has met that, a write of its own is tried. So no
  *                       command that fails by its own fault makes a node unready.
- *   a server is away    Each database beside home is asked all the time.
+ *   a server is away    Each database beside home is asked all the time: to read, and
+ *                       after a write has failed to write, until it does.
+ *
+ * A server beside home stops only the commands that use it. While another command could go
+ * through, its trouble is told, but is no `reason`: a balancer would stop that command, too.
  *
  * Whether a home on a server answers, the signs of life of the node tell (`nodes/readiness.ts`).
  */
+import type { AnyCommand } from '../app/command.ts'
 import { isCrowded, isShutOut } from '../databases/failure-contract.ts'
 import type { Home } from '../home/contract.ts'
 import type { StorageTrouble } from '../link/vitals-contract.ts'
 import { Checkup } from '../std/checkup.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Lifetime } from '../std/lifetime.ts'
+import { usesDatabase } from './command.ts'
+import { HoldOff } from './hold-off.ts'
 import { isFatal, isOfTemporaryFile, isOutage } from './judgement.ts'
 import { troubleIn } from './vitals.ts'
 
@@ -25,66 +32,104 @@ const writtenMsMax = 1_000
 
 type ProbedHome = Pick<Home, 'probe' | 'servers' | 'reach' | 'checkRoom'>
 
+interface Server {
+  readonly name: string
+  readonly checkup: Checkup
+  /** What the last question failed with. */
+  met: StorageTrouble | null
+  /** A write has failed, here or elsewhere, and this server has not taken one since. */
+  isDoubted: boolean
+}
+
 export class Impairment {
-  /** What callers are refused with for now; null when they are not. */
-  refusal: HeadraceError | null = null
   readonly #home: ProbedHome
+  readonly #commands: ReadonlyMap<string, AnyCommand>
   readonly #writes: Checkup
-  readonly #servers: readonly Checkup[]
+  readonly #servers: readonly Server[]
+  readonly #holdOff = new HoldOff()
+  /** What callers are refused with for now; null when they are not. */
+  #refusal: HeadraceError | null = null
   /** What a disk was found full with, until the servers have shown room. */
   #full: HeadraceError | null = null
   #isDoubted = false
-  /** Of the last write, or question to a server, that has failed. */
+  /** What the last write of its own failed with. */
   #met: StorageTrouble | null = null
   #writtenAt = Number.NEGATIVE_INFINITY
 
-  constructor(home: ProbedHome, life: Lifetime) {
+  constructor(home: ProbedHome, life: Lifetime, commands: ReadonlyMap<string, AnyCommand>) {
     this.#home = home
+    this.#commands = commands
     this.#writes = new Checkup(life, () => this.#tryWrite(), null)
-    this.#servers = (home.servers ?? []).map(
-      (name) => new Checkup(life, () => this.#reach(name), `The database '${name}' does not answer.`),
-    )
+    this.#servers = (home.servers ?? []).map((name) => {
+      const checkup = new Checkup(life, () => this.#reach(server), `The database '${name}' does not answer.`)
+      const server: Server = { name, checkup, met: null, isDoubted: false }
+      return server
+    })
   }
 
   /** What a disk was found full with; null when it has room. */
   get full(): HeadraceError | null {
-    return this.refusal ?? this.#full
+    return this.#refusal ?? this.#full
   }
 
-  /** Why a write would not go through, in words; null when it would. */
+  /** The servers beside home that have not answered for long, or take no writes. */
+  get away(): { readonly name: string; readonly reason: string }[] {
+    return this.#servers.flatMap(({ name, checkup: { reason } }) => (reason === null ? [] : [{ name, reason }]))
+  }
+
+  /** Why no command would go through, in words; null when one would. */
   get reason(): string | null {
-    return this.full?.message ?? this.#servers.find(({ reason }) => reason !== null)?.reason ?? this.#writes.reason
+    const { full, away: lacking } = this
+    if (full !== null) {
+      const name = this.#serverOf(full)
+      if (name === null) return full.message
+      lacking.unshift({ name, reason: full.message })
+    }
+    const isStopped = (command: AnyCommand): boolean => lacking.some(({ name }) => usesDatabase(command, name))
+    const [first] = lacking
+    return first !== undefined && [...this.#commands.values()].every(isStopped) ? first.reason : this.#writes.reason
   }
 
-  /** The kind of `reason`. */
-  get trouble(): StorageTrouble | null {
-    if (this.reason === null) return null
-    return (this.refusal ?? this.#full) !== null ? 'full' : (this.#met ?? 'away')
+  /** The kinds of all that has lasted, whether or not it stops every command. */
+  get troubles(): StorageTrouble[] {
+    const asked = [...this.#servers, { checkup: this.#writes, met: this.#met }]
+    const kinds = asked.filter(({ checkup }) => checkup.reason !== null).map(({ met }) => met ?? 'away')
+    return this.full === null ? kinds : ['full', ...kinds]
+  }
+
+  /** What a caller of this command is refused with for now; null when it is not. */
+  refusalOf(command: string): HeadraceError | null {
+    if (this.#refusal === null) return null
+    const server = this.#serverOf(this.#refusal)
+    return server === null || usesDatabase(this.#commands.get(command) ?? null, server) ? this.#refusal : null
   }
 
   writeFailed(error: HeadraceError): void {
-    this.#met = troubleIn(error)
     if (error.code === 'sql-busy' || isCrowded(error) || isShutOut(error)) this.#isDoubted = true
+    for (const server of this.#servers) server.isDoubted = true
     const full = fullDiskIn(error)
     if (full === null) return
-    if (full === error) this.refusal = new HeadraceError(error.code, error.message, { retryAfterMs: 1_000, cause: error })
-    if (this.#home.checkRoom !== undefined) this.#full = full
+    if (full === error) this.#refusal = new HeadraceError(error.code, error.message, { retryAfterMs: 1_000, cause: error })
+    if (this.#home.checkRoom === undefined) return
+    this.#full = full
+    this.#holdOff.failed()
   }
 
   written(): void {
-    this.refusal = null
+    this.#refusal = null
     this.#isDoubted = false
     this.#writtenAt = performance.now()
     this.#writes.passed()
-    if (this.reason === null) this.#met = null
+    // While a disk is full, home may still keep commands, and other databases apply them.
+    if (this.#full === null) this.#holdOff.written()
   }
 
   /** Finds out whether a disk that was full has room again. Throws what ends the owner. */
   async probe(): Promise<void> {
     try {
-      if (this.refusal !== null) {
+      if (this.#refusal !== null) {
         await this.#home.probe()
-        this.refusal = null
+        this.#refusal = null
       }
     } catch (error) {
       if (isFatal(error) || !HeadraceError.is(error)) throw error
@@ -92,11 +137,22 @@ export class Impairment {
     }
   }
 
+  /** The server beside home that an error, or its cause, is of; null for home, and for a file. */
+  #serverOf(error: unknown): string | null {
+    if (!HeadraceError.is(error)) return null
+    return this.#servers.find(({ name }) => name === error.details?.['database'])?.name ?? this.#serverOf(error.cause)
+  }
+
   async #tryWrite(): Promise<void> {
     if (this.#full !== null) await this.#checkRoom(this.#full)
     if (!this.#isDoubted) return
-    // After what ends an owner, home refuses its next call too.
-    await this.#home.probe()
+    try {
+      // After what ends an owner, home refuses its next call too.
+      await this.#home.probe()
+    } catch (error) {
+      this.#met = troubleIn(error)
+      throw error
+    }
     this.#isDoubted = false
   }
 
@@ -107,15 +163,20 @@ export class Impairment {
       // A server that refuses the question itself cannot tell: the next batch does.
       if (isOutage(error)) return
     }
-    if (this.#full === full) this.#full = null
+    if (this.#full === full && this.#holdOff.believes()) this.#full = null
   }
 
-  async #reach(name: string): Promise<void> {
+  async #reach(server: Server): Promise<void> {
+    const { name, isDoubted } = server
+    server.isDoubted = false
     try {
-      await this.#home.reach?.(name)
+      await this.#home.reach?.(name, isDoubted)
+      server.met = null
     } catch (error) {
-      this.#met = troubleIn(error)
-      if (!isCrowded(error) || performance.now() - this.#writtenAt > writtenMsMax) throw error
+      server.isDoubted ||= isDoubted
+      const isServing = isCrowded(error) && performance.now() - this.#writtenAt <= writtenMsMax
+      server.met = isServing ? null : troubleIn(error)
+      if (!isServing) throw error
     }
   }
 }

@@ -67,7 +67,7 @@ export async function openOwner({ openHome, openQueries, leaveQueue, stopping, p
     const isFirst = past === null && !others
     const queues = await openQueues({ definition, waiting, home, lookForNext: parts.lookForNext, watch: parts.watch?.queue }, isFirst)
     const lateMs = isFirst ? 0 : awayMsMax
-    return new Owner({ ...parts, home, queries, queues, lateMs }, waiting)
+    return new Owner({ ...parts, home, queries, queues, lateMs }, waiting, counts)
   } catch (error) {
     await home.close()
     throw error

@@ -95,11 +95,20 @@ export class Outage {
     this.#context.stalls.failed(error)
     reportRetry(definition.name, tried.all.length, 'whole', error)
     if (stopped.aborted) throw error
-    const away = awayDatabase(error, this.#context.home)
+    const away = awayDatabase(error, this.#context.home) ?? this.#fullForSome(error, tried.ready)
     if (away !== null) return this.#without(away, error, tried)
     if (await this.#failsAlone(error, tried)) return this.#narrow(error, tried.ready)
     this.#lone = 0
     return this.#repeat(error, tried.all, (ms) => pause(ms, stopped))
+  }
+
+  /** The server beside home whose disk is full, when some of these commands do not use it; else null. */
+  #fullForSome(error: HeadraceError, ready: readonly Command[]): string | null {
+    if (error.code !== 'disk-full' || isOfTemporaryFile(error)) return null
+    const server = this.#context.home.servers?.find((name) => name === error.details?.['database'])
+    if (server === undefined) return null
+    const users = ready.filter(({ definition }) => usesDatabase(definition, server)).length
+    return users > 0 && users < ready.length ? server : null
   }
 
   async #repeat(error: HeadraceError, commands: readonly Command[], wait: (ms: number) => Promise<void>): Promise<NextTry> {

@@ -59,7 +59,7 @@ import type { Waiting } from './waiting.ts'
 
 /** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
 const tickMs = 1_000
-/** Longest wait of a status for the counts of home, in milliseconds: a scrape has a second, and asks the queues next. */
+/** Longest wait of a status for the counts of home, in milliseconds: a scrape has a second. */
 const countsMsMax = 400
 /** Clients of links that are known at once. Past it the one that was known first is forgotten. */
 const clientsMax = 10_000
@@ -108,16 +108,18 @@ export class Owner implements Link {
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
   /** What home told last. */
-  #counted = noCounts
+  #counted: HomeCounts
   readonly #counting = new Rounds(async () => (this.#counted = await this.#home.counts()))
 
-  constructor(parts: OwnerParts, waiting: Waiting) {
+  /** `counts` are those of home before this owner took anything. */
+  constructor(parts: OwnerParts, waiting: Waiting, counts: HomeCounts) {
     const { definition, home, services } = parts
     this.#parts = parts
     this.identity = identityRule(definition)
     this.#home = home
     this.#waiting = waiting
-    this.#impairment = new Impairment(home, this.#life)
+    this.#counted = counts
+    this.#impairment = new Impairment(home, this.#life, definition.commands)
     this.#rates = new RateCounts(definition.rates, definition.commands)
     this.stalls = new Stalls(definition.options.retryMaxMs)
     this.#loop = new Loop({
@@ -198,7 +200,8 @@ export class Owner implements Link {
       return { keep: () => {} }
     }
     try {
-      if (this.#impairment.refusal !== null) throw this.#impairment.refusal
+      const refusal = this.#impairment.refusalOf(message.command)
+      if (refusal !== null) throw refusal
       const { commands, options } = this.#parts.definition
       const waits = this.#arrivals.isChecking(message.command)
       if (waits) this.#arrivals.checkRoom(message, options.inFlightMax)
@@ -247,7 +250,7 @@ export class Owner implements Link {
 
   /** Why a write would not go through though this owner runs; null when it would. */
   get trouble(): string | null {
-    return this.#state === 'ready' ? (this.#impairment.reason ?? this.#parts.queues.commands?.trouble ?? null) : null
+    return this.#state === 'ready' ? (this.#impairment.reason ?? this.#parts.queues.commands?.trouble?.reason ?? null) : null
   }
 
   get readiness(): Readiness {
@@ -284,7 +287,10 @@ export class Owner implements Link {
 
   get vitals(): Vitals {
     const hasOwner = this.#state === 'ready' || this.#state === 'stopping'
-    const troubles = [this.#impairment.trouble, troubleIn(this.stalls.lastFailure)].filter((trouble) => trouble !== null)
+    const ofQueue = this.#parts.queues.commands?.trouble?.kind ?? null
+    const troubles = [...new Set([...this.#impairment.troubles, ofQueue, troubleIn(this.stalls.lastFailure)])].filter(
+      (kind) => kind !== null,
+    )
     const unparkedMs = oldestUnparkedMs(
       this.#waiting,
       this.#parts.queues.commands?.oldestPublishedAt ?? null,

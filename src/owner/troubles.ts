@@ -31,7 +31,7 @@ export interface TroubleSources {
   readonly waiting: Pick<Waiting, 'blocked'>
   readonly stalls: Stalls
   readonly tenants: TenantCounts
-  readonly impairment: Pick<Impairment, 'full'>
+  readonly impairment: Pick<Impairment, 'full' | 'away'>
   readonly relay: Pick<EventRelay, 'held'>
 }
 
@@ -74,6 +74,9 @@ export class Troubles {
     if (full != null) see('disk', () => [ofDisk(full.message)], ['held-row'])
     else if (work !== null && work.ms >= troubleMsMin) see('home', async () => [await this.#ofWork(work)], ['held-row'])
     else if (slowCommits !== null) see('home', () => [ofSlowCommits(slowCommits)])
+
+    const { away } = impairment
+    if (away.length > 0) see('database', () => away.map(ofAway))
 
     const held = gaveWay.filter(({ ms }) => ms >= troubleMsMin)
     const tables = (): [HeldKey, ...HeldKey[]][] => groupsOf(held, ({ database, table }) => `${database} ${table}`).slice(0, tablesMax)
@@ -181,6 +184,11 @@ function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] 
       { topic, code: error.code, ms: Math.round(ms), count: events },
     ),
   ]
+}
+
+function ofAway({ name, reason }: Impairment['away'][number]): Finding {
+  const found = `Commands that use '${name}' do not go through. ${sentence(reason.slice(0, quotedMax))}`
+  return finding('database', 'error', found, 'Look after its server, and the network between it and this node.', { database: name })
 }
 
 function ofSlowCommits({ count, ms }: NonNullable<Stalls['slowCommits']>): Finding {

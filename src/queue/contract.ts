@@ -275,6 +275,8 @@ export interface QueueTopic {
    * topic are kept. Durable before an acknowledgement that follows.
    */
   keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void>
+  /** A small write that no consumer sees. Where an engine may answer reads while it refuses writes. */
+  tryWrite?(group: string): Promise<void>
   /** What is kept of a message; null for nothing. */
   status(group: string, id: string): Promise<string | null>
   /** Where `status` answers from a copy: resolves when the copy has all that was kept before, or time is up. */

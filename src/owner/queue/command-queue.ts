@@ -12,6 +12,7 @@
 import type { Definition } from '../../app/definition.ts'
 import type { Home } from '../../home/contract.ts'
 import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
+import type { StorageTrouble } from '../../link/vitals-contract.ts'
 import type { QueueEngine, QueueMessage, QueueTopic } from '../../queue/contract.ts'
 import { checkQueueLimits } from '../../queue/options.ts'
 import { type Published, TopicProducer } from '../../queue/producer.ts'
@@ -23,10 +24,12 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import type { Checked } from '../accept.ts'
+import { troubleIn } from '../vitals.ts'
 import type { Waiting } from '../waiting.ts'
 import { Intake } from './intake.ts'
 import { commandGroup, commandTopic, messageOf } from './message.ts'
 import { CommandPartition, type Delivery } from './partition.ts'
+import { PublishWatch } from './publish-watch.ts'
 import { SharedPartition } from './shared-partition.ts'
 import { StillOwner } from './still-owner.ts'
 import { UnderWay } from './under-way.ts'
@@ -54,6 +57,7 @@ export class CommandQueue {
   readonly #waiting: Waiting
   readonly #topic: QueueTopic
   readonly #producer: TopicProducer
+  readonly #publishes: PublishWatch
   readonly #intake: Intake
   readonly #partitions: CommandPartition[]
   readonly #shared: SharedPartition
@@ -67,6 +71,8 @@ export class CommandQueue {
   readonly #away = new Trouble()
   /** Why the look under way, or the last one, has no answer; null when it has. */
   #unanswered: string | null = null
+  /** What the last look failed with. */
+  #met: StorageTrouble | null = null
   #lookedAt = Number.NEGATIVE_INFINITY
   /** Messages that each partition had when it was looked at last. */
   #depths: readonly number[] = []
@@ -94,8 +100,9 @@ export class CommandQueue {
     this.#waiting = waiting
     this.#topic = topic
     this.#underWay = new UnderWay({ home, callers: waiting.callers, retryBaseMs, retryMaxMs, stopped: this.#life.signal })
+    this.#publishes = new PublishWatch(topic, this.#life)
     this.#producer = new TopicProducer(
-      topic,
+      this.#publishes.target,
       checkQueueLimits({ inFlightMax, inFlightBytesMax: Math.max(memoryBytesMax, inputBytesMax), publishTimeoutMs: queueTimeoutMs }),
       'refuse',
     )
@@ -127,9 +134,10 @@ export class CommandQueue {
     this.#life.every(lookMs, 'idle', () => this.#unanswered !== null && this.#away.seen(this.#unanswered))
   }
 
-  /** Why the queue has neither answered a look nor taken a command for long; else null. */
-  get trouble(): string | null {
-    return this.#away.reason
+  /** Why the queue has not answered for long, or takes no commands; else null. */
+  get trouble(): PublishWatch['trouble'] {
+    const { reason } = this.#away
+    return reason === null ? this.#publishes.trouble : { reason, kind: this.#met ?? 'away' }
   }
 
   /** Puts a command into the queue. Its caller waits for it by its id. Throws 'overloaded', 'queue-full' and 'queue-slow'. */
@@ -226,6 +234,7 @@ export class CommandQueue {
     try {
       const counts = await this.#topic.counts(commandGroup)
       this.#unanswered = null
+      this.#met = null
       this.#away.over()
       const depth = counts.reduce((sum, each) => sum + each.depth, 0)
       const oldest = Math.min(...counts.map((each) => each.oldestPublishedAt ?? Number.POSITIVE_INFINITY))
@@ -237,6 +246,7 @@ export class CommandQueue {
       looked((partition) => this.#depths[partition])
     } catch (error) {
       // The last answer stands.
+      this.#met = troubleIn(error)
       this.#unanswered = `The queue of the commands is away: ${errorMessage(error)}`
     }
   }

@@ -284,6 +284,10 @@ class PostgresTopic implements QueueTopic {
     await this.#client.query(this.#client.calls.keepStatus, [this.#n, group, id, status, retentionMs])
   }
 
+  tryWrite(group: string): Promise<void> {
+    return this.keepStatus(group, 'headrace-trial', '', 1_000)
+  }
+
   async status(group: string, id: string): Promise<string | null> {
     const { rows } = await this.#client.read(this.#client.calls.status, [this.#n, group, id])
     return rows[0] === undefined ? null : String(rows[0]['status'])

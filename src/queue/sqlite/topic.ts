@@ -100,6 +100,10 @@ export class SqliteTopic implements QueueTopic {
     return this.#engine.step(false, keep, new Set([this.#following(group, id)]))
   }
 
+  tryWrite(group: string): Promise<void> {
+    return this.keepStatus(group, 'headrace-trial', '', 1_000)
+  }
+
   async status(group: string, id: string): Promise<string | null> {
     return this.#engine.read(() => this.#engine.store.status(this.#row, group, id))
   }
