@@ -13,8 +13,11 @@ import type { Node } from './nodes.ts'
 
 const silentMsMax = 1_000
 /** Nodes that waited for the same thing come back within this time of each other, in milliseconds. */
-const aheadMsMin = 150
+const aheadMsMin = 100
 const lookMs = 50
+/** So many requests leave a node at each look, the oldest first: all at once would hold up the oldest, and a node that is back keeps the rest. */
+const leavingMin = 24
+const leavingShare = 0.1
 /** How much of the time between two looks counts, in milliseconds: this process may have stood still. */
 const lookMsMax = 200
 
@@ -97,11 +100,12 @@ export class SilentNodes {
     const alone = passedAtMs !== null && silentMs - passedAtMs >= aheadMsMin
     if (!alone && (passedAtMs !== null || silentMs < (waits.scouts + 1) * silentMsMax)) return
     waits.scouts += 1
+    let count = alone ? Math.max(leavingMin, requests.size * leavingShare) : 1
     for (const request of requests) {
+      if (count-- <= 0) return
       this.end(request)
       request.alone = alone
       request.limit?.lapse()
-      if (!alone) return
     }
   }
 }
