@@ -60,7 +60,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "A disk of {{ $labels.app_name }} is full, and its commands are refused."
-          action: "Make room on the disk of the database that /readyz names; the app then goes on by itself."
+          action: "Make room on the disk of the database that headrace doctor --url names; the app then goes on by itself."
 
       - alert: HeadraceDatabaseConnections
         expr: |
@@ -97,7 +97,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "A database of {{ $labels.app_name }} does not answer, or takes no writes."
-          action: "Look at the server that /readyz names, its disk and the way to it; the app goes on when it is back."
+          action: "Look at the server that headrace doctor --url names, its disk and the way to it; the app goes on when it is back."
 
       # The commit of a home in files holds the owner's thread: then only the edge answers.
       - alert: HeadraceDiskSlow

@@ -17,6 +17,16 @@ export function filesLeftOut(): string[] {
     // Each installs a project for minutes.
     { oneOf: 5, files: ['beside', 'from-git', 'nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`) },
     { oneOf: 5, files: longIn('test/cli', 'test/demo', 'test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
+    // Each waits for troubles to begin and to end.
+    {
+      oneOf: 2,
+      files: [
+        'test/alerts/troubles.long.test.ts',
+        'src/nodes/losses.long.test.ts',
+        'src/nodes/readiness.long.test.ts',
+        'src/owner/troubles.long.test.ts',
+      ],
+    },
     // Many variants of what short tests show once.
     {
       oneOf: 2,
