@@ -67,9 +67,9 @@ export function createMetrics(source: MetricsSource): Metrics {
   )
   return {
     registry,
-    figures: (...asked) =>
+    figures: (toldStatus, toldVitals) =>
       queues.during(async () => {
-        const [status, vitals] = await Promise.all(asked)
+        const [status, vitals] = await Promise.all([Promise.resolve(toldStatus), Promise.resolve(toldVitals)])
         show(status)
         vital.show(vitals ?? null)
         cache.show((status.cache ?? undefined) as CacheFigures | undefined)

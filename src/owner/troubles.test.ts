@@ -13,7 +13,7 @@ async function found(happen: (stalls: Stalls, pass: (ms: number) => void) => voi
   happen(stalls, (ms) => {
     now += ms
   })
-  const sources = { databases: [], home: {}, waiting: { blocked: () => [] }, stalls, tenants: new TenantCounts(), impairment: {} }
+  const sources = { databases: [], home: {}, waiting: { blocked: () => [] }, stalls, tenants: new TenantCounts(), impairment: { away: [] } }
   return (await new Troubles(sources as unknown as TroubleSources).sight()[0]?.explain())?.[0]
 }
 

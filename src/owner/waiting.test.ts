@@ -39,6 +39,7 @@ function waitingRoom(options: { readonly inFlightMax?: number; readonly expected
       parked: [],
       blocked: [],
       dead: [],
+      verdicts: [],
       invalidated: new Set<string>(),
     }
     const times = { loadMs: 0, decideMs: 0, saveMs: 0, runMs: 0, commitMs: 0 }

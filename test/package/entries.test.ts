@@ -63,6 +63,7 @@ test('headrace/client is for browsers, too: nothing of Node.js is in what it loa
     'std/answer-limit.js',
     'std/backoff.js',
     'std/parameter-text.js',
+    'std/silence.js',
     'std/thrown.js',
   ])
 })

@@ -101,7 +101,8 @@ class Side {
 
   async #metrics(): Promise<(readonly [string, number])[]> {
     const all = JSON.parse(await this.#figures()) as { name: string; values: { value: number }[] }[]
-    return all.map(({ name, values }) => [name, values[0]?.value ?? 0])
+    // Times differ.
+    return all.filter(({ name }) => name !== 'headrace_http_failing_seconds').map(({ name, values }) => [name, values[0]?.value ?? 0])
   }
 
   /** `pauseMs` is given to the network after each step. With `byStream` Node reads through the stream of the socket. */
