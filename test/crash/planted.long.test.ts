@@ -49,8 +49,8 @@ const faults: readonly Fault[] = [
     replacements: [
       {
         file: 'owner/loop.js',
-        from: 'const known = await home.append(commands.map(({ entry }) => entry));',
-        to: `for (const command of commands) command.tell('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await home.append(commands.map(({ entry }) => entry));`,
+        from: 'const known = await this.#append(commands);',
+        to: `for (const command of commands) command.tell('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await this.#append(commands);`,
       },
     ],
     // More than fits in memory, so that nothing but the append brings it to disk.

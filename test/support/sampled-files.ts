@@ -16,7 +16,7 @@ export function filesLeftOut(): string[] {
   const groups = [
     // Each installs a project for minutes.
     { oneOf: 5, files: ['beside', 'from-git', 'nestjs', 'new-project', 'dockerfile'].map((name) => `test/docs/${name}.long.test.ts`) },
-    { oneOf: 5, files: longIn('test/cli', 'test/demo', 'test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
+    { oneOf: 6, files: longIn('test/cli', 'test/demo', 'test/node', 'test/balance', 'src/queue/processes', 'src/queue/rabbitmq') },
     // Each waits for troubles to begin and to end.
     {
       oneOf: 2,
