@@ -67,16 +67,16 @@ test('all calls leave a silent node while another one serves, and new ones go th
   expect(ends).toHaveLength(200)
 })
 
-test('while all nodes are silent, one call a second leaves each; none does when they come back together', async () => {
+test('while all nodes are silent, a fifth of the tries go on to the other; no more do when they come back together', async () => {
   const { tries, ends, send } = among()
   send(100)
   await pass(3_500)
-  expect(tries).toHaveLength(106)
+  expect(tries).toHaveLength(120)
   for (const node of ['a', 'b']) {
     for (const each of tries) if (each.node === node) each.answer()
     await pass(100)
   }
-  expect(tries).toHaveLength(106)
+  expect(tries).toHaveLength(120)
   expect(ends).toHaveLength(100)
 })
 

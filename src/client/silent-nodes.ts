@@ -5,7 +5,7 @@
  *
  * - while another node serves, all of them are tried elsewhere, too;
  * - while none does, the app may be slow or its database away, and more requests
- *   would only harm. One of them goes ahead now and then, to find out.
+ *   would only harm. The oldest go ahead, to find out: they have the least time left.
  */
 import { Silence } from '../std/silence.ts'
 import type { Limit } from './limit.ts'
@@ -15,6 +15,8 @@ const silentMsMax = 1_000
 /** Nodes that waited for the same thing come back within this time of each other, in milliseconds. */
 const aheadMsMin = 100
 const lookMs = 50
+/** Of the requests at a node, those that go ahead while no node serves; at least one for each `silentMsMax`. */
+const scoutShare = 0.2
 /** So many requests leave a node at each look, the oldest first: all at once would hold up the oldest, and a node that is back keeps the rest. */
 const leavingMin = 24
 const leavingShare = 0.1
@@ -98,11 +100,11 @@ export class SilentNodes {
   #leave(waits: Waits, silentMs: number): void {
     const { passedAtMs, requests } = waits
     const alone = passedAtMs !== null && silentMs - passedAtMs >= aheadMsMin
-    if (!alone && (passedAtMs !== null || silentMs < (waits.scouts + 1) * silentMsMax)) return
-    waits.scouts += 1
-    let count = alone ? Math.max(leavingMin, requests.size * leavingShare) : 1
+    const scoutsMax = Math.floor(Math.max(silentMs / silentMsMax, (waits.scouts + requests.size) * scoutShare))
+    let count = Math.min(Math.max(leavingMin, requests.size * leavingShare), alone ? requests.size : scoutsMax - waits.scouts)
     for (const request of requests) {
       if (count-- <= 0) return
+      waits.scouts += 1
       this.end(request)
       request.alone = alone
       request.limit?.lapse()

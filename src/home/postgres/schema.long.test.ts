@@ -94,13 +94,14 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
 
   it('stays with the app that has claimed it, also where it is no home', async () => {
     const { using, migrate, move, schemas } = await database()
-    const [shop, blog] = [{ headraceSchema: 'shop' }, { headraceSchema: 'blog' }]
+    // Not 'shop': another test makes a role of that name on this server.
+    const [shop, blog] = [{ headraceSchema: 'store' }, { headraceSchema: 'blog' }]
     await migrate(shop)
     await using((one) => one.decideAbort(claimOf('shop'), ['j1']), shop)
     await expect(migrate(blog)).rejects.toThrow('--schema blog,')
-    await expect(move('blog', blog, 'blog')).rejects.toThrow('has the tables of another app in shop')
+    await expect(move('blog', blog, 'blog')).rejects.toThrow('has the tables of another app in store')
     await migrate(blog, 'blog')
-    expect(await schemas()).toEqual(['blog', 'shop'])
+    expect(await schemas()).toEqual(['blog', 'store'])
   })
 
   it('is not made again for a search path that begins elsewhere', async () => {
