@@ -115,7 +115,8 @@ export class Tenure {
       proofs: this.#proofs,
       about,
       heard: (census, asked) => this.#heard(census, asked),
-      hurry: () => this.role === 'standby' && (this.#standby.client?.state !== 'owned' || isOwnerLate(this.beats)),
+      hurry: () =>
+        this.role === 'standby' && (this.#standby.client?.state !== 'owned' || (this.beats.trouble === null && isOwnerLate(this.beats))),
     })
     const { queue } = definition
     // A queue may be silent for long: this node gives no signs meanwhile, so that others take home.
