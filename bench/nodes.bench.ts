@@ -64,7 +64,7 @@ const handingOver: Run = async (nodes) => {
     perSecond,
     () => nodes.drain(owner),
   )
-  if (failed > 0) throw new Error(`${failed} orders have failed.`)
+  if (Object.keys(failed).length > 0) throw new Error(`Orders have failed: ${JSON.stringify(failed)}.`)
   return { value: worstMs }
 }
 

@@ -11,7 +11,8 @@ export interface Waits {
   /** The longest, in milliseconds, from when its order was due. */
   readonly worstMs: number
   readonly orders: number
-  readonly failed: number
+  /** How many have failed, by the code of their error. */
+  readonly failed: Readonly<Record<string, number>>
 }
 
 /** `change` may resolve with the moment at which the database was back: no wait counts before it. */
@@ -19,11 +20,14 @@ export async function orderDuring(urls: readonly string[], perSecond: number, ch
   const client = createClient({ urls })
   const startedAt = performance.now()
   let ended = false
-  let failed = 0
+  const failed: Record<string, number> = {}
   const sent: Promise<{ readonly dueAt: number; readonly endedAt: number }>[] = []
   const order = async (number: number) => {
-    const outcome = await client.order.buy({ sku: 'hot', buyer: buyerOf(number), quantity: 1 }).catch(() => null)
-    if (outcome?.status !== 'committed') failed += 1
+    const end = await client.order.buy({ sku: 'hot', buyer: buyerOf(number), quantity: 1 }).then(
+      ({ status }: { readonly status: string }) => status,
+      ({ code }: { readonly code: string }) => code,
+    )
+    if (end !== 'committed') failed[end] = (failed[end] ?? 0) + 1
     return { dueAt: startedAt + (number * 1_000) / perSecond, endedAt: performance.now() }
   }
   const changing = pause(beforeMs)

@@ -99,7 +99,8 @@ export class Site {
     const before = await count()
     const { worstMs, orders, failed } = await orderDuring(urls, this.#perSecond, strike)
     const written = (await count()) - before
-    if (failed > 0 || written !== orders) throw new Error(`Of ${orders} orders ${failed} have failed, and ${written} are written.`)
+    if (Object.keys(failed).length > 0 || written !== orders)
+      throw new Error(`Of ${orders} orders ${written} are written. Failed: ${JSON.stringify(failed)}.`)
     return { value: worstMs, perSecond: this.#perSecond }
   }
 
