@@ -141,7 +141,8 @@ export class Requests {
       if (answer !== undefined) return { answer, reply, inDoubt }
 
       // A node that has no room is as good as one that answers when it has.
-      if (isRefused(reply)) this.#nodes.answered(node, Math.max(retryAfterMsOf(reply), now() - sentAt))
+      let retryAfterMs = retryAfterRefusal(reply)
+      if (retryAfterMs !== null) this.#nodes.answered(node, Math.max(retryAfterMs, now() - sentAt))
       else if (signal?.aborted === true || (reply.late === true && !node.onTrial && watch?.alone !== true))
         this.#nodes.left(node, now() - sentAt)
       else this.#nodes.failed(node, reply)
@@ -151,12 +152,13 @@ export class Requests {
         inDoubt ||= ended.inDoubt
         if (ended.isOpen !== true) return { ...ended, inDoubt }
         reply = ended.reply
+        retryAfterMs = retryAfterRefusal(reply)
       }
 
       const { status } = reply
-      const refused = isRefused(reply)
+      const refused = retryAfterMs !== null
       if (status === 0 ? reply.unreadable === true || reply.redirect !== undefined : !isPassingStatus(status)) strange += 1
-      const pauseMs = (refused ? retryAfterMsOf(reply) : 0) + (tries === 0 && !refused ? 0 : this.#backoffMs(tries))
+      const pauseMs = (retryAfterMs ?? 0) + (tries === 0 && !refused ? 0 : this.#backoffMs(tries))
       const goesOn = strange < strangeRepliesMax && now() + pauseMs < endAt && signal?.aborted !== true
       // While it is not known whether the command was applied, giving up helps nobody.
       const mayBeApplied = inDoubt || (slow !== null && request.method === 'POST')
@@ -229,12 +231,11 @@ export class Requests {
   }
 }
 
-function isRefused(reply: Reply): boolean {
-  return reply.status === 429 || ofLimits.has(problemOf(reply)?.code)
-}
-
-function retryAfterMsOf(reply: Reply): number {
-  return reply.retryAfterMs ?? Number(problemOf(reply)?.['retryAfter'] ?? 0) * 1_000
+/** The pause that a node without room asks for, in milliseconds; null for any other reply. */
+function retryAfterRefusal(reply: Reply): number | null {
+  const problem = problemOf(reply)
+  if (reply.status !== 429 && !ofLimits.has(problem?.code)) return null
+  return reply.retryAfterMs ?? Number(problem?.['retryAfter'] ?? 0) * 1_000
 }
 
 function answerTo<Answer>(request: Request<Answer>, reply: Reply): Answer | undefined {
