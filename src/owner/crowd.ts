@@ -8,6 +8,8 @@
  *   open ──more wait than have room, and no fewer lastingMs later──> full
  *   full ──nobody came, or all had room, for lastingMs──> open
  *
+ * It stays open while the loop catches up after a stop (catch-up.ts).
+ *
  * While it is full, the room is dealt out before each batch, as one deals cards:
  * each tenant in turn has one command more, the one of highest priority first.
  * So nobody is refused who asks for less than a fair share, and what some leave
@@ -17,6 +19,7 @@
 import type { Priority } from '../queue/contract.ts'
 import { Deque } from '../std/deque.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { CatchUp } from './catch-up.ts'
 import type { CommandState } from './command.ts'
 
 /** How long a crowd must last to be one, in milliseconds: the interval of RFC 8289. */
@@ -28,6 +31,7 @@ export const crowded = new HeadraceError('queue-slow', 'More commands come than 
 })
 
 export class Crowd {
+  readonly #catchUp: CatchUp
   /** Those that came since the last look. */
   #newest: CommandState[] = []
   /** The others, in order of position. Some that were refused or answered are still among them. */
@@ -41,8 +45,17 @@ export class Crowd {
   /** When more were seen last than have room. */
   #seenAt = Number.NEGATIVE_INFINITY
 
+  constructor(tookOver: boolean) {
+    this.#catchUp = new CatchUp(tookOver)
+  }
+
   join(command: CommandState): void {
     this.#newest.push(command)
+  }
+
+  /** The loop is through with what it took after `tooMany`, and the storage has not failed it. */
+  turnEnded(): void {
+    this.#catchUp.turnEnded()
   }
 
   /**
@@ -58,7 +71,12 @@ export class Crowd {
     for (const command of this.#newest) if (waits(command)) commands.push(command)
     this.#newest = []
     const room = Math.max(batchCommandsMax, inFront - commands.length, hadRoom)
-    return commands.length > room && this.#lasts(commands) ? this.#deal(room) : []
+    const fits = commands.length <= room
+    const isBacklog = !fits && this.#catchUp.isUnderWay
+    if (isBacklog) this.#seenAt = Number.NEGATIVE_INFINITY
+    const isFull = !fits && !isBacklog && this.#lasts(commands)
+    this.#catchUp.turnBegins(!isFull && !isBacklog)
+    return isFull ? this.#deal(room) : []
   }
 
   /** More wait than have room: whether they are more than a burst. */

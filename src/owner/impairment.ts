@@ -52,6 +52,7 @@ export class Impairment {
   /** What a disk was found full with, until the servers have shown room. */
   #full: HeadraceError | null = null
   #isDoubted = false
+  #failure: HeadraceError | null = null
   /** What the last write of its own failed with. */
   #met: StorageTrouble | null = null
   #writtenAt = Number.NEGATIVE_INFINITY
@@ -70,6 +71,11 @@ export class Impairment {
   /** What a disk was found full with; null when it has room. */
   get full(): HeadraceError | null {
     return this.#refusal ?? this.#full
+  }
+
+  /** What the last write failed with; null when it went through. */
+  get failure(): HeadraceError | null {
+    return this.#failure
   }
 
   /** The servers beside home that have not answered for long, or take no writes. */
@@ -105,6 +111,7 @@ export class Impairment {
   }
 
   writeFailed(error: HeadraceError): void {
+    this.#failure = error
     if (error.code === 'sql-busy' || isCrowded(error) || isShutOut(error)) this.#isDoubted = true
     for (const server of this.#servers) server.isDoubted = true
     const full = fullDiskIn(error)
@@ -116,6 +123,7 @@ export class Impairment {
   }
 
   written(): void {
+    this.#failure = null
     this.#refusal = null
     this.#isDoubted = false
     this.#writtenAt = performance.now()

@@ -29,7 +29,7 @@ import { crowded } from './crowd.ts'
 import type { Impairment } from './impairment.ts'
 import { isClosed, isOutage } from './judgement.ts'
 import { Neighbours } from './neighbours.ts'
-import { Outage } from './outage.ts'
+import { Outage, refusalAfter } from './outage.ts'
 import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
@@ -95,8 +95,7 @@ export class Loop {
   }
 
   async #run(): Promise<void> {
-    const { definition, waiting, fail } = this.#parts
-    const { name: app } = definition
+    const { waiting, impairment, fail } = this.#parts
     const living = new Lifetime()
     this.#signs.repeatDuring(living)
     try {
@@ -104,16 +103,13 @@ export class Loop {
         await waiting.work()
         // Whatever else this turn of the event loop brings belongs in the batch.
         await new Promise(setImmediate)
-        const tooMany = waiting.tooMany()
-        waiting.refuse(tooMany, crowded)
-        for (const { entry } of tooMany)
-          reportRefusal(app, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, crowded)
-        for (const { entry } of tooMany) this.#parts.tenants.refused(entry.tenant, crowded.code, true)
+        this.#refuseTooMany()
         await this.#keep()
         await this.#readBack()
         await this.#apply(waiting.takeBatch(), false)
         await this.#applyParked()
         this.#parts.stalls.ended()
+        if (impairment.failure === null) waiting.turnEnded()
       }
       await this.#keep()
       for (let rest = waiting.takeBatch(); rest.length > 0; rest = waiting.takeBatch()) await this.#apply(rest, false)
@@ -124,6 +120,19 @@ export class Loop {
     } finally {
       living.end()
       this.#parts.stalls.ended()
+    }
+  }
+
+  #refuseTooMany(): void {
+    const { definition, waiting, impairment, tenants } = this.#parts
+    const tooMany = waiting.tooMany()
+    if (tooMany.length === 0) return
+    // While nothing can be written, callers hear why: it is not their number.
+    const why = impairment.failure === null ? crowded : refusalAfter(impairment.failure, definition.options)
+    waiting.refuse(tooMany, why)
+    for (const { entry } of tooMany) {
+      reportRefusal(definition.name, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, why)
+      tenants.refused(entry.tenant, why.code, true)
     }
   }
 

@@ -63,8 +63,8 @@ export async function openOwner({ openHome, openQueries, leaveQueue, stopping, p
     await suspect(home, past, limits.batchCommandsMax, limits.batchBytesMax)
     const counts = await home.counts()
     const blocked = await home.blockedKeys()
-    const waiting = new Waiting({ limits, commands, firstPosition: home.firstPosition, counts, blocked })
     const isFirst = past === null && !others
+    const waiting = new Waiting({ limits, commands, firstPosition: home.firstPosition, counts, blocked, tookOver: !isFirst })
     const queues = await openQueues({ definition, waiting, home, lookForNext: parts.lookForNext, watch: parts.watch?.queue }, isFirst)
     const lateMs = isFirst ? 0 : awayMsMax
     return new Owner({ ...parts, home, queries, queues, lateMs }, waiting, counts)

@@ -68,6 +68,11 @@ export interface NextTry {
 
 const unchanged: NextTry = { refused: new Set(), aside: [], isAmongThem: false }
 
+/** What callers hear whose commands are given up for a failure of the storage. */
+export function refusalAfter(failure: HeadraceError, { retryMaxMs }: Pick<Limits, 'retryMaxMs'>): HeadraceError {
+  return new HeadraceError(failure.code, failure.message, { retryAfterMs: retryMaxMs, cause: failure })
+}
+
 export class Outage {
   readonly #context: OutageContext
   readonly #startedAt = performance.now()
@@ -128,7 +133,7 @@ export class Outage {
   #refuse(error: HeadraceError, commands: readonly Command[]): Set<Command> {
     const { waiting, limits } = this.#context
     const refused = commands.filter(({ safe }) => !safe)
-    waiting.refuse(refused, new HeadraceError(error.code, error.message, { retryAfterMs: limits.retryMaxMs, cause: error }))
+    waiting.refuse(refused, refusalAfter(error, limits))
     return new Set(refused)
   }
 

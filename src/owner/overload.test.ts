@@ -2,9 +2,11 @@
  * What callers meet while more commands come than can be written. Real apps, to
  * which each batch brings five times as many commands as the next one takes.
  */
+import { join } from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
-import { next, type Notes, notes, started, take, temporaryFolder, type TestReceipt } from '../../test/support/apps.ts'
+import { afterTest, next, type Notes, notes, started, take, temporaryFolder, type TestReceipt } from '../../test/support/apps.ts'
 import { accept, type App, command, defineApp, type HeadraceError } from '../index.ts'
 
 const room = 20
@@ -129,6 +131,89 @@ describe('more than can be written', () => {
       }
     receipts.push(...send(app, room * 5))
     expect(await committed(receipts)).toBe(receipts.length)
+  })
+})
+
+describe('what has gathered while nothing was written', () => {
+  /** Twice what is taken comes with each of ten batches. Resolves with the answers that there were. */
+  async function backlog(app: App): Promise<string[]> {
+    const receipts: TestReceipt[] = []
+    for (let batches = 0; batches < 10; batches++) {
+      const after = batch()
+      receipts.push(...send(app, room * 2))
+      await after
+    }
+    const answers = await answersOf(receipts)
+    await new Promise(setImmediate)
+    return [...new Set(answers)]
+  }
+
+  /** One batch takes so long, as when its server is silent. */
+  async function stand(n: Notes, ms: number): Promise<void> {
+    const after = next('headrace:batch')
+    send(n.app, 1)
+    await after
+    vi.advanceTimersByTime(ms)
+    await new Promise(setImmediate)
+  }
+
+  async function inUse(options: Parameters<typeof notes>[0] = limits): Promise<Notes> {
+    const n = await running(options)
+    for (let batches = 0; batches < 8; batches++) await stand(n, 30)
+    return n
+  }
+
+  it('is written, and too much is refused again after three times as long', async () => {
+    const n = await inUse()
+    await stand(n, 2_000)
+    vi.advanceTimersByTime(5_000)
+    expect(await backlog(n.app)).toEqual(['committed'])
+    vi.advanceTimersByTime(1_000)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('has half a minute at most', async () => {
+    const n = await inUse()
+    await stand(n, 600_000)
+    vi.advanceTimersByTime(30_000)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('is no excuse where every batch takes long', async () => {
+    const n = await running()
+    for (let batches = 0; batches < 3; batches++) await stand(n, 2_000)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('is no excuse where too much came before', async () => {
+    const { app } = await inUse()
+    await overload(app)
+    const after = next('headrace:batch')
+    void answersOf(send(app, room * 5))
+    await after
+    const receipts = send(app, room * 5)
+    vi.advanceTimersByTime(2_000)
+    expect(await committed(receipts)).toBe(room)
+  })
+
+  it('is refused for the true cause while the storage fails, and written when it is back', async () => {
+    const n = await inUse({ ...limits, batchRetriesMax: 0 })
+    const other = new DatabaseSync(join(n.dataDir, 'sums.sqlite'))
+    afterTest(() => other.close())
+    other.exec('begin immediate')
+    // The wait for a lock ends by the clock.
+    const clock = setInterval(() => vi.advanceTimersByTime(100), 1)
+    afterTest(() => clearInterval(clock))
+    const receipts: TestReceipt[] = []
+    for (let batches = 0; batches < 12; batches++) {
+      receipts.push(...send(n.app, room * 3))
+      await next('headrace:retry')
+    }
+    expect(new Set(await answersOf(receipts))).toEqual(new Set(['sql-busy']))
+    clearInterval(clock)
+    other.exec('rollback')
+    await stand(n, 30)
+    expect(await backlog(n.app)).toEqual(['committed'])
   })
 })
 

@@ -2,7 +2,7 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { entryFor } from '../../test/support/commands.ts'
 import { type AnyCommand, accept } from '../app/command.ts'
-import { resolveOptions } from '../app/options.ts'
+import { type Limits, resolveOptions } from '../app/options.ts'
 import { noCounts, type StoredOutcome } from '../home/contract.ts'
 import type { CommandMessage, Taken } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -13,9 +13,9 @@ import { Waiting } from './waiting.ts'
 
 const definition = { name: 'thing.do', options: {} } as AnyCommand
 
-function waitingRoom(options: { readonly inFlightMax?: number; readonly expectedWaitMsMax?: number } = {}) {
+function waitingRoom(options: Partial<Limits> = {}, tookOver = false) {
   const limits = resolveOptions(options, {})
-  const waiting = new Waiting({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [] })
+  const waiting = new Waiting({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [], tookOver })
   const heard: string[] = []
   const add = (id: string, changes: Partial<CommandMessage> = {}): Taken => {
     const entry = entryFor(0, { callerId: id })
@@ -168,4 +168,19 @@ it('a command that was sent before, and that the storage does not take, may have
   add('c', { again: true })
   waiting.close(lost)
   expect(heard).toEqual(['a outcome-unknown', 'b engine-unavailable', 'c storage-failed'])
+})
+
+it.each([
+  ['the first owner', false, 200],
+  ['an owner that took over, and finds all who have waited for one,', true, 10_000],
+])('%s refuses a crowd that lasts, and not before', (_, tookOver, afterMs) => {
+  vi.useFakeTimers({ toFake: ['performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const startedAt = performance.now()
+  const { waiting, add } = waitingRoom({ batchCommandsMax: 2 }, tookOver)
+  for (let id = 0; waiting.tooMany().length === 0; id++) {
+    add(`id-${id}`, { prompt: true })
+    vi.advanceTimersByTime(50)
+  }
+  expect(Math.abs(performance.now() - startedAt - afterMs)).toBeLessThanOrEqual(100)
 })

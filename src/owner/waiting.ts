@@ -35,6 +35,8 @@ export interface WaitingStart {
   readonly firstPosition: number
   readonly counts: HomeCounts
   readonly blocked: readonly BlockedKey[]
+  /** Whether callers may have waited for this owner to come. */
+  readonly tookOver?: boolean
 }
 
 export class Waiting {
@@ -43,7 +45,7 @@ export class Waiting {
   readonly #limits: Limits
   readonly #commands: ReadonlyMap<string, AnyCommand>
   readonly #gate: Gate<CommandState>
-  readonly #crowd = new Crowd()
+  readonly #crowd: Crowd
   readonly #ready: Ready
   readonly #keys: BlockedKeys
   /** On their way to home. */
@@ -61,9 +63,10 @@ export class Waiting {
   #unread: boolean
   #wake: (() => void) | null = null
 
-  constructor({ limits, commands, firstPosition, counts, blocked }: WaitingStart) {
+  constructor({ limits, commands, firstPosition, counts, blocked, tookOver = false }: WaitingStart) {
     this.#limits = limits
     this.#commands = commands
+    this.#crowd = new Crowd(tookOver)
     this.#ready = new Ready(limits)
     this.load = new Load(limits, counts)
     this.#gate = new Gate(limits.expectedWaitMsMax)
@@ -212,6 +215,11 @@ export class Waiting {
   /** Commands that are to be refused, since too many callers wait. */
   tooMany(): readonly Command[] {
     return this.#crowd.tooMany(this.load.inFront, this.#limits.batchCommandsMax)
+  }
+
+  /** All that was taken since `tooMany` is through, and the storage works. */
+  turnEnded(): void {
+    this.#crowd.turnEnded()
   }
 
   /** The next commands in order, up to the limits of a batch; at least one if there is one. */
