@@ -111,6 +111,9 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await branch.commit()
       assert.equal(await amountOf(other, id), 1)
       assert.equal(await other.marker(gid), 'committed')
+      const refused = newGid()
+      await other.settle(refused)
+      if (other.marked !== undefined) assert.deepEqual(await other.marked([newGid(), refused, gid]), [gid])
     })
 
     promise('leaves nothing when it is aborted, and refuses calls afterwards', [], async (open) => {

@@ -164,6 +164,8 @@ export interface Participant {
 
   /** What the marker says; null when there is none. */
   marker(gid: string): Promise<BranchEnd | null>
+  /** Those of these gids whose marker says 'committed'. */
+  marked?(gids: readonly string[]): Promise<string[]>
   /**
    * Makes the end of a branch that is not prepared known for good: takes its
    * marker as 'aborted' unless the branch has it. A session that still holds it

@@ -15,12 +15,13 @@
  * - a prepared branch is rolled back only when home can never decide to commit it;
  * - while a database does not show what was decided for it, no batch begins on
  *   it: a handler would decide by what is old;
+ * - a database that loses what it has committed is named in the log (server-losses.ts);
  * - a database that is away holds up no batch: `begin` says so at once (presence.ts);
  * - no command is blamed for a database that does not answer: a statement that
  *   ran out of time is the command's own only when the database answers others.
  */
 import type { Database } from '../databases/contract.ts'
-import type { PartitionEpoch, Participant, ParticipantHandle } from '../databases/participant-contract.ts'
+import type { Decision, PartitionEpoch, Participant, ParticipantHandle } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isPassing } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
@@ -29,6 +30,7 @@ import { type CommitReceipt, type Coordinator, createCoordinator, type GlobalTra
 import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from './contract.ts'
 import { awayRetryMs, Failures, homeClosed, isConflict, markedAway, orAway, rowWaitMs } from './failures.ts'
 import { Presence } from './presence.ts'
+import { ServerLosses } from './server-losses.ts'
 import { deploymentOf, takeOver } from './take-over.ts'
 
 /** Longest time of a batch until it is decided; what ends it sooner are the bounds of its handlers and statements. */
@@ -46,7 +48,7 @@ const closeMsMax = { failed: 500, worked: 5_000 }
 export async function withServers(home: DecidingHome, servers: readonly ParticipantHandle[], options: HomeOptions): Promise<Home> {
   try {
     const { coordinator, epoch } = await takeServers(home, servers, options)
-    return joined(home, coordinator, epoch, options)
+    return await joined(home, coordinator, epoch, options)
   } catch (error) {
     await home.close()
     throw error
@@ -83,12 +85,21 @@ export async function takeServers(
 }
 
 /** Home as it is, but for its batches and its end. */
-function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEpoch, { statementTimeoutMs }: HomeOptions): Home {
+async function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEpoch, options: HomeOptions): Promise<Home> {
+  const { app, statementTimeoutMs } = options
   const { participants } = coordinator.deployment
   const [begin, close] = [home.begin.bind(home), home.close.bind(home)]
   /** Decided transactions whose phase 2 goes on, with their databases, and since when. */
   const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number }>()
   const life = new Lifetime()
+  const losses = new Map<string, ServerLosses | null>()
+  try {
+    for (const [name, participant] of participants)
+      losses.set(name, await ServerLosses.watch(participant, { app, deployment: epoch.deployment, home: home.decisions, life }))
+  } catch (error) {
+    await life.close(() => within(coordinator.close(), closeMsMax.failed))
+    throw error
+  }
   let questions = 0
   // By a branch, as a batch would: readers have other connections, and can do without a primary.
   const ask = async (name: string, mayWrite = true): Promise<void> => {
@@ -144,10 +155,15 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
       try {
         const global = await coordinator.begin({ databases: remote, epochs: [epoch], lockTimeoutMs: rowWaitMs })
         return new WideBatch(inner, global, participants, {
+          decided({ gid, participants: names }, { version }) {
+            for (const name of names) losses.get(name)?.decided(gid, version)
+          },
           async unfinished({ gid, plan, finishing }) {
             unfinished.set(gid, { names: plan.prepare, since: performance.now() })
+            const isAsDecided = await finishing
             // What the end of this process leaves, the next start finishes: nobody may be told here.
-            if (!(await finishing) && life.isOver) await new Promise(() => {})
+            if (!isAsDecided && life.isOver) await new Promise(() => {})
+            if (!isAsDecided) for (const name of plan.prepare) losses.get(name)?.endedOtherwise(gid)
             unfinished.delete(gid)
           },
           troubled() {
@@ -175,6 +191,8 @@ function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEp
 
 /** What a batch tells of its end. */
 interface Ends {
+  /** Home has decided to commit; phase 2 is still to come. */
+  decided(decision: Decision, committed: Committed): void
   /** Takes note of a transaction whose phase 2 goes on; resolves when every database shows it. */
   unfinished(receipt: CommitReceipt<Committed>): Promise<void>
   /** One of its databases may be away. */
@@ -250,7 +268,10 @@ class WideBatch implements Batch {
     }): Promise<Committed> => {
       try {
         if (participants.length === 0) return await this.#inner.commit(record)
-        return await this.#inner.commit(record, { gid, verdict: 'commit', participants, decidedAt: Date.now() })
+        const decision: Decision = { gid, verdict: 'commit', participants, decidedAt: Date.now() }
+        const committed = await this.#inner.commit(record, decision)
+        this.#ends.decided(decision, committed)
+        return committed
       } catch (error) {
         refused = error
         if (HeadraceError.is(error) && error.code !== 'storage-failed') throw error

@@ -171,7 +171,8 @@ export async function leftOnServers(
     for (const gid of await preparedIn(url, deployment)) broken(`${gid} is still prepared in ${where}`)
     const markers = await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'branch')}`)
     const ofLast = markers.filter(({ gid }) => parseGid(gid)?.epoch === epoch)
-    if (ofLast.length > 0) broken(`${where} keeps ${ofLast.length} markers of the process that stopped gently: ${ofLast[0]?.gid}`)
+    // One is the witness, by which the next start knows that the server has lost nothing.
+    if (ofLast.length > 1) broken(`${where} keeps ${ofLast.length} markers of the process that stopped gently: ${ofLast[0]?.gid}`)
     const deaths = new Set(markers.map(({ gid }) => parseGid(gid)?.epoch)).size
     if (markers.length > leftPerDeath * deaths) broken(`${where} keeps ${markers.length} markers of ${deaths} processes`)
     for (const { gid } of await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'decision')}`))
@@ -185,7 +186,7 @@ export async function leftOnServers(
       if (Number(each.epoch) !== epoch) found.push(`4 only the owner commits: ${where} is under epoch ${each.epoch}, home under ${epoch}`)
     if (partitions.length === 0) found.push(`4 only the owner commits: ${where} knows no epoch`)
   }
-  for (const { gid, verdict } of decisions) broken(`home still keeps the decision to ${verdict} ${gid}`)
+  for (const { gid, verdict } of decisions) if (!gid.startsWith('seen_')) broken(`home still keeps the decision to ${verdict} ${gid}`)
   return found
 }
 

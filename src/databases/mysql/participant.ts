@@ -35,8 +35,16 @@ import { asideLockWaitS, Pools, type PoolsOptions } from './pools.ts'
 import { Catalog } from './catalog.ts'
 import { Verbs } from './verbs.ts'
 
-/** Gids that one statement forgets. */
-const forgetMax = 1_000
+/** Gids in one statement. */
+const listMax = 1_000
+
+/** Gids as the lists of some statements, in the order in which their rows are locked. */
+function listsOf(gids: readonly string[]): string[] {
+  for (const gid of gids) checkGid(gid)
+  const quoted = [...new Set(gids)].sort().map((gid) => `'${gid}'`)
+  return Array.from({ length: Math.ceil(quoted.length / listMax) }, (_, at) => quoted.slice(at * listMax, (at + 1) * listMax).join(', '))
+}
+
 /** Tries to undo a branch whose prepare was not answered; after that, recovery finds it. */
 const undoTriesMax = 5
 const undoPauseMs = 100
@@ -145,6 +153,15 @@ export class MysqlParticipant implements Participant {
     return this.#prepared.marker(gid)
   }
 
+  async marked(gids: readonly string[]): Promise<string[]> {
+    const found: string[] = []
+    for (const list of listsOf(gids)) {
+      const text = `select gid from ${this.#pools.layout.branches} where participant = '${this.name}' and committed and gid in (${list})`
+      found.push(...(await this.#rows(text)).map(({ gid }) => String(gid)))
+    }
+    return found
+  }
+
   async settle(gid: string): Promise<BranchEnd> {
     return this.#prepared.settle(gid)
   }
@@ -178,13 +195,7 @@ export class MysqlParticipant implements Participant {
   }
 
   async forget(gids: readonly string[]): Promise<void> {
-    for (const gid of gids) checkGid(gid)
-    const sorted = [...new Set(gids)].sort()
-    for (let at = 0; at < sorted.length; at += forgetMax) {
-      const list = sorted
-        .slice(at, at + forgetMax)
-        .map((gid) => `'${gid}'`)
-        .join(', ')
+    for (const list of listsOf(gids)) {
       // The decision last: as long as it is there, somebody can ask again.
       await this.#rows(`delete from ${this.#pools.layout.branches} where participant = '${this.name}' and gid in (${list})`)
       await this.#rows(`delete from ${this.#pools.layout.decisions} where gid in (${list})`)

@@ -44,6 +44,9 @@ export function selectMarker(gid: string, participant: string): string {
   return `select committed from headrace.headrace_branch where gid = '${gid}' and participant = ${literal(participant)}`
 }
 
+/** Those of the gids $1 that the participant $2 has committed. */
+export const selectMarked = 'select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed'
+
 /** Inserts a decision unless there is one; answers with the one that holds. */
 export function decideFirst({ gid, verdict, participants, decidedAt }: Decision): string {
   return `insert into headrace.headrace_decision (${decisionColumns}) values ('${gid}', '${verdict}', ${literal(JSON.stringify(participants))}, ${Math.trunc(decidedAt)}) on conflict (gid) do nothing; select ${decisionColumns} from headrace.headrace_decision where gid = '${gid}'`

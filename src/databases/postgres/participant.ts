@@ -37,7 +37,8 @@ import { moveSharedTables, type SharedTables } from '../../connections/postgres/
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
 import { ownMovable } from './move.ts'
 import { OwnSchema } from './own-schema.ts'
-import { decideFirst, once, plain, raisedEpochs } from './own-tables.ts'
+import { decideFirst, once, plain, raisedEpochs, selectMarked } from './own-tables.ts'
+import { arrayOf } from './values.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { postgresReader } from './reader.ts'
 import { namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
@@ -181,6 +182,11 @@ export class PostgresParticipant implements Participant {
 
   marker(gid: string): Promise<BranchEnd | null> {
     return this.#prepared.marker(gid)
+  }
+
+  async marked(gids: readonly string[]): Promise<string[]> {
+    if (gids.length === 0) return []
+    return (await this.#rows(selectMarked, [arrayOf(gids, 'gid'), this.name])).map(({ gid }) => String(gid))
   }
 
   settle(gid: string): Promise<BranchEnd> {

@@ -1,6 +1,6 @@
 /** The statements of a branch of a transaction over several databases: markers, decisions, epochs, and what is prepared. */
 import { endOlder, holdEpoch } from '../../../dist/databases/postgres/epoch-locks.js'
-import { heldEpochs, markerPart, raisedEpochs } from '../../../dist/databases/postgres/own-tables.js'
+import { heldEpochs, markerPart, raisedEpochs, selectMarked } from '../../../dist/databases/postgres/own-tables.js'
 import { world } from '../world.ts'
 import type { Result, Session, Statement } from './contract.ts'
 import { atOnce, done, know, knowOnce, read, rowsOf, whole } from './statement.ts'
@@ -85,6 +85,16 @@ knowOnce(
 )
 knowOnce(/^select committed from headrace.headrace_branch where gid = '(.*)' and participant = '(.*)'$/, (gid, participant) =>
   atOnce((session) => marked(session, `${gid}.${participant}`)),
+)
+know(
+  selectMarked,
+  atOnce((session, [gids, participant]) => {
+    const found = list(gids).filter((gid) => session.get(markers, `${gid}.${participant}`)?.['committed'] === true)
+    return rowsOf(
+      'gid:text',
+      found.map((gid) => ({ gid })),
+    )
+  }),
 )
 
 // Decisions.
