@@ -1,5 +1,5 @@
 /** Three nodes that share a home in PostgreSQL: what a standby costs, and how long callers wait when something fails. `npm run bench -- nodes`. */
-import { childrenOf, cpuMsOf, load } from './embedded/load.ts'
+import { load } from './embedded/load.ts'
 import { bench, comparison, type Opening, type Sample, shared } from './harness.ts'
 import { Group, names } from './nodes/group.ts'
 import { orderDuring } from './nodes/orders.ts'
@@ -31,11 +31,10 @@ const onGroup =
 async function loads(nodes: Group, route: string, connections: number, seconds: number) {
   const { owner, standby } = await nodes.roles()
   const [first, second] = [nodes.node(owner), nodes.node(standby)]
-  const direct = await load({ url: first.url, route, connections, seconds, pid: first.child.pid as number })
-  const [process] = childrenOf(first.child.pid as number) as [number]
-  const before = cpuMsOf(process)
-  const sent = await load({ url: second.url, route, connections, seconds, pid: second.child.pid as number })
-  return { direct, sent, ownerUs: ((cpuMsOf(process) - before) * 1_000) / (sent.value * seconds) }
+  const pid = first.child.pid as number
+  const direct = await load({ url: first.url, route, connections, seconds, pid })
+  const sent = await load({ url: second.url, route, connections, seconds, pid: second.child.pid as number, behind: pid })
+  return { direct, sent }
 }
 
 const sendingOn: Run = async (nodes, quick) => {
@@ -45,7 +44,7 @@ const sendingOn: Run = async (nodes, quick) => {
     value: many.sent.value,
     ofOwner: many.sent.value / many.direct.value,
     standbyUs: many.sent['ownerUs'] as number,
-    ownerMoreUs: many.ownerUs - (many.direct['ownerUs'] as number),
+    ownerMoreUs: (many.sent['behindUs'] as number) - (many.direct['ownerUs'] as number),
     moreMs: (one.sent.p50Ms as number) - (one.direct.p50Ms as number),
   }
 }

@@ -13,6 +13,8 @@ export interface LoadOptions {
   readonly seconds: number
   /** Of the process that answers. */
   readonly pid: number
+  /** Of the node that it sends requests on to, whose first child is `behindUs`. */
+  readonly behind?: number
   /** Each request has so many orders, as NDJSON. Default: one, as JSON. */
   readonly lines?: number
   /** All are to be refused. Default: all are to be answered with 2xx. */
@@ -28,9 +30,9 @@ export async function load(options: LoadOptions): Promise<Sample> {
   return measured(options)
 }
 
-async function measured({ url, route, connections, seconds, pid, lines, refused = false }: LoadOptions): Promise<Sample> {
+async function measured({ url, route, connections, seconds, pid, behind, lines, refused = false }: LoadOptions): Promise<Sample> {
   const script = fileURLToPath(new URL(lines === undefined ? './requests.lua' : './lines.lua', import.meta.url))
-  const processes = [pid, ...childrenOf(pid).slice(0, 1)]
+  const processes = [pid, ...[pid, ...(behind === undefined ? [] : [behind])].flatMap((each) => childrenOf(each).slice(0, 1))]
   const before = processes.map(cpuMsOf)
   const args = ['-t1', `-c${connections}`, `-d${seconds}s`, '--latency', '-s', script, url]
   const { stdout } = await promisify(execFile)('wrk', args, {
@@ -40,7 +42,7 @@ async function measured({ url, route, connections, seconds, pid, lines, refused 
       ? new Error('This bench needs wrk on PATH: a client in JavaScript would take the cores of the server.')
       : error
   })
-  const [edge = 0, owner = 0] = processes.map((each, index) => cpuMsOf(each) - (before[index] as number))
+  const [edge = 0, owner = 0, other = 0] = processes.map((each, index) => cpuMsOf(each) - (before[index] as number))
   const requests = Number(/(\d+) requests in/.exec(stdout)?.[1])
   const refusals = Number(/Non-2xx or 3xx responses: (\d+)/.exec(stdout)?.[1] ?? 0)
   // The first may have been taken.
@@ -52,6 +54,7 @@ async function measured({ url, route, connections, seconds, pid, lines, refused 
     p99Ms: millisecondsIn(stdout, '99%'),
     edgeUs: (edge * 1_000) / requests,
     ownerUs: (owner * 1_000) / requests,
+    behindUs: (other * 1_000) / requests,
   }
 }
 
@@ -62,7 +65,7 @@ function millisecondsIn(output: string, percentile: string): number {
 
 const ticksPerSecond = 100
 
-export function cpuMsOf(pid: number): number {
+function cpuMsOf(pid: number): number {
   const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
     .replace(/^.*\) /s, '')
     .split(' ')
