@@ -36,8 +36,8 @@ const faults: readonly Fault[] = [
     replacements: [
       {
         file: 'home/with-servers.js',
-        from: "record, { gid, verdict: 'commit', participants, decidedAt: Date.now() }",
-        to: 'record',
+        from: 'commit(record, decision)',
+        to: 'commit(record)',
       },
     ],
     crashAt: { name: 'transaction.after-decision', visit: 2 },

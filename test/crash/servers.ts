@@ -171,8 +171,9 @@ export async function leftOnServers(
     for (const gid of await preparedIn(url, deployment)) broken(`${gid} is still prepared in ${where}`)
     const markers = await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'branch')}`)
     const ofLast = markers.filter(({ gid }) => parseGid(gid)?.epoch === epoch)
-    // One is the witness, by which the next start knows that the server has lost nothing.
-    if (ofLast.length > 1) broken(`${where} keeps ${ofLast.length} markers of the process that stopped gently: ${ofLast[0]?.gid}`)
+    // One for each database is the witness, by which the next start knows that the server has lost nothing.
+    const witnesses = databaseNames.filter((name) => places[name] === url).length
+    if (ofLast.length > witnesses) broken(`${where} keeps ${ofLast.length} markers of the process that stopped gently: ${ofLast[0]?.gid}`)
     const deaths = new Set(markers.map(({ gid }) => parseGid(gid)?.epoch)).size
     if (markers.length > leftPerDeath * deaths) broken(`${where} keeps ${markers.length} markers of ${deaths} processes`)
     for (const { gid } of await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'decision')}`))
