@@ -60,6 +60,19 @@ describe('the expected wait', () => {
     expect(load.expectedWaitMs).toBeCloseTo(6_000, 0)
   })
 
+  it.each([1, 100])('leaves out a stop in a batch of %i, unless stops are the rule', (commands) => {
+    const load = loadOf()
+    load.ready = 1_000
+    for (let stops = 0; stops < 3; stops++) {
+      for (let batch = 0; batch < 10; batch++) load.served(commands, 10)
+      load.served(commands, 9_000)
+    }
+    expect(load.expectedWaitMs).toBeCloseTo(100)
+    load.served(commands, 10)
+    load.served(commands, 9_000)
+    expect(load.expectedWaitMs).toBeGreaterThan(10_000)
+  })
+
   it('leaves out what waits for its key, and is never negative', () => {
     const load = loadOf()
     load.served(100, 100)

@@ -2,6 +2,7 @@
 import type { Limits } from '../app/options.ts'
 import type { HomeCounts } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { isStop, type TimedBatch } from './catch-up.ts'
 
 /** Least and longest pause that a refused caller is told, in milliseconds. */
 const retryAfterMinMs = 1_000
@@ -94,6 +95,8 @@ export class Load {
 
 /** Weight of the newest batch in the averages. */
 const newestWeight = 0.2
+/** A stop says nothing of the pace, unless there was another within so many batches. */
+const stopsApartMin = 5
 
 /** How fast batches go, as far as the last ones tell. */
 class Pace {
@@ -102,6 +105,9 @@ class Pace {
   #batchMs: number | null = null
   /** Milliseconds of a command in a batch that was at least half full; null until the first. */
   #commandMs: number | null = null
+  /** The last batch that has counted. */
+  #last: TimedBatch | null = null
+  #sinceStop = stopsApartMin
 
   constructor({ batchCommandsMax }: Pick<Limits, 'batchCommandsMax'>) {
     this.#batchCommandsMax = batchCommandsMax
@@ -109,6 +115,11 @@ class Pace {
 
   /** Tells of a batch that took `ms` from begin to commit. */
   served(commands: number, ms: number): void {
+    const stood = this.#last !== null && isStop({ commands, ms }, this.#last)
+    const isRare = this.#sinceStop >= stopsApartMin
+    this.#sinceStop = stood ? 0 : this.#sinceStop + 1
+    if (stood && isRare) return
+    this.#last = { commands, ms }
     this.#batchMs = averaged(this.#batchMs, ms)
     if (commands * 2 >= this.#batchCommandsMax) this.#commandMs = averaged(this.#commandMs, ms / commands)
   }

@@ -4,23 +4,40 @@
  * meanwhile. That can be written, given a little time; refused, they would only come again.
  *
  * A stop is told by its length, since a server that falls silent gives no error. An app
- * whose batches always take long does not stand.
+ * whose batches always take long does not stand, nor does a loop that has no work.
  */
 
-/** A stop lasts at least so many milliseconds, and so many times as long as the turns of the loop before it. */
-const stop = { msMin: 1_000, timesMin: 10 }
+/** A stop lasts at least `msMin`, and so many times as long as a usual batch: as a whole, and for each command. */
+const stop = { msMin: 1_000, timesMin: 10, timesEachMin: 3 }
 /** Time to catch up, as a multiple of the stop: enough for an app that runs at three quarters of what it can write. */
 const timesTheStop = 3
 const catchUpMsMax = 30_000
 /** A new owner does not know for how long there was none. */
 const afterTakeOverMs = 10_000
 
+export interface TimedBatch {
+  readonly commands: number
+  readonly ms: number
+}
+
+/** Whether a batch took far longer than another one lets expect. */
+export function isStop({ commands, ms }: TimedBatch, usual: TimedBatch): boolean {
+  return ms >= Math.max(stop.msMin, usual.ms * Math.max(stop.timesMin, (stop.timesEachMin * commands) / usual.commands))
+}
+
+/** What a turn of the loop begins with: room for all, more who may wait, or more who are refused. */
+export type Pressure = 'calm' | 'backlog' | 'overload'
+
 export class CatchUp {
   #until: number
-  /** The turn under way, or the first of those that failed in a row. */
-  #turn: { readonly since: number; readonly wasCalm: boolean } | null = null
-  /** What turns took lately, in milliseconds. A long one is forgotten by halves. */
-  #usualMs = stop.msMin
+  /** When the first stop ended that is not caught up with. */
+  #behindSince: number | null = null
+  /** When a turn began or ended last. */
+  #markedAt = 0
+  /** The turn under way, together with those that failed in a row before it. */
+  #turn: { ms: number; readonly mayExcuse: boolean } | null = null
+  /** The last two turns that had a batch, since one of them may have been a stop. */
+  #recent: readonly TimedBatch[] = []
 
   constructor(tookOver: boolean) {
     this.#until = tookOver ? performance.now() + afterTakeOverMs : 0
@@ -30,19 +47,34 @@ export class CatchUp {
     return performance.now() < this.#until
   }
 
-  /** Without `isCalm`, too many wait already: a stop then excuses nothing, or an overload with stops in it would never be met. */
-  turnBegins(isCalm: boolean): void {
-    this.#turn ??= { since: performance.now(), wasCalm: isCalm }
+  turnBegins(pressure: Pressure): void {
+    const now = performance.now()
+    const idleMs = now - this.#markedAt
+    // Writes may fail at once: the stop goes on while commands keep coming. When none came, that was time to catch up.
+    if (this.#turn !== null) this.#turn.ms += idleMs < stop.msMin ? idleMs : -idleMs / timesTheStop
+    this.#markedAt = now
+    if (this.#turn !== null && this.#turn.ms >= 0) return
+    if (pressure === 'calm') this.#behindSince = null
+    // Otherwise an overload with stops in it would never be met.
+    const mayExcuse = pressure !== 'overload' && now - (this.#behindSince ?? now) < catchUpMsMax
+    this.#turn = { ms: 0, mayExcuse }
   }
 
-  /** Not to be called for a turn that the storage has failed. */
-  turnEnded(): void {
-    if (this.#turn === null) return
-    const now = performance.now()
-    const ms = now - this.#turn.since
-    if (this.#turn.wasCalm && ms >= Math.max(stop.msMin, stop.timesMin * this.#usualMs))
-      this.#until = Math.max(this.#until, now + Math.min(catchUpMsMax, timesTheStop * ms))
-    this.#usualMs = Math.max(ms, this.#usualMs / 2)
+  turnEnded(commands: number, hasFailed: boolean): void {
+    const [turn, now] = [this.#turn, performance.now()]
+    if (turn === null) return
+    turn.ms += now - this.#markedAt
+    this.#markedAt = now
+    if (hasFailed) return
     this.#turn = null
+    const batch = { commands, ms: turn.ms }
+    const stood = this.#recent.length === 0 ? turn.ms >= stop.msMin : this.#recent.some((usual) => isStop(batch, usual))
+    if (stood && turn.mayExcuse) {
+      // A stop uses up nothing of what an earlier one has left.
+      const leftMs = this.#behindSince === null ? 0 : Math.max(0, this.#until - (now - turn.ms))
+      this.#until = Math.max(this.#until, now + Math.min(catchUpMsMax, leftMs + timesTheStop * turn.ms))
+      this.#behindSince ??= now
+    }
+    if (commands > 0) this.#recent = [...this.#recent.slice(-1), batch]
   }
 }

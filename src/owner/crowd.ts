@@ -53,9 +53,9 @@ export class Crowd {
     this.#newest.push(command)
   }
 
-  /** The loop is through with what it took after `tooMany`, and the storage has not failed it. */
-  turnEnded(): void {
-    this.#catchUp.turnEnded()
+  /** The loop is through with what it took after `tooMany`. */
+  turnEnded(commands: number, hasFailed: boolean): void {
+    this.#catchUp.turnEnded(commands, hasFailed)
   }
 
   /**
@@ -75,7 +75,9 @@ export class Crowd {
     const isBacklog = !fits && this.#catchUp.isUnderWay
     if (isBacklog) this.#seenAt = Number.NEGATIVE_INFINITY
     const isFull = !fits && !isBacklog && this.#lasts(commands)
-    this.#catchUp.turnBegins(!isFull && !isBacklog)
+    // One batch with room for all does not end an overload.
+    const isOverload = this.#full && performance.now() - this.#seenAt < lastingMs
+    this.#catchUp.turnBegins(isOverload ? 'overload' : fits ? 'calm' : 'backlog')
     return isFull ? this.#deal(room) : []
   }
 

@@ -109,7 +109,7 @@ export class Loop {
         await this.#apply(waiting.takeBatch(), false)
         await this.#applyParked()
         this.#parts.stalls.ended()
-        if (impairment.failure === null) waiting.turnEnded()
+        waiting.turnEnded(impairment.failure !== null)
       }
       await this.#keep()
       for (let rest = waiting.takeBatch(); rest.length > 0; rest = waiting.takeBatch()) await this.#apply(rest, false)

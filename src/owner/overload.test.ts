@@ -149,12 +149,26 @@ describe('what has gathered while nothing was written', () => {
   }
 
   /** One batch takes so long, as when its server is silent. */
-  async function stand(n: Notes, ms: number): Promise<void> {
+  async function stand(n: Notes, ms: number, commands = 1): Promise<void> {
     const after = next('headrace:batch')
-    send(n.app, 1)
+    send(n.app, commands)
     await after
     vi.advanceTimersByTime(ms)
     await new Promise(setImmediate)
+  }
+
+  /** Another program holds the file, until the result is called. */
+  function lock(n: Notes): () => void {
+    const other = new DatabaseSync(join(n.dataDir, 'sums.sqlite'))
+    afterTest(() => other.close())
+    other.exec('begin immediate')
+    // The wait for a lock ends by the clock.
+    const clock = setInterval(() => vi.advanceTimersByTime(100), 1)
+    afterTest(() => clearInterval(clock))
+    return () => {
+      clearInterval(clock)
+      other.exec('rollback')
+    }
   }
 
   async function inUse(options: Parameters<typeof notes>[0] = limits): Promise<Notes> {
@@ -181,7 +195,7 @@ describe('what has gathered while nothing was written', () => {
 
   it('is no excuse where every batch takes long', async () => {
     const n = await running()
-    for (let batches = 0; batches < 3; batches++) await stand(n, 2_000)
+    for (let batches = 0; batches < 4; batches++) await stand(n, 2_000)
     expect(await backlog(n.app)).toContain('queue-slow')
   })
 
@@ -196,22 +210,69 @@ describe('what has gathered while nothing was written', () => {
     expect(await committed(receipts)).toBe(room)
   })
 
+  it('is no excuse in an overload, though one batch had room for all', async () => {
+    const n = await inUse()
+    await overload(n.app)
+    await stand(n, 2_000)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it('is no excuse where a batch takes long for its size', async () => {
+    const n = await running()
+    await stand(n, 100)
+    await stand(n, 100 * room, room)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
+  it.each([
+    ['the first batch', []],
+    ['one slow batch', [30, 900]],
+    ['a long stop', [30, 600_000]],
+    ['a long stop and a few batches', [30, 600_000, 30, 30]],
+  ])('is written when the stop comes with or after %s', async (_, before) => {
+    const n = await running()
+    for (const ms of before) await stand(n, ms)
+    vi.advanceTimersByTime(60_000)
+    await stand(n, 2_000)
+    expect(await backlog(n.app)).toEqual(['committed'])
+  })
+
+  it('has more time after a further stop, but not for ever', async () => {
+    const n = await inUse()
+    await stand(n, 1_000)
+    const from = performance.now()
+    let isRefused = false
+    for (let batches = 1; !isRefused && batches < 100; batches++) {
+      const after = batch()
+      for (const { outcome } of send(n.app, room + 5)) outcome.catch(() => (isRefused = true))
+      await after
+      if (batches % 4 === 0) vi.advanceTimersByTime(5_000)
+    }
+    expect(performance.now() - from).toBeGreaterThan(30_000)
+    expect(performance.now() - from).toBeLessThan(70_000)
+  })
+
+  it('is no excuse long after a write has failed', async () => {
+    const n = await inUse({ ...limits, batchRetriesMax: 0 })
+    const unlock = lock(n)
+    expect(await answersOf(send(n.app, 1))).toEqual(['sql-busy'])
+    unlock()
+    await new Promise(setImmediate)
+    vi.advanceTimersByTime(600_000)
+    await stand(n, 30)
+    expect(await backlog(n.app)).toContain('queue-slow')
+  })
+
   it('is refused for the true cause while the storage fails, and written when it is back', async () => {
     const n = await inUse({ ...limits, batchRetriesMax: 0 })
-    const other = new DatabaseSync(join(n.dataDir, 'sums.sqlite'))
-    afterTest(() => other.close())
-    other.exec('begin immediate')
-    // The wait for a lock ends by the clock.
-    const clock = setInterval(() => vi.advanceTimersByTime(100), 1)
-    afterTest(() => clearInterval(clock))
+    const unlock = lock(n)
     const receipts: TestReceipt[] = []
     for (let batches = 0; batches < 12; batches++) {
       receipts.push(...send(n.app, room * 3))
       await next('headrace:retry')
     }
     expect(new Set(await answersOf(receipts))).toEqual(new Set(['sql-busy']))
-    clearInterval(clock)
-    other.exec('rollback')
+    unlock()
     await stand(n, 30)
     expect(await backlog(n.app)).toEqual(['committed'])
   })

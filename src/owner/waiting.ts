@@ -217,9 +217,9 @@ export class Waiting {
     return this.#crowd.tooMany(this.load.inFront, this.#limits.batchCommandsMax)
   }
 
-  /** All that was taken since `tooMany` is through, and the storage works. */
-  turnEnded(): void {
-    this.#crowd.turnEnded()
+  /** All that was taken since `tooMany` is through. `hasFailed`: the storage has not taken the last write. */
+  turnEnded(hasFailed: boolean): void {
+    this.#crowd.turnEnded(this.#batch.length, hasFailed)
   }
 
   /** The next commands in order, up to the limits of a batch; at least one if there is one. */
