@@ -24,7 +24,7 @@ declare module 'vitest' {
 
 const connectionsMax = 500
 const preparedMax = 500
-const virtualHostsMax = 24
+const virtualHostsMax = 40
 
 const nameOf = (number: number): string => `test${number}`
 const virtualHosts = Array.from({ length: virtualHostsMax }, (_, number) => nameOf(number))
