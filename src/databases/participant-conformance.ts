@@ -114,6 +114,15 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       const refused = newGid()
       await other.settle(refused)
       if (other.marked !== undefined) assert.deepEqual(await other.marked([newGid(), refused, gid]), [gid])
+      if (other.exchange === undefined) return
+      const adds = { gid: newGid(), verdict: 'abort', participants: ['a'], decidedAt: 7 } as const
+      const state = async (): Promise<unknown[]> => [await one.marker(gid), await one.decision(adds.gid)]
+      for (const lacking of [refused, newGid()]) assert.equal(await other.exchange({ needs: [gid, lacking], adds, drops: [gid] }), false)
+      assert.deepEqual(await state(), ['committed', null])
+      for (const need of [gid, adds.gid]) assert.equal(await other.exchange({ needs: [need], adds, drops: [gid] }), true)
+      assert.deepEqual(await state(), [null, adds])
+      assert.equal(await other.exchange({ needs: [], adds: null, drops: [adds.gid] }), true)
+      assert.deepEqual(await state(), [null, null])
     })
 
     promise('leaves nothing when it is aborted, and refuses calls afterwards', [], async (open) => {

@@ -181,6 +181,15 @@ export interface Participant {
   decisions(prefix: string, limit: number): Promise<Decision[]>
   /** Drops decisions and markers of these gids: every branch has ended, and nobody asks any more. */
   forget(gids: readonly string[]): Promise<void>
+  /**
+   * If each of `needs` has a decision, or else a marker that says 'committed': inserts `adds` unless it is there, and then
+   * forgets `drops`. Otherwise resolves with false, and changes nothing. All of it happens on one server, whatever fails over.
+   */
+  exchange?(change: {
+    readonly needs: readonly string[]
+    readonly adds: Decision | null
+    readonly drops: readonly string[]
+  }): Promise<boolean>
 
   /**
    * Raises the epochs of partitions, after which older owners are refused. Waits

@@ -316,8 +316,11 @@ export interface Home {
 
 /** A batch whose commit can carry the decision of a transaction over databases on servers. */
 export interface DecidingBatch extends Batch {
-  commit(record: BatchRecord, decision?: Decision): Promise<Committed>
+  commit(record: BatchRecord, decisions?: BatchDecisions): Promise<Committed>
 }
+
+/** The rows that a commit adds to the decisions of home, given the number of its batch. */
+export type BatchDecisions = (batch: number) => readonly Decision[]
 
 /** A home whose commits can carry the decision of a transaction over databases on servers. */
 export interface DecidingHome extends Home {

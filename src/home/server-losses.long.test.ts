@@ -20,7 +20,7 @@ async function ask(url: string, sql: string): Promise<number[]> {
   return rows.map(({ n }) => Number(n))
 }
 
-it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle'])(
+it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle', 'is started anew'])(
   'names the times between which the lost commands were committed, while the app %s',
   { timeout: 120_000 },
   async (afterwards) => {
@@ -46,12 +46,14 @@ it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle'])(
     })
     const notices = heard('headrace:notice')
     const named = () => notices.flatMap(({ details }) => (details?.['lostTo'] === undefined ? [] : [details]))
-    const app = await started(defineApp({ name: 'steps', commands: [step], dataDir: temporaryFolder() }))
+    const dataDir = temporaryFolder()
+    const start = () => started(defineApp({ name: 'steps', commands: [step], dataDir }))
+    let app = await start()
     let steps = 0
     const take = async (times: number): Promise<void> => {
       for (let each = 0; each < times; each++) await app.submit(step, { n: ++steps })
     }
-    const dropped = () => expect.poll(() => ask(primary.url, 'select count(*) as n from headrace.headrace_branch'), longer).toEqual([1])
+    const dropped = () => expect.poll(() => ask(primary.url, 'select count(*) as n from headrace.headrace_branch'), longer).toEqual([0])
 
     // A restart loses nothing.
     await take(3)
@@ -65,12 +67,14 @@ it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle'])(
     await expect.poll(() => ask(standby.url, 'select pg_is_in_recovery()::int as n'), longer).toEqual([0])
     const kept = steps
     await take(5)
-    await dropped()
+    if (afterwards !== 'is started anew') await dropped()
     const times = await ask(primary.url, `select at_ms as n from step where n >= ${kept} order by step.n`)
     expect(named()).toEqual([])
 
     await primary.kill()
+    if (afterwards === 'is started anew') await app.stop()
     way.leadTo(standby.port)
+    if (afterwards === 'is started anew') app = await start()
     if (afterwards === 'goes on') await expect.poll(() => take(1).then(() => 'answered', String), longer).toBe('answered')
     await expect.poll(named, longer).toMatchObject([{ database: 'server' }])
     const [after, until] = ['lostAfter', 'lostUntil'].map((name) => Date.parse(String(named()[0]?.[name]))) as [number, number]

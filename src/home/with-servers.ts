@@ -31,7 +31,7 @@ import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, 
 import { awayRetryMs, Failures, homeClosed, isConflict, markedAway, orAway, rowWaitMs } from './failures.ts'
 import { Presence } from './presence.ts'
 import { ServerLosses } from './server-losses.ts'
-import { deploymentOf, takeOver } from './take-over.ts'
+import { deploymentOf, takeOver, untilItAnswers } from './take-over.ts'
 
 /** Longest time of a batch until it is decided; what ends it sooner are the bounds of its handlers and statements. */
 const batchTimeoutMs = 3_600_000
@@ -46,9 +46,30 @@ const closeMsMax = { failed: 500, worked: 5_000 }
 
 /** Connects to the databases and takes them over. The home that is returned is the one given, and closes all. */
 export async function withServers(home: DecidingHome, servers: readonly ParticipantHandle[], options: HomeOptions): Promise<Home> {
+  const deadline = performance.now() + options.databaseWaitMs
+  const life = new Lifetime()
+  const parts = { app: options.app, deployment: deploymentOf(home.identity), epoch: home.epoch, home: home.decisions }
+  const losses = new Map<string, ServerLosses>()
+  // Before recovery can drop a marker.
+  const guarded = (handle: ParticipantHandle): ParticipantHandle => ({
+    ...handle,
+    name: handle.name,
+    async connect(given) {
+      const participant = await handle.connect(given)
+      const guard = ServerLosses.guard(participant, parts)
+      if (guard !== null) losses.set(participant.name, guard)
+      return participant
+    },
+  })
   try {
-    const { coordinator, epoch } = await takeServers(home, servers, options)
-    return await joined(home, coordinator, epoch, options)
+    const { coordinator, epoch } = await takeServers(home, servers.map(guarded), options)
+    try {
+      for (const each of losses.values()) await untilItAnswers(() => each.start(life), deadline, options)
+    } catch (error) {
+      await life.close(() => within(coordinator.close(), closeMsMax.failed))
+      throw error
+    }
+    return joined(home, { coordinator, epoch, losses, life }, options)
   } catch (error) {
     await home.close()
     throw error
@@ -84,22 +105,19 @@ export async function takeServers(
   }
 }
 
+interface Servers {
+  readonly coordinator: Coordinator
+  readonly epoch: PartitionEpoch
+  readonly losses: ReadonlyMap<string, ServerLosses>
+  readonly life: Lifetime
+}
+
 /** Home as it is, but for its batches and its end. */
-async function joined(home: DecidingHome, coordinator: Coordinator, epoch: PartitionEpoch, options: HomeOptions): Promise<Home> {
-  const { app, statementTimeoutMs } = options
+function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Servers, { statementTimeoutMs }: HomeOptions): Home {
   const { participants } = coordinator.deployment
   const [begin, close] = [home.begin.bind(home), home.close.bind(home)]
   /** Decided transactions whose phase 2 goes on, with their databases, and since when. */
   const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number }>()
-  const life = new Lifetime()
-  const losses = new Map<string, ServerLosses | null>()
-  try {
-    for (const [name, participant] of participants)
-      losses.set(name, await ServerLosses.watch(participant, { app, deployment: epoch.deployment, home: home.decisions, life }))
-  } catch (error) {
-    await life.close(() => within(coordinator.close(), closeMsMax.failed))
-    throw error
-  }
   let questions = 0
   // By a branch, as a batch would: readers have other connections, and can do without a primary.
   const ask = async (name: string, mayWrite = true): Promise<void> => {
@@ -155,15 +173,12 @@ async function joined(home: DecidingHome, coordinator: Coordinator, epoch: Parti
       try {
         const global = await coordinator.begin({ databases: remote, epochs: [epoch], lockTimeoutMs: rowWaitMs })
         return new WideBatch(inner, global, participants, {
-          decided({ gid, participants: names }, { version }) {
-            for (const name of names) losses.get(name)?.decided(gid, version)
-          },
+          notesOf: (decision, batch) => decision.participants.flatMap((name) => losses.get(name)?.noteOf(decision, batch) ?? []),
           async unfinished({ gid, plan, finishing }) {
             unfinished.set(gid, { names: plan.prepare, since: performance.now() })
             const isAsDecided = await finishing
             // What the end of this process leaves, the next start finishes: nobody may be told here.
             if (!isAsDecided && life.isOver) await new Promise(() => {})
-            if (!isAsDecided) for (const name of plan.prepare) losses.get(name)?.endedOtherwise(gid)
             unfinished.delete(gid)
           },
           troubled() {
@@ -191,8 +206,8 @@ async function joined(home: DecidingHome, coordinator: Coordinator, epoch: Parti
 
 /** What a batch tells of its end. */
 interface Ends {
-  /** Home has decided to commit; phase 2 is still to come. */
-  decided(decision: Decision, committed: Committed): void
+  /** The rows that home commits with this decision. */
+  notesOf(decision: Decision, batch: number): Decision[]
   /** Takes note of a transaction whose phase 2 goes on; resolves when every database shows it. */
   unfinished(receipt: CommitReceipt<Committed>): Promise<void>
   /** One of its databases may be away. */
@@ -269,9 +284,7 @@ class WideBatch implements Batch {
       try {
         if (participants.length === 0) return await this.#inner.commit(record)
         const decision: Decision = { gid, verdict: 'commit', participants, decidedAt: Date.now() }
-        const committed = await this.#inner.commit(record, decision)
-        this.#ends.decided(decision, committed)
-        return committed
+        return await this.#inner.commit(record, (batch) => [decision, ...this.#ends.notesOf(decision, batch)])
       } catch (error) {
         refused = error
         if (HeadraceError.is(error) && error.code !== 'storage-failed') throw error

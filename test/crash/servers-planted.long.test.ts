@@ -36,8 +36,8 @@ const faults: readonly Fault[] = [
     replacements: [
       {
         file: 'home/with-servers.js',
-        from: 'commit(record, decision)',
-        to: 'commit(record)',
+        from: '[decision, ...this.#ends',
+        to: '[...this.#ends',
       },
     ],
     crashAt: { name: 'transaction.after-decision', visit: 2 },

@@ -153,6 +153,13 @@ export async function preparedIn(url: string, deployment: string): Promise<strin
 /** Markers that a process may leave which died while it dropped them: one call of it. */
 const leftPerDeath = 500
 
+/** Without one row of this kind for each database: by these, the next start knows that nothing is lost. */
+function butOneEach<Row extends { readonly gid: string }>(kind: string, rows: readonly Row[]): Row[] {
+  const ofKind = rows.filter(({ gid }) => gid.startsWith(`${kind}_`))
+  const allowed = [...new Map(ofKind.map((row) => [row.gid.replace(/\d+$/, ''), row])).values()]
+  return rows.filter((row) => !allowed.includes(row))
+}
+
 /** After a gentle stop nothing is in doubt, and nothing is kept about what has ended. */
 export async function leftOnServers(
   places: Places,
@@ -171,12 +178,11 @@ export async function leftOnServers(
     for (const gid of await preparedIn(url, deployment)) broken(`${gid} is still prepared in ${where}`)
     const markers = await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'branch')}`)
     const ofLast = markers.filter(({ gid }) => parseGid(gid)?.epoch === epoch)
-    // One for each database is the witness, by which the next start knows that the server has lost nothing.
-    const witnesses = databaseNames.filter((name) => places[name] === url).length
-    if (ofLast.length > witnesses) broken(`${where} keeps ${ofLast.length} markers of the process that stopped gently: ${ofLast[0]?.gid}`)
+    if (ofLast.length > 0) broken(`${where} keeps ${ofLast.length} markers of the process that stopped gently: ${ofLast[0]?.gid}`)
     const deaths = new Set(markers.map(({ gid }) => parseGid(gid)?.epoch)).size
     if (markers.length > leftPerDeath * deaths) broken(`${where} keeps ${markers.length} markers of ${deaths} processes`)
-    for (const { gid } of await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'decision')}`))
+    const decided = await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'decision')}`)
+    for (const { gid } of butOneEach('watermark', decided))
       if (!gid.startsWith('claim_')) broken(`${where} has a decision, though home decides: ${gid}`)
     const partitions = await readServer<{ epoch: number | string }>(
       url,
@@ -187,7 +193,7 @@ export async function leftOnServers(
       if (Number(each.epoch) !== epoch) found.push(`4 only the owner commits: ${where} is under epoch ${each.epoch}, home under ${epoch}`)
     if (partitions.length === 0) found.push(`4 only the owner commits: ${where} knows no epoch`)
   }
-  for (const { gid, verdict } of decisions) if (!gid.startsWith('seen_')) broken(`home still keeps the decision to ${verdict} ${gid}`)
+  for (const { gid, verdict } of butOneEach('note', decisions)) broken(`home still keeps the decision to ${verdict} ${gid}`)
   return found
 }
 

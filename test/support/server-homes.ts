@@ -10,8 +10,17 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { HeadraceError } from '../../src/std/errors.ts'
-import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from '../../src/home/contract.ts'
-import type { Decision, Participant } from '../../src/databases/participant-contract.ts'
+import type {
+  Batch,
+  BatchDecisions,
+  BatchRecord,
+  Committed,
+  DecidingBatch,
+  DecidingHome,
+  Home,
+  HomeOptions,
+} from '../../src/home/contract.ts'
+import type { Participant } from '../../src/databases/participant-contract.ts'
 import { type MemoryCall, type MemoryFault, type MemoryHandle, memory } from '../../src/entries/memory.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { entryOf, outcomeOf, recordOf } from '../../src/home/harness.ts'
@@ -110,15 +119,15 @@ export async function opened({ remotes, change = (inner) => inner, ...given }: O
 
 /** The same home, but for the commit of its batches. */
 export const withCommit =
-  (commit: (batch: DecidingBatch, record: BatchRecord, decision?: Decision) => Promise<Committed>) => (inner: DecidingHome) => {
+  (commit: (batch: DecidingBatch, record: BatchRecord, decisions?: BatchDecisions) => Promise<Committed>) => (inner: DecidingHome) => {
     const begin = inner.begin.bind(inner)
     return Object.assign(inner, {
       begin: async (...given: Parameters<DecidingHome['begin']>): Promise<DecidingBatch> => {
         const batch = await begin(...given)
         const change = batch.commit.bind(batch)
         return Object.assign(batch, {
-          commit: (record: BatchRecord, decision?: Decision) =>
-            commit({ commit: change, abort: () => batch.abort() } as DecidingBatch, record, decision),
+          commit: (record: BatchRecord, decisions?: BatchDecisions) =>
+            commit({ commit: change, abort: () => batch.abort() } as DecidingBatch, record, decisions),
         })
       },
     })

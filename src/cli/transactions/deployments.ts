@@ -9,6 +9,7 @@
 import { resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
+import { spareNotedMarkers } from '../../home/server-losses.ts'
 import { type Deployment, openDeployment } from '../../transaction/deployment.ts'
 import { type Doubt, listDoubts } from '../../transaction/doubts.ts'
 import { gidPrefix, parseGid } from '../../transaction/gid.ts'
@@ -66,6 +67,7 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
     if (home !== null) closers.push(() => home.close())
     const opened = await openAll(handles)
     closers.push(...opened.map((each) => () => each.close()))
+    if (home !== null) for (const each of opened) spareNotedMarkers(each, home.deployment, home.log)
     const looked = await Promise.all(opened.map(look))
     const away = looked.flatMap(({ away: each }) => (each === null ? [] : [each]))
     const found = looked.flatMap(({ deployments }) => deployments)

@@ -25,6 +25,10 @@ export const markerSettle = (layout: Layout, gid: string, participant: string): 
 export const markerRead = (layout: Layout, gid: string, participant: string): string =>
   `select ${layout.end} = ${layout.ends.committed} as committed, session from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
 
+/** The gids of a list that the participant has committed. */
+export const markedRead = (layout: Layout, list: string, participant: string): string =>
+  `select gid from ${layout.branches} where participant = '${participant}' and ${layout.end} = ${layout.ends.committed} and gid in (${list})`
+
 /** The marker, and whether the session that wrote it is there, for a look at what is not committed. */
 export const markerLook = (layout: Layout, gid: string, participant: string): string =>
   `select session, (select count(*) from information_schema.processlist where id = session) as connected

@@ -25,9 +25,9 @@ import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { holdersIn } from './holders.ts'
 import { migrateDatabase, migrationText, moveDatabase } from './migrate.ts'
 import { readerOf } from '../sql/calls.ts'
-import { checkGid, decisionColumns, decisionOf } from '../sql/own-tables.ts'
+import { checkGid, decisionColumns, decisionOf, type Exchange } from '../sql/own-tables.ts'
 import { Names } from '../sql/rules.ts'
-import { checkEpochs, decisionInsert, epochStatements, refuseOutdated, xidOf } from './own-tables.ts'
+import { checkEpochs, decisionInsert, epochStatements, markedRead, refuseOutdated, xidOf } from './own-tables.ts'
 import { endSessions, markSession } from './owner-sessions.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
@@ -43,6 +43,15 @@ function listsOf(gids: readonly string[]): string[] {
   for (const gid of gids) checkGid(gid)
   const quoted = [...new Set(gids)].sort().map((gid) => `'${gid}'`)
   return Array.from({ length: Math.ceil(quoted.length / listMax) }, (_, at) => quoted.slice(at * listMax, (at + 1) * listMax).join(', '))
+}
+
+type Ask = (text: string) => Promise<readonly Row[]>
+
+/** Those of these gids that a statement finds. */
+async function gidsIn(ask: Ask, gids: readonly string[], select: (list: string) => string): Promise<string[]> {
+  const found: string[] = []
+  for (const list of listsOf(gids)) for (const { gid } of await ask(select(list))) found.push(String(gid))
+  return found
 }
 
 /** Tries to undo a branch whose prepare was not answered; after that, recovery finds it. */
@@ -154,12 +163,7 @@ export class MysqlParticipant implements Participant {
   }
 
   async marked(gids: readonly string[]): Promise<string[]> {
-    const found: string[] = []
-    for (const list of listsOf(gids)) {
-      const text = `select gid from ${this.#pools.layout.branches} where participant = '${this.name}' and committed and gid in (${list})`
-      found.push(...(await this.#rows(text)).map(({ gid }) => String(gid)))
-    }
-    return found
+    return this.#inSession((ask) => gidsIn(ask, gids, (list) => markedRead(this.#pools.layout, list, this.name)))
   }
 
   async settle(gid: string): Promise<BranchEnd> {
@@ -195,11 +199,25 @@ export class MysqlParticipant implements Participant {
   }
 
   async forget(gids: readonly string[]): Promise<void> {
-    for (const list of listsOf(gids)) {
-      // The decision last: as long as it is there, somebody can ask again.
-      await this.#rows(`delete from ${this.#pools.layout.branches} where participant = '${this.name}' and gid in (${list})`)
-      await this.#rows(`delete from ${this.#pools.layout.decisions} where gid in (${list})`)
-    }
+    if (gids.length > 0) await this.exchange({ needs: [], adds: null, drops: gids })
+  }
+
+  /** Each statement commits by itself: a transaction would keep its locks when the power of this machine is cut. */
+  async exchange({ needs, adds, drops }: Exchange): Promise<boolean> {
+    const lists = listsOf(drops)
+    return this.#inSession(async (ask) => {
+      const { layout } = this.#pools
+      const either = (list: string): string =>
+        `${markedRead(layout, list, this.name)} union select gid from ${layout.decisions} where gid in (${list})`
+      if ((await gidsIn(ask, needs, either)).length < new Set(needs).size) return false
+      if (adds !== null) await ask(`${decisionInsert(layout, adds, this.#quote)} on duplicate key update gid = gid`)
+      for (const list of lists) {
+        // The decision last: as long as it is there, somebody can ask again.
+        await ask(`delete from ${layout.branches} where participant = '${this.name}' and gid in (${list})`)
+        await ask(`delete from ${layout.decisions} where gid in (${list})`)
+      }
+      return true
+    })
   }
 
   async raiseEpochs(epochs: readonly PartitionEpoch[], olderAreDead = false): Promise<void> {
@@ -307,11 +325,17 @@ export class MysqlParticipant implements Participant {
     })
   }
 
-  async #rows(text: string) {
-    return this.#pools.aside(async (connection) => {
-      const [result] = await connection.run(text, { timeoutMs: this.#options.statementTimeoutMs, own: true, shape: text.slice(0, 80) })
-      return rowsOf(result)
-    })
+  #rows(text: string): Promise<readonly Row[]> {
+    return this.#inSession((ask) => ask(text))
+  }
+
+  async #inSession<T>(use: (ask: Ask) => Promise<T>): Promise<T> {
+    return this.#pools.aside((connection) =>
+      use(async (text) => {
+        const [result] = await connection.run(text, { timeoutMs: this.#options.statementTimeoutMs, own: true, shape: text.slice(0, 80) })
+        return rowsOf(result)
+      }),
+    )
   }
 
   async #undo(gid: string): Promise<void> {

@@ -1,5 +1,5 @@
 /** The statements of a branch on Headrace's own tables in PostgreSQL (`tables.ts`). */
-import { decisionColumns } from '../sql/own-tables.ts'
+import { decisionColumns, type Exchange } from '../sql/own-tables.ts'
 import type { Decision, PartitionEpoch } from '../participant-contract.ts'
 import { lockOf, lockValues } from './epoch-locks.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
@@ -46,6 +46,26 @@ export function selectMarker(gid: string, participant: string): string {
 
 /** Those of the gids $1 that the participant $2 has committed. */
 export const selectMarked = 'select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed'
+
+/** One statement, since a pooler may send the next to another server. */
+export const exchangePart = ({ needs, adds, drops }: Exchange, participant: string): Part => ({
+  text: `with found as (select cardinality($1::text[]) = count(*) as whole from (
+  select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed
+  union select gid from headrace.headrace_decision where gid = any($1::text[])) as each),
+added as (insert into headrace.headrace_decision (${decisionColumns})
+  select $4::text, $5::text, $6::text, $7::bigint from found where whole and $4::text is not null on conflict (gid) do nothing),
+decisions as (delete from headrace.headrace_decision where gid = any($3::text[]) and (select whole from found)),
+markers as (delete from headrace.headrace_branch where gid = any($3::text[]) and participant = $2 and (select whole from found))
+select whole from found`,
+  values: [
+    arrayOf([...new Set(needs)], 'gid'),
+    participant,
+    arrayOf(drops, 'gid'),
+    ...(adds === null ? [null, null, null, null] : decisionPart(adds).values),
+  ],
+  keep: false,
+  rows: true,
+})
 
 /** Inserts a decision unless there is one; answers with the one that holds. */
 export function decideFirst({ gid, verdict, participants, decidedAt }: Decision): string {

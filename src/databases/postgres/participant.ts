@@ -22,7 +22,7 @@ import type {
 import { checkWhole } from '../../std/bounds.ts'
 import { givenUp } from '../sql/given-up.ts'
 import { migrationMsMax, whenUnlocked } from '../sql/migration.ts'
-import { checkGid, decisionColumns, decisionOf, epochOutdated } from '../sql/own-tables.ts'
+import { checkGid, decisionColumns, decisionOf, epochOutdated, type Exchange } from '../sql/own-tables.ts'
 import { PostgresBranch } from './branch.ts'
 import { Catalog } from './catalog.ts'
 import { checkPostgres } from './check.ts'
@@ -37,7 +37,7 @@ import { moveSharedTables, type SharedTables } from '../../connections/postgres/
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
 import { ownMovable } from './move.ts'
 import { OwnSchema } from './own-schema.ts'
-import { decideFirst, once, plain, raisedEpochs, selectMarked } from './own-tables.ts'
+import { decideFirst, exchangePart, once, plain, raisedEpochs, selectMarked } from './own-tables.ts'
 import { arrayOf } from './values.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { postgresReader } from './reader.ts'
@@ -228,6 +228,12 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
         )
       }
     })
+  }
+
+  async exchange(change: Exchange): Promise<boolean> {
+    const parts = [exchangePart(change, this.name)]
+    const [result] = await this.#with((connection) => connection.flight(this.own.placed(parts), 'call', this.#callDeadlineMs))
+    return result?.rows[0]?.['whole'] === true
   }
 
   /** Ends sessions of earlier epochs, which may hold rows. Those of another role may not be ended; their own time limits do it. */

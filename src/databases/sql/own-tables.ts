@@ -12,7 +12,7 @@
 import type { VersionRecord } from '../../connections/steps.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Row } from '../contract.ts'
-import { type BranchEnd, type Decision, gidPattern, type PartitionEpoch } from '../participant-contract.ts'
+import { type BranchEnd, type Decision, gidPattern, type Participant, type PartitionEpoch } from '../participant-contract.ts'
 
 /** What the account of the app needs on each table; `headrace migrate` needs the right to create tables. */
 export const tableRights = {
@@ -104,6 +104,8 @@ export function endOf(row: Row | undefined): BranchEnd | null {
   if (row === undefined) return null
   return row['committed'] === true || row['committed'] === 1 ? 'committed' : 'aborted'
 }
+
+export type Exchange = Parameters<NonNullable<Participant['exchange']>>[0]
 
 export const decisionColumns = 'gid, verdict, participants, decided_at'
 

@@ -1,16 +1,15 @@
 /** The databases of one batch: one transaction on each file, with one savepoint over all of them. */
 import type { Database } from '../../databases/contract.ts'
-import type { Decision } from '../../databases/participant-contract.ts'
 import { writeHandle } from '../../databases/sqlite/handle.ts'
 import type { RowSet } from '../../databases/sqlite/rows.ts'
 import type { Verb } from '../../databases/sqlite/verbs.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import type { BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
+import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
 import type { AppFile } from './file.ts'
 
 /** What a batch asks of its home. */
 export interface BatchEnds {
-  commit(record: BatchRecord, decision: Decision | null): Committed
+  commit(record: BatchRecord, decisions?: BatchDecisions): Committed
   /** Undoes the transactions. Never throws. */
   abort(): void
   /** The batch has ended, and the next one may begin. Called once. */
@@ -66,12 +65,12 @@ export class SqliteBatch implements DecidingBatch {
     this.#onAll('release')
   }
 
-  async commit(record: BatchRecord, decision: Decision | null = null): Promise<Committed> {
+  async commit(record: BatchRecord, decisions?: BatchDecisions): Promise<Committed> {
     this.#end()
     try {
       if (this.#failure !== null) throw this.#failure
       this.#mustBeWhole()
-      return this.#ends.commit(record, decision)
+      return this.#ends.commit(record, decisions)
     } catch (error) {
       this.#ends.abort()
       throw error

@@ -15,13 +15,12 @@
  * All statements run in the process of the owner, and hold its event loop.
  */
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import type { Decision } from '../../databases/participant-contract.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
-import type { BatchRecord, Committed, DecidingBatch, KnownId } from '../contract.ts'
+import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId } from '../contract.ts'
 import { homeClosed } from '../failures.ts'
 import { SqliteBatch } from './batch.ts'
 import { type AppFile, isFull, ownError } from './file.ts'
@@ -89,7 +88,7 @@ export class Commits {
         new Map([this.#file, ...others.files].map((file) => [file.name, file])),
         { outcomes: outcomes.find(ids), waiting },
         {
-          commit: (record, decision) => this.#commit(others, record, decision),
+          commit: (record, decisions) => this.#commit(others, record, decisions),
           abort,
           ended: () => {
             this.#batch = null
@@ -142,14 +141,14 @@ export class Commits {
     return Math.floor(this.#openMsBefore + performance.now() - this.#openedAt)
   }
 
-  #commit(sides: SideBatch, record: BatchRecord, decision: Decision | null): Committed {
+  #commit(sides: SideBatch, record: BatchRecord, decisions?: BatchDecisions): Committed {
     const version = this.#decide(
       (batch) => {
         const redo = sides.prepare(batch)
         crashPoint('commit.before-decision')
         this.#records.commit(record, this.openMs)
         for (const each of redo) this.#records.redo.insert(each)
-        if (decision !== null) this.#records.decide(decision)
+        for (const decision of decisions?.(batch) ?? []) this.#records.decide(decision)
         return batch
       },
       { position: Math.max(record.position, this.position), tried: null },

@@ -1,6 +1,6 @@
 /** The statements of a branch of a transaction over several databases: markers, decisions, epochs, and what is prepared. */
 import { endOlder, holdEpoch } from '../../../dist/databases/postgres/epoch-locks.js'
-import { heldEpochs, markerPart, raisedEpochs, selectMarked } from '../../../dist/databases/postgres/own-tables.js'
+import { exchangePart, heldEpochs, markerPart, raisedEpochs, selectMarked } from '../../../dist/databases/postgres/own-tables.js'
 import { world } from '../world.ts'
 import type { Result, Session, Statement } from './contract.ts'
 import { atOnce, done, know, knowOnce, read, rowsOf, whole } from './statement.ts'
@@ -115,15 +115,30 @@ knowOnce(
       return done('INSERT 0', Number(yield* session.insert(decisions, gid, row, '', () => null)))
     },
 )
+know(
+  exchangePart({ needs: [], adds: null, drops: [] }, ''),
+  function* (session, [needs, participant, drops, gid, verdict, participants, at]) {
+    const has = (each: string): boolean =>
+      session.get(markers, `${each}.${participant}`)?.['committed'] === true || session.get(decisions, each) !== undefined
+    if (!list(needs).every(has)) return rowsOf('whole:bool', [{ whole: false }])
+    if (typeof gid === 'string')
+      yield* session.insert(decisions, gid, { gid, verdict, participants, decided_at: whole(at) } as Row, '', () => null)
+    yield* forget(session, list(drops), String(participant))
+    return rowsOf('whole:bool', [{ whole: true }])
+  },
+)
+function* forget(session: Session, gids: readonly string[], participant: string) {
+  for (const gid of gids) {
+    yield* session.change(decisions, gid, () => null)
+    yield* session.change(markers, `${gid}.${participant}`, () => null)
+  }
+}
 const withoutValues = (text: string): Statement | null => {
   if (!text.includes('from headrace.headrace_decision where gid ')) return null
   if (text.endsWith(' where gid = $1')) return atOnce((session, [gid]) => decided([session.get(decisions, String(gid))]))
   if (text.startsWith('with forgotten as'))
     return function* (session, [gids, participant]) {
-      for (const gid of list(gids)) {
-        yield* session.change(decisions, gid, () => null)
-        yield* session.change(markers, `${gid}.${participant}`, () => null)
-      }
+      yield* forget(session, list(gids), String(participant))
       return done('DELETE', 0)
     }
   return atOnce((session, [prefix, limit]) =>
