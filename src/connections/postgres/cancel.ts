@@ -4,6 +4,9 @@
  *
  * What must hold: whoever reads the request can cancel every statement of the
  * session. So it is encrypted and checked as the session is, or not sent at all.
+ *
+ * The other side closes the connection. PgBouncer drops a request whose sender has
+ * gone, and version 1.18 crashes if it was passing the request on.
  */
 import { connect, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
@@ -22,19 +25,22 @@ interface Session {
 
 const cancelCode = 80877102
 const sslCode = 80877103
+/** How long a pooler may wait for a silent server, in milliseconds. That keeps no process from ending. */
+const pooledMsMax = 60_000
 
 /** Sends it, and gives up after `timeoutMs` of silence. The server does not answer, so nothing tells whether it has arrived. */
-export function requestCancel(client: PoolClient, timeoutMs: number): void {
+export function requestCancel(client: PoolClient, timeoutMs: number, isPooled: boolean): void {
   const { host, port, ssl, sslNegotiation, processID, secretKey } = client as unknown as Session
   if (typeof processID !== 'number' || typeof secretKey !== 'number') return
   const request = message(cancelCode, processID, secretKey)
   const bounded = (socket: Socket): Socket => {
-    socket.setTimeout(timeoutMs, () => socket.destroy())
+    if (isPooled) socket.unref()
+    socket.setTimeout(isPooled ? pooledMsMax : timeoutMs, () => socket.destroy())
     return socket.on('error', () => socket.destroy())
   }
   const socket = bounded(host.startsWith('/') ? connect(`${host}/.s.PGSQL.${port}`) : connect(port, host))
   if (!ssl) {
-    socket.end(request)
+    socket.write(request)
     socket.resume()
     return
   }

@@ -284,7 +284,7 @@ export class PostgresConnection {
   cancel(): void {
     if (this.#done || this.#lost !== null || this.#tainted) return
     this.#tainted = true
-    requestCancel(this.client, cancelTimeoutMs)
+    requestCancel(this.client, cancelTimeoutMs, this.greeting.pooled)
     detach(within(this.settled(), cancelTimeoutMs, () => this.#lose(late(this.#name))))
   }
 

@@ -3,11 +3,12 @@ import { execFileSync } from 'node:child_process'
 import { chownSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import pg from 'pg'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { Participant } from '../participant-contract.ts'
 import { codeOf } from '../../home/harness.ts'
 import { postgresLocks } from '../../lock/postgres/engine.ts'
 import { createLocks } from '../../lock/locks.ts'
+import { pause } from '../../std/backoff.ts'
 import { type Server, serverMissing, startPgbouncer, startPostgres } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { postgres } from './database.ts'
@@ -149,6 +150,26 @@ describe.skipIf(missing !== null)(`behind PgBouncer${missing === null ? '' : ` (
   afterAll(async () => {
     await pooler?.stop()
     await server?.stop()
+  })
+
+  it.each([0, 1_500])('a statement is cancelled, and the pooler lives on, when the server takes %i ms to hear of it', async (ms) => {
+    const own = await startPgbouncer({ postgresUrl: server.url, sessionsMax: 3 })
+    onTestFinished(() => own.stop())
+    const participant = await postgres('wallet', { url: own.url }).connect()
+    onTestFinished(() => participant.close())
+    const sleeping = () => participant.reader.sql`select 1 from pg_stat_activity where wait_event = 'PgSleep'`
+    const branch = await participant.begin(start())
+    const ended = codeOf(branch.database.sql`select pg_sleep(19)`)
+    await expect.poll(sleeping).toHaveLength(1)
+    // The process that takes new connections, and so cancel requests.
+    const postmaster = Number.parseInt(readFileSync(join(server.directory, 'postmaster.pid'), 'utf8'), 10)
+    process.kill(postmaster, 'SIGSTOP')
+    const aborted = branch.abort()
+    await pause(ms)
+    process.kill(postmaster, 'SIGCONT')
+    await Promise.all([aborted, ended])
+    await expect.poll(sleeping, { timeout: 10_000 }).toEqual([])
+    expect(own.log()).not.toMatch(/FATAL|\(nouser\).*unexpected eof/)
   })
 
   it('nodes that share one session run their own statements, and nobody else’s', async () => {
