@@ -125,6 +125,21 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual(await state(), [null, null])
     })
 
+    promise('is forgotten beside a branch that another has prepared', ['concurrency'], async (open) => {
+      const [one, other] = [await open(), await open()]
+      const gids = Array.from({ length: 24 }, () => newGid())
+      for (const gid of gids) await one.settle(gid)
+      const foreign = await begin(other, newGid())
+      await foreign.database.insertMany('item', [item(newId(), 1)])
+      await foreign.prepare()
+      try {
+        await one.forget(gids)
+      } finally {
+        await other.rollbackPrepared(foreign.gid)
+      }
+      for (const gid of gids) assert.equal(await one.marker(gid), null)
+    })
+
     promise('leaves nothing when it is aborted, and refuses calls afterwards', [], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]

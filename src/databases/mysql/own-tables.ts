@@ -29,6 +29,14 @@ export const markerRead = (layout: Layout, gid: string, participant: string): st
 export const markedRead = (layout: Layout, list: string, participant: string): string =>
   `select gid from ${layout.branches} where participant = '${participant}' and ${layout.end} = ${layout.ends.committed} and gid in (${list})`
 
+/**
+ * Deletes the rows of these quoted gids, each by its key; the table is called `kept`. With `gid in (…)`
+ * the server would rather scan a small table, and wait for the marker of every prepared branch.
+ */
+export const deleteByGid = (table: string, gids: readonly string[]): string =>
+  `delete kept from (${gids.map((gid) => `select _ascii${gid} collate ascii_bin as gid`).join(' union all ')}) as asked
+    straight_join ${table} as kept force index (primary) on kept.gid = asked.gid`
+
 /** The marker, and whether the session that wrote it is there, for a look at what is not committed. */
 export const markerLook = (layout: Layout, gid: string, participant: string): string =>
   `select session, (select count(*) from information_schema.processlist where id = session) as connected

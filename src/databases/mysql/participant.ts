@@ -27,7 +27,7 @@ import { migrateDatabase, migrationText, moveDatabase } from './migrate.ts'
 import { readerOf } from '../sql/calls.ts'
 import { checkGid, decisionColumns, decisionOf, type Exchange } from '../sql/own-tables.ts'
 import { Names } from '../sql/rules.ts'
-import { checkEpochs, decisionInsert, epochStatements, markedRead, refuseOutdated, xidOf } from './own-tables.ts'
+import { checkEpochs, decisionInsert, deleteByGid, epochStatements, markedRead, refuseOutdated, xidOf } from './own-tables.ts'
 import { endSessions, markSession } from './owner-sessions.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
@@ -39,10 +39,10 @@ import { Verbs } from './verbs.ts'
 const listMax = 1_000
 
 /** Gids as the lists of some statements, in the order in which their rows are locked. */
-function listsOf(gids: readonly string[]): string[] {
+function listsOf(gids: readonly string[]): string[][] {
   for (const gid of gids) checkGid(gid)
   const quoted = [...new Set(gids)].sort().map((gid) => `'${gid}'`)
-  return Array.from({ length: Math.ceil(quoted.length / listMax) }, (_, at) => quoted.slice(at * listMax, (at + 1) * listMax).join(', '))
+  return Array.from({ length: Math.ceil(quoted.length / listMax) }, (_, at) => quoted.slice(at * listMax, (at + 1) * listMax))
 }
 
 type Ask = (text: string) => Promise<readonly Row[]>
@@ -50,7 +50,7 @@ type Ask = (text: string) => Promise<readonly Row[]>
 /** Those of these gids that a statement finds. */
 async function gidsIn(ask: Ask, gids: readonly string[], select: (list: string) => string): Promise<string[]> {
   const found: string[] = []
-  for (const list of listsOf(gids)) for (const { gid } of await ask(select(list))) found.push(String(gid))
+  for (const list of listsOf(gids)) for (const { gid } of await ask(select(list.join(', ')))) found.push(String(gid))
   return found
 }
 
@@ -213,8 +213,8 @@ export class MysqlParticipant implements Participant {
       if (adds !== null) await ask(`${decisionInsert(layout, adds, this.#quote)} on duplicate key update gid = gid`)
       for (const list of lists) {
         // The decision last: as long as it is there, somebody can ask again.
-        await ask(`delete from ${layout.branches} where participant = '${this.name}' and gid in (${list})`)
-        await ask(`delete from ${layout.decisions} where gid in (${list})`)
+        await ask(`${deleteByGid(layout.branches, list)} and kept.participant = '${this.name}'`)
+        await ask(deleteByGid(layout.decisions, list))
       }
       return true
     })
