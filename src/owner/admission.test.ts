@@ -73,6 +73,15 @@ describe('the expected wait', () => {
     expect(load.expectedWaitMs).toBeGreaterThan(10_000)
   })
 
+  it('is not set by a second stop in the first full batch', () => {
+    const load = loadOf()
+    load.served(1, 10)
+    load.served(1, 4_000)
+    load.served(100, 4_500)
+    load.ready = 1_000
+    expect(load.expectedWaitMs).toBeLessThan(10_000)
+  })
+
   it('leaves out what waits for its key, and is never negative', () => {
     const load = loadOf()
     load.served(100, 100)

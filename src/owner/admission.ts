@@ -120,8 +120,12 @@ class Pace {
     this.#sinceStop = stood ? 0 : this.#sinceStop + 1
     if (stood && isRare) return
     this.#last = { commands, ms }
+    if (commands * 2 >= this.#batchCommandsMax) {
+      // A server that has just stood may stand again: that batch must not set the pace alone.
+      if (!isRare) this.#commandMs ??= this.msOf(1) / this.#batchCommandsMax
+      this.#commandMs = averaged(this.#commandMs, ms / commands)
+    }
     this.#batchMs = averaged(this.#batchMs, ms)
-    if (commands * 2 >= this.#batchCommandsMax) this.#commandMs = averaged(this.#commandMs, ms / commands)
   }
 
   /**

@@ -12,6 +12,8 @@ const stop = { msMin: 1_000, timesMin: 10, timesEachMin: 3 }
 /** Time to catch up, as a multiple of the stop: enough for an app that runs at three quarters of what it can write. */
 const timesTheStop = 3
 const catchUpMsMax = 30_000
+/** A shorter overload may be that of a server which slows down before it stands. */
+const overloadMsMin = 2_000
 /** A new owner does not know for how long there was none. */
 const afterTakeOverMs = 10_000
 
@@ -32,10 +34,11 @@ export class CatchUp {
   #until: number
   /** When the first stop ended that is not caught up with. */
   #behindSince: number | null = null
+  #overloadSince: number | null = null
   /** When a turn began or ended last. */
   #markedAt = 0
   /** The turn under way, together with those that failed in a row before it. */
-  #turn: { ms: number; readonly mayExcuse: boolean } | null = null
+  #turn: { ms: number; hasFailed: boolean; readonly mayExcuse: boolean } | null = null
   /** The last two turns that had a batch, since one of them may have been a stop. */
   #recent: readonly TimedBatch[] = []
 
@@ -55,9 +58,10 @@ export class CatchUp {
     this.#markedAt = now
     if (this.#turn !== null && this.#turn.ms >= 0) return
     if (pressure === 'calm') this.#behindSince = null
+    this.#overloadSince = pressure === 'overload' ? (this.#overloadSince ?? now) : null
     // Otherwise an overload with stops in it would never be met.
-    const mayExcuse = pressure !== 'overload' && now - (this.#behindSince ?? now) < catchUpMsMax
-    this.#turn = { ms: 0, mayExcuse }
+    const mayExcuse = now - (this.#overloadSince ?? now) < overloadMsMin && now - (this.#behindSince ?? now) < catchUpMsMax
+    this.#turn = { ms: 0, hasFailed: false, mayExcuse }
   }
 
   turnEnded(commands: number, hasFailed: boolean): void {
@@ -65,16 +69,21 @@ export class CatchUp {
     if (turn === null) return
     turn.ms += now - this.#markedAt
     this.#markedAt = now
-    if (hasFailed) return
+    if (hasFailed) {
+      // More would give no more time, and only outlast an idle loop.
+      turn.ms = Math.min(turn.ms, catchUpMsMax / timesTheStop)
+      turn.hasFailed = true
+      return
+    }
     this.#turn = null
     const batch = { commands, ms: turn.ms }
-    const stood = this.#recent.length === 0 ? turn.ms >= stop.msMin : this.#recent.some((usual) => isStop(batch, usual))
+    const stood = turn.hasFailed || this.#recent.length === 0 ? turn.ms >= stop.msMin : this.#recent.some((usual) => isStop(batch, usual))
     if (stood && turn.mayExcuse) {
       // A stop uses up nothing of what an earlier one has left.
       const leftMs = this.#behindSince === null ? 0 : Math.max(0, this.#until - (now - turn.ms))
       this.#until = Math.max(this.#until, now + Math.min(catchUpMsMax, leftMs + timesTheStop * turn.ms))
       this.#behindSince ??= now
     }
-    if (commands > 0) this.#recent = [...this.#recent.slice(-1), batch]
+    if (commands > 0 && !turn.hasFailed) this.#recent = [...this.#recent.slice(-1), batch]
   }
 }

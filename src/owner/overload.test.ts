@@ -171,6 +171,10 @@ describe('what has gathered while nothing was written', () => {
     }
   }
 
+  async function lastingOverload(app: App): Promise<void> {
+    for (const from = performance.now(); performance.now() - from < 2_500; ) await overload(app)
+  }
+
   async function inUse(options: Parameters<typeof notes>[0] = limits): Promise<Notes> {
     const n = await running(options)
     for (let batches = 0; batches < 8; batches++) await stand(n, 30)
@@ -201,7 +205,7 @@ describe('what has gathered while nothing was written', () => {
 
   it('is no excuse where too much came before', async () => {
     const { app } = await inUse()
-    await overload(app)
+    await lastingOverload(app)
     const after = next('headrace:batch')
     void answersOf(send(app, room * 5))
     await after
@@ -212,7 +216,7 @@ describe('what has gathered while nothing was written', () => {
 
   it('is no excuse in an overload, though one batch had room for all', async () => {
     const n = await inUse()
-    await overload(n.app)
+    await lastingOverload(n.app)
     await stand(n, 2_000)
     expect(await backlog(n.app)).toContain('queue-slow')
   })
