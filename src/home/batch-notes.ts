@@ -17,9 +17,12 @@ export interface NotedBatch {
   readonly at: number
   /** Of its transaction, and so of its marker. */
   readonly gid: string
-  /** Of the owner that wrote the row. */
+  /** Of the owner that committed it. */
   readonly epoch: number
 }
+
+/** The epoch comes first: a home that was restored gives the numbers of its lost batches again. */
+export const inOrder = (a: NotedBatch, b: NotedBatch): number => a.epoch - b.epoch || a.batch - b.batch
 
 export class BatchNotes {
   readonly #prefix: string
@@ -28,14 +31,19 @@ export class BatchNotes {
     this.#prefix = `${kind}_${deployment}_${nameTag(server)}_`
   }
 
-  nameOf({ batch }: NotedBatch): string {
-    return `${this.#prefix}${batch}`
+  nameOf({ batch, epoch }: NotedBatch): string {
+    return `${this.#prefix}${epoch.toString(36)}x${batch}`
   }
 
   rowOf(noted: NotedBatch): Decision {
     const { batch, at, gid, epoch } = noted
     // Rows are listed by `decidedAt`, and the wall clock may go back.
-    return { gid: this.nameOf(noted), verdict: 'abort', participants: [gid, String(at), String(epoch)], decidedAt: batch }
+    return {
+      gid: this.nameOf(noted),
+      verdict: 'abort',
+      participants: [gid, String(at), String(epoch)],
+      decidedAt: batch,
+    }
   }
 
   /** The first page, lowest batch first. */

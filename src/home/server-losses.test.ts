@@ -16,7 +16,7 @@ const soon = { timeout: 10_000, interval: 20 }
 
 function site() {
   let looks = 0
-  const hooks = { beforeExchange: (): void => {} }
+  const hooks = { beforeExchange: (_drops: readonly string[]): void => {} }
   const remote: Remote = new Remote('a', (participant) => {
     const forget = participant.forget.bind(participant)
     return Object.assign(participant, {
@@ -27,7 +27,7 @@ function site() {
         return gids.filter((gid) => markers.get(gid) === 'committed')
       },
       async exchange({ needs, adds, drops }: Exchange) {
-        hooks.beforeExchange()
+        hooks.beforeExchange(drops)
         await forget([])
         if (!needs.every((gid) => markers.get(gid) === 'committed' || decisions.has(gid))) return false
         if (adds !== null) decisions.set(adds.gid, adds)
@@ -187,13 +187,55 @@ test('a home that was restored alone is named as the one that has lost, and its 
   expect(named()).toMatchObject([lost, { message: expect.stringMatching(/^Database 'a'/), lostTo: next }])
 })
 
+test('a start on an old backup that writes nothing leaves no false alarm for the right home', async () => {
+  const { write, open, named, home, dataDir } = await withStandby()
+  const backup = crash(dataDir, [])
+  await write(home, 5)
+  await home.close()
+  await (await open(backup)).close()
+  // The backup may have drawn a higher epoch. A second start is above it.
+  await open(dataDir).catch(() => open(dataDir))
+  expect(named()).toMatchObject([{ message: expect.stringMatching(/^Home/) }])
+})
+
+test('a watermark from before the restore of home hides no later loss', async () => {
+  const { write, open, named, standby, dropped, home, dataDir } = await withStandby()
+  const backup = crash(dataDir, [])
+  await write(home, 20)
+  await home.close()
+  const failOver = standby()
+  const restored = await open(backup)
+  const last = await write(restored, 3)
+  await dropped()
+  failOver()
+  await write(restored, 1)
+  await restored.close()
+  expect(named()).toMatchObject([{}, { message: expect.stringMatching(/^Database 'a'/), lostTo: last }])
+})
+
+test('markers that cannot be dropped hold up no start, and go later', async () => {
+  const { hooks, markers, write, open, named, dropped, home, dataDir } = await withStandby()
+  hooks.beforeExchange = (drops) => {
+    if (drops.some((gid) => markers.has(gid))) throw new HeadraceError('sql-busy')
+  }
+  await write(home, 3)
+  await home.close()
+  await (await open(dataDir)).close()
+  hooks.beforeExchange = () => {}
+  await open(dataDir)
+  await dropped()
+  expect(named()).toEqual([])
+})
+
 test('an owner leaves the watermark alone when a copy of its home has taken the server', async () => {
   const { remote, write, open, named, dropped, home, dataDir } = await withStandby()
   const copy = crash(dataDir, [])
   await write(home, 2)
   await dropped()
   await write(home, 1)
-  await open(copy)
+  const next = await open(copy)
+  await write(next, 1)
+  await next.close()
   const rows = [...remote.store.decisions.keys()]
   await home.close()
   expect([...remote.store.decisions.keys()]).toEqual(rows)
@@ -253,7 +295,7 @@ test('a batch that a standby has only prepared is named when recovery has undone
 })
 
 test('markers that a person forgets while the app is down are dropped by the next start, and not missed', async () => {
-  const { remote, markers, write, open, named, home, dataDir } = await withStandby()
+  const { remote, markers, write, open, named, dropped, home, dataDir } = await withStandby()
   await write(home, 2)
   remote.kill()
   const [gids, participant] = [[...markers.keys()], await remote.handle.connect()]
@@ -261,7 +303,8 @@ test('markers that a person forgets while the app is down are dropped by the nex
   await home.decisions.forget(gids)
   await participant.forget(gids)
   await open(crash(dataDir, [remote]))
-  expect([markers.size, named()]).toEqual([0, []])
+  await dropped()
+  expect(named()).toEqual([])
 })
 
 test('a loss is found behind more notes than are read at once', async () => {

@@ -10,16 +10,16 @@
  * What must hold:
  * - a watermark is written only on a server that has what was seen before;
  * - a loss is named before a watermark covers it: after a kill it is named twice, not never;
- * - home keeps the note of the batch that the watermark stands at, and all later ones;
+ * - home keeps the note of the batch that the watermark stands at, all later ones, and those whose markers are still there;
  * - nothing is called lost that may still commit, or by a server that takes no writes: that one may catch up.
  */
 import type { Decision, DecisionLog, Participant } from '../databases/participant-contract.ts'
-import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Lifetime } from '../std/lifetime.ts'
 import { Mutex } from '../std/mutex.ts'
 import { gidPrefix } from '../transaction/gid.ts'
-import { BatchNotes, type NotedBatch, pageMax } from './batch-notes.ts'
+import { BatchNotes, inOrder, type NotedBatch, pageMax } from './batch-notes.ts'
+import { tellLoss } from './loss-notice.ts'
 
 /** Between two comparisons while no marker is dropped, in milliseconds. */
 const compareEveryMs = 5_000
@@ -33,8 +33,9 @@ export interface ServerLossesParts {
 
 type Server = Participant & Required<Pick<Participant, 'marked' | 'exchange'>>
 
-/** What a server has of a page of notes. Each list begins with its lowest batch. */
+/** What a server has of a page of notes. Each list begins with its oldest batch. */
 interface Found {
+  readonly marked: ReadonlySet<string>
   /** The last one counts. There are more when an exchange was cut off. */
   readonly watermarks: readonly NotedBatch[]
   /** Above the watermark, and with or without a marker. */
@@ -74,14 +75,12 @@ export class ServerLosses {
 
   /** After the server was taken over, and before the first batch. May be called again when it has thrown. */
   async start(life: Lifetime): Promise<void> {
-    const { home } = this.#parts
-    // Recovery finds markers by their decisions, which are dropped first.
-    const orphans: string[] = []
-    for (const { gid } of await this.#notes.readFrom(home)) if ((await home.decision(gid)) === null) orphans.push(gid)
-    await this.#compare(orphans)
+    await this.#compare([])
     this.#isOwned = true
     // A server that is away is told of elsewhere.
-    life.every(compareEveryMs, 'idle', () => this.#compare([]).catch(() => {}))
+    const compare = (): Promise<void> => this.#compare('orphans').catch(() => {})
+    life.after(0, 'idle', compare)
+    life.every(compareEveryMs, 'idle', compare)
   }
 
   /** For the commit of a batch that has a branch on this server. */
@@ -90,17 +89,24 @@ export class ServerLosses {
   }
 
   /** Names what is lost, moves the watermark, and drops these markers. Throws when they must stay for now. */
-  async #compare(gids: readonly string[]): Promise<void> {
+  async #compare(wanted: readonly string[] | 'orphans'): Promise<void> {
+    const { home } = this.#parts
     await this.#turn.acquire()
     try {
       for (let isLast = false; !isLast; ) {
-        const notes = await this.#notes.readFrom(this.#parts.home)
+        const notes = await this.#notes.readFrom(home)
         isLast = notes.length < pageMax
         const found = await this.#find(notes)
-        const mustWait = found.open.some(({ gid }) => !isLast || gids.includes(gid))
-        const reached = await this.#cover(found, this.#judge(found, notes, isLast), isLast && !mustWait ? gids : [])
-        const covered = notes.filter(({ batch }) => batch <= reached).slice(0, -1)
-        if (covered.length > 0) await this.#parts.home.forget(covered.map((note) => this.#notes.nameOf(note)))
+        this.#nameLossOfServer(found)
+        if (isLast && !this.#isOwned) this.#nameLossOfHome(found, notes.at(-1))
+        const gids = new Set(wanted === 'orphans' ? await this.#orphans(found) : isLast ? wanted : [])
+        const mustWait = found.open.some(({ gid }) => !isLast || gids.has(gid))
+        if (mustWait) gids.clear()
+        await this.#cover(found, gids)
+        const covered = notes.slice(0, notes.length - found.open.length).slice(0, -1)
+        // Past one page of notes, markers that cannot be dropped are given up: they only take space.
+        const done = covered.filter(({ gid }) => !isLast || gids.has(gid) || !found.marked.has(gid))
+        if (done.length > 0) await home.forget(done.map((note) => this.#notes.nameOf(note)))
         if (mustWait) throw this.#notYet()
       }
     } finally {
@@ -108,59 +114,66 @@ export class ServerLosses {
     }
   }
 
+  /** Markers that recovery cannot find: it goes by their decisions, which are dropped first. */
+  async #orphans({ marked }: Found): Promise<string[]> {
+    const orphans: string[] = []
+    for (const gid of marked) if ((await this.#parts.home.decision(gid)) === null) orphans.push(gid)
+    return orphans
+  }
+
   async #find(notes: readonly NotedBatch[]): Promise<Found> {
     const first = await this.#read(notes, new Set())
-    if (first.lost.length === 0) return first
+    const last = first.lost.at(-1)
+    if (last === undefined) return first
     // It drops nothing, but a server that takes no writes refuses it.
     await this.#forgetUnseen(['none'])
     const prepared = await this.#server.prepared(gidPrefix(this.#parts.deployment))
+    // MariaDB may leave a branch off its list. Only the newest batch can be between its phases.
+    prepared.push(...(await this.#server.prepared(last.gid)))
     const second = await this.#read(notes, new Set(prepared.map(({ gid }) => gid)))
     // The answers may be those of two servers.
-    if (second.watermarks.at(-1)?.batch !== first.watermarks.at(-1)?.batch) throw this.#notYet()
+    if (second.watermarks.at(-1)?.gid !== first.watermarks.at(-1)?.gid) throw this.#notYet()
     return second
   }
 
   /** A batch is prepared, then marked, then covered. Asked in this order, it cannot slip through. */
   async #read(notes: readonly NotedBatch[], prepared: ReadonlySet<string>): Promise<Found> {
     const marked = new Set(await this.#server.marked(notes.map(({ gid }) => gid)))
-    const watermarks = await this.#watermarks.readFrom(this.#server)
-    // A copy of home has taken the server over, and numbers its batches by itself.
-    if (watermarks.some(({ epoch }) => epoch > this.#parts.epoch)) throw new HeadraceError('epoch-outdated')
-    const above = notes.filter(({ batch }) => batch > (watermarks.at(-1)?.batch ?? 0))
+    const watermarks = (await this.#watermarks.readFrom(this.#server)).sort(inOrder)
+    const above = notes.filter((note) => watermarks.every((watermark) => inOrder(watermark, note) < 0))
     const firstOpen = above.findIndex(({ gid }) => prepared.has(gid) && !marked.has(gid))
     const open = firstOpen < 0 ? [] : above.splice(firstOpen)
-    return { watermarks, kept: above.filter(({ gid }) => marked.has(gid)), lost: above.filter(({ gid }) => !marked.has(gid)), open }
+    return { marked, watermarks, kept: above.filter(({ gid }) => marked.has(gid)), lost: above.filter(({ gid }) => !marked.has(gid)), open }
   }
 
-  /** Names what either side has lost, and returns where the watermark belongs. */
-  #judge({ watermarks, kept, lost }: Found, notes: readonly NotedBatch[], isLast: boolean): NotedBatch | undefined {
-    const { name } = this.#server
-    const [watermark, newest] = [watermarks.at(-1), notes.at(-1)]
-    if (!this.#isOwned && isLast && watermark !== undefined && watermark.batch > (newest?.batch ?? 0)) {
-      const why = `it was restored, and is older than database '${name}'. Their ids apply again, although that database has their rows.`
-      this.#tell(newest, watermark, (which) => `Home has lost batches ${which}: ${why}`)
-      // Home gives their numbers again.
-      return newest
-    }
-    const [first, last] = [lost[0], lost.at(-1)]
-    if (first === undefined || last === undefined) return kept.at(-1) ?? watermark
-    const before = kept.findLast(({ batch }) => batch < first.batch) ?? watermark
-    const why =
-      'it was restored, or a standby that was behind took over. Home has their commands as committed, so sending them again changes nothing.'
-    this.#tell(before, last, (which) => `Database '${name}' has lost its part of batches ${which}: ${why}`)
-    return kept.findLast(({ batch }) => batch > last.batch) ?? last
-  }
-
-  /** Puts the watermark at `next` and drops these markers. Resolves with the highest batch that is covered. */
-  async #cover({ watermarks, kept }: Found, next: NotedBatch | undefined, gids: readonly string[]): Promise<number> {
-    const standing = watermarks.map((each) => this.#watermarks.nameOf(each))
-    const row = next === undefined ? null : this.#watermarks.rowOf({ ...next, epoch: this.#parts.epoch })
-    const adds = row === null || standing.includes(row.gid) ? null : row
-    const drops = [...gids, ...standing.filter((name) => name !== row?.gid)]
-    const needs = [...standing, ...kept.map(({ gid }) => gid)]
+  /** Moves the watermark over the batches that have ended, and drops these markers. */
+  async #cover({ watermarks, kept, lost }: Found, gids: ReadonlySet<string>): Promise<void> {
+    const nameOf = (watermark: NotedBatch): string => this.#watermarks.nameOf(watermark)
+    const next = [...kept, ...lost].sort(inOrder).at(-1)
+    const old = next === undefined ? watermarks.slice(0, -1) : watermarks
+    const needs = [...watermarks.map(nameOf), ...kept.map(({ gid }) => gid)]
+    const adds = next === undefined ? null : this.#watermarks.rowOf(next)
+    const drops = [...gids, ...old.map(nameOf)]
     if ((adds !== null || drops.length > 0) && !(await this.#server.exchange({ needs, adds, drops }))) throw this.#notYet()
     this.#told = ''
-    return next?.batch ?? 0
+  }
+
+  #nameLossOfServer({ watermarks, kept, lost }: Found): void {
+    const [first, last] = [lost[0], lost.at(-1)]
+    if (first === undefined || last === undefined) return
+    const before = [...watermarks, ...kept].findLast(({ batch }) => batch < first.batch)
+    const why =
+      'it was restored, or a standby that was behind took over. Home has their commands as committed, so sending them again changes nothing.'
+    this.#tell(before, last, (which) => `Database '${this.#server.name}' has lost its part of batches ${which}: ${why}`)
+  }
+
+  /** The watermark stays until the next batch: somebody may put the right home back. */
+  #nameLossOfHome({ watermarks }: Found, newest: NotedBatch | undefined): void {
+    const last = watermarks.at(-1)
+    if (last === undefined || (newest !== undefined && inOrder(last, newest) <= 0)) return
+    const before = newest !== undefined && newest.batch < last.batch ? newest : undefined
+    const why = `it was restored, and is older than database '${this.#server.name}'. Their ids apply again, although that database has their rows.`
+    this.#tell(before, last, (which) => `Home has lost batches ${which}, and any later ones: ${why}`)
   }
 
   #tell(before: NotedBatch | undefined, last: NotedBatch, sentence: (which: string) => string): void {
@@ -175,7 +188,7 @@ export class ServerLosses {
     if (message === this.#told) return
     this.#told = message
     const details = { database: this.#server.name, lostFrom, lostTo: last.batch, lostAfter, lostUntil }
-    tell('headrace:notice', () => ({ app: this.#parts.app, level: 'error', message, details }))
+    tellLoss(this.#parts.app, message, details)
   }
 
   #notYet(): HeadraceError {

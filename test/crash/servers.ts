@@ -156,7 +156,7 @@ const leftPerDeath = 500
 /** Without one row of this kind for each database: by these, the next start knows that nothing is lost. */
 function butOneEach<Row extends { readonly gid: string }>(kind: string, rows: readonly Row[]): Row[] {
   const ofKind = rows.filter(({ gid }) => gid.startsWith(`${kind}_`))
-  const allowed = [...new Map(ofKind.map((row) => [row.gid.replace(/\d+$/, ''), row])).values()]
+  const allowed = [...new Map(ofKind.map((row) => [row.gid.replace(/[^_]+$/, ''), row])).values()]
   return rows.filter((row) => !allowed.includes(row))
 }
 

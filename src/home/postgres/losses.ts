@@ -7,7 +7,7 @@
  * batch does not always show a loss, since the next owner gives the same numbers
  * again. That owner has written down at which batch it took home.
  */
-import { tell } from '../../std/diagnostics.ts'
+import { tellLoss } from '../loss-notice.ts'
 import type { BatchMemory, Census, KnownBatch } from '../nodes-contract.ts'
 import { takings } from './node-statements.ts'
 
@@ -87,6 +87,6 @@ export class Losses {
     const when = lostAfter === null ? `until ${lostUntil}` : `between ${lostAfter} and ${lostUntil}`
     const message = `PostgreSQL '${database}' has lost batches ${kept + 1} to ${last.batch}, committed ${when}, and any later ones that this node has not seen: it was restored, or a standby that was behind took over. Their commands were answered and are undone, and their ids apply again.`
     const details = { database, lostFrom: kept + 1, lostTo: last.batch, lostAfter, lostUntil }
-    tell('headrace:notice', () => ({ app, level: 'error', message, details }))
+    tellLoss(app, message, details)
   }
 }
