@@ -292,6 +292,8 @@ export interface Home {
 
   /** Commits a small write of its own, to see whether home takes writes again after a failure that passes. */
   probe(): Promise<void>
+  /** Whether the server of a home that is on one answers now. Asks once, holds up no batch, and never rejects. */
+  answers?(): Promise<boolean>
   /** The names of the databases on servers beside home. */
   readonly servers?: readonly string[]
   /** Throws why no batch could begin on one of those now. Without `mayWrite` it leaves no trace there, and a server that is read-only passes. */

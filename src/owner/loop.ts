@@ -29,7 +29,7 @@ import { crowded } from './crowd.ts'
 import type { Impairment } from './impairment.ts'
 import { isClosed, isOutage } from './judgement.ts'
 import { Neighbours } from './neighbours.ts'
-import { Outage, refusalAfter } from './outage.ts'
+import { askHomeMs, Outage, refusalAfter } from './outage.ts'
 import { callerId } from './outcome.ts'
 import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
@@ -190,7 +190,7 @@ export class Loop {
   /** Nothing can go on without what is asked here: a home on a server that is away is waited for. */
   #patient<T>(ask: () => Promise<T>): Promise<T> {
     const { retryBaseMs, retryMaxMs } = this.#parts.definition.options
-    return insist(ask, { passes: isOutage, signal: this.#life.signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
+    return insist(ask, { passes: isOutage, signal: this.#life.signal, baseMs: retryBaseMs, maxMs: Math.min(retryMaxMs, askHomeMs) })
   }
 
   async #apply(commands: readonly Command[], due: boolean): Promise<void> {

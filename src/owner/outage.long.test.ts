@@ -155,3 +155,31 @@ describe.skipIf(missing !== null)(`a database beside home that is away${skipped}
     expect(await outcome).toMatchObject(committed)
   })
 })
+
+describe.skipIf(missing !== null)(`the pause before a batch is tried again${skipped}`, { timeout: 20_000 }, () => {
+  const aMinute = { retryBaseMs: 60_000, retryMaxMs: 60_000 }
+
+  it('ends when home is back', async () => {
+    const { app, remote, proxy } = await shop(false, aMinute)
+    proxy.cut()
+    const outcome = app.submit(remote, { key: 'a' })
+    await next('headrace:retry')
+    await pause(1_500)
+    proxy.heal()
+    expect(await outcome).toMatchObject(committed)
+  })
+
+  it('lasts while home answers and takes no writes', async () => {
+    const { app, remote, proxy, alterAccount } = await shop(false, aMinute)
+    await alterAccount('set default_transaction_read_only = on')
+    proxy.drop()
+    await pause(200)
+    const retries = heard('headrace:retry')
+    const refused = codeOf(app.submit(remote, { key: 'a' }))
+    await next('headrace:retry')
+    await pause(1_000)
+    expect(retries).toHaveLength(1)
+    await app.stop()
+    await refused
+  })
+})

@@ -19,6 +19,7 @@ import type { Home } from '../home/contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { unless, within } from '../std/within.ts'
 import { type Command, usesDatabase } from './command.ts'
 import type { Impairment } from './impairment.ts'
 import { awayDatabase, isFatal, isOfTemporaryFile, mayBeItsOwn } from './judgement.ts'
@@ -31,6 +32,8 @@ const splitFailuresMin = 3
 const blameFailuresMin = 6
 /** Between two looks for other commands during a pause, in milliseconds. */
 const lookMs = 20
+/** Between two questions to a home that is away, in milliseconds. */
+export const askHomeMs = 250
 /** Failures that may depend on what the commands do. */
 const ofStatements: readonly ErrorCode[] = ['engine-unavailable', 'disk-full', 'sql-conflict', 'transaction-aborted']
 
@@ -104,7 +107,20 @@ export class Outage {
     if (away !== null) return this.#without(away, error, tried)
     if (await this.#failsAlone(error, tried)) return this.#narrow(error, tried.ready)
     this.#lone = 0
-    return this.#repeat(error, tried.all, (ms) => pause(ms, stopped))
+    return this.#repeat(error, tried.all, (ms) => this.#pauseUntilBack(ms))
+  }
+
+  /** A pause that ends early when home was away, and answers again: pauses grow to seconds, and callers would wait them out. */
+  async #pauseUntilBack(ms: number): Promise<void> {
+    const { home, stopped } = this.#context
+    const until = performance.now() + ms
+    const leftMs = (): number => Math.max(0, until - performance.now())
+    for (let wasAway = false; home.answers !== undefined && leftMs() > askHomeMs && !stopped.aborted; wasAway = true) {
+      if ((await within(unless(home.answers(), stopped), leftMs())) !== true) await pause(Math.min(askHomeMs, leftMs()), stopped)
+      else if (wasAway) return
+      else break
+    }
+    await pause(leftMs(), stopped)
   }
 
   /** The server beside home whose disk is full, when some of these commands do not use it; else null. */

@@ -31,7 +31,7 @@ import {
   type StoredOutcome,
 } from '../contract.ts'
 import { planRedrive, sortOut } from '../entries.ts'
-import { homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessClosed } from '../failures.ts'
+import { answers, homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessClosed } from '../failures.ts'
 import { closeSoon } from '../take-over.ts'
 import { PostgresBatch } from './batch.ts'
 import { Changes } from './changes.ts'
@@ -304,6 +304,10 @@ export class PostgresHome implements Home {
 
   probe(): Promise<void> {
     return this.#write(async () => ({ result: undefined }))
+  }
+
+  answers(): Promise<boolean> {
+    return answers(this.#participant)
   }
 
   checkRoom(): Promise<void> {
