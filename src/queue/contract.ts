@@ -150,6 +150,11 @@ export interface QueueLease {
    * before that: the database of the handler decides.
    */
   readonly lost: AbortSignal
+  /**
+   * Shared partition, where the engine limits how long a message is held: those up to this
+   * position have too little time left to begin, and are to be put back. 0 for none.
+   */
+  readonly overdue?: number
   /** The messages after the last one taken, in order. One call at a time. Rejects with 'lease-lost'. */
   take(options: TakeOptions): Promise<QueueMessage[]>
   /** These messages are done; or all that an ordered lease has up to a position. Resolves when no other lease would get them. */
@@ -288,6 +293,12 @@ export interface QueueTopic {
   isPaused(group: string): Promise<boolean>
 }
 
+/** How many queues were replaced, and how many messages they held. */
+export interface Upgraded {
+  readonly queues: number
+  readonly messages: number
+}
+
 export interface QueueEngine {
   /** 'sqlite', 'postgres', 'rabbitmq'. */
   readonly engine: string
@@ -304,6 +315,8 @@ export interface QueueEngine {
    * publish: then nothing says when it is full. Makes nothing. 'topic-unknown'.
    */
   find?(name: string, groups: readonly string[]): Promise<QueueTopic>
+  /** Where opening a topic cannot upgrade it: replaces the queues that an earlier release made for these groups. Nobody may use the topic meanwhile. */
+  upgrade?(name: string, groups: readonly string[]): Promise<Upgraded>
   /** Before `close`, where calls can wait for an upgrade of what is stored: gives it the time of one call, and ends it then. Those calls get 'queue-closed'. */
   endUpgrade?(): void
   /** Closes the client; calls under way may fail. Leases run out by themselves. */

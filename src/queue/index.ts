@@ -9,6 +9,7 @@ export type {
   QueueCapabilities,
   QueueEngine,
   QueueMessage,
+  Upgraded,
 } from './contract.ts'
 export type { Consumption, ConsumptionStats } from './consumption.ts'
 export type { DeadItem } from './feed-contract.ts'

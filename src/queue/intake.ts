@@ -6,6 +6,7 @@
  *   keys may stand behind them.
  * - Messages without a key that find no handler go back, for other consumers. The
  *   intake is then *sparing*: it takes only for a handler that is kept free for it.
+ *   They also go back when the engine lets them be held no longer.
  */
 import { detach } from '../std/detach.ts'
 import { Wakeup } from '../std/wakeup.ts'
@@ -106,8 +107,10 @@ export class Intake {
   /** Called now and then, with the number of consumers of the group. */
   review(consumers: number, now: number): void {
     if (this.#options.stop.aborted) return
-    if (!this.#isShared) this.#widen(now)
-    else if (consumers > 1) this.#giveBack(now)
+    if (!this.#isShared) return this.#widen(now)
+    if (consumers > 1) this.#giveBack(now)
+    const { overdue = 0 } = this.#options.lease
+    if (overdue > 0) this.#putBackWaiting(({ message }) => message.position <= overdue)
   }
 
   /** A message has begun. Called for each one. */
@@ -148,17 +151,22 @@ export class Intake {
   }
 
   #giveBack(now: number): void {
-    const { lanes, dispatcher, calls } = this.#options
+    const { lanes, dispatcher } = this.#options
     this.#unservedSince = lanes.hasReady && dispatcher.isBusy ? (this.#unservedSince ?? now) : null
     if (this.#unservedSince === null || now - this.#unservedSince < patienceMs) return
     this.#sparingSince = this.#unservedSince
     this.interrupt()
+    // A second death goes on record only with a try: the next one makes a dead letter.
+    this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
+  }
+
+  #putBackWaiting(goes: (item: Item) => boolean): void {
+    const { lanes, calls } = this.#options
     const waiting: Taken[] = []
     while (lanes.hasReady) waiting.push(...lanes.take(1))
     for (const taken of waiting) {
-      // A second death goes on record only with a try: the next one makes a dead letter.
-      if (taken.items.some(({ interrupted, crashes }) => interrupted && crashes > 0)) lanes.putBack(taken)
-      else detach(calls.keep(this.#putBack(taken)))
+      if (taken.items.every(goes)) detach(calls.keep(this.#putBack(taken)))
+      else lanes.putBack(taken)
     }
   }
 

@@ -62,7 +62,8 @@ export class LeaseCalls {
       return false
     }
     const why = headraceErrorOf(error, 'engine-failed')
-    if (!why.retryable && why.code !== this.#toldCode) {
+    // Dead letters that have no room stay so until a person looks.
+    if ((!why.retryable || why.code === 'queue-full') && why.code !== this.#toldCode) {
       this.#toldCode = why.code
       this.#options.onError?.(why)
     }

@@ -351,6 +351,12 @@ export const errorTable = Object.freeze({
   // The message queue.
   'message-invalid': entry(400, false, 'The message is not valid', 'Correct the key, id, header or body that the message names.'),
   'message-too-large': entry(413, false, 'The message is too large', 'Send a smaller message, or raise messageBytesMax.'),
+  'message-evicted': entry(
+    500,
+    false,
+    'A policy of RabbitMQ took the message out of its queue',
+    'Exempt the queues of Headrace from that policy, then redrive the dead letter.',
+  ),
   'message-malformed': entry(400, false, 'The message cannot be read', 'Look at it in the dead letters; correct its sender.'),
   'topic-invalid': entry(500, false, 'The topic or group is not defined well', 'Correct the name or number that the message names.'),
   'topic-unknown': entry(404, false, 'There is no such topic or group', 'Declare the topic with its groups first.'),

@@ -7,6 +7,7 @@ import { postgresQueue } from '../../src/entries/postgres.ts'
 import { rabbitmqQueue } from '../../src/entries/rabbitmq.ts'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { createQueue, type Queue, type RunOptions, Unprocessable } from '../../src/queue/index.ts'
+import { declareOldQueues } from '../../src/queue/processes/rabbitmq-fixture.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { newDatabase, newVirtualHost, roleWithPassword } from '../support/shared-servers.ts'
@@ -299,6 +300,24 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         expect((await run(['status', 'sums', '--id', 'nobody'], file)).code).toBe(1)
       },
     ))
+
+  it('upgrades the queues of an earlier release on RabbitMQ, when it is told to, and once', async () => {
+    await declareOldQueues(rabbitUrl, 'old')
+    await withQueue(
+      () => rabbitmqQueue({ url: rabbitUrl }),
+      async (queue) => {
+        await queue.declare('old', { partitions: 2, groups: ['g'] })
+        await queue.producer.publish('old', 1)
+      },
+    )
+    const unasked = await run(['upgrade', 'old', '--group', 'g'], rabbitUrl)
+    expect([unasked.code !== 0, unasked.stderr]).toEqual([true, expect.stringContaining('--yes')])
+    expect((await run(['upgrade', 'old', '--yes'], rabbitUrl)).stderr).toContain("no group 'default'")
+    const args = ['upgrade', 'old', '--group', 'g', '--yes']
+    expect(documents(await run([...args, '--json'], rabbitUrl))).toEqual([{ topic: 'old', groups: ['g'], queues: 8, messages: 1 }])
+    expect((await run(args, rabbitUrl)).stdout).toContain('up to date')
+    expect((await run(args, databaseUrl)).stderr).toContain('Only RabbitMQ')
+  })
 
   it('says of RabbitMQ what to give, what it cannot show, and makes nothing there', () =>
     withQueue(

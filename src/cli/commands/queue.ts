@@ -9,6 +9,7 @@ import type { CancelFlags, ChangeFlags, DelayFlags, PurgeFlags, RedriveFlags } f
 import type { ListFlags } from '../queues/list.ts'
 import type { PeekFlags } from '../queues/peek.ts'
 import type { PublishFlags, StatusFlags } from '../queues/publish.ts'
+import type { UpgradeFlags } from '../queues/upgrade.ts'
 
 const help = `
 Where the queues are: postgres://…, amqp://… (or amqps://), or the path of a SQLite
@@ -108,10 +109,23 @@ Examples:
   headrace queue redrive orders --group billing --all --json
 ${exitCodesHelp}`
 
+const upgradeHelp = `
+A policy with max-length or delivery-limit deletes messages from the queues that
+earlier releases made. This moves the messages, in order, to safe queues of the
+same names. Earlier releases cannot declare the topic afterwards.
+
+First stop all consumers and publishers of the topic, other programs too: a
+message that is published meanwhile may be lost. If the upgrade is interrupted,
+run it again.
+
+Example:
+  headrace queue upgrade orders --group billing --group mail
+${exitCodesHelp}`
+
 export function addQueue(program: Command): void {
   const group = program
     .command('queue')
-    .description('message queues: list, peek, publish, status, pause, resume, cancel, delay, purge, redrive')
+    .description('message queues: list, peek, publish, status, pause, resume, cancel, delay, purge, redrive, upgrade')
     .addHelpText('after', help + exitCodesHelp)
 
   placed(group.command('ls').description('how deep queues are, and how fast messages come and go').argument('[topic]', 'only this one'))
@@ -212,6 +226,18 @@ export function addQueue(program: Command): void {
     .action(
       act<RedriveFlags>(async ({ terminal, options, words: [topic = ''] }) =>
         (await import('../queues/change.ts')).redrive(terminal, options, topic),
+      ),
+    )
+
+  placed(
+    group.command('upgrade').description('RabbitMQ: replace the queues of an earlier release').argument('<topic>', 'as it was declared'),
+  )
+    .option('--group <name>', "this group; may be given again ('default')", gathered)
+    .option('--yes', 'do it without being asked')
+    .addHelpText('after', upgradeHelp)
+    .action(
+      act<UpgradeFlags>(async ({ terminal, options, words: [topic = ''] }) =>
+        (await import('../queues/upgrade.ts')).upgrade(terminal, options, topic),
       ),
     )
 }

@@ -1,9 +1,11 @@
 /** What the tests of RabbitMQ share: clients through a proxy, numbered messages, and what became of them. */
-import { expect } from 'vitest'
+import { connect } from 'amqplib'
+import { expect, onTestFinished } from 'vitest'
 import type { NewMessage, QueueLease, QueueMessage, QueueTopic } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { type RabbitmqQueueEngine, type RabbitmqQueueOptions, rabbitmqQueue } from '../../entries/rabbitmq.ts'
 import { partitionOf } from '../partition.ts'
+import { intakeOf, queuesOf, waitName } from '../rabbitmq/topology.ts'
 import type { Server } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 
@@ -51,6 +53,36 @@ export async function closeClients(): Promise<void> {
 
 export const declare = (engine: RabbitmqQueueEngine, name: string, messagesMax = 1_000_000): Promise<QueueTopic> =>
   engine.declare({ name, partitions, groups: [group], messagesMax })
+
+/** Makes the queues of a topic as 65c8e7d did; a declaration adds the rest. */
+export async function declareOldQueues(url: string, name: string): Promise<void> {
+  const connection = await connect(url)
+  const channel = await connection.createChannel()
+  for (const queue of [intakeOf(name), ...queuesOf(name, group, partitions)]) {
+    const single = queue.isOrdered ? { 'x-single-active-consumer': true } : {}
+    await channel.assertQueue(queue.name, { arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': 2_000_000_000, ...single } })
+  }
+  const moves = { 'x-dead-letter-strategy': 'at-least-once', 'x-overflow': 'reject-publish', 'x-delivery-limit': 2_000_000_000 }
+  // Without it the topic would be one of the first release.
+  await channel.assertQueue(waitName(name, 100), {
+    messageTtl: 100,
+    deadLetterExchange: '',
+    deadLetterRoutingKey: intakeOf(name).name,
+    arguments: { 'x-queue-type': 'quorum', ...moves },
+  })
+  await connection.close()
+}
+
+/** The messages of the warnings with this code, from now until the test ends. */
+export function warningsOf(code: string): string[] {
+  const warnings: string[] = []
+  const hear = (warning: Error & { code?: string }): unknown => warning.code === code && warnings.push(warning.message)
+  process.on('warning', hear)
+  onTestFinished(() => {
+    process.off('warning', hear)
+  })
+  return warnings
+}
 
 /** Asks until the lease is granted. */
 export async function granted(topic: QueueTopic, withinMs = 60_000): Promise<QueueLease> {

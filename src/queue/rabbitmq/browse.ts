@@ -17,9 +17,10 @@ import { pause } from '../../std/backoff.ts'
 import { deferred } from '../../std/deferred.ts'
 import type { Mutex } from '../../std/mutex.ts'
 import { within } from '../../std/within.ts'
-import { acknowledge, answered, settled, withChannel } from './calls.ts'
+import { acknowledge, answered, settled, stateOf, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { channelError } from './errors.ts'
+import { bringBack } from './evicted.ts'
 import type { KnownOptions } from './options.ts'
 
 /** Messages that one look sees at most. */
@@ -34,17 +35,6 @@ const backLookMs = 5
 
 /** Acknowledges messages of the look: they are gone when it resolves. */
 export type Forget = (messages: readonly ConsumeMessage[]) => Promise<void>
-
-export interface QueueState {
-  /** Messages that wait to be delivered. */
-  readonly ready: number
-  readonly consumers: number
-}
-
-export async function stateOf(channel: Channel, options: KnownOptions, queue: string): Promise<QueueState> {
-  const { messageCount, consumerCount } = await answered(options, `looking at queue '${queue}'`, channel.checkQueue(queue))
-  return { ready: messageCount, consumers: consumerCount }
-}
 
 /** Looks of one process take turns: one that came while another holds the messages would find none. */
 export async function inTurn<T>(turn: Mutex, look: () => Promise<T>): Promise<T> {
@@ -68,6 +58,7 @@ export async function browse<T>(
   look: (messages: readonly ConsumeMessage[], forget: Forget) => Promise<T>,
   held = options.prefetch,
 ): Promise<T> {
+  await bringBack(connection, options, queue)
   const { answer, left } = await withChannel(connection, options, async (channel) => {
     const { ready } = await stateOf(channel, options, queue)
     const count = Math.min(limit, ready, browseMax, held)
@@ -89,16 +80,20 @@ export async function browse<T>(
     return { answer, left }
   })
   // What was done is done, also when the broker is away now.
-  if (left > 0) await withChannel(connection, options, (channel) => areBack(channel, options, queue, left)).catch(() => {})
+  if (left > 0)
+    await withChannel(connection, options, async (channel) => {
+      if (!(await areBack(channel, options, queue, left))) await bringBack(connection, options, queue, left)
+    }).catch(() => {})
   return answer
 }
 
 /** The broker notices the end of a channel a moment later. It takes away the consumer and gives back what that held in one step. */
-async function areBack(channel: Channel, options: KnownOptions, queue: string, count: number): Promise<void> {
+async function areBack(channel: Channel, options: KnownOptions, queue: string, count: number): Promise<boolean> {
   for (const deadline = performance.now() + backMs; performance.now() < deadline; await pause(backLookMs)) {
     const { ready, consumers } = await stateOf(channel, options, queue)
-    if (ready >= count || consumers === 0) return
+    if (ready >= count || consumers === 0) return ready >= count
   }
+  return false
 }
 
 /** The first `count` messages, by a consumer that may hold `held`. */

@@ -6,7 +6,7 @@ import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
 import { type GiveBack, within } from '../../std/within.ts'
 import type { RabbitConnection } from './connection.ts'
-import { channelError } from './errors.ts'
+import { channelError, isOutOfChannels, warnOfTimeout } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 
 /**
@@ -50,6 +50,17 @@ export async function settled(channel: Channel, options: KnownOptions, queue: st
   }
 }
 
+export interface QueueState {
+  /** Messages that wait to be delivered. */
+  readonly ready: number
+  readonly consumers: number
+}
+
+export async function stateOf(channel: Channel, options: KnownOptions, queue: string): Promise<QueueState> {
+  const { messageCount, consumerCount } = await answered(options, `looking at queue '${queue}'`, channel.checkQueue(queue))
+  return { ready: messageCount, consumers: consumerCount }
+}
+
 /** Bounds and translates an answer of the broker. `what` names the call: 'declaring queue x'. */
 export async function answered<T>(options: KnownOptions, what: string, work: Promise<T>, giveBack?: GiveBack<T>): Promise<T> {
   const { target, timeoutMs } = options
@@ -63,11 +74,22 @@ export async function answered<T>(options: KnownOptions, what: string, work: Pro
   }
 }
 
-/** Opens a channel. What goes wrong on it is told by its calls and its 'close' event. */
+/**
+ * Opens a channel, on a further connection when this one has as many as the broker
+ * allows. What goes wrong on it is told by its calls and its 'close' event.
+ */
 export async function openChannel(connection: RabbitConnection, options: KnownOptions): Promise<Channel> {
   const model = await connection.acquire(options.timeoutMs)
-  const opening = model.createChannel().then((channel) => channel.on('error', () => {}))
-  return answered(options, 'opening a channel', opening, (unwanted) => closeChannel(options, unwanted))
+  const opening = model.createChannel().then(
+    (channel) => channel.on('error', (error) => warnOfTimeout(options, error)),
+    (error: unknown) => {
+      if (isOutOfChannels(error)) return null
+      // At a limit of the user or the node the broker ends the connection, and the channel is not told why.
+      throw connection.lastError ?? error
+    },
+  )
+  const channel = await answered(options, 'opening a channel', opening, (unwanted) => unwanted && closeChannel(options, unwanted))
+  return channel ?? openChannel(connection.further(), options)
 }
 
 /** Closes a channel, unless it is closed; what it holds unacknowledged goes back to its queues, in order. Never rejects. */

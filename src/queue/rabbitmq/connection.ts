@@ -9,6 +9,7 @@
  * - A refusal (password, virtual host, rights) ends the waiting at once: trying
  *   again would change nothing, and locks accounts.
  * - Nobody waits longer than asked for.
+ * - Channels for which it has no room are opened on a further one, which closes with it.
  * - When it is lost or closed its socket is destroyed, also one that still connects: a
  *   peer that is silent keeps nothing alive, and calls on its channels end at once.
  */
@@ -16,7 +17,7 @@ import { EventEmitter } from 'node:events'
 import type { Socket } from 'node:net'
 import { type ChannelModel, connect } from 'amqplib'
 import { tell } from '../../std/diagnostics.ts'
-import { type HeadraceError, isTlsFailure } from '../../std/errors.ts'
+import { HeadraceError, isTlsFailure } from '../../std/errors.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { detach } from '../../std/detach.ts'
@@ -32,6 +33,8 @@ const reconnectMaxMs = 5_000
 /** A connection that lasted this long was a good one. */
 const stableMs = 5_000
 const closeTimeoutMs = 2_000
+/** Connections of one role, where `channel_max` of the broker is too low for one. */
+const connectionsMax = 64
 
 /** `lost` when the connection ended; `blocked` and `unblocked` as the broker says. */
 interface ConnectionEvents {
@@ -43,6 +46,8 @@ interface ConnectionEvents {
 export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   readonly #options: KnownOptions
   readonly #role: string
+  readonly #number: number
+  #further: RabbitConnection | null = null
   readonly #waiting = new Set<Deferred<ChannelModel>>()
   readonly #life = new Lifetime(queueClosed)
   /** Of the newest socket, from before it connects. */
@@ -55,11 +60,12 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #blocked: string | null = null
   #lastError: HeadraceError | null = null
 
-  constructor(options: KnownOptions, role: string) {
+  constructor(options: KnownOptions, role: string, number = 1) {
     super()
     this.setMaxListeners(0)
     this.#options = options
     this.#role = role
+    this.#number = number
   }
 
   get isUp(): boolean {
@@ -81,9 +87,9 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     return () => this.off('blocked', tell)
   }
 
-  /** How often it was opened. */
-  get opened(): number {
-    return this.#opened
+  /** How often it was opened again, further ones included. */
+  get reconnects(): number {
+    return Math.max(0, this.#opened - 1) + (this.#further?.reconnects ?? 0)
   }
 
   get lastError(): HeadraceError | null {
@@ -106,11 +112,25 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     }
   }
 
+  /** The next connection, for channels that this one has no room for. */
+  further(): RabbitConnection {
+    this.#life.check()
+    if (this.#number >= connectionsMax)
+      throw new HeadraceError(
+        'engine-unavailable',
+        `All channels of ${connectionsMax} connections to RabbitMQ at ${this.#options.target.address} are in use. Raise channel_max there: each partition that is consumed takes two.`,
+      )
+    this.#further ??= new RabbitConnection(this.#options, this.#role, this.#number + 1)
+    return this.#further
+  }
+
   close(): Promise<void> {
     return this.#life.close(async () => {
+      const further = this.#further?.close()
       const model = this.#model
       if (model !== null) await within(this.#socketLife.during(model.close()), closeTimeoutMs).catch(() => {})
       this.#socketLife.end()
+      await further
     })
   }
 

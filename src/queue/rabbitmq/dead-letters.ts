@@ -1,6 +1,7 @@
 /**
  * The dead letters of a group: a queue of the messages as they were, with why
- * and when they died in headers.
+ * and when they died in headers. The broker adds those that a policy evicts from the
+ * queues of the group, with headers of its own.
  *
  * Looking, redriving and dropping hold the letters for a moment, one at a time
  * in a process; another process that looks meanwhile sees fewer.
@@ -10,11 +11,12 @@ import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, type RedriveOptions, reasonCharactersMax } from '../contract.ts'
 import { Mutex } from '../../std/mutex.ts'
 import { type Partitioning, trackHeader } from '../partition.ts'
-import { browse, browseMax, type Forget, heldMax, inTurn, stateOf } from './browse.ts'
-import { withChannel } from './calls.ts'
-import type { Outgoing } from './publisher.ts'
+import { browse, browseMax, type Forget, heldMax, inTurn } from './browse.ts'
+import { stateOf, withChannel } from './calls.ts'
+import { bringBack, type Eviction, evictionsOf } from './evicted.ts'
+import { checkKept, type Outgoing } from './publisher.ts'
 import type { TokenHost } from './token.ts'
-import { deadName, messagesName } from './topology.ts'
+import { deadName, evictedName, messagesName } from './topology.ts'
 import {
   crashesHeader,
   firstHeader,
@@ -52,6 +54,8 @@ interface Letter {
   readonly raw: ConsumeMessage
   readonly letter: string
   readonly partition: number
+  /** Why the broker has put it here, if it has. */
+  readonly eviction: Eviction | undefined
 }
 
 export class DeadLetters {
@@ -94,7 +98,7 @@ export class DeadLetters {
 
   /** Letters after the one named, in the order in which they died. */
   async list(after: string | undefined, limit: number): Promise<DeadMessage[]> {
-    return this.#look(after === undefined ? limit : browseMax, async (letters) => {
+    return this.#look(async (letters) => {
       const from = after === undefined ? 0 : indexAfter(letters, after)
       return letters.slice(from, from + limit).map((letter) => this.#read(letter))
     })
@@ -104,12 +108,15 @@ export class DeadLetters {
   async counts(): Promise<Map<number, number>> {
     const { consuming, options } = this.#host
     const counts = new Map<number, number>()
-    const { ready } = await inTurn(this.#turn, () => withChannel(consuming, options, (channel) => stateOf(channel, options, this.#queue)))
+    const { ready } = await inTurn(this.#turn, async () => {
+      await bringBack(consuming, options, this.#queue)
+      return withChannel(consuming, options, (channel) => stateOf(channel, options, this.#queue))
+    })
     if (ready === 0) return counts
     // A look carries every letter over: who counts again and again, as metrics do, is answered from the last one.
     const last = this.#counted
     if (last?.ready === ready && performance.now() - last.at < countedMsMax) return last.counts
-    await this.#look(browseMax, async (letters) => {
+    await this.#look(async (letters) => {
       for (const { partition } of letters) counts.set(partition, (counts.get(partition) ?? 0) + 1)
     })
     this.#counted = { ready, counts, at: performance.now() }
@@ -117,66 +124,78 @@ export class DeadLetters {
   }
 
   redrive({ letters: names, limit, onTracked }: RedriveOptions): Promise<number> {
-    return this.#look(names === undefined ? limit : browseMax, async (letters, forget) => {
-      const chosen = letters
-        .filter(({ letter }) => names === undefined || names.includes(letter))
-        .map((letter) => ({ ...letter, first: headerNumber(letter.raw, firstHeader) ?? 0 }))
+    return this.#look(async (letters, forget) => {
+      const asked = names === undefined ? letters.slice(0, limit) : letters.filter(({ letter }) => names.includes(letter))
+      let latest = 0
+      const chosen = asked
+        .map((letter) => {
+          // One that no consumer has buried has no position: it stays behind those before it.
+          const first = headerNumber(letter.raw, firstHeader) ?? latest
+          latest = Math.max(latest, first)
+          return { ...letter, first }
+        })
         .sort((a, b) => a.first - b.first)
         .slice(0, limit)
-      await this.#host.keep(
-        chosen.map(({ raw, partition }) => ({
-          exchange: '',
-          routingKey: messagesName(this.#host.name, this.#group, partition),
-          content: raw.content,
-          properties: propertiesAgain(raw, { ...letterOnly, [redrivenHeader]: String((headerNumber(raw, redrivenHeader) ?? 0) + 1) }),
-        })),
-      )
+      const outgoing = chosen.map(({ raw, partition }) => ({
+        exchange: '',
+        routingKey: messagesName(this.#host.name, this.#group, partition),
+        content: raw.content,
+        properties: propertiesAgain(raw, { ...letterOnly, [redrivenHeader]: String((headerNumber(raw, redrivenHeader) ?? 0) + 1) }),
+      }))
+      const answers = await this.#host.publisher.send(outgoing)
+      const back = chosen.filter((_, index) => answers[index] === 'confirmed')
       // Only now that they are in their queue: a crash in between gives them twice, under their ids.
-      await forget(chosen.map(({ raw }) => raw))
-      onTracked?.(chosen.filter(({ raw }) => headerText(raw, trackHeader) !== undefined).map((letter) => this.#read(letter).message))
-      return chosen.length
+      await forget(back.map(({ raw }) => raw))
+      onTracked?.(back.filter(({ raw }) => headerText(raw, trackHeader) !== undefined).map((letter) => this.#read(letter).message))
+      checkKept(outgoing, answers)
+      return back.length
     })
   }
 
   drop(names: readonly string[]): Promise<number> {
-    return this.#look(browseMax, async (letters, forget) => {
+    return this.#look(async (letters, forget) => {
       const chosen = letters.filter(({ letter }) => names.includes(letter)).map(({ raw }) => raw)
       await forget(chosen)
       return chosen.length
     })
   }
 
-  #look<T>(limit: number, run: (letters: readonly Letter[], forget: Forget) => Promise<T>): Promise<T> {
+  #look<T>(run: (letters: readonly Letter[], forget: Forget) => Promise<T>): Promise<T> {
     const { consuming, options } = this.#host
     const look = (messages: readonly ConsumeMessage[], forget: Forget): Promise<T> =>
       run(this.#letters(messages), (gone) => {
         this.#counted = null
         return forget(gone)
       })
-    return inTurn(this.#turn, () => browse(consuming, options, this.#queue, limit, look, heldMax))
+    return inTurn(this.#turn, () => browse(consuming, options, this.#queue, browseMax, look, heldMax))
   }
 
   /** A name is for one letter, whatever was dropped before. Copies are numbered. */
   #letters(messages: readonly ConsumeMessage[]): Letter[] {
     const copies = new Map<string, number>()
-    return messages.map((raw) => {
+    const own = [this.#queue, evictedName(this.#queue)]
+    const letters = messages.map((raw) => {
       const name = nameOf(raw)
       const copy = copies.get(name) ?? 0
       copies.set(name, copy + 1)
-      return { raw, letter: copy === 0 ? name : `${name}-${copy}`, partition: placeFor(raw, this.#host) }
+      const eviction = evictionsOf(raw).find(({ queue }) => !own.includes(queue))
+      return { raw, letter: copy === 0 ? name : `${name}-${copy}`, partition: placeFor(raw, this.#host), eviction }
     })
+    // Those that were evicted from here have come back behind younger ones.
+    const isTurned = messages.some((raw) => evictionsOf(raw).some(({ queue }) => queue === this.#queue))
+    return isTurned ? letters.sort((a, b) => diedUsOf(a) - diedUsOf(b)) : letters
   }
 
-  #read({ raw, letter, partition }: Letter): DeadMessage {
+  #read({ raw, letter, partition, eviction }: Letter): DeadMessage {
     return {
       letter,
       message: messageFrom(raw, partition, this.#host, headerNumber(raw, positionHeader) ?? 0),
       reason: {
-        code: headerText(raw, codeHeader) ?? 'unknown',
-        message: headerText(raw, reasonHeader) ?? '',
+        code: headerText(raw, codeHeader) ?? (eviction === undefined ? 'unknown' : 'message-evicted'),
+        message: headerText(raw, reasonHeader) ?? (eviction === undefined ? '' : whyEvicted(eviction)),
         attempts: headerNumber(raw, attemptsHeader) ?? 0,
       },
-      diedAt: headerNumber(raw, diedHeader) ?? 0,
+      diedAt: headerNumber(raw, diedHeader) ?? eviction?.at ?? 0,
     }
   }
 }
@@ -186,9 +205,16 @@ function indexAfter(letters: readonly Letter[], name: string): number {
   const found = letters.findIndex(({ letter }) => letter === name)
   const diedUs = timeIn(name)
   if (found >= 0 || diedUs === null) return found + 1
-  const later = letters.findIndex(({ letter, raw }) => (timeIn(letter) ?? (headerNumber(raw, diedHeader) ?? 0) * 1_000) >= diedUs)
+  const later = letters.findIndex((letter) => diedUsOf(letter) >= diedUs)
   return later < 0 ? letters.length : later
 }
+
+/** The broker counts in seconds, and evicts when a consumer ends: after what that has buried in the same second. */
+const diedUsOf = ({ letter, raw, eviction }: Letter): number =>
+  timeIn(letter) ?? (headerNumber(raw, diedHeader) ?? (eviction === undefined ? 0 : eviction.at + 999)) * 1_000
+
+const whyEvicted = ({ queue, reason }: Eviction): string =>
+  `RabbitMQ took it out of '${queue}' (${reason}). Its handler may never have run. Exempt the queues headrace:* from that policy, and redrive it.`
 
 /** Letters of earlier releases and of other programs have none. */
 function timeIn(name: string): number | null {

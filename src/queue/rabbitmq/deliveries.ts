@@ -11,6 +11,8 @@ import { takeOrder } from '../partition.ts'
 
 export interface Delivered extends MessagePosition {
   readonly raw: ConsumeMessage
+  /** When the broker delivered it last, by `performance.now()`. */
+  at: number
 }
 
 interface Source {
@@ -74,15 +76,28 @@ export class Deliveries {
     return delivered
   }
 
-  /** The first position that is not acknowledged. */
-  get first(): number {
+  /** The first that is not acknowledged. */
+  get first(): Delivered | undefined {
     const [first] = this.#held
-    return first?.position ?? Number.POSITIVE_INFINITY
+    return first
   }
 
-  /** None of those that were not taken will be. */
-  forgetNext(): void {
-    for (const { next } of this.#sources.values()) while (next.shift() !== undefined);
+  /** Those up to a position that were not taken. No take gets them any more. */
+  withdraw(last: number): Delivered[] {
+    const withdrawn: Delivered[] = []
+    for (const { next } of this.#sources.values()) {
+      for (let left = next.length; left > 0; left--) {
+        const each = next.shift() as Delivered
+        if (each.position <= last) withdrawn.push(each)
+        else next.push(each)
+      }
+    }
+    return withdrawn
+  }
+
+  /** One that was taken or withdrawn is the next of its source, unless it is acknowledged by now. */
+  offerAgain(delivered: Delivered): void {
+    if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).next.unshift(delivered)
   }
 
   /**

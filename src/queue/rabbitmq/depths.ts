@@ -8,8 +8,7 @@
  */
 import type { Channel } from 'amqplib'
 import { Rounds } from '../../std/rounds.ts'
-import { stateOf } from './browse.ts'
-import { withChannel } from './calls.ts'
+import { stateOf, withChannel } from './calls.ts'
 import type { TokenHost } from './token.ts'
 import { messagesName } from './topology.ts'
 

@@ -11,8 +11,7 @@ import { type QueueLease, type QueueTopic, sharedPartition, type TopicOptions } 
 import type { DeadLettersHost } from './dead-letters.ts'
 import { rabbitmqHarness } from './harness.ts'
 import { LeaseToken, type TokenHost } from './token.ts'
-import { stateOf } from './browse.ts'
-import { withChannel } from './calls.ts'
+import { stateOf, withChannel } from './calls.ts'
 import { deadName, declareDefinition, definitionName, intakeName, leaseName, messagesName, scheduleName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')

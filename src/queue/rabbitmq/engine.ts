@@ -17,18 +17,19 @@ import {
   type QueueEngine,
   type QueueTopic,
   type TopicOptions,
+  type Upgraded,
   topicUnknown,
   queueClosed,
 } from '../contract.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
-import { withChannel } from './calls.ts'
 import { RabbitConnection } from './connection.ts'
 import { type KnownOptions, knownOptions, type RabbitmqQueueOptions } from './options.ts'
 import { findPartitions, hasFirstFormat } from './find-topic.ts'
 import { Publisher } from './publisher.ts'
 import { RabbitTopic } from './topic.ts'
 import { declareTopic } from './topology.ts'
+import { checkNotUpgrading, upgradeTopic, warnOfOldQueues } from './upgrade.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 /** How long a closing queue waits for the broker to have what it moves, in milliseconds. */
@@ -53,7 +54,7 @@ export interface RabbitmqStatus {
   readonly confirmWindow: number
   /** Messages that wait for room in the window, for the connection, or for the end of an alarm. */
   readonly waiting: number
-  /** How often both connections were opened again. */
+  /** How often its connections were opened again. */
   readonly reconnects: number
   /** Messages that were published again after a loss. */
   readonly republished: number
@@ -95,7 +96,7 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
       unconfirmed: this.publisher.inFlight,
       confirmWindow: this.publisher.window,
       waiting: this.publisher.waiting,
-      reconnects: Math.max(0, publishing.opened - 1) + Math.max(0, consuming.opened - 1),
+      reconnects: publishing.reconnects + consuming.reconnects,
       republished: this.publisher.republished,
       lastError: publishing.lastError ?? consuming.lastError,
     }
@@ -107,8 +108,10 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     const { name, partitions } = options
     const known = this.#topics.get(name)
     if (known !== undefined && known.partitions !== partitions) throw partitionsDiffer(name, known.partitions, partitions)
+    await checkNotUpgrading(this, name, options.groups)
     const isFirstFormat = known?.isFirstFormat ?? (await hasFirstFormat(this.consuming, this.options, name))
-    await withChannel(this.consuming, this.options, (channel) => declareTopic(channel, this.options, options, isFirstFormat))
+    const areGuarded = await declareTopic(this.consuming, this.options, options, isFirstFormat)
+    if (!areGuarded && known === undefined) warnOfOldQueues(this, name, options.groups)
     const topic = this.#topic(name, partitions, isFirstFormat)
     topic.know(options)
     return topic
@@ -125,14 +128,20 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
   async find(name: string, groups: readonly string[]): Promise<QueueTopic> {
     checkQueueName('topic', name)
     this.#life.check()
+    await checkNotUpgrading(this, name, groups)
     const partitions = await findPartitions(this.consuming, this.options, name, groups)
     const isFirstFormat = await hasFirstFormat(this.consuming, this.options, name)
     // Its groups lack queues, unless a program has declared them since.
-    if (isFirstFormat)
-      await withChannel(this.consuming, this.options, (channel) => declareTopic(channel, this.options, { name, partitions, groups }, true))
+    if (isFirstFormat) await declareTopic(this.consuming, this.options, { name, partitions, groups }, true)
     const topic = this.#topic(name, partitions, isFirstFormat)
     topic.know({ groups })
     return topic
+  }
+
+  async upgrade(name: string, groups: readonly string[]): Promise<Upgraded> {
+    checkQueueName('topic', name)
+    this.#life.check()
+    return this.#life.during(upgradeTopic(this, name, groups, this.#life.signal))
   }
 
   async topics(): Promise<string[]> {

@@ -4,8 +4,9 @@
  */
 import { tlsFailure } from '../../connections/tls.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { shown } from '../../std/shown.ts'
 import { errorMessage, fieldOf } from '../../std/thrown.ts'
-import type { Target } from './options.ts'
+import type { KnownOptions, Target } from './options.ts'
 
 /** An error of the client may carry the reply code of the broker. */
 export function replyCode(error: unknown): number | null {
@@ -22,12 +23,17 @@ export function connectError(target: Target, error: unknown): HeadraceError {
   if (failure !== null) return failure
   if (/ACCESS[_-]REFUSED|Login was refused/i.test(said))
     return new HeadraceError('engine-refused', `${where} refused the user '${target.username}' or its password. Correct them in its url.`)
+  if (/number of channels opened/.test(said))
+    return new HeadraceError(
+      'engine-unavailable',
+      `${where} allows no more channels: ${target.clean(reasonIn(said))}. Raise that limit: each partition that is consumed takes two.`,
+    )
   // The client tells only that the broker closed the connection instead of opening the virtual host.
   if (/Expected ConnectionOpenOk; got <ConnectionClose/.test(said) || /NOT[_-]ALLOWED/.test(said)) {
     const { vhost, username } = target
     return new HeadraceError(
       'engine-refused',
-      `${where} does not open the virtual host '${vhost}' for the user '${username}': it does not exist, or the user has no rights there. Run rabbitmqctl add_vhost '${vhost}' and rabbitmqctl set_permissions -p '${vhost}' ${username} '.*' '.*' '.*', or correct the url.`,
+      `${where} does not open the virtual host '${vhost}' for the user '${username}': it does not exist, the user has no rights there, or a limit of connections is reached. Run rabbitmqctl add_vhost '${vhost}' and rabbitmqctl set_permissions -p '${vhost}' ${username} '.*' '.*' '.*', or correct the url.`,
     )
   }
   if (/SASL mechanism/.test(said))
@@ -60,6 +66,21 @@ export function channelError(target: Target, what: string, error: unknown): Head
     default:
       return new HeadraceError('engine-unavailable', `${where} went away while ${what}: ${said}.`)
   }
+}
+
+/** The client counts the channels of a connection itself, against the `channel_max` of the broker. */
+export const isOutOfChannels = (error: unknown): boolean => errorMessage(error).includes('No channels left')
+
+/** The broker has closed a channel. No call hears of it when that was for a message held too long. */
+export function warnOfTimeout({ target, consumerTimeoutMs }: KnownOptions, error: unknown): void {
+  const ms = /acknowledgement .* timed out\. Timeout value used: (\d+) ms/.exec(errorMessage(error))?.[1]
+  if (ms === undefined) return
+  const remedy =
+    Number(ms) < consumerTimeoutMs
+      ? `Give rabbitmqQueue consumerTimeoutMs: ${ms}.`
+      : 'Give messages with such long handlers a key, or raise consumer_timeout there.'
+  const message = `RabbitMQ at ${target.address} has ended a consumer that held a message for ${ms} ms, so its messages come again. ${remedy}`
+  process.emitWarning(shown(message), { code: 'HEADRACE_CONSUMER_TIMEOUT' })
 }
 
 /** The part that the broker wrote. */

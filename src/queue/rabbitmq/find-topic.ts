@@ -12,8 +12,7 @@
 import type { Channel } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
 import { checkQueueName, partitionsLimit, topicUnknown } from '../contract.ts'
-import { stateOf } from './browse.ts'
-import { answered, withChannel } from './calls.ts'
+import { answered, stateOf, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import type { KnownOptions } from './options.ts'
 import {
@@ -39,7 +38,7 @@ export async function findPartitions(
   let partitions = 0
   for (const group of groups) {
     checkQueueName('group', group)
-    const isThere = (queue: string): Promise<boolean> => exists(connection, options, (channel) => stateOf(channel, options, queue))
+    const isThere = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
     const last = deadName(topic, group)
     if (!(await isThere(last)))
       throw new HeadraceError(
@@ -57,20 +56,26 @@ export async function findPartitions(
  * declaration marks it before it adds those, and a new topic gets its intake after them.
  */
 export async function hasFirstFormat(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<boolean> {
-  const isThere = (queue: string): Promise<boolean> => exists(connection, options, (channel) => stateOf(channel, options, queue))
+  const isThere = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
   if (!(await isThere(intakeName(topic)))) return false
   if (!(await isThere(waitName(topic, waitSteps[0] as number)))) return true
   return hasExchange(connection, options, firstFormatName(topic))
 }
 
-const hasExchange = (connection: RabbitConnection, options: KnownOptions, exchange: string): Promise<boolean> =>
+export const hasQueue = (connection: RabbitConnection, options: KnownOptions, queue: string): Promise<boolean> =>
+  exists(connection, options, (channel) => stateOf(channel, options, queue))
+
+export const hasExchange = (connection: RabbitConnection, options: KnownOptions, exchange: string): Promise<boolean> =>
   exists(connection, options, (channel) => answered(options, `looking at exchange '${exchange}'`, channel.checkExchange(exchange)))
 
 async function declaredPartitions(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<number> {
-  const isDeclared =
-    (await exists(connection, options, (channel) => stateOf(channel, options, definitionName(topic)))) &&
-    (await hasExchange(connection, options, declaredName(topic)))
-  if (!isDeclared) throw topicUnknown(topic)
+  if (!(await hasExchange(connection, options, declaredName(topic)))) throw topicUnknown(topic)
+  return definedPartitions(connection, options, topic)
+}
+
+/** Also of a topic that is not complete. */
+export async function definedPartitions(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<number> {
+  if (!(await hasQueue(connection, options, definitionName(topic)))) throw topicUnknown(topic)
   try {
     // No queue can have this number: were it gone by now, none would be made.
     await withChannel(connection, options, (channel) => declareDefinition(channel, options, topic, -1))

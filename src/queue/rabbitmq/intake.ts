@@ -15,10 +15,11 @@ import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { partitionName } from '../contract.ts'
 import { answered, closeChannel, openChannel, settled } from './calls.ts'
+import { rejectEvicted } from './evicted.ts'
 import { Forwarding } from './forwarding.ts'
 import type { LeaseHost } from './lease.ts'
 import type { Outgoing } from './publisher.ts'
-import { exchangeName, intakeName, intakePrefetch, queuePrefix } from './topology.ts'
+import { declareEvicted, exchangeName, intakeName, intakePrefetch, queuePrefix } from './topology.ts'
 import { dueOf, DueSoon, nextWait, targetOf, waitingOnly } from './waiting.ts'
 import { placeFor, propertiesAgain } from './wire.ts'
 
@@ -72,6 +73,9 @@ export class Intake {
     const forward = (raw: ConsumeMessage): void => forwarding.add({ raw, ...this.#next(raw) })
     const soon = new DueSoon((due) => due.forEach(forward), turn.signal)
     try {
+      // A topic of an earlier release that was found, not declared, has none.
+      await declareEvicted(channel, options, intakeName(name))
+      await rejectEvicted(channel, options, intakeName(name))
       await answered(options, 'setting the prefetch', channel.prefetch(intakePrefetch))
       turn.check()
       await answered(

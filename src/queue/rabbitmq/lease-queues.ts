@@ -1,8 +1,7 @@
 /** The queues on which leases are asked for (`token.ts`): made when somebody asks for one first. */
 import { HeadraceError } from '../../std/errors.ts'
 import { isPassing } from '../../std/insist.ts'
-import { stateOf } from './browse.ts'
-import { withChannel } from './calls.ts'
+import { stateOf, withChannel } from './calls.ts'
 import { LeaseToken, type TokenHost } from './token.ts'
 import { declareLease } from './topology.ts'
 
@@ -27,7 +26,10 @@ export class LeaseQueues {
     }
     try {
       const { consumers } = await withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
-      return consumers > 0 ? null : await LeaseToken.claim(this.#host, queue)
+      if (consumers > 0) return null
+      // A claim that cannot succeed would count as a delivery of the record, and a policy may limit those.
+      if (this.#host.publisher.isBlocked) await this.checkClaimable()
+      return await LeaseToken.claim(this.#host, queue)
     } catch (error) {
       // Somebody deleted it: the next call makes it again.
       if (HeadraceError.is(error) && error.code === 'topic-unknown') this.#ready.delete(queue)

@@ -11,11 +11,10 @@ import { within } from '../../std/within.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { type NewMessage, type QueueLease, type QueueMessage, sharedPartition } from '../contract.ts'
 import { type Meddle, meddled } from '../processes/meddler.ts'
-import { stateOf } from './browse.ts'
-import { withChannel } from './calls.ts'
+import { stateOf, withChannel } from './calls.ts'
 import { redrive, statusOf } from '../status.ts'
 import { rabbitmqQueue } from './engine.ts'
-import { RabbitLease } from './lease.ts'
+import { OrderedLease } from './ordered-lease.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
 import { LeaseToken } from './token.ts'
 import type { RabbitTopic } from './topic.ts'
@@ -126,7 +125,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await withChannel(topic.consuming, topic.options, (channel) => declareLease(channel, topic.options, leaseName('t', 'g', 0)))
     let token: LeaseToken | null = null
     while (token === null) token = await LeaseToken.claim(topic, leaseName('t', 'g', 0))
-    await Promise.allSettled([RabbitLease.open(topic, { group: 'g', partition: 0, ttlMs: 60_000 }, token), token.close()])
+    await Promise.allSettled([OrderedLease.open(topic, { group: 'g', partition: 0, ttlMs: 60_000 }, token), token.close()])
     await expect.poll(() => stateIn(topic, messagesName('t', 'g', 0)), { timeout: patienceMs }).toMatchObject({ consumers: 0 })
   })
 

@@ -33,6 +33,8 @@ export interface RabbitmqQueueOptions {
   readonly waitingMax?: number | undefined
   /** Messages that a partition's consumer has before it acknowledges: AMQP counts no bytes, so bound their size too. Default: 5000. */
   readonly prefetch?: number | undefined
+  /** The `consumer_timeout` of the broker, which it tells no client, in milliseconds. Messages that wait here are fetched anew before it. Default: 1800000. */
+  readonly consumerTimeoutMs?: number | undefined
 }
 
 export interface KnownOptions {
@@ -46,6 +48,7 @@ export interface KnownOptions {
   readonly confirmWindowBytes: number
   readonly waitingMax: number
   readonly prefetch: number
+  readonly consumerTimeoutMs: number
 }
 
 /** Where a broker is and who we are there. Printing it shows no password. */
@@ -124,6 +127,7 @@ const numbers = {
   waitingMax: { default: 100_000, min: 1, max: 10_000_000 },
   // AMQP's count has 16 bits, and 0 would be without a bound.
   prefetch: { default: 5_000, min: 1, max: 65_535 },
+  consumerTimeoutMs: { default: 30 * 60_000, min: 1_000, max: 365 * 86_400_000 },
 } as const
 
 /** The smallest window that is found, in messages. */

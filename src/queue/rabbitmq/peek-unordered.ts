@@ -7,8 +7,8 @@
  * whole, and keeps its order; of a longer one only what is shown.
  */
 import type { ConsumeMessage } from 'amqplib'
-import { browseMax, holdFirst, stateOf } from './browse.ts'
-import { acknowledge, answered, withChannel } from './calls.ts'
+import { browseMax, holdFirst } from './browse.ts'
+import { acknowledge, answered, stateOf, withChannel } from './calls.ts'
 import { channelError } from './errors.ts'
 import type { Confirmation, Publisher } from './publisher.ts'
 import type { TokenHost } from './token.ts'

@@ -42,6 +42,19 @@ export interface Outgoing {
 
 export type Confirmation = 'confirmed' | 'refused' | 'returned'
 
+/** Throws unless all messages, each sent straight to a queue, were confirmed. */
+export function checkKept(messages: readonly Outgoing[], answers: readonly Confirmation[]): void {
+  const index = answers.findIndex((answer) => answer !== 'confirmed')
+  if (index === -1) return
+  const queue = messages[index]?.routingKey
+  if (answers[index] === 'refused')
+    throw new HeadraceError(
+      'queue-full',
+      `RabbitMQ refused messages for '${queue}': a policy bounds that queue. Make room there, or raise the limit.`,
+    )
+  throw new HeadraceError('topic-unknown', `The queue '${queue}' is gone. Declare its topic again.`)
+}
+
 interface Call {
   readonly answers: Confirmation[]
   readonly answer: Deferred<Confirmation[]>

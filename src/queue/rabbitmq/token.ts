@@ -28,7 +28,7 @@ import { isPassing } from '../../std/insist.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Rounds } from '../../std/rounds.ts'
 import { within } from '../../std/within.ts'
-import { answered, closeChannel, openChannel } from './calls.ts'
+import { answered, closeChannel, openChannel, stateOf } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { channelError } from './errors.ts'
 import type { KnownOptions } from './options.ts'
@@ -56,15 +56,18 @@ const claimWaitMs = 200
 const claimsMax = 6
 /** Positions that one record sets aside: more than a lease can deliver before its next record. */
 const positionsBlock = 2 ** 30
-/** Age at which a record is replaced, in milliseconds: far below the consumer timeout of the broker. */
+/** Age at which a record is replaced, in milliseconds, and as a share of the consumer timeout of the broker. */
 const recordAgeMaxMs = 4 * 60_000
+const recordAgeShare = 1 / 4
+
+const newNonce = (): string => randomBytes(9).toString('base64url')
 
 export class LeaseToken {
   readonly #host: TokenHost
   readonly #queue: string
   readonly #awaited = new Map<string, Deferred<boolean>>()
   readonly #tries = new Map<string, readonly [number, number]>()
-  readonly #held: { readonly record: LeaseRecord | null; readonly raw: ConsumeMessage }[] = []
+  readonly #held = new Set<{ readonly record: LeaseRecord | null; readonly raw: ConsumeMessage; readonly at: number }>()
   readonly #channel: Channel
   readonly #life = new Lifetime()
   #granted = false
@@ -73,6 +76,8 @@ export class LeaseToken {
   #reserved = 0
   #previousDied = false
   readonly #writes = new Rounds(() => this.#write())
+  /** The nonce of the record that counts. */
+  #written = ''
   #isGivenBack = false
   #stopRenewing = (): void => {}
 
@@ -138,6 +143,13 @@ export class LeaseToken {
     if (!(await this.#writes.next())) throw new HeadraceError('lease-lost', 'The lease is over.')
   }
 
+  /** Resolves when the broker has shown that the lease is still ours: by a record, or in an alarm by an answer on its channel. */
+  async confirm(): Promise<void> {
+    const { publisher, options } = this.#host
+    if ((await publisher.alarm()) === null) return this.note([])
+    await stateOf(this.#channel, options, this.#queue)
+  }
+
   /** The message is done. */
   forget(id: string): void {
     this.#tries.delete(id)
@@ -164,7 +176,7 @@ export class LeaseToken {
     // Again and again: a holder that leaves in the middle has dropped the first ones.
     for (let claims = 1; !(await this.#send({ kind: 'claim', epoch: 0, reserved: 0, isHeld: false, tries: {} }, claimWaitMs)); claims++)
       if (this.#life.isOver || claims >= claimsMax) return false
-    const records = this.#held.flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
+    const records = [...this.#held].flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
     // One that an earlier holder had sent off may come behind those of the next.
     const newest = Math.max(...records.map(({ epoch }) => epoch))
     const last = records.findLast(({ epoch }) => epoch === newest)
@@ -175,7 +187,9 @@ export class LeaseToken {
     for (const [id, tries] of Object.entries(last?.tries ?? {})) this.#tries.set(id, tries)
     this.#granted = true
     if (!(await this.#reserve())) return false
-    this.#stopRenewing = this.#life.every(recordAgeMaxMs, 'idle', () => this.#renew())
+    const ageMs = Math.min(recordAgeMaxMs, this.#host.options.consumerTimeoutMs * recordAgeShare)
+    this.#life.every(ageMs, 'idle', () => this.#fetchAnew(ageMs * 1.5))
+    this.#stopRenewing = this.#life.every(ageMs, 'idle', () => this.#renew())
     return true
   }
 
@@ -185,6 +199,15 @@ export class LeaseToken {
    */
   async #renew(): Promise<void> {
     if (!(await this.#reserve().catch(isPassing))) this.#life.end()
+  }
+
+  /** A record that could not be replaced goes back, and comes to its single active consumer again: that takes no publishing. */
+  #fetchAnew(ageMaxMs: number): void {
+    for (const held of this.#held) {
+      if (performance.now() - held.at < ageMaxMs) continue
+      this.#held.delete(held)
+      this.#answer('nack', held.raw)
+    }
   }
 
   /** Sets aside another block of positions. False when the lease is lost. */
@@ -199,15 +222,20 @@ export class LeaseToken {
   async #write(): Promise<boolean> {
     const tries = Object.fromEntries(this.#tries)
     const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld: !this.#isGivenBack, tries } as const
-    if (!(await this.#send(record, this.#host.options.timeoutMs))) return false
-    // All but the new record, which is the last of ours.
-    for (const { raw } of this.#held.splice(0, this.#held.length - 1)) this.#acknowledge(raw)
+    const nonce = newNonce()
+    if (!(await this.#send(record, this.#host.options.timeoutMs, nonce))) return false
+    this.#written = nonce
+    for (const held of this.#held) {
+      if (held.record?.nonce === nonce) continue
+      this.#held.delete(held)
+      this.#answer('ack', held.raw)
+    }
     return !this.#life.isOver
   }
 
   /** Sends a record and waits until it comes back to us. False when it did not in time, or the lease is lost. */
-  async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number): Promise<boolean> {
-    const record: LeaseRecord = { ...content, nonce: randomBytes(9).toString('base64url') }
+  async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number, nonce = newNonce()): Promise<boolean> {
+    const record: LeaseRecord = { ...content, nonce }
     if (this.#life.isOver) return false
     const back = deferred<boolean>()
     this.#awaited.set(record.nonce, back)
@@ -236,18 +264,18 @@ export class LeaseToken {
     if (raw === null) return this.#life.end()
     if (this.#life.isOver) return
     const record = recordFrom(raw)
-    const isOwn = record !== null && this.#awaited.has(record.nonce)
+    const isOwn = record !== null && (this.#awaited.has(record.nonce) || record.nonce === this.#written)
     if (this.#granted && !isOwn) {
-      this.#acknowledge(raw)
+      this.#answer('ack', raw)
       return
     }
-    this.#held.push({ record, raw })
+    this.#held.add({ record, raw, at: performance.now() })
     if (isOwn) this.#awaited.get(record.nonce)?.resolve(true)
   }
 
-  #acknowledge(raw: ConsumeMessage): void {
+  #answer(how: 'ack' | 'nack', raw: ConsumeMessage): void {
     try {
-      this.#channel.ack(raw)
+      this.#channel[how](raw)
     } catch {
       // The channel or its connection is closing.
       this.#life.end()

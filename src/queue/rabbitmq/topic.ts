@@ -28,18 +28,20 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
 import { allPartitions, lowestPartition } from '../partition.ts'
 import { Appending } from './appending.ts'
-import { browse, inTurn, stateOf } from './browse.ts'
-import { answered, withChannel } from './calls.ts'
+import { browse, inTurn } from './browse.ts'
+import { answered, stateOf, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { DelayedMessages } from './delayed-messages.ts'
 import { Depths } from './depths.ts'
 import { Intake } from './intake.ts'
 import { LeaseQueues } from './lease-queues.ts'
-import { type LeaseHost, RabbitLease } from './lease.ts'
+import type { LeaseHost, RabbitLease } from './lease.ts'
 import type { KnownOptions } from './options.ts'
+import { OrderedLease } from './ordered-lease.ts'
 import { peekUnordered } from './peek-unordered.ts'
-import type { Outgoing, Publisher } from './publisher.ts'
+import { checkKept, type Outgoing, type Publisher } from './publisher.ts'
+import { SharedLease } from './shared-lease.ts'
 import { StatusLog } from './status-log.ts'
 import type { TokenHost } from './token.ts'
 import { againName, leaseName, messagesName, scheduleName } from './topology.ts'
@@ -147,7 +149,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     const token = partition === sharedPartition ? null : await this.#leaseQueues.claim(leaseName(this.name, group, partition))
     if (token === null && partition !== sharedPartition) return null
     try {
-      const lease = await RabbitLease.open(this, asked, token)
+      const lease = await (token === null ? SharedLease.open(this, asked) : OrderedLease.open(this, asked, token))
       this.#leases.add(lease)
       if (lease.lost.aborted) this.#leases.delete(lease)
       if (this.#life.isOver) lease.lose()
@@ -300,13 +302,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   async keep(messages: readonly Outgoing[]): Promise<void> {
-    const answers = await this.publisher.send(messages)
-    const index = answers.findIndex((answer) => answer !== 'confirmed')
-    if (index === -1) return
-    const queue = messages[index]?.routingKey
-    if (answers[index] === 'refused')
-      throw new HeadraceError('queue-full', `RabbitMQ refused messages for '${queue}': a policy bounds that queue.`)
-    throw new HeadraceError('topic-unknown', `The queue '${queue}' is gone. Declare the topic '${this.name}' again.`)
+    checkKept(messages, await this.publisher.send(messages))
   }
 
   ended(lease: RabbitLease): void {

@@ -1,6 +1,6 @@
 /**
  * The queues and exchanges of a topic, their names and arguments. All are
- * durable; all others are quorum queues. Nothing is ever deleted or changed.
+ * durable; all but the stream are quorum queues. Only `upgrade.ts` ever deletes one.
  *
  * | name | what |
  * |---|---|
@@ -15,9 +15,15 @@
  * | `headrace:T:G:shared`, `…:shared-high`, `…:shared-low` | the messages without a key for group G, for all of its consumers |
  * | `headrace:T:G:again` | those of them that died with their process more than once: each consumer has one at a time |
  * | `headrace:T:G:dead` | the dead letters of group G |
+ * | `headrace:T:in:evicted`, `headrace:T:G:dead:evicted` | what a policy has taken out of these two, on its way back (`evicted.ts`) |
  * | `headrace:T:status` | a stream: how messages stand that somebody follows (`status-log.ts`) |
  *
  * `headrace:schedule:S` keeps when the schedule S was last due, as a lease keeps tries.
+ *
+ * Policies of the operator join the arguments of a queue, and the lower limit wins. So
+ * every queue with messages of the user is *guarded*: when it is full it refuses, and
+ * what it evicts goes to another queue. Those of earlier releases are not, and are
+ * used as they are.
  *
  * Names of topics and groups have no colon.
  */
@@ -26,7 +32,8 @@ import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { partitionName, partitionsDiffer, type TopicOptions } from '../contract.ts'
 import { allPartitions } from '../partition.ts'
-import { answered } from './calls.ts'
+import { answered, withChannel } from './calls.ts'
+import type { RabbitConnection } from './connection.ts'
 import { reasonIn, replyCode } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 
@@ -51,6 +58,9 @@ export const waitName = (topic: string, ms: number): string => `headrace:${topic
 export const leaseName = (topic: string, group: string, partition: number): string => `headrace:${topic}:${group}:${partition}:lease`
 export const statusesName = (topic: string): string => `headrace:${topic}:status`
 export const deadName = (topic: string, group: string): string => `headrace:${topic}:${group}:dead`
+export const evictedName = (queue: string): string => `${queue}:evicted`
+/** Whether a queue has one of `evictedName` beside it. */
+export const hasEvicted = (queue: string): boolean => /:(in|dead)$/.test(queue)
 
 /** Messages of the intake that one process holds. Who looks into it holds as many, or the order could turn. */
 export const intakePrefetch = 1_000
@@ -60,47 +70,113 @@ export const waitSteps = [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 10
 
 const single = { 'x-single-active-consumer': true }
 
-/** Makes what is missing of a topic. The order tells the formats apart, whenever it is cut off: see `hasFirstFormat`. */
-export async function declareTopic(
-  channel: Channel,
+/** The broker moves with confirms only from a queue that refuses what is too much. */
+const guarded = (evictsTo: string): Record<string, string> => ({
+  'x-overflow': 'reject-publish',
+  'x-dead-letter-strategy': 'at-least-once',
+  'x-dead-letter-exchange': '',
+  'x-dead-letter-routing-key': evictsTo,
+})
+
+/** A queue that holds messages of the user until somebody takes them. */
+export interface MessageQueue {
+  readonly name: string
+  readonly evictsTo: string
+  readonly isOrdered: boolean
+  /** Under which it is bound to the exchange of its topic. */
+  readonly routingKey?: string
+}
+
+export const intakeOf = (topic: string): MessageQueue => ({
+  name: intakeName(topic),
+  evictsTo: evictedName(intakeName(topic)),
+  isOrdered: true,
+})
+
+/** In the order in which they are made. */
+export function queuesOf(topic: string, group: string, partitions: number): MessageQueue[] {
+  const dead = deadName(topic, group)
+  return [
+    { name: againName(topic, group), evictsTo: dead, isOrdered: false },
+    ...allPartitions(partitions).map((partition) => ({
+      name: messagesName(topic, group, partition),
+      evictsTo: dead,
+      isOrdered: partition >= 0,
+      routingKey: partitionName(partition),
+    })),
+    // The last one: nobody consumes it in the moment in which another process makes it, and its leader is not there yet.
+    { name: dead, evictsTo: evictedName(dead), isOrdered: false },
+  ]
+}
+
+/**
+ * Makes what is missing of a topic, and answers whether all of its queues are guarded.
+ * The order tells the formats apart, whenever it is cut off: see `hasFirstFormat`.
+ */
+export function declareTopic(
+  connection: RabbitConnection,
   options: KnownOptions,
   { name, partitions, groups }: Omit<TopicOptions, 'messagesMax'>,
   isFirstFormat: boolean,
-): Promise<void> {
-  await declareDefinition(channel, options, name, partitions)
-  const exchange = exchangeName(name)
-  await declareExchange(channel, options, exchange)
-  if (isFirstFormat) await declareExchange(channel, options, firstFormatName(name))
-  for (const ms of waitSteps) {
-    await declareQueue(channel, options, waitName(name, ms), {
-      'x-message-ttl': ms,
-      'x-dead-letter-exchange': '',
-      'x-dead-letter-routing-key': intakeName(name),
-      // Moved with confirms, which the broker does only for a queue that refuses what is too much.
-      'x-dead-letter-strategy': 'at-least-once',
-      'x-overflow': 'reject-publish',
-    })
-  }
-  await declareQueue(channel, options, intakeName(name), single)
-  for (const group of groups) {
-    await declareQueue(channel, options, againName(name, group), {})
-    for (const partition of allPartitions(partitions)) {
-      const queue = messagesName(name, group, partition)
-      await declareQueue(channel, options, queue, partition < 0 ? {} : single)
-      await declared(
-        options,
-        `the binding of queue '${queue}'`,
-        'a binding without arguments',
-        channel.bindQueue(queue, exchange, partitionName(partition)),
-      )
+): Promise<boolean> {
+  return withChannel(connection, options, async (channel) => {
+    await declareDefinition(channel, options, name, partitions)
+    await declareExchange(channel, options, exchangeName(name))
+    if (isFirstFormat) await declareExchange(channel, options, firstFormatName(name))
+    for (const ms of waitSteps)
+      await declareQueue(channel, options, waitName(name, ms), { 'x-message-ttl': ms, ...guarded(intakeName(name)) })
+    let areGuarded = true
+    for (const queues of [[intakeOf(name)], ...groups.map((group) => queuesOf(name, group, partitions))]) {
+      // Each wrong guess is an error in the log of the broker, and the queues of a group are mostly alike.
+      let isGuarded = true
+      for (const queue of queues) {
+        isGuarded = await declareEither(connection, options, queue, isGuarded)
+        areGuarded &&= isGuarded
+        await bind(channel, options, name, queue)
+      }
     }
-    // The last one: nobody consumes it in the moment in which another process makes it, and its leader is not there yet.
-    await declareQueue(channel, options, deadName(name, group), {})
-  }
-  await declareExchange(channel, options, declaredName(name))
+    await declareExchange(channel, options, declaredName(name))
+    return areGuarded
+  })
 }
 
-const declareExchange = (channel: Channel, options: KnownOptions, exchange: string): Promise<void> =>
+/** Answers whether a queue is guarded. One that is missing is made as `guess` says. */
+export async function declareEither(
+  connection: RabbitConnection,
+  options: KnownOptions,
+  queue: MessageQueue,
+  guess = true,
+): Promise<boolean> {
+  const declareAs = async (isGuarded: boolean): Promise<boolean> => {
+    await withChannel(connection, options, (channel) => declareMessages(channel, options, queue, isGuarded))
+    return isGuarded
+  }
+  const isOther = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-differs'
+  try {
+    return await declareAs(guess)
+  } catch (first) {
+    if (!isOther(first)) throw first
+    return declareAs(!guess).catch((second: unknown) => {
+      // It is neither: the error says how a guarded one looks.
+      throw guess && isOther(second) ? first : second
+    })
+  }
+}
+
+export async function declareMessages(channel: Channel, options: KnownOptions, queue: MessageQueue, isGuarded = true): Promise<void> {
+  const { name, evictsTo, isOrdered } = queue
+  if (hasEvicted(name)) await declareEvicted(channel, options, name)
+  await declareQueue(channel, options, name, { ...(isOrdered && single), ...(isGuarded && guarded(evictsTo)) })
+}
+
+export const declareEvicted = (channel: Channel, options: KnownOptions, queue: string): Promise<void> =>
+  declareQueue(channel, options, evictedName(queue), guarded(queue))
+
+export async function bind(channel: Channel, options: KnownOptions, topic: string, { name, routingKey }: MessageQueue): Promise<void> {
+  if (routingKey !== undefined) await answered(options, `binding queue '${name}'`, channel.bindQueue(name, exchangeName(topic), routingKey))
+}
+
+export const declareExchange = (channel: Channel, options: KnownOptions, exchange: string): Promise<void> =>
   declared(options, `exchange '${exchange}'`, 'a durable direct exchange', channel.assertExchange(exchange, 'direct', { durable: true }))
 
 /** Throws 'topic-differs', with the number that it has, when it has another number of partitions. */

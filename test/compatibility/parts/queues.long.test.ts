@@ -60,8 +60,11 @@ const servers = { sqlite: [], postgres: ['postgres'], rabbitmq: ['rabbitmq', 'ma
 
 for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
   describeOn(servers[name], `a queue on ${name}`, () => {
-    it.each(releases)('of %s has every message once, in the order of its key, and goes on', async (release) => {
+    const states = name === 'rabbitmq' ? ['as it is', 'upgraded'] : ['as it is']
+    const cases = releases.flatMap((release) => states.map((state) => [release, state] as const))
+    it.each(cases)('of %s, %s, has every message once, in the order of its key, and goes on', async (release, state) => {
       const { open, shop } = await engines[name](release)
+      if (state === 'upgraded') expect((await closedAtEnd(open()).upgrade?.('orders', orders.groups))?.messages).toBeGreaterThan(20)
       const isFirst = release === '81a1c7f'
       const isBroker = name === 'rabbitmq'
       // Two processes at once, and one that comes later.

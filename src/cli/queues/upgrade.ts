@@ -1,0 +1,36 @@
+/** What `headrace queue upgrade` does. */
+import { standardGroup } from '../../queue/contract.ts'
+import { confirmed } from '../confirm.ts'
+import { CliError, exitCodes } from '../exit.ts'
+import { counted, type Terminal } from '../terminal.ts'
+import { type QueueFlags, withQueues } from './engine.ts'
+
+export interface UpgradeFlags extends QueueFlags {
+  readonly group?: readonly string[]
+  readonly yes?: boolean
+}
+
+/** Resolves with the exit code. */
+export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string): Promise<number> {
+  const { group: groups = [standardGroup], yes } = flags
+  return withQueues(flags, async (engine) => {
+    if (engine.upgrade === undefined)
+      throw new CliError(
+        exitCodes.failed,
+        'queue-unsupported',
+        'Only RabbitMQ needs this step.',
+        'This queue is upgraded when your program opens it.',
+      )
+    const what = `Replace the queues of ${topic}, whose publishers must all be stopped`
+    if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
+    const { queues, messages } = await engine.upgrade(topic, groups)
+    terminal.document({ topic, groups, queues, messages })
+    const whose = `${topic} for ${groups.join(', ')}`
+    terminal.print(
+      queues === 0
+        ? `The queues of ${whose} are up to date.`
+        : `Replaced ${counted(queues, 'queue')} of ${whose}, and moved ${counted(messages, 'message')}.`,
+    )
+    return exitCodes.ok
+  })
+}

@@ -1,0 +1,78 @@
+/**
+ * Messages that a policy (`delivery-limit`) evicts from the dead letters or the intake.
+ * Every look into a queue counts as a delivery, and neither has a place further on.
+ *
+ * So each evicts to a queue beside it, which evicts back to it. The broker lets a message
+ * go round only when a client has rejected it on the way. That is all we do: it takes no
+ * publishing, and the broker keeps the message until its queue has room.
+ */
+import type { Channel, ConsumeMessage, Message } from 'amqplib'
+import { pause } from '../../std/backoff.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { fieldOf } from '../../std/thrown.ts'
+import { answered, stateOf, withChannel } from './calls.ts'
+import type { RabbitConnection } from './connection.ts'
+import type { KnownOptions } from './options.ts'
+import { evictedName, hasEvicted } from './topology.ts'
+
+/** The broker keeps the order of so many that are rejected at once. */
+const rejectedMax = 32
+/** How long nothing may arrive before the rest is not waited for, in milliseconds, and how often that is looked at. */
+const quietMs = 1_000
+const lookMs = 10
+
+export interface Eviction {
+  readonly queue: string
+  /** As the broker says it: 'delivery_limit', 'expired', 'maxlen' or 'rejected'. */
+  readonly reason: string
+  /** Milliseconds since 1970, of a whole second. */
+  readonly at: number
+}
+
+/** The newest first. Any client may have written the header. */
+export function evictionsOf({ properties }: Message): Eviction[] {
+  const deaths: unknown = properties.headers?.['x-death']
+  if (!Array.isArray(deaths)) return []
+  return deaths.flatMap((death: unknown) => {
+    const [queue, reason, seconds] = [fieldOf(death, 'queue'), fieldOf(death, 'reason'), fieldOf(fieldOf(death, 'time'), 'value')]
+    return typeof queue === 'string' && typeof reason === 'string' && typeof seconds === 'number'
+      ? { queue, reason, at: seconds * 1_000 }
+      : []
+  })
+}
+
+/** Sends back what is evicted from a queue, until the channel ends. */
+export async function rejectEvicted(channel: Channel, options: KnownOptions, queue: string): Promise<void> {
+  const reject = (raw: ConsumeMessage | null): void => {
+    try {
+      if (raw !== null) channel.reject(raw, false)
+    } catch {
+      // Without its channel the broker gives it to the next one.
+    }
+  }
+  const calls = [channel.prefetch(rejectedMax), channel.consume(evictedName(queue), reject)]
+  await answered(options, `consuming '${evictedName(queue)}'`, Promise.all(calls))
+}
+
+/** Resolves when a queue has what was evicted from it, or no more comes. `expected` messages are known to belong there: those on their way show nowhere. */
+export async function bringBack(connection: RabbitConnection, options: KnownOptions, queue: string, expected = 0): Promise<void> {
+  if (!hasEvicted(queue)) return
+  try {
+    await withChannel(connection, options, async (channel) => {
+      const readyIn = async (name: string): Promise<number> => (await stateOf(channel, options, name)).ready
+      const evicted = await readyIn(evictedName(queue))
+      if (evicted === 0 && expected === 0) return
+      let there = await readyIn(queue)
+      const all = Math.max(expected, there + evicted)
+      await rejectEvicted(channel, options, queue)
+      for (let grownAt = performance.now(); there < all && performance.now() - grownAt < quietMs; ) {
+        await pause(lookMs)
+        const ready = await readyIn(queue)
+        if (ready > there) [there, grownAt] = [ready, performance.now()]
+      }
+    })
+  } catch (error) {
+    // A topic of an earlier release has no such queue.
+    if (!HeadraceError.is(error) || error.code !== 'topic-unknown') throw error
+  }
+}

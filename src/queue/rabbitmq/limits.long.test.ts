@@ -1,0 +1,243 @@
+/** RabbitMQ under the rules of an operator: policies, a consumer timeout, few channels, an alarm. */
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { pause } from '../../std/backoff.ts'
+import type { HeadraceError } from '../../std/errors.ts'
+import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
+import { type QueueTopic, sharedPartition } from '../contract.ts'
+import { createQueue, Unprocessable } from '../index.ts'
+import {
+  closeClients,
+  declare,
+  firsts,
+  granted,
+  group,
+  newClient,
+  newTopic,
+  numbered,
+  partitions,
+  refusal,
+  takenUpTo,
+  upTo,
+  warningsOf,
+} from '../processes/rabbitmq-fixture.ts'
+import type { RabbitmqQueueOptions } from './options.ts'
+
+const missing = serverMissing('rabbitmq')
+const consumerTimeoutMs = 6_000
+const keyless = { key: '', partition: sharedPartition }
+const reason = { code: 'handler-failed', message: 'no', attempts: 1 }
+
+describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: RabbitmqServer
+  beforeAll(async () => {
+    server = await startRabbitmq({ settings: { channel_max: 12 } })
+    await server.ctl('set_policy', 'short', '^headrace:short-', '{"max-length":20}', '--apply-to', 'queues')
+    await server.ctl('set_policy', 'twice', '^headrace:twice-', '{"delivery-limit":2}', '--apply-to', 'queues')
+  })
+  afterAll(() => server.stop())
+  afterEach(closeClients)
+
+  /** `policy` is the one that its topic is under. */
+  async function opened(policy: 'short' | 'twice' | 'none', options: RabbitmqQueueOptions = {}) {
+    const { engine, proxy } = await newClient(server, options)
+    const errors: HeadraceError[] = []
+    const queue = createQueue({ engine, onError: (error) => errors.push(error) })
+    onTestFinished(() => queue.close())
+    const name = `${policy}-${newTopic()}`
+    await queue.declare(name, { partitions, groups: [group] })
+    return { engine, proxy, queue, errors, name, topic: await declare(engine, name) }
+  }
+
+  /** Appends one by one until the broker refuses; answers how many it has kept. */
+  async function filled(topic: QueueTopic, fields = {}, from = 0): Promise<number> {
+    for (let kept = 0; kept < 100; kept++) if ((await topic.append(numbered(from + kept, 1, fields)))[0] === 'full') return kept
+    throw new Error('nothing was refused')
+  }
+
+  const letters = (topic: QueueTopic, limit = 1_000) => topic.deadLetters({ group, limit })
+  const deadNumbers = async (topic: QueueTopic, limit?: number) => (await letters(topic, limit)).map(({ message }) => Number(message.body))
+
+  describe('max-length', () => {
+    it('refuses what is too much, and deletes nothing that it has confirmed', async () => {
+      const { topic } = await opened('short')
+      const kept = await filled(topic)
+      expect(firsts(await takenUpTo(await granted(topic), kept))).toEqual(upTo(kept))
+    })
+
+    it('keeps all dead letters, says that they have no room, and goes on when they have', async () => {
+      const { topic, queue, errors, name } = await opened('short')
+      const refuse = () => Promise.reject(new Unprocessable('no'))
+      const run = await queue.consumer.run(name, refuse, { group, retryMaxMs: 200 })
+      await expect.poll(() => run.stats().partitions.length).toBe(partitions + 1)
+      await topic.append(numbered(0, 30))
+      await expect.poll(() => errors.map(({ message }) => message).join()).toContain(":dead': a policy bounds")
+      const first = await letters(topic, 15)
+      expect(firsts(first.map(({ message }) => message))).toEqual(upTo(15))
+      await topic.drop({ group, letters: first.map(({ letter }) => letter) })
+      await expect.poll(() => deadNumbers(topic)).toEqual(upTo(30).slice(15))
+    })
+
+    it('gives messages without a key their next try though the queues that they go back to are full', async () => {
+      const { topic } = await opened('short')
+      await filled(topic, { ...keyless, availableAt: Date.now() + 60_000 }, 1_000)
+      await topic.append(numbered(0, 2, keyless))
+      const { engine } = await newClient(server, { consumerTimeoutMs: 60_000 })
+      const lease = (await (await declare(engine, topic.name)).lease({ group, partition: sharedPartition, ttlMs: 60_000 }))!
+      const take = () => lease.take({ messagesMax: 2, bytesMax: 1, waitMs: 20_000 })
+      const [[first], [second]] = [await take(), await take()]
+      await filled(topic, keyless, 2)
+      await lease.putBack(first!, { attempts: 1, crashes: 0 }, 60_000)
+      expect(await take()).toMatchObject([{ id: 'm-0', attempts: 1, interrupted: false }])
+      await lease.record([{ message: second!, attempts: 1, crashes: 1 }])
+      expect([...(await take()), ...(await take())]).toContainEqual(expect.objectContaining({ id: 'm-1', attempts: 1, crashes: 1 }))
+    })
+
+    it('leaves no letter behind that a redrive has put back before a queue refused', async () => {
+      const { topic } = await opened('short')
+      await topic.append([...numbered(0, 1), ...numbered(1, 1, keyless)])
+      for (const lease of [await granted(topic), (await topic.lease({ group, partition: sharedPartition, ttlMs: 60_000 }))!]) {
+        await lease.bury((await takenUpTo(lease, 1))[0]!, reason)
+        await lease.release()
+      }
+      await filled(topic, {}, 2)
+      expect((await refusal(topic.redrive({ group, limit: 10 }))).code).toBe('queue-full')
+      expect(await deadNumbers(topic)).toEqual([0])
+    })
+  })
+
+  describe('delivery-limit', () => {
+    it('makes dead letters of what came back too often, which say why, and are redriven in order', async () => {
+      const { topic, proxy } = await opened('twice')
+      await topic.append(numbered(0, 100))
+      for (let from = 0; from < 3; from++) {
+        const lease = await granted(topic)
+        await lease.bury((await takenUpTo(lease, 100 - from))[0]!, reason)
+        await (from === 0 ? proxy.drop() : lease.release())
+      }
+      await expect.poll(() => deadNumbers(topic)).toEqual(upTo(100))
+      expect((await letters(topic))[3]).toMatchObject({
+        reason: { code: 'message-evicted', message: expect.stringContaining('(delivery_limit)') },
+        diedAt: expect.closeTo(Date.now(), -6),
+      })
+      expect(await topic.redrive({ group, limit: 1_000 })).toBe(100)
+      expect(firsts(await takenUpTo(await granted(topic), 100))).toEqual(upTo(100))
+    })
+
+    it('shows the same dead letters, in their order, however often it is asked', async () => {
+      const { topic } = await opened('twice')
+      await topic.append(numbered(0, 60))
+      const lease = await granted(topic)
+      for (const [index, message] of (await takenUpTo(lease, 60)).entries()) {
+        await lease.bury(message, reason)
+        if (index < 52) continue
+        expect(await deadNumbers(topic)).toEqual(upTo(index + 1))
+        expect(await deadNumbers(topic, 1)).toEqual([0])
+      }
+    })
+
+    it('loses no message of the intake by looking at it', async () => {
+      const { topic } = await opened('twice')
+      await topic.append(numbered(0, 5, { availableAt: Date.now() + 300 }))
+      for (const _ of upTo(7)) expect(await topic.delayed(group, 10)).toHaveLength(5)
+      expect(firsts(await takenUpTo(await granted(topic), 5))).toEqual(upTo(5))
+    })
+  })
+
+  describe('few channels', () => {
+    it('consumes all partitions, on further connections, which end with the queue', async () => {
+      const { queue, errors, proxy } = await opened('none')
+      await queue.declare('wide', { partitions: 12 })
+      const handled = new Set<unknown>()
+      const run = await queue.consumer.run('wide', ({ value }) => void handled.add(value))
+      await expect.poll(() => run.stats().partitions.length).toBe(13)
+      await queue.counts()
+      expect(errors).toEqual([])
+      proxy.drop()
+      await Promise.all(upTo(200).map((number) => queue.producer.publish('wide', number, { key: `k${number}` })))
+      await expect.poll(() => handled.size).toBe(200)
+      await queue.close()
+      await queue.engine.close()
+      await expect.poll(() => server.ctl('list_connections', 'user')).not.toContain('guest')
+    })
+
+    it('names the limit of a user, which no further connection gets round', async () => {
+      const { queue, errors, name } = await opened('none')
+      await server.ctl('set_user_limits', 'guest', '{"max-channels":3}')
+      onTestFinished(async () => void (await server.ctl('clear_user_limits', 'guest', 'all')))
+      await queue.consumer.run(name, () => {}, { group })
+      await expect.poll(() => errors.map(({ message }) => message).join()).toContain('allows no more channels')
+    })
+  })
+
+  describe('a consumer timeout', () => {
+    beforeAll(() =>
+      server.ctl(
+        'eval',
+        `application:set_env(rabbit, channel_tick_interval, 200), application:set_env(rabbit, consumer_timeout, ${consumerTimeoutMs}).`,
+      ),
+    )
+
+    it('handles each message of a key once, however long it waits or runs, while other keys go on', async () => {
+      const { queue, name } = await opened('none', { consumerTimeoutMs })
+      const shares = [0.4, 1.2, 0, 0]
+      for (const number of upTo(4)) await queue.producer.publish(name, number, { key: 'slow' })
+      const begun: Record<string, number[]> = {}
+      const run = await queue.consumer.run<number>(
+        name,
+        async ({ value, key }) => {
+          begun[key] = [...(begun[key] ?? []), value]
+          await pause(key === 'slow' ? consumerTimeoutMs * shares[value]! : 5)
+        },
+        { group },
+      )
+      const keys = ['a', 'b', 'c', 'd', 'e', 'f']
+      let rounds = 0
+      for (; (begun['slow']?.length ?? 0) < 4; rounds++)
+        await Promise.all([pause(10), ...keys.map((key) => queue.producer.publish(name, rounds, { key }))])
+      await expect.poll(() => begun).toEqual({ slow: upTo(4), ...Object.fromEntries(keys.map((key) => [key, upTo(rounds)])) })
+      expect(run.stats().lost).toBe(0)
+    })
+
+    it('begins no message without a key whose time is mostly gone', async () => {
+      const { queue, name } = await opened('none', { consumerTimeoutMs })
+      for (const priority of ['high', 'high', 'normal', 'low'] as const) await queue.producer.publish(name, null, { priority })
+      const attempts: number[] = []
+      const handle = ({ attempt }: { attempt: number }) => pause(attempts.push(attempt) && consumerTimeoutMs * 0.4)
+      // Some wait in the consumer, some in its lease.
+      const run = await queue.consumer.run(name, handle, { group, concurrency: 1, prefetch: 3, shareEveryMs: 100 })
+      await expect.poll(() => run.stats().handled).toBe(4)
+      expect([attempts, run.stats().lost]).toEqual([[1, 1, 1, 1], 0])
+    })
+
+    it('keeps a partition, its messages and their tries through an alarm that lasts longer; and warns who does not know the timeout', async () => {
+      const warnings = warningsOf('HEADRACE_CONSUMER_TIMEOUT')
+      const { topic, proxy } = await opened('none', { consumerTimeoutMs })
+      await topic.append(numbered(0, 3))
+      const lease = await granted(topic)
+      const [first, second] = await takenUpTo(lease, 3)
+      await lease.record([{ message: second!, attempts: 2, crashes: 0 }])
+      await granted((await opened('none')).topic)
+      await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
+      try {
+        await pause(consumerTimeoutMs * 1.5)
+        // As a consumer does whose process has stood still.
+        await lease.record([])
+        await lease.acknowledge([first!])
+        proxy.drop()
+      } finally {
+        await server.ctl('set_vm_memory_high_watermark', 'absolute', '1GB')
+      }
+      expect(await takenUpTo(await granted(topic), 2)).toMatchObject([{ id: 'm-1', attempts: 2 }, { id: 'm-2' }])
+      expect(warnings).toEqual([expect.stringContaining(`consumerTimeoutMs: ${consumerTimeoutMs}`)])
+    })
+
+    it('loses its lease when other messages come than it held, and acknowledges none of them', async () => {
+      const { topic } = await opened('twice', { consumerTimeoutMs: 1_000, prefetch: 2 })
+      await topic.append(numbered(0, 4))
+      const lease = await granted(topic)
+      await expect.poll(() => lease.lost.aborted).toBe(true)
+      await expect.poll(() => deadNumbers(topic)).toEqual([0, 1])
+      expect(firsts(await takenUpTo(await granted(topic), 2))).toEqual([2, 3])
+    })
+  })
+})

@@ -1,0 +1,133 @@
+/** Queues of an earlier release are replaced. What the releases really stored is in `test/compatibility/parts`. */
+import { connect } from 'amqplib'
+import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { pause } from '../../std/backoff.ts'
+import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
+import { type Meddle, meddled } from '../processes/meddler.ts'
+import {
+  closeClients,
+  declare,
+  declareOldQueues,
+  firsts,
+  granted,
+  group,
+  home,
+  newClient,
+  newTopic,
+  numbered,
+  refusal,
+  takenUpTo,
+  upTo,
+  warningsOf,
+} from '../processes/rabbitmq-fixture.ts'
+import { intakeName, messagesName } from './topology.ts'
+
+const missing = serverMissing('rabbitmq')
+
+/** Calls of AMQP, by the numbers of their class and their own. */
+const calls = { bind: [50, 20], delete: [50, 40], deleteOk: [50, 41], unbind: [50, 50], ack: [60, 80] } as const
+const has = (piece: Buffer, call: keyof typeof calls): boolean =>
+  piece[0] === 1 && piece[8] === calls[call][0] && piece[10] === calls[call][1]
+
+describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? '' : ` (${missing})`}`, { timeout: 240_000 }, () => {
+  let server: RabbitmqServer
+  beforeAll(async () => {
+    server = await startRabbitmq()
+    // How soon the broker moves a delayed message again whose intake was not there: three minutes by default.
+    await server.ctl('eval', 'application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 2000).')
+  })
+  afterAll(() => server.stop())
+  afterEach(closeClients)
+
+  async function oldTopic(messages: number) {
+    const name = newTopic()
+    await declareOldQueues(server.url, name)
+    const { engine } = await newClient(server)
+    const topic = await declare(engine, name)
+    await topic.append(numbered(0, messages))
+    return { name, engine, topic }
+  }
+
+  async function upgraded(name: string, meddle: Meddle = (piece) => piece) {
+    const { engine } = await newClient(server, { url: await meddled(server.url, meddle) })
+    return engine.upgrade!(name, [group])
+  }
+
+  async function rawChannel() {
+    const connection = await connect(server.url)
+    onTestFinished(() => connection.close())
+    return connection.createConfirmChannel()
+  }
+
+  it('warns until all messages have moved, once and in order, to queues from which a policy deletes none', async () => {
+    const warnings = warningsOf('HEADRACE_OLD_QUEUES')
+    const { name, topic } = await oldTopic(6_000)
+    const raw = await rawChannel()
+    const properties = { messageId: 'x', correlationId: 'c', replyTo: 'r', headers: { Nested: { n: 1 } } }
+    raw.sendToQueue(messagesName(name, group, -1), Buffer.from([0xff]), properties)
+    await raw.waitForConfirms()
+    const both = await Promise.allSettled([upgraded(name), upgraded(name)])
+    expect(both).toContainEqual({ status: 'fulfilled', value: { queues: 8, messages: 6_001 } })
+    expect(both.find(({ status }) => status === 'rejected')).toMatchObject({
+      reason: { message: expect.stringContaining('Another upgrade') },
+    })
+    await declare((await newClient(server)).engine, name)
+    await topic.append(numbered(6_000, 1))
+    await server.ctl('set_policy', name, name, '{"max-length":10}', '--apply-to', 'queues')
+    expect(await raw.get(messagesName(name, group, -1))).toMatchObject({ content: Buffer.from([0xff]), properties })
+    expect((await takenUpTo(await granted(topic), 6_001, true)).map(({ body }) => Number(body))).toEqual(upTo(6_001))
+    expect(warnings).toEqual([expect.stringContaining(`headrace queue upgrade ${name} --group g`)])
+  })
+
+  it('changes nothing while somebody publishes or consumes', async () => {
+    const { name, engine, topic } = await oldTopic(1)
+    const refused = refusal(upgraded(name))
+    while ((await Promise.any([refused, pause(50)])) === undefined) await topic.append(numbered(1, 1))
+    expect((await refused).message).toContain('Somebody publishes')
+    const lease = await granted(topic)
+    expect((await refusal(upgraded(name))).message).toContain('Somebody consumes')
+    await declare(engine, name)
+    expect(lease.lost.aborted).toBe(false)
+  })
+
+  it('goes on wherever it was cut off, and lets nobody open the topic until then', async () => {
+    const { name, engine } = await oldTopic(700)
+    const queue = messagesName(name, group, home)
+    for (const call of ['ack', 'unbind', 'delete', 'deleteOk', 'ack', 'bind', 'unbind', 'delete'] as const) {
+      let isOfQueue = false
+      let isCut = false
+      const cut: Meddle = (piece, way) => {
+        if (isCut) return piece
+        if (way === 'up') isOfQueue = piece.includes(queue)
+        isCut = has(piece, call) && (call === 'ack' ? way === 'up' : isOfQueue)
+        return isCut ? null : piece
+      }
+      // The broker takes a moment to notice the end of the last one.
+      await expect.poll(() => refusal(upgraded(name, cut)).then(() => isCut), { message: call }).toBe(true)
+      expect((await refusal(declare(engine, name))).message).toContain('has not ended')
+      expect((await refusal(engine.find!(name, []))).message).toContain('has not ended')
+    }
+    await expect.poll(() => upgraded(name)).toBeDefined()
+    const topic = await declare(engine, name)
+    await topic.append(numbered(700, 1))
+    expect(firsts(await takenUpTo(await granted(topic), 701))).toEqual(upTo(701))
+  })
+
+  it('loses no message that arrives in the moment before its queue is deleted, nor one whose wait ends meanwhile', async () => {
+    const { name, topic } = await oldTopic(0)
+    const raw = await rawChannel()
+    let count = 0
+    const upgrading = upgraded(name, async (piece) => {
+      if (has(piece, 'delete') && piece.includes(`${intakeName(name)}\0`)) {
+        raw.sendToQueue(intakeName(name), Buffer.from(String(count++)), { messageId: 'last', headers: { 'headrace:key': 'k' } })
+        await raw.waitForConfirms()
+      } else if (has(piece, 'delete') && piece.includes(messagesName(name, group, home))) await topic.append(numbered(count++, 1))
+      return piece
+    })
+    while ((await Promise.any([upgrading, pause(10)])) === undefined)
+      await topic.append(numbered(count++, 1, { availableAt: Date.now() + 1_200 }))
+    const messages = await takenUpTo(await granted(topic), count)
+    expect(firsts(messages).sort((a, b) => a - b)).toEqual(upTo(count))
+    expect(messages.map(({ id }) => id)).toContain('last')
+  })
+})
