@@ -114,9 +114,10 @@ A policy with max-length or delivery-limit deletes messages from the queues that
 earlier releases made. This moves the messages, in order, to safe queues of the
 same names. Earlier releases cannot declare the topic afterwards.
 
-First stop all consumers and publishers of the topic, other programs too: a
-message that is published meanwhile may be lost. If the upgrade is interrupted,
-run it again.
+First exempt headrace:* from such policies: they also delete what a consumer or
+an interrupted upgrade gives back. Then stop all consumers and publishers of the
+topic, other programs too: a message that is published meanwhile may be lost.
+If the upgrade is interrupted, run it again.
 
 Example:
   headrace queue upgrade orders --group billing --group mail

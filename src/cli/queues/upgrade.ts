@@ -21,7 +21,7 @@ export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string):
         'Only RabbitMQ needs this step.',
         'This queue is upgraded when your program opens it.',
       )
-    const what = `Replace the queues of ${topic}, whose publishers must all be stopped`
+    const what = `Replace the queues of ${topic} (no publisher may run, no policy limit them)`
     if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
     const { queues, messages } = await engine.upgrade(topic, groups)
     terminal.document({ topic, groups, queues, messages })

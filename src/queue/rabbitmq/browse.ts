@@ -88,8 +88,8 @@ export async function browse<T>(
 }
 
 /** The broker notices the end of a channel a moment later. It takes away the consumer and gives back what that held in one step. */
-async function areBack(channel: Channel, options: KnownOptions, queue: string, count: number): Promise<boolean> {
-  for (const deadline = performance.now() + backMs; performance.now() < deadline; await pause(backLookMs)) {
+export async function areBack(channel: Channel, options: KnownOptions, queue: string, count: number, waitMs = backMs): Promise<boolean> {
+  for (const deadline = performance.now() + waitMs; performance.now() < deadline; await pause(backLookMs)) {
     const { ready, consumers } = await stateOf(channel, options, queue)
     if (ready >= count || consumers === 0) return ready >= count
   }

@@ -14,7 +14,7 @@ import { type Partitioning, trackHeader } from '../partition.ts'
 import { browse, browseMax, type Forget, heldMax, inTurn } from './browse.ts'
 import { stateOf, withChannel } from './calls.ts'
 import { bringBack, type Eviction, evictionsOf } from './evicted.ts'
-import { checkKept, type Outgoing } from './publisher.ts'
+import { checkKept, type Confirmation, type Outgoing } from './publisher.ts'
 import type { TokenHost } from './token.ts'
 import { deadName, evictedName, messagesName } from './topology.ts'
 import {
@@ -65,6 +65,7 @@ export class DeadLetters {
   readonly #turn = new Mutex()
   /** The time in the name of the last letter, in microseconds since 1970: it grows with each. */
   #buriedUs = 0
+  #wasFull = false
   #counted: { readonly ready: number; readonly counts: Map<number, number>; readonly at: number } | null = null
 
   constructor(host: DeadLettersHost, group: string) {
@@ -91,9 +92,12 @@ export class DeadLetters {
     }
     const ours = propertiesOf(message)
     const properties = raw === null ? { ...ours, headers: { ...ours.headers, ...death } } : propertiesAgain(raw, death)
-    await this.#host.keep([
-      { exchange: '', routingKey: this.#queue, content: raw === null ? Buffer.from(message.body) : raw.content, properties },
-    ])
+    const letter = [{ exchange: '', routingKey: this.#queue, content: raw === null ? Buffer.from(message.body) : raw.content, properties }]
+    const send = (): Promise<Confirmation[]> => this.#host.publisher.send(letter)
+    // What a look holds does not count towards the length of the queue, and needs its room again.
+    const answers = await (this.#wasFull ? inTurn(this.#turn, send) : send())
+    this.#wasFull = answers[0] === 'refused'
+    checkKept(letter, answers)
   }
 
   /** Letters after the one named, in the order in which they died. */

@@ -82,22 +82,22 @@ export class Deliveries {
     return first
   }
 
-  /** Those up to a position that were not taken. No take gets them any more. */
-  withdraw(last: number): Delivered[] {
+  /** Those of these positions that were not taken. No take gets them any more. */
+  withdraw(last: number, first = 0): Delivered[] {
     const withdrawn: Delivered[] = []
     for (const { next } of this.#sources.values()) {
       for (let left = next.length; left > 0; left--) {
         const each = next.shift() as Delivered
-        if (each.position <= last) withdrawn.push(each)
+        if (each.position >= first && each.position <= last) withdrawn.push(each)
         else next.push(each)
       }
     }
     return withdrawn
   }
 
-  /** One that was taken or withdrawn is the next of its source, unless it is acknowledged by now. */
+  /** One that was taken or withdrawn can be taken again, unless it is acknowledged by now. */
   offerAgain(delivered: Delivered): void {
-    if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).next.unshift(delivered)
+    if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).next.push(delivered)
   }
 
   /**

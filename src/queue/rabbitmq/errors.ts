@@ -83,6 +83,12 @@ export function warnOfTimeout({ target, consumerTimeoutMs }: KnownOptions, error
   process.emitWarning(shown(message), { code: 'HEADRACE_CONSUMER_TIMEOUT' })
 }
 
+/** For what moves messages by itself, with no caller to tell. `what` says which ones find no room. */
+export function warnOfFull({ target }: KnownOptions, what: string): void {
+  const message = `RabbitMQ at ${target.address} has no room for ${what}. They wait on the broker. Consume or drop what fills that queue, or raise the max-length of its policy.`
+  process.emitWarning(shown(message), { code: 'HEADRACE_QUEUE_FULL' })
+}
+
 /** The part that the broker wrote. */
 export function reasonIn(said: string): string {
   return (/with message "(.*)"\.?$/.exec(said)?.[1] ?? said).replace(/\.$/, '')

@@ -4,7 +4,8 @@
  *
  * So each evicts to a queue beside it, which evicts back to it. The broker lets a message
  * go round only when a client has rejected it on the way. That is all we do: it takes no
- * publishing, and the broker keeps the message until its queue has room.
+ * publishing, and the broker keeps the message until its queue has room. With a `max-length`
+ * as well, both queues may fill up with messages for the other: then only a higher limit helps.
  */
 import type { Channel, ConsumeMessage, Message } from 'amqplib'
 import { pause } from '../../std/backoff.ts'
@@ -12,6 +13,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { fieldOf } from '../../std/thrown.ts'
 import { answered, stateOf, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
+import { warnOfFull } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 import { evictedName, hasEvicted } from './topology.ts'
 
@@ -27,6 +29,8 @@ export interface Eviction {
   readonly reason: string
   /** Milliseconds since 1970, of a whole second. */
   readonly at: number
+  /** It has expired, and its sender had given it an `expiration`. */
+  readonly isWanted: boolean
 }
 
 /** The newest first. Any client may have written the header. */
@@ -36,22 +40,27 @@ export function evictionsOf({ properties }: Message): Eviction[] {
   return deaths.flatMap((death: unknown) => {
     const [queue, reason, seconds] = [fieldOf(death, 'queue'), fieldOf(death, 'reason'), fieldOf(fieldOf(death, 'time'), 'value')]
     return typeof queue === 'string' && typeof reason === 'string' && typeof seconds === 'number'
-      ? { queue, reason, at: seconds * 1_000 }
+      ? { queue, reason, at: seconds * 1_000, isWanted: reason === 'expired' && fieldOf(death, 'original-expiration') !== undefined }
       : []
   })
 }
 
-/** Sends back what is evicted from a queue, until the channel ends. */
-export async function rejectEvicted(channel: Channel, options: KnownOptions, queue: string): Promise<void> {
+/** Sends back what is evicted from a queue, until the channel ends. Returns how to ask for their number. */
+export async function rejectEvicted(channel: Channel, options: KnownOptions, queue: string): Promise<() => number> {
+  let rejected = 0
   const reject = (raw: ConsumeMessage | null): void => {
+    if (raw === null) return
     try {
-      if (raw !== null) channel.reject(raw, false)
+      if (evictionsOf(raw)[0]?.isWanted === true) return channel.ack(raw)
+      channel.reject(raw, false)
+      rejected += 1
     } catch {
       // Without its channel the broker gives it to the next one.
     }
   }
   const calls = [channel.prefetch(rejectedMax), channel.consume(evictedName(queue), reject)]
   await answered(options, `consuming '${evictedName(queue)}'`, Promise.all(calls))
+  return () => rejected
 }
 
 /** Resolves when a queue has what was evicted from it, or no more comes. `expected` messages are known to belong there: those on their way show nowhere. */
@@ -64,12 +73,14 @@ export async function bringBack(connection: RabbitConnection, options: KnownOpti
       if (evicted === 0 && expected === 0) return
       let there = await readyIn(queue)
       const all = Math.max(expected, there + evicted)
-      await rejectEvicted(channel, options, queue)
+      const rejected = await rejectEvicted(channel, options, queue)
       for (let grownAt = performance.now(); there < all && performance.now() - grownAt < quietMs; ) {
         await pause(lookMs)
         const ready = await readyIn(queue)
         if (ready > there) [there, grownAt] = [ready, performance.now()]
       }
+      if (there < all && rejected() > 0 && (await stateOf(channel, options, queue)).consumers === 0)
+        warnOfFull(options, `${all - there} messages that a delivery-limit has taken out of '${queue}'`)
     })
   } catch (error) {
     // A topic of an earlier release has no such queue.

@@ -16,7 +16,7 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { partitionName } from '../contract.ts'
 import { answered, closeChannel, openChannel, settled } from './calls.ts'
 import { rejectEvicted } from './evicted.ts'
-import { Forwarding } from './forwarding.ts'
+import { type Forwarded, Forwarding } from './forwarding.ts'
 import type { LeaseHost } from './lease.ts'
 import type { Outgoing } from './publisher.ts'
 import { declareEvicted, exchangeName, intakeName, intakePrefetch, queuePrefix } from './topology.ts'
@@ -63,14 +63,17 @@ export class Intake {
 
   /** Ends with its channel or its consumer, or by `stop`. */
   async #serve(channel: Channel): Promise<void> {
-    const { options, publisher, name } = this.#host
+    const { options, name } = this.#host
     const turn = new Lifetime()
     const ended = deferred<void>()
     turn.atClose(ended.resolve)
     channel.on('close', () => turn.end())
     const forget = this.#life.atClose(() => turn.end())
-    const forwarding = new Forwarding(publisher, channel, turn)
-    const forward = (raw: ConsumeMessage): void => forwarding.add({ raw, ...this.#next(raw) })
+    const forwarding = new Forwarding(this.#host, channel, turn)
+    const forward = (raw: ConsumeMessage): void => forwarding.add({ raw, ...this.#next(raw, place) })
+    const place = (raw: ConsumeMessage): void => {
+      if (!turn.isOver && !soon.keeps(raw)) forward(raw)
+    }
     const soon = new DueSoon((due) => due.forEach(forward), turn.signal)
     try {
       // A topic of an earlier release that was found, not declared, has none.
@@ -83,7 +86,7 @@ export class Intake {
         `consuming '${intakeName(name)}'`,
         channel.consume(intakeName(name), (raw) => {
           if (raw === null) turn.end()
-          else if (!turn.isOver && !soon.keeps(raw)) forward(raw)
+          else place(raw)
         }),
       )
       await ended.promise
@@ -96,8 +99,8 @@ export class Intake {
     }
   }
 
-  /** Where a message goes from here. */
-  #next(raw: ConsumeMessage): { readonly outgoing: Outgoing; readonly mayVanish: boolean } {
+  /** Where a message goes from here. `place` takes it as if it had just come. */
+  #next(raw: ConsumeMessage, place: (raw: ConsumeMessage) => void): Omit<Forwarded, 'raw'> {
     const { name } = this.#host
     const { content } = raw
     const to = (exchange: string, routingKey: string, changes = waitingOnly): Outgoing => ({
@@ -107,7 +110,15 @@ export class Intake {
       properties: propertiesAgain(raw, changes),
     })
     const dueAt = dueOf(raw)
-    if (dueAt > Date.now()) return { outgoing: to('', nextWait(name, dueAt), {}), mayVanish: false }
+    if (dueAt > Date.now()) {
+      const wait = nextWait(name, dueAt)
+      const movesOn = (): boolean => {
+        if (wait !== intakeName(name) && nextWait(name, dueAt) === wait) return false
+        place(raw)
+        return true
+      }
+      return { outgoing: to('', wait, {}), mayVanish: false, movesOn }
+    }
     const target = targetOf(raw)
     // A retry, for its group alone. The queues of a group go when nobody wants its messages any more.
     if (target?.startsWith(queuePrefix(name)) === true) return { outgoing: to('', target), mayVanish: true }

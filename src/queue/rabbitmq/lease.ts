@@ -25,16 +25,15 @@ import {
 } from '../contract.ts'
 import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { Rounds } from '../../std/rounds.ts'
 import { Wakeup } from '../../std/wakeup.ts'
 import { type Partitioning, withoutKey } from '../partition.ts'
 import { acknowledge, answered, closeChannel } from './calls.ts'
 import { channelError } from './errors.ts'
 import { type Delivered, Deliveries } from './deliveries.ts'
-import { checkKept, type Outgoing } from './publisher.ts'
+import type { Outgoing } from './publisher.ts'
 import type { TokenHost } from './token.ts'
-import { againName, messagesName } from './topology.ts'
-import { delayed } from './waiting.ts'
-import { attemptsHeader, crashesHeader, messageFrom, placeFor, propertiesAgain } from './wire.ts'
+import { messageFrom, placeFor } from './wire.ts'
 
 /** How long a lease that is given back waits for the broker, in milliseconds. */
 export const finishMsMax = 5_000
@@ -48,13 +47,10 @@ export const firstTag = 'headrace'
 export interface LeaseHost extends TokenHost, Partitioning {
   readonly name: string
   isPausedHere(group: string): boolean
+  /** Sends messages on; rejects unless all of them are kept. */
+  keep(messages: readonly Outgoing[]): Promise<void>
   bury(lease: QueueLease, message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void>
   ended(lease: RabbitLease): void
-}
-
-/** A message that goes back to the broker, with the tries that it has had. */
-export interface Returning extends Tries {
-  readonly held: Delivered
 }
 
 export abstract class RabbitLease implements QueueLease {
@@ -70,6 +66,8 @@ export abstract class RabbitLease implements QueueLease {
   /** Acknowledgements that the queue may not have yet: the broker passes on some thirty, and the others when those are on disk. */
   protected unsettled = 0
   readonly #wakeup = new Wakeup()
+  /** AMQP does not answer acknowledgements. The broker takes the calls of a channel in order, so its answer to this one proves that it had ours. */
+  readonly #proofs = new Rounds(() => answered(this.host.options, 'acknowledging', this.channel.prefetch(this.host.options.prefetch)))
   #releasing: Promise<void> | null = null
 
   protected constructor(host: LeaseHost, { group, partition }: LeaseOptions, channel: Channel, epoch: number, base: number) {
@@ -87,6 +85,7 @@ export abstract class RabbitLease implements QueueLease {
   }
 
   abstract record(tried: readonly Tried[]): Promise<boolean>
+  abstract putBack(message: QueueMessage, tries: Tries, delayMs: number): Promise<void>
   /** Sees to it that no message is held for as long as the broker allows. `life.settled()` waits for it. */
   protected abstract refresh(): Promise<void>
   /** Takes a message out of `deliveries` as it is acknowledged. */
@@ -142,21 +141,13 @@ export abstract class RabbitLease implements QueueLease {
     const { options } = this.host
     try {
       this.unsettled += acknowledge(channel, gone, deliveries.first?.raw.fields.deliveryTag ?? Number.POSITIVE_INFINITY)
-      // AMQP does not answer acknowledgements. The broker takes the calls of a
-      // channel in order, so its answer to this one proves that it had ours.
-      await answered(options, 'acknowledging', channel.prefetch(options.prefetch))
+      await this.#proofs.next()
     } catch (error) {
       this.life.check()
       // Not known: whoever consumes next, perhaps we, begins where the broker says.
       this.lose()
       throw channelError(options.target, 'acknowledging', error)
     }
-  }
-
-  async putBack({ position }: QueueMessage, { attempts, crashes }: Tries, delayMs: number): Promise<void> {
-    this.life.check()
-    const held = this.deliveries.get(position)
-    if (held !== undefined) await this.sendBack([{ held, attempts, crashes }], delayMs)
   }
 
   async bury(message: QueueMessage, reason: DeathReason): Promise<void> {
@@ -247,44 +238,6 @@ export abstract class RabbitLease implements QueueLease {
     return messageFrom(raw, partition, this.host, position)
   }
 
-  /**
-   * Copies go back, with their tries; then the messages are done. To wait for room in a queue
-   * that a policy bounds would stop the only ones who can make it. So what is refused goes to
-   * `again`, which no publisher fills, or else stays here for its next try.
-   */
-  protected async sendBack(messages: readonly Returning[], delayMs: number): Promise<void> {
-    const { name } = this.host
-    const again = againName(name, this.group)
-    const ownQueue = ({ held, crashes }: Returning): string => (crashes > 1 ? again : messagesName(name, this.group, held.partition))
-    let refused = await this.#copy(messages, ownQueue, delayMs)
-    if (refused.length > 0 && delayMs <= 0) refused = await this.#copy(refused, () => again, 0)
-    for (const { held, ...tries } of refused) {
-      held.raw.properties.headers = { ...held.raw.properties.headers, ...headersOf(tries) }
-      held.raw.fields.redelivered = false
-      // A pause may be longer than a message can be held.
-      this.life.after(Math.min(delayMs, this.host.options.consumerTimeoutMs / ageLooks), 'idle', () => {
-        this.deliveries.offerAgain(held)
-        this.wake()
-      })
-    }
-  }
-
-  /** Answers those that were refused. No bound of ours comes between the copies and the acknowledgement, or both would be there. */
-  async #copy(messages: readonly Returning[], queueOf: (message: Returning) => string, delayMs: number): Promise<Returning[]> {
-    const { name, publisher } = this.host
-    const copies = messages.map((message): Outgoing => {
-      const { raw } = message.held
-      const properties = propertiesAgain(raw, headersOf(message))
-      return delayMs > 0
-        ? delayed(name, raw.content, properties, Date.now() + delayMs, queueOf(message))
-        : { exchange: '', routingKey: queueOf(message), content: raw.content, properties }
-    })
-    const answers = await publisher.send(copies)
-    await this.acknowledge(messages.flatMap(({ held }, index) => (answers[index] === 'confirmed' ? held : [])))
-    if (answers.includes('returned')) checkKept(copies, answers)
-    return messages.filter((_, index) => answers[index] === 'refused')
-  }
-
   async #release(): Promise<void> {
     // The broker gives to another consumer what it did not hear of.
     if (!this.life.isOver) await this.finish().catch(() => {})
@@ -303,8 +256,3 @@ export abstract class RabbitLease implements QueueLease {
     return this.host.consuming.isClosed ? queueClosed() : queueLeaseLost(this.host.name, this.group, this.partition)
   }
 }
-
-const headersOf = ({ attempts, crashes }: Tries): Record<string, string> => ({
-  [attemptsHeader]: String(attempts),
-  [crashesHeader]: String(crashes),
-})

@@ -1,10 +1,12 @@
 /** RabbitMQ under the rules of an operator: policies, a consumer timeout, few channels, an alarm. */
+import { connect } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/backoff.ts'
 import type { HeadraceError } from '../../std/errors.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
 import { type QueueTopic, sharedPartition } from '../contract.ts'
 import { createQueue, Unprocessable } from '../index.ts'
+import { meddled } from '../processes/meddler.ts'
 import {
   closeClients,
   declare,
@@ -21,6 +23,7 @@ import {
   warningsOf,
 } from '../processes/rabbitmq-fixture.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
+import { againName, intakeName, waitName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
 const consumerTimeoutMs = 6_000
@@ -32,13 +35,14 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
   beforeAll(async () => {
     server = await startRabbitmq({ settings: { channel_max: 12 } })
     await server.ctl('set_policy', 'short', '^headrace:short-', '{"max-length":20}', '--apply-to', 'queues')
+    await server.ctl('set_policy', 'both', '^headrace:both-', '{"max-length":20,"delivery-limit":2}', '--apply-to', 'queues')
     await server.ctl('set_policy', 'twice', '^headrace:twice-', '{"delivery-limit":2}', '--apply-to', 'queues')
   })
   afterAll(() => server.stop())
   afterEach(closeClients)
 
   /** `policy` is the one that its topic is under. */
-  async function opened(policy: 'short' | 'twice' | 'none', options: RabbitmqQueueOptions = {}) {
+  async function opened(policy: 'short' | 'twice' | 'both' | 'none', options: RabbitmqQueueOptions = {}) {
     const { engine, proxy } = await newClient(server, options)
     const errors: HeadraceError[] = []
     const queue = createQueue({ engine, onError: (error) => errors.push(error) })
@@ -54,8 +58,31 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     throw new Error('nothing was refused')
   }
 
+  async function rawChannel() {
+    const connection = await connect(server.url)
+    onTestFinished(() => connection.close())
+    return connection.createConfirmChannel()
+  }
+
+  /** Makes the queue of the one-second wait refuse everything. */
+  async function jam({ name }: QueueTopic): Promise<void> {
+    const raw = await rawChannel()
+    await raw.deleteQueue(waitName(name, 1_000))
+    await raw.assertQueue(waitName(name, 1_000), { maxLength: 0, arguments: { 'x-overflow': 'reject-publish' } })
+  }
+
+  const shared = async (topic: QueueTopic) => (await topic.lease({ group, partition: sharedPartition, ttlMs: 60_000 }))!
   const letters = (topic: QueueTopic, limit = 1_000) => topic.deadLetters({ group, limit })
   const deadNumbers = async (topic: QueueTopic, limit?: number) => (await letters(topic, limit)).map(({ message }) => Number(message.body))
+
+  it('puts many messages back at once without a round trip for each', async () => {
+    const url = await meddled(server.url, (piece) => pause(10).then(() => piece))
+    const { topic } = await opened('none', { url, timeoutMs: 5_000 })
+    await topic.append(numbered(0, 400, keyless))
+    const lease = await shared(topic)
+    await Promise.all((await takenUpTo(lease, 400)).map((message) => lease.putBack(message, message, 60_000)))
+    expect(lease.lost.aborted).toBe(false)
+  })
 
   describe('max-length', () => {
     it('refuses what is too much, and deletes nothing that it has confirmed', async () => {
@@ -78,24 +105,46 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     })
 
     it('gives messages without a key their next try though the queues that they go back to are full', async () => {
-      const { topic } = await opened('short')
-      await filled(topic, { ...keyless, availableAt: Date.now() + 60_000 }, 1_000)
+      const { topic, proxy } = await opened('short')
+      await jam(topic)
       await topic.append(numbered(0, 2, keyless))
-      const { engine } = await newClient(server, { consumerTimeoutMs: 60_000 })
-      const lease = (await (await declare(engine, topic.name)).lease({ group, partition: sharedPartition, ttlMs: 60_000 }))!
+      let lease = await shared(topic)
       const take = () => lease.take({ messagesMax: 2, bytesMax: 1, waitMs: 20_000 })
-      const [[first], [second]] = [await take(), await take()]
+      const [[first]] = [await take(), await take()]
       await filled(topic, keyless, 2)
-      await lease.putBack(first!, { attempts: 1, crashes: 0 }, 60_000)
+      const failedAt = Date.now()
+      await lease.putBack(first!, { attempts: 1, crashes: 0 }, 2_000)
       expect(await take()).toMatchObject([{ id: 'm-0', attempts: 1, interrupted: false }])
-      await lease.record([{ message: second!, attempts: 1, crashes: 1 }])
-      expect([...(await take()), ...(await take())]).toContainEqual(expect.objectContaining({ id: 'm-1', attempts: 1, crashes: 1 }))
+      expect(Date.now() - failedAt).toBeGreaterThan(1_900)
+
+      // A death goes on record all the same, or a message could kill its consumers for as long as the queue is full.
+      proxy.drop()
+      await expect.poll(async () => (await topic.counts(group)).at(-1)?.leases).toBe(0)
+      lease = await shared(topic)
+      const [died] = await take()
+      await filled(topic, keyless, 200)
+      await lease.record([{ message: died!, attempts: 1, crashes: 1 }])
+      proxy.drop()
+      const raw = await rawChannel()
+      await expect.poll(() => raw.checkQueue(againName(topic.name, group))).toMatchObject({ messageCount: 1 })
+    })
+
+    it('delivers a delayed message whose next wait has no room, and warns of that queue', async () => {
+      const warnings = warningsOf('HEADRACE_QUEUE_FULL')
+      const { topic, name } = await opened('none')
+      await jam(topic)
+      const lease = await granted(topic)
+      const raw = await rawChannel()
+      const headers = { 'headrace:key': 'k', 'headrace:due': `${Date.now() + 5_000}.1` }
+      raw.sendToQueue(intakeName(name), Buffer.from('0'), { messageId: 'm', headers })
+      await takenUpTo(lease, 1, false, 20_000)
+      expect(warnings).toEqual([expect.stringContaining(waitName(name, 1_000))])
     })
 
     it('leaves no letter behind that a redrive has put back before a queue refused', async () => {
       const { topic } = await opened('short')
       await topic.append([...numbered(0, 1), ...numbered(1, 1, keyless)])
-      for (const lease of [await granted(topic), (await topic.lease({ group, partition: sharedPartition, ttlMs: 60_000 }))!]) {
+      for (const lease of [await granted(topic), await shared(topic)]) {
         await lease.bury((await takenUpTo(lease, 1))[0]!, reason)
         await lease.release()
       }
@@ -133,6 +182,25 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
         expect(await deadNumbers(topic)).toEqual(upTo(index + 1))
         expect(await deadNumbers(topic, 1)).toEqual([0])
       }
+    })
+
+    it('buries no more while a look holds dead letters that are full: they could not come back', async () => {
+      const { topic, queue, errors, name } = await opened('both')
+      const run = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), { group, retryBaseMs: 1, retryMaxMs: 2 })
+      await expect.poll(() => run.stats().partitions.length).toBe(partitions + 1)
+      await topic.append(numbered(0, 60))
+      await expect.poll(() => errors.length).toBeGreaterThan(0)
+      const { dead } = run.stats()
+      for (const _ of upTo(9)) expect(await deadNumbers(topic)).toEqual(upTo(dead))
+    })
+
+    it('lets a message expire in the intake whose sender has asked for that', async () => {
+      const { topic, name } = await opened('none')
+      const raw = await rawChannel()
+      raw.sendToQueue(intakeName(name), Buffer.from('0'), { messageId: 'm', expiration: 1 })
+      await expect.poll(() => raw.checkQueue(`${intakeName(name)}:evicted`)).toMatchObject({ messageCount: 1 })
+      await topic.delayed(group, 1)
+      expect(await raw.checkQueue(intakeName(name))).toMatchObject({ messageCount: 0 })
     })
 
     it('loses no message of the intake by looking at it', async () => {
@@ -209,6 +277,28 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect([attempts, run.stats().lost]).toEqual([[1, 1, 1, 1], 0])
     })
 
+    it('goes on with messages without a key, and their retries, through an alarm that lasts longer', async () => {
+      const { queue, name } = await opened('none', { consumerTimeoutMs })
+      for (const number of upTo(4)) await queue.producer.publish(name, number)
+      const tries: string[] = []
+      await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
+      try {
+        const run = await queue.consumer.run<number>(
+          name,
+          async ({ value, attempt }) => {
+            tries.push(`${value}:${attempt}`)
+            if (value === 3 && attempt === 1) throw new Error('once')
+            if (value < 3) await pause(consumerTimeoutMs * 0.4)
+          },
+          { group, concurrency: 1, prefetch: 4, shareEveryMs: 100, retryMaxMs: 100 },
+        )
+        await expect.poll(() => run.stats().handled).toBe(4)
+        expect([tries.sort(), run.stats().lost]).toEqual([['0:1', '1:1', '2:1', '3:1', '3:2'], 0])
+      } finally {
+        await server.ctl('set_vm_memory_high_watermark', 'absolute', '1GB')
+      }
+    })
+
     it('keeps a partition, its messages and their tries through an alarm that lasts longer; and warns who does not know the timeout', async () => {
       const warnings = warningsOf('HEADRACE_CONSUMER_TIMEOUT')
       const { topic, proxy } = await opened('none', { consumerTimeoutMs })
@@ -229,6 +319,13 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       }
       expect(await takenUpTo(await granted(topic), 2)).toMatchObject([{ id: 'm-1', attempts: 2 }, { id: 'm-2' }])
       expect(warnings).toEqual([expect.stringContaining(`consumerTimeoutMs: ${consumerTimeoutMs}`)])
+    })
+
+    it('loses its lease at once when what it held was evicted', async () => {
+      const { topic } = await opened('twice', { consumerTimeoutMs: 1_000, timeoutMs: 600_000 })
+      await topic.append(numbered(0, 2))
+      const lease = await granted(topic)
+      await expect.poll(() => lease.lost.aborted).toBe(true)
     })
 
     it('loses its lease when other messages come than it held, and acknowledges none of them', async () => {

@@ -131,6 +131,11 @@ class Move {
     } catch (error) {
       throw channelError(options.target, this.#what, error)
     }
+    if (answers[refused] === 'refused')
+      throw new HeadraceError(
+        'queue-full',
+        `A policy leaves no room in '${this.#to}'. Raise its max-length, and run the upgrade again. Purge nothing: that queue has the only copy of its messages.`,
+      )
     checkKept(copies, answers)
     this.#moved += some.length
   }

@@ -10,10 +10,12 @@
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { Wakeup } from '../../std/wakeup.ts'
 import { late, within } from '../../std/within.ts'
-import type { LeaseOptions, MessagePosition, QueueMessage, Tried } from '../contract.ts'
+import type { LeaseOptions, MessagePosition, QueueMessage, Tried, Tries } from '../contract.ts'
+import { areBack } from './browse.ts'
 import { closeChannel, openChannel, settled } from './calls.ts'
 import type { Delivered } from './deliveries.ts'
 import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
+import { copyOf, returningAfter } from './returning.ts'
 import type { LeaseToken } from './token.ts'
 import { messagesName } from './topology.ts'
 import { headerNumber, idOf, redrivenHeader } from './wire.ts'
@@ -55,6 +57,15 @@ export class OrderedLease extends RabbitLease {
     if (tried.length === 0) await this.#token.confirm()
     else await this.#token.note(tried.map(({ message, attempts, crashes }) => [triedName(message), { attempts, crashes }]))
     return true
+  }
+
+  /** To the end of its queue. */
+  async putBack({ position }: QueueMessage, tries: Tries, delayMs: number): Promise<void> {
+    this.life.check()
+    const held = this.deliveries.get(position)
+    if (held === undefined) return
+    await this.host.keep([copyOf(this.host.name, returningAfter(held, tries, delayMs), this.#queue)])
+    await this.acknowledge([held])
   }
 
   protected remove(held: Delivered): void {
@@ -115,6 +126,8 @@ export class OrderedLease extends RabbitLease {
     this.channel = this.watched(next)
     this.#awaited = this.deliveries.all().reverse()
     await closeChannel(options, old)
+    // A policy may have evicted them, and handlers must not go on with dead letters.
+    if (!(await life.during(areBack(next, options, this.#queue, this.#awaited.length, options.timeoutMs)))) return this.lose()
     await life.during(this.consume(firstTag, this.#queue, this.partition, options.prefetch))
     // The time limit is for a silence. Two in a row: the first may be this process standing still.
     for (let silences = 0; this.#awaited.length > 0 && !life.isOver; ) {

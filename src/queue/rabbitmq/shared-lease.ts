@@ -6,17 +6,24 @@
  * is what is asked for at once. A message that has waited here for long all the same goes
  * back as a copy, and the prefetch to what it was at first: a handler has most of the
  * timeout for itself.
+ *
+ * A full queue, or a broker in an alarm, takes no copies. To wait for it would stop the only
+ * ones who can make room. So such a message *rests* here until its next try, and is requeued
+ * when it is overdue. Its tries are then known only to this lease.
  */
 import { randomUUID } from 'node:crypto'
+import type { ConsumeMessage } from 'amqplib'
 import { pause } from '../../std/backoff.ts'
 import { late, within } from '../../std/within.ts'
-import type { LeaseOptions, Tried } from '../contract.ts'
+import type { LeaseOptions, QueueMessage, Tried, Tries } from '../contract.ts'
 import { withoutKey } from '../partition.ts'
 import { answered, openChannel, stateOf } from './calls.ts'
 import type { Delivered } from './deliveries.ts'
-import { finishMsMax, firstTag, type LeaseHost, RabbitLease, type Returning } from './lease.ts'
+import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
+import { checkKept } from './publisher.ts'
+import { copyOf, headersOf, type Returning, returning, returningAfter } from './returning.ts'
 import { againName, messagesName } from './topology.ts'
-import { attemptsHeader, crashesHeader, headerNumber } from './wire.ts'
+import { idOf } from './wire.ts'
 
 /** The share of the consumer timeout that a message may wait for its handler. */
 const waitShareMax = 1 / 6
@@ -29,12 +36,19 @@ const settleMs = 250
 const filledMsMax = 1_000
 const filledLookMs = 5
 
+/** Requeued messages that are remembered. One that is not, or goes to another consumer, comes as interrupted. */
+const requeuedMax = 20_000
+
 export class SharedLease extends RabbitLease {
   /** Of each queue, and its consumers. They are named here: the broker has one whose answer came too late all the same. */
   #prefetch = 0
   #tags: readonly string[] = []
   #firstPrefetch = 0
   #overdue = 0
+  /** With what ends the timer of each. */
+  readonly #resting = new Map<Returning, () => void>()
+  /** By id. */
+  readonly #requeued = new Map<string, Omit<Returning, 'held'>>()
 
   /** Of the queues of the priorities it consumes only when it is asked for messages. */
   static async open(host: LeaseHost, asked: LeaseOptions): Promise<SharedLease> {
@@ -53,6 +67,12 @@ export class SharedLease extends RabbitLease {
     return false
   }
 
+  async putBack({ position }: QueueMessage, tries: Tries, delayMs: number): Promise<void> {
+    this.life.check()
+    const held = this.deliveries.get(position)
+    if (held !== undefined) await this.#sendBack([returningAfter(held, tries, delayMs)])
+  }
+
   protected remove(held: Delivered): void {
     this.deliveries.remove(held, this.#prefetch)
   }
@@ -63,30 +83,106 @@ export class SharedLease extends RabbitLease {
     return this.#setPrefetch(Math.min(Math.max(messagesMax, this.#prefetch * 2), prefetch))
   }
 
+  protected override deliver(raw: ConsumeMessage, partition: number): void {
+    const id = this.#requeued.size > 0 && raw.fields.redelivered ? idOf(raw) : null
+    const known = id === null ? undefined : this.#requeued.get(id)
+    super.deliver(raw, partition)
+    if (id === null || known === undefined) return
+    this.#requeued.delete(id)
+    for (const held of this.deliveries.withdraw(this.last, this.last)) this.#keepHere({ ...known, held })
+  }
+
   protected async refresh(): Promise<void> {
-    const { options, publisher } = this.host
-    const before = performance.now() - options.consumerTimeoutMs * waitShareMax
-    const overdue = this.deliveries.all().findLast(({ at }) => at < before)?.position ?? 0
-    // What is sent into an alarm arrives when that is over, beside the messages themselves.
-    this.#overdue = overdue > 0 && (await this.life.during(publisher.alarm())) === null ? overdue : 0
-    const waiting = this.deliveries.withdraw(this.#overdue)
-    if (waiting.length === 0) return
+    const overdue = this.deliveries.all().findLast((held) => this.#isOverdue(held))?.position ?? 0
+    // The broker tells of an alarm only who publishes.
+    if (overdue > 0) await this.life.during(this.host.publisher.alarm())
+    this.#overdue = overdue
+    const waiting = this.deliveries.withdraw(overdue).map(returning)
+    const returned = [...waiting, ...this.#resting.keys()]
+    this.#endRests()
     try {
-      if (this.#prefetch > this.#firstPrefetch) await this.life.during(this.#setPrefetch(this.#firstPrefetch))
-      await this.sendBack(waiting.map(returning), 0)
+      if (waiting.length > 0 && this.#prefetch > this.#firstPrefetch) await this.life.during(this.#setPrefetch(this.#firstPrefetch))
+      await this.#sendBack(returned)
     } catch {
-      for (const held of waiting.reverse()) this.deliveries.offerAgain(held)
-      this.wake()
+      for (const message of returned) this.#keepHere(message)
     }
   }
 
   /** What was not begun goes back as new: else it would count as interrupted. */
   protected async finish(): Promise<void> {
     if ((await within(this.#stopConsuming(), finishMsMax)) === late) return
+    const resting = new Map([...this.#resting.keys()].map((message) => [message.held, message]))
     const fresh = this.deliveries.all().filter(({ raw }) => !raw.fields.redelivered)
-    await this.sendBack(fresh.map(returning), 0)
+    await this.#sendBack(fresh.map((held) => resting.get(held) ?? returning(held)))
     // One by one, since others are between them: no consumer is left whose end could tell that the broker has all.
     if (this.unsettled > passedOnMin) await pause(settleMs)
+  }
+
+  #isOverdue({ at }: Delivered): boolean {
+    return performance.now() - at > this.host.options.consumerTimeoutMs * waitShareMax
+  }
+
+  /** What its own queue refuses goes to `again`, which no publisher fills, if it has a death to put on record. */
+  async #sendBack(messages: readonly Returning[]): Promise<void> {
+    const { name } = this.host
+    const again = againName(name, this.group)
+    const refused = await this.#copy(messages, ({ held, crashes }) =>
+      crashes > 1 ? again : messagesName(name, this.group, held.partition),
+    )
+    await this.#copy(
+      refused.filter(({ held }) => held.raw.fields.redelivered),
+      () => again,
+    )
+    for (const message of refused) this.#keepHere(message)
+  }
+
+  /** Answers those that were not taken. No bound of ours comes between the copies and the acknowledgement, or both would be there. */
+  async #copy(asked: readonly Returning[], queueOf: (message: Returning) => string): Promise<Returning[]> {
+    const { name, publisher } = this.host
+    // Others were purged, or went back with the channel.
+    const messages = asked.filter(({ held }) => this.#holds(held))
+    // What is sent into an alarm arrives when that is over, beside the messages themselves.
+    if (messages.length === 0 || publisher.isBlocked) return messages
+    const copies = messages.map((message) => copyOf(name, message, queueOf(message)))
+    const answers = await publisher.send(copies)
+    await this.acknowledge(messages.flatMap(({ held }, index) => (answers[index] === 'confirmed' ? held : [])))
+    if (answers.includes('returned')) checkKept(copies, answers)
+    return messages.filter((_, index) => answers[index] === 'refused')
+  }
+
+  #holds({ position }: Delivered): boolean {
+    return !this.life.isOver && this.deliveries.get(position) !== undefined
+  }
+
+  #keepHere(message: Returning): void {
+    const { held, dueAt } = message
+    if (!this.#holds(held)) return
+    if (this.#isOverdue(held)) return this.#requeue(message)
+    held.raw.properties.headers = { ...held.raw.properties.headers, ...headersOf(message) }
+    held.raw.fields.redelivered = false
+    const cancel = this.life.after(Math.max(0, dueAt - Date.now()), 'idle', () => {
+      this.#resting.delete(message)
+      this.deliveries.offerAgain(held)
+      this.wake()
+    })
+    this.#resting.set(message, cancel)
+  }
+
+  #endRests(): void {
+    for (const cancel of this.#resting.values()) cancel()
+    this.#resting.clear()
+  }
+
+  #requeue({ held, ...known }: Returning): void {
+    if (this.#requeued.size >= requeuedMax) this.#requeued.clear()
+    this.#requeued.set(idOf(held.raw) ?? '', known)
+    this.remove(held)
+    try {
+      this.channel.nack(held.raw)
+    } catch {
+      // The channel or its connection is closing.
+      this.lose()
+    }
   }
 
   /** When the consumers are gone, the queues have what was acknowledged until then. */
@@ -126,10 +222,4 @@ export class SharedLease extends RabbitLease {
       ...before.map((tag) => answered(options, 'ending a consumer', this.channel.cancel(tag))),
     ])
   }
-}
-
-/** A copy does not show that the message came `redelivered`: that try goes on record. */
-function returning(held: Delivered): Returning {
-  const count = (header: string): number => (headerNumber(held.raw, header) ?? 0) + (held.raw.fields.redelivered ? 1 : 0)
-  return { held, attempts: count(attemptsHeader), crashes: count(crashesHeader) }
 }

@@ -90,6 +90,15 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     expect(lease.lost.aborted).toBe(false)
   })
 
+  it('says what to do when a policy leaves the messages no room, and goes on after that', async () => {
+    const { name, topic } = await oldTopic(1_000)
+    await server.ctl('set_policy', name, name, '{"max-length":100,"overflow":"reject-publish"}', '--apply-to', 'queues')
+    expect((await refusal(upgraded(name))).message).toMatch(/Raise.*Purge nothing/)
+    await server.ctl('set_policy', name, name, '{"max-length":10000}', '--apply-to', 'queues')
+    await expect.poll(() => upgraded(name)).toBeDefined()
+    expect(firsts(await takenUpTo(await granted(topic), 1_000))).toEqual(upTo(1_000))
+  })
+
   it('goes on wherever it was cut off, and lets nobody open the topic until then', async () => {
     const { name, engine } = await oldTopic(700)
     const queue = messagesName(name, group, home)
