@@ -7,7 +7,8 @@
  *
  * A browser opens an ended stream again by itself. With the last event's id
  * `outcome` it has what it came for, and is told to stop by 204; any other
- * Last-Event-ID changes nothing.
+ * Last-Event-ID changes nothing. After any status but 200 a browser gives up for
+ * good, so an error that will pass is a stream, too: event `problem`, and the end.
  */
 import { finished, Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
@@ -17,9 +18,17 @@ import { singleValue } from '../std/repeated-field.ts'
 import type { CommandAddress, OutcomeState } from '../link/contract.ts'
 import { pendingDocument } from './answers.ts'
 import type { Edge } from './edge.ts'
-import { asHeadraceError, reported } from './problem.ts'
+import { asHeadraceError, closeWhenStopping, type Problem, reported } from './problem.ts'
 
 const outcomeEventId = 'outcome'
+/** How long a browser waits before it opens an ended stream again. */
+const retrySeconds = 1
+
+const streamHeaders = {
+  'content-type': 'text/event-stream; charset=utf-8',
+  'cache-control': 'no-cache, no-transform',
+  'x-accel-buffering': 'no',
+}
 
 export function wantsEvents(accept: string | undefined): boolean {
   return accept?.toLowerCase().includes('text/event-stream') ?? false
@@ -35,11 +44,14 @@ export function outcomeEvents(edge: Edge, reply: FastifyReply, which: CommandAdd
   const events = edge.eventStreams.take(which.tenant, () => new OutcomeEvents(edge, which, known))
   // The server may have answered in our place, as when its time is up: Fastify then drops the stream unread.
   finished(reply.raw, () => events.destroy())
-  reply
-    .header('content-type', 'text/event-stream; charset=utf-8')
-    .header('cache-control', 'no-cache, no-transform')
-    .header('x-accel-buffering', 'no')
+  reply.headers(streamHeaders)
   return events
+}
+
+/** A whole stream that tells a browser to come again. It takes no place among the open streams. */
+export function retryEvents(reply: FastifyReply, problem: Problem): string {
+  closeWhenStopping(reply.headers(streamHeaders), problem)
+  return `retry: ${(problem.retryAfter ?? retrySeconds) * 1_000}\nevent: problem\ndata: ${JSON.stringify(problem)}\n\n`
 }
 
 class OutcomeEvents extends Readable {
@@ -54,7 +66,7 @@ class OutcomeEvents extends Readable {
     this.#which = which
     this.#life.every(edge.limits.heartbeatMs, 'busy', () => this.push(': waiting\n\n'))
     this.#life.after(edge.limits.eventStreamMsMax, 'busy', () => this.#stillPending())
-    this.push(`retry: 1000\n: outcome of ${which.command}\n\n`)
+    this.push(`retry: ${retrySeconds * 1_000}\n: outcome of ${which.command}\n\n`)
     if (known.state === 'done') this.#finish('outcome', known.body)
     else detach(this.#wait())
   }

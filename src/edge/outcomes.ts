@@ -4,9 +4,9 @@ import { refuseNamedTenant } from '../deprecated/edge/tenant.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { outcomeReply, pendingReply } from './answers.ts'
 import type { Edge } from './edge.ts'
-import { lastEventWasOutcome, outcomeEvents, wantsEvents } from './events.ts'
+import { lastEventWasOutcome, outcomeEvents, retryEvents, wantsEvents } from './events.ts'
 import { checkId } from './headers.ts'
-import { asHeadraceError } from './problem.ts'
+import { asHeadraceError, reported } from './problem.ts'
 
 export function getOutcome(edge: Edge) {
   return async (request: FastifyRequest<{ Params: { command: string; '*': string } }>, reply: FastifyReply): Promise<unknown> => {
@@ -14,6 +14,7 @@ export function getOutcome(edge: Edge) {
     const { command } = request.params
     const id = checkId(request.params['*'])
     reply.header('cache-control', 'no-store').header('vary', 'accept')
+    const asEvents = request.method === 'GET' && wantsEvents(headers.accept)
     try {
       const { tenant } = await edge.senders.of(request)
       refuseNamedTenant(headers['headrace-tenant'], edge.link)
@@ -23,15 +24,19 @@ export function getOutcome(edge: Edge) {
           'outcome-missing',
           `There is no outcome ${JSON.stringify(id)} of command ${JSON.stringify(command.slice(0, 64))}. It was never accepted, or is past its retention.`,
         )
-      if (request.method === 'GET' && wantsEvents(headers.accept)) {
+      if (asEvents) {
         if (lastEventWasOutcome(headers['last-event-id'])) return await reply.code(204).send()
         return outcomeEvents(edge, reply, { command, tenant, id }, known)
       }
       if (known.state === 'done') return outcomeReply(reply, known, 200)
       reply.header('retry-after', '1')
       return pendingReply(reply, command, id)
-    } catch (error) {
-      throw asHeadraceError(error)
+    } catch (cause) {
+      const error = asHeadraceError(cause)
+      // Programs rely on the 429 past eventStreamsMax.
+      if (!asEvents || !error.retryable || error.code === 'streams-full') throw error
+      if (lastEventWasOutcome(headers['last-event-id'])) return reply.code(204).send()
+      return retryEvents(reply, reported(error, edge.log, 'a request failed', { method: request.method, url: request.url }))
     }
   }
 }

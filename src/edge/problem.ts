@@ -127,9 +127,13 @@ export function sendProblem(reply: Reply, problem: Problem, text: string = JSON.
   }
   // RFC 9110 wants a challenge with each 401. Browsers ask nobody for a password by this one.
   if (problem.status === 401) reply.header('www-authenticate', 'Bearer')
-  // The next request of this client should find another node. (HTTP/2 has no such header.)
-  if (problem.code === 'stopping' && reply.request.raw.httpVersionMajor === 1) reply.header('connection', 'close')
+  closeWhenStopping(reply, problem)
   return reply.code(problem.status).header('content-type', problemMediaType).send(text)
+}
+
+/** The next request of this client should find another node. (HTTP/2 has no such header.) */
+export function closeWhenStopping(reply: Reply, { code }: Problem): void {
+  if (code === 'stopping' && reply.request.raw.httpVersionMajor === 1) reply.header('connection', 'close')
 }
 
 /**

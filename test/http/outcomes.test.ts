@@ -1,7 +1,15 @@
 /** GET /outcomes/:command/:id, once and by server-sent events. */
+import { fastify as createFastify } from 'fastify'
 import { describe, expect, test } from 'vitest'
-import { blockEcho, call, post, startShop } from './fixture.ts'
+import { headrace } from '../../src/edge/index.ts'
+import type { App } from '../../src/index.ts'
+import { deferred } from '../../src/std/deferred.ts'
+import { HeadraceError } from '../../src/std/errors.ts'
+import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { type Answer, blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { type RawClient, rawClient } from './raw.ts'
+import { serve } from './way.ts'
+import { withLink } from './wrapped-app.ts'
 
 const events = { accept: 'text/event-stream' }
 
@@ -124,4 +132,56 @@ describe('an event stream', () => {
     await client.until(/event: pending/)
     await closing
   })
+})
+
+describe('a browser, which gives up on any status but 200,', () => {
+  const ask = (url: string, headers = {}) => call(`${url}/outcomes/echo.any/k1`, { headers: { ...events, ...headers } })
+
+  function expectRetry({ status, headers, text }: Answer, code: string, retryMs = 1_000): void {
+    expect([status, headers.get('content-type')]).toEqual([200, 'text/event-stream; charset=utf-8'])
+    expect(text).toMatch(new RegExp(`^retry: ${retryMs}\nevent: problem\ndata: .*"code":"${code}".*\n\n$`))
+  }
+
+  async function plugged(app: App) {
+    const server = createFastify({ return503OnClosing: false })
+    afterTest(() => server.close().then(() => app.stop()))
+    await server.register(headrace, { app })
+    return server
+  }
+
+  test('is told to come again before the app has started, and after it has stopped', async () => {
+    const app = shop({ dataDir: temporaryFolder() })
+    const url = await (await plugged(app)).listen({ host: '127.0.0.1', port: 0 })
+    expectRetry(await ask(url), 'app-not-started')
+    expect((await ask(url, { accept: 'application/json' })).status).toBe(503)
+    expect((await ask(url, { 'last-event-id': 'outcome' })).status).toBe(204)
+    await app.start()
+    await app.stop()
+    expectRetry(await ask(url), 'stopping')
+  })
+
+  test('is told to come again, on another connection, while the server closes', async () => {
+    const app = shop({ dataDir: temporaryFolder() })
+    await app.start()
+    const server = await plugged(app)
+    const answer = deferred<Answer>()
+    await server.register(async (later) => later.addHook('preClose', async () => answer.resolve(await ask(url))))
+    const url = await server.listen({ host: '127.0.0.1', port: 0 })
+    await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
+    await server.close()
+    expectRetry(await answer.promise, 'stopping')
+    expect((await answer.promise).headers.get('connection')).toBe('close')
+  })
+
+  test.each(['not-ready', 'owner-changed', 'overloaded', 'link-broken', 'stopping'] as const)(
+    'is told when to come again if the owner cannot be asked: %s',
+    async (code) => {
+      const outcome = () => Promise.reject(new HeadraceError(code, undefined, { retryAfterMs: 3_000 }))
+      const server = await serve(withLink(shop({ dataDir: temporaryFolder() }), { outcome }), { port: 0, logLevel: 'silent' })
+      afterTest(() => server.close())
+      const answer = await ask(server.url)
+      expectRetry(answer, code, code === 'link-broken' ? 1_000 : 3_000)
+      expect(answer.headers.get('connection') === 'close').toBe(code === 'stopping')
+    },
+  )
 })
