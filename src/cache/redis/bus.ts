@@ -38,6 +38,7 @@ import {
   redisScript as script,
 } from '../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../connections/redis/subscription.ts'
+import { unpipelined } from '../../connections/redis/unpipelined.ts'
 
 export interface RedisCacheBusOptions extends RedisConnectionOptions {
   /** Starts every key and channel; the same in all nodes. Default: 'headrace:bus:'. */
@@ -285,7 +286,9 @@ class RedisCacheBus implements CacheBus {
   /** Spares publishers the wait for this node. When it fails they wait until its trust is over. */
   async #leave(): Promise<void> {
     // No script: one that the server does not know is sent again, behind the next renewal.
-    await this.#connection.call('leaving the cache bus', (client) => client.hdel(this.#key, `n${this.#client}`)).catch(() => {})
+    await this.#connection
+      .call('leaving the cache bus', (client) => unpipelined(client, 'hdel').text(this.#key, `n${this.#client}`))
+      .catch(() => {})
   }
 
   #out(reason: string): void {

@@ -146,7 +146,7 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
     expect(await failure('reader', 'open-sesame', (store) => store.lease(request))).toMatchObject({ code: 'engine-refused' })
     await admin.call('replicaof', '127.0.0.1', '1')
     const store = open()
-    await expect(store.lease(request)).rejects.toMatchObject({ code: 'engine-refused' })
+    await expect(store.lease(request)).rejects.toMatchObject({ code: 'engine-unavailable' })
     await admin.call('replicaof', 'no', 'one')
     await store.close()
     admin.disconnect()

@@ -44,6 +44,9 @@ const tagKeepMs = 7 * 86_400_000
 const claimKeepMs = 30 * 86_400_000
 const bodyBytesMax = 64 * 1024 ** 2
 
+/** With `scaleReads` a plain GET goes to a replica, which may still have a value that was invalidated. */
+const getFromMaster = script("return redis.call('GET', KEYS[1])")
+
 const fillAnswers: readonly FillAnswer[] = ['stored', 'below-floor', 'superseded']
 
 /** The first places of an answer: a client with `stringNumbers` gives them as text. */
@@ -67,6 +70,7 @@ class RedisCacheStore implements CacheStore {
   readonly name: string
   readonly #connection: RedisConnection
   readonly #prefix: string
+  readonly #readsReplicas: boolean
   readonly #client = clientName()
   readonly #pushes: CachePushes
   readonly #clock = new ServerClock()
@@ -78,6 +82,8 @@ class RedisCacheStore implements CacheStore {
     this.#prefix = checkPrefix(prefix)
     this.#connection = new RedisConnection(connection)
     this.name = `Redis at ${this.#connection.address}`
+    const settings = this.#connection.client.options
+    this.#readsReplicas = 'scaleReads' in settings && settings.scaleReads !== 'master'
     const channel = `${this.#prefix}filled:`
     this.#pushes = new CachePushes(this.#connection, channel + this.#client)
     const texts = cacheScripts(channel)
@@ -94,7 +100,9 @@ class RedisCacheStore implements CacheStore {
 
   async read(key: string): Promise<StoreRead> {
     const now = this.#clock.now() ?? (await this.#askTime())
-    const record = await this.#connection.call('reading the cache', (client) => client.getBuffer(this.#key(key)))
+    const record = this.#readsReplicas
+      ? ((await this.#run('reading the cache', getFromMaster, this.#key(key), [])) as Buffer | null)
+      : await this.#connection.call('reading the cache', (client) => client.getBuffer(this.#key(key)))
     return viewRecord(record, now)
   }
 

@@ -141,7 +141,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     const replica = await withConnection({ url: server.url }, (connection) =>
       failure(connection.call('writing', (client) => client.set('a', '1'))),
     )
-    expect([replica.code, replica.message]).toEqual(['engine-refused', expect.stringContaining('replica')])
+    expect([replica.code, replica.message]).toEqual(['engine-unavailable', expect.stringContaining('replica')])
     await admin.call('replicaof', 'no', 'one')
     await admin.config('SET', 'maxmemory', '1')
     const full = await withConnection({ url: server.url }, (connection) =>

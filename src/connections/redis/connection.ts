@@ -9,8 +9,8 @@
  *   'engine-unavailable' and 'engine-timeout' pass by themselves,
  *   'engine-refused' and 'engine-failed' do not.
  * - A failover behind one address is followed: a connection whose server has
- *   become a replica, or stays silent, is opened anew. A client of the user is
- *   left to its own settings.
+ *   become a replica, or stays silent, is opened anew. In a silence, a client
+ *   of the user is left to its own settings: it may wait in a blocking call.
  * - The password is never printed: the client's own errors carry the arguments
  *   of the failed call (AUTH included), so none of them leaves this file, not
  *   even as a cause.
@@ -25,6 +25,7 @@ import { backoffMs } from '../../std/backoff.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { clean, isReadOnly, redisRefusal } from './errors.ts'
+import { type Unpipelined, unpipelined } from './unpipelined.ts'
 import { parseUrl } from './url.ts'
 import { tlsFailure } from '../tls.ts'
 
@@ -83,6 +84,8 @@ export class RedisConnection {
   readonly life = new Lifetime(() => this.#isClosed())
   readonly #owned: boolean
   readonly #connectTimeoutMs: number
+  readonly #evalsha: Unpipelined
+  readonly #eval: Unpipelined
   readonly #subscribers = new Set<RedisClient>()
   /** Calls without an answer. All have the same bound, so they run out in the order of their start: one timer, for the oldest. */
   readonly #pending = new Set<Pending>()
@@ -91,8 +94,6 @@ export class RedisConnection {
   #gathering = false
   /** Of the present connection of the client. */
   #wasReady: boolean
-  /** Whether a script has run: then the url is right, and a replica behind it is a failover. */
-  #hadPrimary = false
   #leftReplicaAt = Number.NEGATIVE_INFINITY
   /** What the socket had read when a call first ran out of time. */
   #silence: { readonly stream: object; readonly bytesRead: number; readonly since: number } | null = null
@@ -118,12 +119,12 @@ export class RedisConnection {
         maxRetriesPerRequest: 0,
         retryStrategy,
       })
-      // Only the drivers read its answers, and a parameter of the url would come before an option.
-      this.client.options.stringNumbers = false
     } else {
       this.client = client
       this.address = addressOf(client)
     }
+    this.#evalsha = unpipelined(this.client, 'evalsha')
+    this.#eval = unpipelined(this.client, 'eval')
     this.cluster = this.client.isCluster
     this.keyPrefix = this.client.options.keyPrefix ?? ''
     this.database = this.cluster ? 0 : Number((this.client as Redis).options.db ?? 0)
@@ -140,7 +141,7 @@ export class RedisConnection {
     return this.#bound(what, run(this.client), true)
   }
 
-  /** Bounds and translates what was asked of a subscriber. */
+  /** Bounds and translates what was asked of a subscriber, or of one of the `masters`. */
   within<T>(what: string, work: Promise<T>): Promise<T> {
     return this.life.isOver ? this.life.during(work) : this.#bound(what, work, false)
   }
@@ -161,6 +162,7 @@ export class RedisConnection {
   /**
    * Runs a script on one key: by its digest, and with its text only when the
    * server does not know it (yet, or any more). Strings in the answer come `as` text or bytes.
+   * A client with `stringNumbers` gives numbers as text.
    */
   script(
     what: string,
@@ -172,19 +174,15 @@ export class RedisConnection {
     if (this.life.isOver) return Promise.reject(this.#isClosed())
     this.#gather()
     return new Promise((resolve, reject) => {
-      const { client } = this
       const pending = this.#begin(what, reject, true)
       const answer = (value: unknown): void => {
         this.#pending.delete(pending)
-        this.#hadPrimary = true
         resolve(value)
       }
-      const asked = as === 'text' ? client.evalsha(script.sha, 1, key, ...args) : client.callBuffer('EVALSHA', script.sha, 1, key, ...args)
-      asked.then(answer, (error: unknown) => {
+      this.#evalsha[as](script.sha, 1, key, ...args).then(answer, (error: unknown) => {
         // A call that nobody waits for is not sent again: it would come after the calls that were made to undo it.
         if (!errorMessage(error).startsWith('NOSCRIPT') || !this.#pending.has(pending)) return this.#fail(pending, error)
-        const again = as === 'text' ? client.eval(script.text, 1, key, ...args) : client.callBuffer('EVAL', script.text, 1, key, ...args)
-        again.then(answer, (reason: unknown) => this.#fail(pending, reason))
+        this.#eval[as](script.text, 1, key, ...args).then(answer, (reason: unknown) => this.#fail(pending, reason))
       })
     })
   }
@@ -215,10 +213,18 @@ export class RedisConnection {
   subscriber(): RedisClient {
     this.life.check()
     const client: RedisClient = this.cluster
-      ? (this.client as Cluster).duplicate([], { lazyConnect: false, shardedSubscribers: true })
+      ? (this.client as Cluster).duplicate([], {
+          lazyConnect: false,
+          enableOfflineQueue: true,
+          enableAutoPipelining: false,
+          shardedSubscribers: true,
+          // With numbers as text, ioredis misreads the ranges of slots, and throws where nobody can catch it.
+          redisOptions: { ...((this.client as Cluster).options.redisOptions as object), stringNumbers: false },
+        })
       : (this.client as Redis<'legacy'>).duplicate<Partial<RedisOptions>>({
           lazyConnect: false,
           autoResubscribe: false,
+          enableAutoPipelining: false,
           enableOfflineQueue: true,
           maxRetriesPerRequest: 0,
           retryStrategy,
@@ -228,13 +234,16 @@ export class RedisConnection {
     return client
   }
 
+  /** A client for each server that takes writes. Those of a cluster are known once it is ready. */
+  masters(): Redis[] {
+    return this.cluster ? (this.client as Cluster).nodes('master') : [this.client as Redis]
+  }
+
   /** Our own error for what the client said, without anything secret in it. */
   explain(what: string, error: unknown): HeadraceError {
     const message = errorMessage(error)
     const where = `Redis at ${this.address}`
     if (error instanceof HeadraceError) return error
-    if (this.#hadPrimary && isReadOnly(message))
-      return new HeadraceError('engine-unavailable', `${where} has become a read-only replica: ${what} needs the new primary.`)
     const refusal = redisRefusal(where, what, error)
     if (refusal !== null) return refusal
     if (message === 'Command timed out') return this.#timedOut(what)
@@ -254,10 +263,7 @@ export class RedisConnection {
       this.client.off('error', this.#rememberError)
       this.client.off('ready', this.#noteReady)
       this.client.off('close', this.#takeSubscribersAlong)
-      // Once, however many connections a client of the user has served.
-      this.client.off('error', ignore)
-      this.client.on('error', ignore)
-      if (this.#owned) this.client.disconnect()
+      if (this.#owned) (this.client as Redis).on('error', ignore).disconnect()
       return undefined
     })
   }
@@ -308,12 +314,13 @@ export class RedisConnection {
     if (isReadOnly(errorMessage(error))) this.#leaveReplica()
   }
 
-  /** The address may lead to the new primary by now. */
+  /** The address may lead to the new primary by now. The client of a cluster follows its masters by itself. */
   #leaveReplica(): void {
     const now = performance.now()
-    if (!this.#owned || this.life.isOver || this.client.status !== 'ready' || now - this.#leftReplicaAt < reconnectMaxMs) return
+    if (this.cluster || this.life.isOver || this.client.status !== 'ready' || now - this.#leftReplicaAt < reconnectMaxMs) return
     this.#leftReplicaAt = now
-    this.client.disconnect(true)
+    const connectsAgain = typeof (this.client as Redis).options.retryStrategy?.(1) === 'number'
+    if (connectsAgain) this.client.disconnect(true)
   }
 
   /** Subscribers go where the next connection leads: a primary counts only its own listeners, though its replicas pass messages on. */
@@ -348,7 +355,7 @@ export class RedisConnection {
   }
 }
 
-function addressOf(client: RedisClient): string {
+export function addressOf(client: RedisClient): string {
   if (client.isCluster) return 'the cluster'
   const { host = '127.0.0.1', port = 6379, path } = (client as Redis<'legacy'>).options
   return path ?? `${host}:${port}`

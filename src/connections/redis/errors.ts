@@ -8,24 +8,35 @@ export function redisRefusal(where: string, what: string, error: unknown): Headr
   if (/^(WRONGPASS|NOAUTH|ERR invalid password|ERR AUTH|ERR Client sent AUTH)/.test(message)) {
     return new HeadraceError('engine-refused', `${where} refused the user or password while ${what}. Correct them in its url.`)
   }
-  if (/^(NOPERM|ERR unknown command|ERR This instance has)/.test(message)) {
+  if (/^(NOPERM|ERR unknown command|ERR This instance has)|The user executing the script|ACL failure in script/.test(message)) {
     return new HeadraceError(
       'engine-refused',
-      `${where} does not allow what ${what} needs: ${clean(message)} Give the user the rights for scripts (+eval +evalsha), its keys (~…) and its channels (&…).`,
+      `${where} does not allow what ${what} needs: ${clean(message)} The user needs +eval +evalsha, each command in the scripts, its keys and its channels: docs/redis.md lists the rights.`,
     )
   }
   if (isReadOnly(message))
-    return new HeadraceError('engine-refused', `${where} is a read-only replica: ${what} needs the primary. Correct its url.`)
+    return new HeadraceError(
+      'engine-unavailable',
+      `${where} is a read-only replica: ${what} needs the primary. Unless a failover is under way, correct its url.`,
+    )
+  if (/^(MOVED|ASK) /.test(message))
+    return new HeadraceError(
+      'engine-refused',
+      `${where} is one node of a cluster, and ${what} needs another. Pass client: new Cluster([{ host, port }]) of ioredis instead.`,
+    )
   if (message.startsWith('MISCONF'))
     return new HeadraceError(
       'engine-refused',
       `${where} refuses writes because it cannot save to its disk: free space there, or correct its settings.`,
     )
-  if (message.startsWith('OOM'))
-    return new HeadraceError('engine-refused', `${where} is full while ${what}: raise its maxmemory, or choose an eviction policy.`)
+  if (/(^|-)OOM /.test(message))
+    return new HeadraceError(
+      'engine-refused',
+      `${where} is full while ${what}: raise its maxmemory, or delete keys. If it holds locks, keep its policy at noeviction: an evicted lock gets a second holder.`,
+    )
   if (message.startsWith('CROSSSLOT'))
     return new HeadraceError('engine-failed', `${where} is a cluster, and ${what} touched keys of several slots.`)
-  if (/^(LOADING|BUSY|CLUSTERDOWN|MASTERDOWN|TRYAGAIN|NOREPLICAS|UNBLOCKED)/.test(message)) {
+  if (/^(LOADING|BUSY|CLUSTERDOWN|TRYAGAIN|NOREPLICAS|UNBLOCKED)/.test(message)) {
     return new HeadraceError('engine-unavailable', `${where} is not ready for ${what}: ${clean(message)}`)
   }
   if (fieldOf(error, 'name') === 'ReplyError')
@@ -33,8 +44,8 @@ export function redisRefusal(where: string, what: string, error: unknown): Headr
   return null
 }
 
-/** Redis 6 puts the place in a script before the error. */
-export const isReadOnly = (message: string): boolean => /(^|-)READONLY /.test(message)
+/** Only a replica says these. Redis 6 puts the place in a script before the error. */
+export const isReadOnly = (message: string): boolean => /(^|-)(READONLY|MASTERDOWN) /.test(message)
 
 /** The first line of what a server said, bounded. */
 export function clean(message: string): string {

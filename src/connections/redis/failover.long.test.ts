@@ -3,7 +3,9 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { Redis } from 'ioredis'
 import { describe, expect, it, type TestContext, vi } from 'vitest'
+import { createCache } from '../../cache/index.ts'
 import { redisCacheBus } from '../../cache/redis/bus.ts'
+import { redisCache } from '../../cache/redis/store.ts'
 import { createLocks } from '../../lock/index.ts'
 import { redisLocks } from '../../lock/redis/engine.ts'
 import { pause } from '../../std/backoff.ts'
@@ -70,6 +72,58 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     await until(() => expect(locks.counts.waiting).toBe(1))
     await lease.release()
     expect((await waiting).held).toBe(true)
+  })
+
+  it.for(['url', 'client'])('brings locks, cache and bus to the new primary, by %s', async (by, context) => {
+    const [old, next] = await Promise.all([redis(context), redis(context)])
+    const { url, way } = await addressOf(context, old.port)
+    const options = () => {
+      if (by === 'url') return { url, timeoutMs: 20_000 }
+      const client = new Redis(url)
+      context.onTestFinished(() => client.disconnect())
+      return { client, timeoutMs: 20_000 }
+    }
+    const locks = createLocks(redisLocks(options()), { waitMs: 10_000 })
+    const cache = createCache({ store: redisCache(options()), bus: redisCacheBus(options()), storeTimeoutMs: 20_000 })
+    context.onTestFinished(() => locks.close().then(() => cache.close()))
+    await cache.ready()
+    await locks.using('k', () => cache.get('k', () => 1))
+    way.port = next.port
+    await old.admin.replicaof('127.0.0.1', next.port)
+    await locks.using('k', () => {})
+    await until(() => cache.invalidate('k', 2))
+    await until(async () => expect(await next.admin.keys('headrace:cache:*:k}')).toHaveLength(1))
+    // One each for locks and store, and two for the bus.
+    await until(async () => expect(await next.admin.pubsub('CHANNELS')).toHaveLength(4))
+  })
+
+  it.for([
+    ['READONLY', 'yes'],
+    ['MASTERDOWN', 'no'],
+  ] as const)('waits for the primary when its first lock is answered with %s', async ([error, servesStale], context) => {
+    const [old, next] = await Promise.all([redis(context), redis(context)])
+    const { url, way } = await addressOf(context, old.port)
+    await next.admin.config('SET', 'repl-diskless-sync-delay', '600')
+    await old.admin.config('SET', 'replica-serve-stale-data', servesStale)
+    await old.admin.replicaof('127.0.0.1', next.port)
+    const locks = createLocks(redisLocks({ url, timeoutMs: 20_000 }), { waitMs: 10_000 })
+    context.onTestFinished(() => locks.close())
+    const move = async (): Promise<void> => {
+      await until(async () => expect(await old.admin.info('errorstats')).toContain(error))
+      way.port = next.port
+    }
+    const [lease] = await Promise.all([locks.acquire('k'), move()])
+    expect(lease.held).toBe(true)
+  })
+
+  it('does not disconnect a client of the app that would not connect again', async (context) => {
+    const [old, next] = await Promise.all([redis(context), redis(context)])
+    await old.admin.replicaof('127.0.0.1', next.port)
+    const client = new Redis(old.url, { retryStrategy: () => null })
+    const locks = createLocks(redisLocks({ client, timeoutMs: 20_000 }))
+    context.onTestFinished(() => locks.close().then(() => client.disconnect()))
+    await expect(locks.tryAcquire('k')).rejects.toMatchObject({ code: 'engine-unavailable' })
+    expect(await client.ping()).toBe('PONG')
   })
 
   it('takes its subscription along when a client of the app has found the new primary', async (context) => {

@@ -21,13 +21,13 @@ import {
 } from '../contract.ts'
 import { clientName } from '../../std/client-name.ts'
 import {
-  type RedisClient,
   RedisConnection,
   type RedisConnectionOptions,
   type RedisScript,
   redisScript as script,
   redisConnectionOptions,
 } from '../../connections/redis/connection.ts'
+import { warnOfEviction } from './eviction.ts'
 import { lockScripts, memoryOf, withMemory } from './scripts.ts'
 import { RedisLockWake } from './wake.ts'
 
@@ -76,6 +76,7 @@ class RedisLockEngine implements LockEngine {
       break: script(texts.break),
       status: script(texts.status),
     }
+    warnOfEviction(this.#connection)
   }
 
   listen(events: LockEvents): void {
@@ -102,7 +103,7 @@ class RedisLockEngine implements LockEngine {
     const args = permits === wholeLimit ? [id, keepMs, waitMs, floor] : [id, keepMs, waitMs, floor, ` ${permits} ${limit} `]
     const reply = await this.#connection.script('taking a lock', this.#scripts.acquire, hash, args)
     if (typeof reply === 'string') return { state: 'granted', token: Number(reply), remainingMs: ttlMs }
-    const [state, value, ms, tokenBefore] = reply as [number, number, number, number]
+    const [state, value, ms, tokenBefore] = (reply as unknown[]).map(Number) as [number, number, number, number]
     switch (state) {
       case 1:
         return { state: 'granted', token: value, remainingMs: ms }
@@ -126,19 +127,22 @@ class RedisLockEngine implements LockEngine {
   }
 
   async break(key: string, id = ''): Promise<number> {
-    return (await this.#connection.script('breaking a lock', this.#scripts.break, this.#hash(key), [id])) as number
+    return Number(await this.#connection.script('breaking a lock', this.#scripts.break, this.#hash(key), [id]))
   }
 
   async list(max: number): Promise<LockStatus[]> {
     const found: LockStatus[] = []
-    for (const node of this.#nodes()) {
+    const { cluster, keyPrefix } = this.#connection
+    if (cluster && this.#connection.client.status !== 'ready') await this.#connection.call('listing locks', (client) => client.ping())
+    // The client puts its prefix before keys, but not before a pattern, and leaves it in the answer.
+    const pattern = `${keyPrefix.replace(/[\\*?[\]]/g, '\\$&')}${this.#prefix}{*}`
+    for (const node of this.#connection.masters()) {
       let cursor = '0'
       do {
-        const [next, hashes] = await this.#connection.call('listing locks', () =>
-          node.scan(cursor, 'MATCH', `${this.#prefix}{*}`, 'COUNT', 200),
-        )
+        const [next, names] = await this.#connection.call('listing locks', () => node.scan(cursor, 'MATCH', pattern, 'COUNT', 200))
         cursor = next
-        for (const hash of hashes) {
+        for (const name of names) {
+          const hash = name.slice(keyPrefix.length)
           if (found.length >= max) return found
           const status = this.#status(hash, await this.#connection.script('listing locks', this.#scripts.status, hash, []))
           if (status !== null) found.push(status)
@@ -152,13 +156,10 @@ class RedisLockEngine implements LockEngine {
     return this.#connection.close()
   }
 
-  #nodes(): Exclude<RedisClient, { isCluster: true }>[] {
-    const { client } = this.#connection
-    return 'nodes' in client ? (client.nodes('master') as never) : [client as never]
-  }
-
   #status(hash: string, reply: unknown): LockStatus | null {
-    const [now, value, waiting, flat] = reply as [number, string, number, string[]]
+    const [time, value, waiters, flat] = reply as [unknown, string, unknown, string[]]
+    const now = Number(time)
+    const waiting = Number(waiters)
     const [last = '', second = '', third = '', fourth = '', id = ''] = value.slice(1).split(' ')
     const one = value.startsWith('x')
     const entries = one
@@ -186,8 +187,8 @@ class RedisLockEngine implements LockEngine {
 }
 
 function end(reply: unknown): LockEnd {
-  if (reply === 1) return { held: true, tokenBefore: null }
-  const [held, tokenBefore] = reply as [number, number]
+  if (!Array.isArray(reply)) return { held: true, tokenBefore: null }
+  const [held, tokenBefore] = reply.map(Number) as [number, number]
   return { held: held === 1, tokenBefore }
 }
 

@@ -1,0 +1,258 @@
+/** Locks, cache and bus on what others have set up: the options of a client, the rights of a user, the policy of a server. */
+import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { Cluster, type ClusterOptions, Redis, type RedisOptions } from 'ioredis'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { createCache } from '../../cache/index.ts'
+import { busScripts } from '../../cache/redis/bus-scripts.ts'
+import { redisCacheBus } from '../../cache/redis/bus.ts'
+import { cacheScripts } from '../../cache/redis/scripts.ts'
+import { redisCache } from '../../cache/redis/store.ts'
+import { createLocks } from '../../lock/index.ts'
+import { redisLocks } from '../../lock/redis/engine.ts'
+import { lockScripts } from '../../lock/redis/scripts.ts'
+import { type RedisCluster, startRedisCluster } from '../../testing/redis-cluster.ts'
+import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
+import type { RedisClient, RedisConnectionOptions } from './connection.ts'
+
+const missing = serverMissing('redis')
+const timeoutMs = 10_000
+
+const page = readFileSync(new URL('../../../docs/redis.md', import.meta.url), 'utf8')
+const [rights = [], clusterRights = []] = (page.match(/(?<=^ACL SETUSER headrace ).*/gm) ?? []).map((line) => line.split(' '))
+
+function locksOn(options: RedisConnectionOptions) {
+  const locks = createLocks(redisLocks({ timeoutMs, ...options }), { ttlMs: 60_000 })
+  onTestFinished(() => locks.close())
+  return locks
+}
+
+function forTest<Client extends RedisClient>(client: Client): Client {
+  onTestFinished(() => client.disconnect())
+  return client
+}
+
+/** Every call of the engine. */
+async function useLocks(options: RedisConnectionOptions, key: string): Promise<void> {
+  const engine = redisLocks({ timeoutMs, ...options })
+  onTestFinished(() => engine.close())
+  const granted = vi.fn()
+  engine.listen({ granted, broken: () => {}, gap: () => {} })
+  const [first, second] = [`${engine.client}/1`, `${engine.client}/2`]
+  const request = { key, permits: 1, limit: 1, ttlMs: 60_000, waitMs: 60_000, tokenFloor: 0 }
+  const { token } = (await engine.acquire({ ...request, id: first })) as { token: number }
+  expect(await engine.extend(key, first, token, 60_000)).toEqual({ held: true, tokenBefore: null })
+  expect(await engine.acquire({ ...request, id: second })).toMatchObject({ state: 'queued', tokenBefore: token })
+  expect(await engine.list(1_000)).toContainEqual(expect.objectContaining({ key, waiting: 1 }))
+  expect(await engine.release(key, first)).toEqual({ held: true, tokenBefore: token })
+  await expect.poll(() => granted, { timeout: timeoutMs }).toHaveBeenCalledWith(second, expect.any(Number))
+  expect(await engine.break(key)).toBe(1)
+  expect(await engine.list(1_000)).not.toContainEqual(expect.objectContaining({ key }))
+  await engine.close()
+}
+
+async function useCache(options: RedisConnectionOptions): Promise<void> {
+  const open = () => {
+    const patient = { timeoutMs, ...options }
+    const cache = createCache({ store: redisCache(patient), bus: redisCacheBus(patient), storeTimeoutMs: timeoutMs, whenBusLost: 'bypass' })
+    onTestFinished(() => cache.close())
+    return cache
+  }
+  const [one, other] = [open(), open()]
+  await Promise.all([one.ready(), other.ready()])
+  const use = async (key: string): Promise<void> => {
+    await one.get(key, () => 'old')
+    expect(await other.get(key, () => 'not shared')).toBe('old')
+    await one.invalidate(key)
+    expect(await other.get(key, () => 'new')).toBe('new')
+  }
+  await Promise.all(Array.from({ length: 10 }, () => use(randomUUID())))
+  expect([one.stats().storeErrors, other.stats().storeErrors]).toEqual([0, 0])
+  await Promise.all([one.close(), other.close()])
+}
+
+async function useAll(options: RedisConnectionOptions): Promise<void> {
+  await Promise.all([useLocks(options, randomUUID()), useLocks(options, randomUUID())])
+  await useCache(options)
+}
+
+describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  let admin: Redis
+  let cluster: RedisCluster
+  beforeAll(async () => {
+    ;[server, cluster] = await Promise.all([startRedis(), startRedisCluster()])
+    admin = new Redis(server.url)
+  })
+  afterAll(async () => {
+    admin.disconnect()
+    await Promise.all([server.stop(), cluster.stop()])
+  })
+
+  const clusterClient = (options: ClusterOptions = {}): Cluster => {
+    const nodes = cluster.servers.map(({ host, port }) => ({ host, port }))
+    return forTest(new Cluster(nodes, options as object))
+  }
+
+  describe('through a client of the app', () => {
+    it.each<RedisOptions>([
+      { enableAutoPipelining: true },
+      { keyPrefix: 'app[1]:' },
+      { stringNumbers: true },
+      { protocol: 2, db: 3, lazyConnect: true },
+      { protocol: 3, replyMapping: 'resp3' },
+      { enableOfflineQueue: false, enableReadyCheck: false, maxRetriesPerRequest: null },
+    ])('serves locks, cache and bus with %j', async (options) => {
+      const client = forTest(new Redis(server.url, options as object))
+      if (options.enableOfflineQueue === false) await once(client, 'ready')
+      await useAll({ client })
+    })
+
+    it.each<ClusterOptions>([
+      { enableAutoPipelining: true },
+      { keyPrefix: 'app:' },
+      { redisOptions: { keyPrefix: '{app}:', stringNumbers: true } },
+      { enableOfflineQueue: false },
+    ])('serves them in a cluster with %j', async (options) => {
+      const client = clusterClient(options)
+      await once(client, 'ready')
+      // Its connections to the nodes open at their first call.
+      await Promise.all(client.nodes().map((node) => node.ping()))
+      await useAll({ client })
+    })
+
+    it('keeps a lock behind the keyPrefix, where every release looks for it', async () => {
+      await locksOn({ client: forTest(new Redis(server.url, { keyPrefix: 'app:' })) }).acquire('placed')
+      expect(await admin.keys('*placed*')).toEqual(['app:headrace:lock:{placed}'])
+    })
+
+    it('lists the locks of a cluster before the client has connected', async () => {
+      await locksOn({ client: clusterClient() }).acquire('listed')
+      const listed = await locksOn({ client: clusterClient({ lazyConnect: true }) }).list()
+      expect(listed).toContainEqual(expect.objectContaining({ key: 'listed' }))
+    })
+
+    it('reads cached values from masters, whatever scaleReads says', async () => {
+      const scaleReads = vi.fn((nodes: Redis[]) => nodes[0])
+      await useCache({ client: clusterClient({ scaleReads }) })
+      expect(scaleReads.mock.calls.length).toBe(0)
+    })
+
+    it('leaves no listener on the client', async () => {
+      const client = forTest(new Redis(server.url))
+      await client.ping()
+      const listeners = () => client.eventNames().map((name) => [name, client.listenerCount(name)])
+      const before = listeners()
+      await useAll({ client })
+      expect(listeners()).toEqual(before)
+    })
+  })
+
+  it('says what to pass in place of the url of a node of a cluster', async () => {
+    // The slot of this key is on the last node.
+    await expect(locksOn({ url: cluster.servers[0]?.url }).acquire('a')).rejects.toMatchObject({
+      code: 'engine-refused',
+      message: expect.stringContaining('new Cluster('),
+    })
+  })
+
+  describe('with the rights that the manual names', () => {
+    /** Redis 7.0 does not know the right for CLIENT SETINFO, and the client does without it. */
+    const denied = async (node: Redis) =>
+      ((await node.call('acl', 'log')) as unknown[][]).filter((entry) => !entry.includes('client|setinfo'))
+
+    it('denies nothing on one server', async () => {
+      await admin.call('acl', 'setuser', 'headrace', ...rights)
+      await useAll({ url: `redis://headrace:password@127.0.0.1:${server.port}/2` })
+      expect(await denied(admin)).toEqual([])
+    })
+
+    it('denies nothing in a cluster', async () => {
+      for (const node of cluster.admins) await node.call('acl', 'setuser', 'headrace', ...rights, ...clusterRights)
+      await useAll({ client: clusterClient({ redisOptions: { username: 'headrace', password: 'password' } }) })
+      for (const node of cluster.admins) expect(await denied(node)).toEqual([])
+    })
+
+    it('allows the commands in rare branches of the scripts, too', () => {
+      const scripts = [lockScripts({ prefix: '', cluster: false, waitersMax: 1, memoryMs: 1 }), cacheScripts(''), busScripts('')]
+      const commands = JSON.stringify(scripts).match(/(?<=redis\.p?call\(')\w+/g)
+      expect(commands?.filter((command) => !rights.includes(`+${command.toLowerCase()}`))).toEqual([])
+    })
+
+    it('points to the manual when a script lacks one of them', async () => {
+      await admin.call('acl', 'setuser', 'timeless', ...rights, '-time')
+      await expect(locksOn({ url: `redis://timeless:password@127.0.0.1:${server.port}` }).acquire('k')).rejects.toMatchObject({
+        code: 'engine-refused',
+        message: expect.stringContaining('docs/redis.md'),
+      })
+    })
+  })
+
+  describe('with a limit on its memory', () => {
+    function hearWarnings(): () => unknown[] {
+      const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
+      onTestFinished(() => warn.mockRestore())
+      return () => warn.mock.calls
+    }
+    const warningOf = (port: number | undefined) => [
+      expect.stringMatching(new RegExp(`:${port} .*volatile-lru.*noeviction`)),
+      { code: 'HEADRACE_REDIS_EVICTION' },
+    ]
+    async function evictOn(node: Redis): Promise<void> {
+      await node.config('SET', 'maxmemory-policy', 'volatile-lru')
+      onTestFinished(async () => void (await node.config('SET', 'maxmemory-policy', 'noeviction')))
+    }
+    async function urlOf(...args: string[]): Promise<string> {
+      const own = await startRedis({ args })
+      onTestFinished(() => own.stop())
+      return own.url
+    }
+
+    it('gets a warning from locks if it evicts, though it forbids CONFIG, and none from the cache', async () => {
+      const url = await urlOf('--maxmemory-policy', 'volatile-lru', '--rename-command', 'CONFIG', 'hidden')
+      const warnings = hearWarnings()
+      await useCache({ url })
+      await locksOn({ url }).using('k', () => {})
+      await expect.poll(warnings).toEqual([warningOf(Number(new URL(url).port))])
+    })
+
+    it('is asked again on a new connection, and named once', async () => {
+      const warnings = hearWarnings()
+      const client = forTest(new Redis(server.url))
+      await locksOn({ client }).using('k', () => {})
+      expect(warnings()).toEqual([])
+      await evictOn(admin)
+      for (let round = 0; round < 2; round++) {
+        client.disconnect(true)
+        await once(client, 'ready')
+        await client.ping()
+        await expect.poll(warnings).toEqual([warningOf(server.port)])
+      }
+    })
+
+    it('is asked on every master of a cluster', async () => {
+      const warnings = hearWarnings()
+      for (const node of cluster.admins.slice(1)) await evictOn(node)
+      const client = clusterClient()
+      await once(client, 'ready')
+      locksOn({ client })
+      await expect.poll(warnings).toEqual(expect.arrayContaining(cluster.servers.slice(1).map(({ port }) => warningOf(port))))
+      expect(warnings()).toHaveLength(2)
+    })
+
+    it('serves locks without a warning if it forbids INFO', async () => {
+      const warnings = hearWarnings()
+      const client = forTest(new Redis(await urlOf('--rename-command', 'INFO', 'hidden'), { enableReadyCheck: false }))
+      await useLocks({ client }, 'k')
+      expect(warnings()).toEqual([])
+    })
+
+    it('is not advised to evict locks when it is full', async () => {
+      await expect(locksOn({ url: await urlOf('--maxmemory', '1') }).acquire('k')).rejects.toMatchObject({
+        code: 'engine-refused',
+        message: expect.stringMatching(/is full.*keep .*noeviction/),
+      })
+    })
+  })
+})
