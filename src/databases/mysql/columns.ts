@@ -142,7 +142,9 @@ const usual = /^(ascii|latin1|utf8(mb[34])?)$/
 
 /** A key as a constant beside its column. The server converts it by itself, but not in a list of rows, and never to JSON. */
 export function constant(column: Column, key: string): string {
-  const { kind, charset } = column
+  const { kind, type, charset } = column
+  // In a list of one row, MySQL would compare it as a text.
+  if (type === 'time') return compared(column, key)
   if (kind !== 'text' || charset === 'utf8mb4' || key === 'null') return key
   return charset !== null && usual.test(charset) && /^[ -~]*$/.test(key) ? key : compared(column, key)
 }

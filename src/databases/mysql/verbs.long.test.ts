@@ -73,6 +73,14 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       (await admin.query<mysql2.RowDataPacket[]>(`select * from ${table} order by ${order}`))[0]
     const asked = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
 
+    it('a time finds its row however it is written, in a key of two columns and beside a time that no row can have', async () => {
+      await admin.query("insert into odd (id, tm) values (70, '07:00:00')")
+      await within(async (database) => {
+        expect(await database.selectIn('odd', ['id', 'tm'], [[70, '07:00']])).toHaveLength(1)
+        expect(await database.deleteIn('odd', 'tm', ['07:00', '08:00', '09:00:00.6'])).toBe(1)
+      })
+    })
+
     it.skipIf(onlyOn('MariaDB'))(`run on a server that is too old, and check says so${onlyOn('MariaDB')}`, async () => {
       expect((await one.check())[0]).toMatchObject({ name: 'version', level: 'error', message: expect.stringContaining('10.5.1') })
     })

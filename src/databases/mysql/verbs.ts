@@ -302,7 +302,9 @@ class Running implements Sender {
 
 /** Keys as lists for IN, of which each fits into a statement. */
 function listsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
-  const texts = keys.map((key) => {
+  // MySQL finds no time in a list that has a null.
+  const possible = keys.filter((key) => !key.includes('null'))
+  const texts = (possible.length > 0 ? possible : keys).map((key) => {
     const text = columns.map((column, place) => constant(column, key[place] as string)).join(', ')
     return columns.length > 1 ? `(${text})` : text
   })
