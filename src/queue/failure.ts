@@ -12,6 +12,9 @@ export class Unprocessable extends Error {
   }
 }
 
+/** Errors with which an inbox found its database away, before the work of a message began. They cost the message no try. */
+export const outages = new WeakSet<HeadraceError>()
+
 export function reasonOf(error: unknown, attempts: number): DeathReason {
   const code = HeadraceError.is(error) ? error.code : isInstance(error, Unprocessable) ? 'unprocessable' : 'handler-failed'
   return { code, message: errorMessage(error, reasonCharactersMax), attempts }

@@ -22,13 +22,19 @@
  * A new consumer first raises the epoch, in a transaction of its own (`fresh`: in
  * that of the caller). After that everything an older one committed can be seen,
  * and nothing more of it comes.
+ *
+ * Since the inbox writes first, it finds out that the database is away or read-only
+ * before the handler can have caused that. Then the message waits, and loses no try.
  */
 import { checkNames, checkWhole } from '../std/bounds.ts'
 import type { Database, Row, SqlValue } from '../databases/contract.ts'
+import { isShutOut } from '../databases/failure-contract.ts'
+import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isInstance } from '../std/thrown.ts'
 import { FencedError } from '../lock/contract.ts'
 import { sharedPartition } from './contract.ts'
+import { outages } from './failure.ts'
 import { Handed } from './handler-call.ts'
 import type { Delivery } from './message.ts'
 import { scriptsOf } from '../connections/step-scripts.ts'
@@ -112,12 +118,15 @@ class MessageInbox implements Inbox {
     handler: (deliveries: readonly Delivery<T>[], database: Database) => unknown,
   ): (deliveries: readonly Delivery<T>[]) => Promise<unknown> {
     return async (deliveries) => {
-      await Promise.all(deliveries.filter(isOrdered).map((delivery) => this.#claim(delivery)))
+      await Promise.all(deliveries.filter(isOrdered).map((delivery) => this.#claim(delivery))).catch(throwBeforeWork)
+      let isCalled = false
       const work = (): Promise<unknown> =>
         this.#transact(async (database) => {
           const fresh = await this.#begin(database, deliveries)
-          return fresh.length > 0 ? handler(fresh, database) : undefined
-        })
+          if (fresh.length === 0) return undefined
+          isCalled = true
+          return handler(fresh, database)
+        }).catch((error: unknown) => (isCalled ? Promise.reject(error) : throwBeforeWork(error)))
       // Once more: now it can see what the other consumer has done.
       const result = await work().catch((error: unknown) => (isInstance(error, DoneMeanwhile) ? work() : Promise.reject(error)))
       this.#sincePruned += deliveries.length
@@ -129,8 +138,8 @@ class MessageInbox implements Inbox {
 
   async fresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
     // In this transaction: another one may have to wait until this one is over.
-    for (const [scope, epoch] of epochsOf(deliveries)) await raise(database, scope, epoch)
-    return this.#begin(database, deliveries)
+    for (const [scope, epoch] of epochsOf(deliveries)) await raise(database, scope, epoch).catch(throwBeforeWork)
+    return this.#begin(database, deliveries).catch(throwBeforeWork)
   }
 
   /** Writes down those that are not done yet. Their epoch has been raised. */
@@ -218,6 +227,13 @@ async function raise(database: Database, scope: string, epoch: number): Promise<
   if (highest < epoch) highest = await look(true)
   if (highest > epoch) throw new FencedError(scope, epoch, highest)
   if (highest < epoch) await database.updateMany(ownerTable, 'scope', [{ scope, epoch }])
+}
+
+const away: readonly ErrorCode[] = ['engine-unavailable', 'engine-timeout', 'transaction-timeout', 'disk-full']
+
+function throwBeforeWork(error: unknown): never {
+  if (HeadraceError.is(error) && (away.includes(error.code) || isShutOut(error))) outages.add(error)
+  throw error
 }
 
 /** Two consumers had a message at once, and the transaction of the other one was first. */

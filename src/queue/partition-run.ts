@@ -10,6 +10,7 @@
  * - Every try but the first is on record before the handler runs; of the first
  *   the engine knows that it gave the message out. So a message that kills its
  *   process runs out of tries like any other.
+ * - A try that finds the database of its inbox away does not count.
  * - After its last try a message becomes a dead letter (`#bury`), durably;
  *   its key goes on.
  * - When the lease is lost, nothing more is started, and nothing acknowledged.
@@ -28,7 +29,7 @@ import { type DeathReason, type QueueMessage, sharedPartition, type Tries } from
 import { backoffMs } from '../std/backoff.ts'
 import { isInstance } from '../std/thrown.ts'
 import type { Startable, Started } from './dispatch.ts'
-import { reasonOf, Unprocessable } from './failure.ts'
+import { outages, reasonOf, Unprocessable } from './failure.ts'
 import { Handed, HandlerCall } from './handler-call.ts'
 import { Handover } from './handover.ts'
 import { Intake } from './intake.ts'
@@ -52,6 +53,8 @@ export class PartitionRun implements Startable {
   readonly #running = new Map<Promise<void>, readonly Taken[]>()
   readonly #calls: LeaseCalls
   readonly #kept: KeptLease
+  /** Tries that found the database of their inbox away, since a message was handled last. */
+  #outageTries = 0
   readonly #handover = new Handover({
     calls: () => [...this.#running.keys()],
     hasReady: () => this.#lanes.hasReady,
@@ -265,6 +268,7 @@ export class PartitionRun implements Startable {
   /** Null when nobody follows the messages. */
   #handled(call: HandlerCall, taken: readonly Taken[], items: readonly Item[], result: unknown): Promise<void> | null {
     call.end()
+    this.#outageTries = 0
     this.#options.counts.handled += items.length
     this.#tell('handled', items.length, null, items[0]?.message.publishedAt)
     if (items.some(({ reporter }) => reporter !== null)) return this.#report(taken, items, result)
@@ -290,6 +294,7 @@ export class PartitionRun implements Startable {
     }
     // No fault of the message, which goes back with the lease. The other handlers finish.
     if (this.isOver && HeadraceError.is(error) && error.code === 'queue-closed') return items[0]?.reporter?.settled()
+    if (HeadraceError.is(error) && outages.has(error)) return this.#waitForDatabase(taken, error)
     const [first] = items as [Item]
     if (items.length > 1) {
       // One of them is to blame: each is tried alone.
@@ -313,6 +318,14 @@ export class PartitionRun implements Startable {
     const recorded = this.#calls.record(first)
     this.#lanes.park(only)
     this.#taking.after(pauseMs, 'busy', () => recorded.then((isRecorded) => isRecorded && this.#resume(only)))
+  }
+
+  /** The pause keeps the place of its handler, or a whole backlog would be tried on a database that is away. */
+  async #waitForDatabase(taken: readonly Taken[], error: HeadraceError): Promise<void> {
+    if (this.#outageTries === 0) this.#options.onError(error)
+    if (!this.isOver) await this.#calls.rest(this.#outageTries++)
+    for (const each of taken) this.#lanes.putBack(each)
+    this.#options.dispatcher.ready(this)
   }
 
   /** False when the message went back to the engine with its tries, and comes again. */
