@@ -16,6 +16,9 @@ export interface Call {
 /** The calls that met another transaction, by their errors. An error goes to logs and callers, and must hold no values itself. */
 export const failedCalls = new WeakMap<HeadraceError, Call>()
 
+/** The errors with which branches did not begin. The first statement of a handler fails with such an error, but was never sent. */
+export const failedBegins = new WeakSet<HeadraceError>()
+
 /** Whether the server has refused a connection, for its account or its database. A statement can end with the same codes, and then they are its own. */
 export function isShutOut({ code, details }: HeadraceError): boolean {
   return details?.['connecting'] === true && (code === 'engine-refused' || code === 'sql-failed')
@@ -30,6 +33,11 @@ export function isCrowded(error: unknown): boolean {
 export function readOnlyDatabase(error: unknown): string | null {
   if (!HeadraceError.is(error)) return null
   return error.details?.['readOnly'] === true ? String(error.details['database']) : readOnlyDatabase(error.cause)
+}
+
+/** Whether a write was refused in a read-only transaction. The server may have made it so, or one of its own statements. */
+export function isOfReadOnlyTransaction({ details }: HeadraceError): boolean {
+  return details?.['readOnly'] === true && details['sqlState'] === '25006'
 }
 
 /** A database has refused the data of a statement, and would refuse it again. */

@@ -1,10 +1,10 @@
 /**
  * What failed in a batch on a database of a server, and whose fault it is. No
  * command is blamed for a database that does not answer: a statement that ran
- * out of time is the command's own only when the database answers others.
+ * out of time is the command's own only when it was sent, and the database answers others.
  */
 import type { CompiledQuery, Database } from '../databases/contract.ts'
-import { failedCalls, isCrowded, isLockedAtCommit } from '../databases/failure-contract.ts'
+import { failedBegins, failedCalls, isCrowded, isLockedAtCommit } from '../databases/failure-contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
 import { partsOf } from '../databases/sql/compiled.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -177,7 +177,7 @@ function orLocked(error: unknown): unknown {
 }
 
 async function blameFairly(server: Pick<Participant, 'reader'>, error: unknown): Promise<never> {
-  throw isTimeout(error) && !(await answers(server)) ? away(error) : error
+  throw isTimeout(error) && (failedBegins.has(error) || !(await answers(server))) ? away(error) : error
 }
 
 function isTimeout(error: unknown): error is HeadraceError {

@@ -1,6 +1,14 @@
 /** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
 import type { Limits } from '../app/options.ts'
-import { isCrowded, isDeadlock, isLockedAtCommit, isOfSnapshot, isShutOut, readOnlyDatabase } from '../databases/failure-contract.ts'
+import {
+  isCrowded,
+  isDeadlock,
+  isLockedAtCommit,
+  isOfReadOnlyTransaction,
+  isOfSnapshot,
+  isShutOut,
+  readOnlyDatabase,
+} from '../databases/failure-contract.ts'
 import type { DeadLetter, Entry, Home, StoredOutcome } from '../home/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
@@ -78,16 +86,17 @@ export function conflictIn(error: unknown): HeadraceError | null {
 
 /** One statement has filled the disk with what it sorts or groups. Servers say so by the name of the file alone, which is the same in every language. */
 export function isOfTemporaryFile({ code, message }: HeadraceError): boolean {
-  return code === 'disk-full' && /pgsql_tmp|#sql/.test(message)
+  return code === 'disk-full' && /pgsql_tmp|#sql|'\(temporary\)'/.test(message)
 }
 
 /**
  * Whether a command can bring this failure about on a server that is well: it has
- * ended its session, or needs more locks, memory or temporary files than there are.
+ * ended its session, made its transaction read-only, or needs more locks, memory or temporary files than there are.
  * A server that is slow or read-only, or whose tables cannot grow, is like that for everybody.
  */
 export function mayBeItsOwn(error: HeadraceError): boolean {
   if (error.code !== 'engine-unavailable') return isOfTemporaryFile(error)
+  if (isOfReadOnlyTransaction(error)) return true
   const { cause } = error
   if (isCrowded(error) || readOnlyDatabase(error) !== null) return false
   if (!HeadraceError.is(cause)) return true

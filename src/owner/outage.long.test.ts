@@ -169,6 +169,18 @@ describe.skipIf(missing !== null)(`the pause before a batch is tried again${skip
     expect(await outcome).toMatchObject(committed)
   })
 
+  it('ends when home came back between the last try and the first question', async () => {
+    const { app, remote, proxy } = await shop(false, { ...aMinute, retryBaseMs: 4_000 })
+    proxy.cut()
+    const outcome = app.submit(remote, { key: 'a' })
+    for (let tries = 0; tries < 2; tries++) await next('headrace:retry')
+    proxy.heal()
+    const healedAt = performance.now()
+    expect(await outcome).toMatchObject(committed)
+    // The second pause is at least as long as retryBaseMs.
+    expect(performance.now() - healedAt).toBeLessThan(4_000)
+  })
+
   it('lasts while home answers and takes no writes', async () => {
     const { app, remote, proxy, alterAccount } = await shop(false, aMinute)
     await alterAccount('set default_transaction_read_only = on')

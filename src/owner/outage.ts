@@ -9,12 +9,13 @@
  *
  *   one database beside   as soon as other commands wait, those that use it make way:
  *   home is away          they are refused, or set aside when home or a queue keeps them.
- *   the batch fails       it is split. A lone command that ends its session, or uses up
- *   again and again, and  the locks, memory or temporary files of the server, is judged.
- *   home takes writes     One that meets anything else is set aside, and not blamed.
+ *   the batch fails       it is split. A lone command that ends its session, makes its transaction read-only,
+ *   again and again, and  or uses up the locks, memory or temporary files of the server, is judged.
+ *   other writes do not   One that meets anything else is set aside, and not blamed.
  */
 import type { Definition } from '../app/definition.ts'
 import type { Limits } from '../app/options.ts'
+import { isOfReadOnlyTransaction } from '../databases/failure-contract.ts'
 import type { Home } from '../home/contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import type { ErrorCode } from '../std/error-table.ts'
@@ -80,10 +81,12 @@ export class Outage {
   readonly #context: OutageContext
   readonly #startedAt = performance.now()
   #failures = 0
-  /** Failures in a row after which home took a write. */
+  /** Failures in a row after which another write went through. */
   #lone = 0
   /** The batch was split for such failures: its halves need not show them as often. */
   #isSplit = false
+  /** Home did not answer the last question, which may have been in the pause before. */
+  #isHomeAway = false
 
   constructor(context: OutageContext) {
     this.#context = context
@@ -104,9 +107,9 @@ export class Outage {
     reportRetry(definition.name, tried.all.length, 'whole', error)
     if (stopped.aborted) throw error
     const away = awayDatabase(error, this.#context.home) ?? this.#fullForSome(error, tried.ready)
-    if (away !== null) return this.#without(away, error, tried)
-    if (await this.#failsAlone(error, tried)) return this.#narrow(error, tried.ready)
+    if (await this.#failsAlone(error, tried, away)) return this.#narrow(error, tried.ready)
     this.#lone = 0
+    if (away !== null) return this.#without(away, error, tried)
     return this.#repeat(error, tried.all, (ms) => this.#pauseUntilBack(ms))
   }
 
@@ -115,8 +118,10 @@ export class Outage {
     const { home, stopped } = this.#context
     const until = performance.now() + ms
     const leftMs = (): number => Math.max(0, until - performance.now())
-    for (let wasAway = false; home.answers !== undefined && leftMs() > askHomeMs && !stopped.aborted; wasAway = true) {
-      if ((await within(unless(home.answers(), stopped), leftMs())) !== true) await pause(Math.min(askHomeMs, leftMs()), stopped)
+    while (home.answers !== undefined && leftMs() > askHomeMs && !stopped.aborted) {
+      const wasAway = this.#isHomeAway
+      this.#isHomeAway = (await within(unless(home.answers(), stopped), leftMs())) !== true
+      if (this.#isHomeAway) await pause(Math.min(askHomeMs, leftMs()), stopped)
       else if (wasAway) return
       else break
     }
@@ -155,7 +160,6 @@ export class Outage {
 
   async #without(database: string, error: HeadraceError, { ready, all }: FailedTry): Promise<NextTry> {
     const { givenUpAt, limits, stopped } = this.#context
-    this.#lone = 0
     const users = ready.filter(({ definition }) => usesDatabase(definition, database))
     const others = users.length < ready.length ? 'yes' : this.#othersWait(database)
     // The tries count for the outage, not for each batch of a backlog. What is set aside comes again within retryMaxMs.
@@ -182,13 +186,15 @@ export class Outage {
     return waiting.hasMore || hasQueue ? 'perhaps' : 'no'
   }
 
-  /** Whether the commands may have caused a failure, since home takes another write. */
-  async #failsAlone(error: HeadraceError, { ready, wasCalled }: FailedTry): Promise<boolean> {
+  /** Whether the commands may have caused a failure, since another write goes through: in home, or in the database that seems `away`. */
+  async #failsAlone(error: HeadraceError, { ready, wasCalled }: FailedTry, away: string | null): Promise<boolean> {
+    const { home } = this.#context
+    if (away !== null && !isOfReadOnlyTransaction(error)) return false
     if (!wasCalled || !ofStatements.includes(error.code)) return false
     // The others end by themselves: they are refused.
     if (!mayBeItsOwn(error) && !ready.every(({ safe }) => safe)) return false
     try {
-      await this.#context.home.probe()
+      await (away === null ? home.probe() : home.reach?.(away, true))
       return true
     } catch (trouble) {
       if (isFatal(trouble)) throw trouble

@@ -13,6 +13,7 @@
  * - no call is left running behind the end of the transaction.
  */
 import type { Database } from '../databases/contract.ts'
+import { failedBegins } from '../databases/failure-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { shown } from '../std/shown.ts'
 import type { Branch, BranchStart } from '../databases/participant-contract.ts'
@@ -103,7 +104,7 @@ export class Branches {
       return branch
     }
     const beginning = begin()
-    beginning.catch(() => undefined)
+    beginning.catch((error: unknown) => HeadraceError.is(error) && failedBegins.add(error))
     this.#beginning.set(name, beginning)
     return beginning
   }

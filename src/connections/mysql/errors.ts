@@ -41,8 +41,8 @@ export const errno = Object.freeze({
   passwordExpired: 1820,
 })
 
-/** The server is up, and will take calls later: connections are used up, or it is starting or stopping. */
-const passing = new Set([1040, 1203, 1226, 1053, 1077, 1079, 1080, 1152, 1158, 1159, 1160, 1161, 1184, 1927, 2006, 2013, 4031])
+/** The server is up, and will take calls later: connections are used up, it is starting, stopping or offline, or ProxySQL (9001) does not reach it. */
+const passing = new Set([1040, 1203, 1226, 1053, 1077, 1079, 1080, 1152, 1158, 1159, 1160, 1161, 1184, 1927, 2006, 2013, 3032, 4031, 9001])
 const codes: ReadonlyMap<number, ErrorCode> = new Map([
   [errno.deadlock, 'sql-conflict'],
   [errno.xaDeadlock, 'sql-conflict'],
@@ -94,15 +94,16 @@ export function mayHaveCommitted(error: unknown): boolean {
   return number === null || Math.trunc(number / 1_000) === 2 || endedInCommit.has(number)
 }
 
+/** The transaction, the server, InnoDB, the database. */
+const readOnly = new Set([errno.readOnlyTransaction, 1836, 1874, 3989])
+
 /**
  * Whether the server has refused a write because it is read-only, or makes all transactions so.
  * 1290 is for any option, and names it in every language.
  */
 export function isReadOnly(error: unknown): boolean {
   const number = errnoOf(error)
-  return (
-    number === errno.readOnlyTransaction || number === 1836 || number === 1874 || (number === 1290 && /read.only/.test(errorMessage(error)))
-  )
+  return readOnly.has(number ?? 0) || (number === 1290 && /read.only/.test(errorMessage(error)))
 }
 
 /** Whether the connection is gone, so that nothing is known of what was under way on it. */

@@ -203,7 +203,8 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
     case '53300':
       return make('engine-unavailable', `has too many connections: ${said}. Raise max_connections, or lower poolMax.`)
     case '53200':
-      return doing === 'prepare'
+      // PREPARE also runs deferred triggers, which may use up the locks.
+      return doing === 'prepare' && /^(?:MarkAsPreparing)?$/.test(textFieldOf(error, 'routine'))
         ? make('prepare-full', 'holds as many prepared transactions as it may. Wait, or raise max_prepared_transactions and restart it.')
         : make('engine-unavailable', `is out of memory: ${said}.`)
     case '55000':
