@@ -28,7 +28,14 @@ const engines = {
     spec: 'mysql-server=8.4',
     /** @param {string} bin */
     environment: (bin) => ({ HEADRACE_MYSQLD: path.join(bin, 'mysqld'), XDG_CACHE_HOME: path.join(bin, '../cache') }),
-    tests: ['src/connections/mysql', 'src/databases/mysql', 'src/lock/mysql', 'src/queue/inbox.test', 'test/compatibility/steps/versions'],
+    tests: [
+      'src/connections/mysql',
+      'src/databases/mysql',
+      'src/lock/mysql',
+      'src/owner/blame',
+      'src/queue/inbox.test',
+      'test/compatibility/steps/versions',
+    ],
   },
   postgres: {
     spec: 'postgresql=18',
