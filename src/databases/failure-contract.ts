@@ -40,6 +40,11 @@ export function isOfReadOnlyTransaction({ details }: HeadraceError): boolean {
   return details?.['readOnly'] === true && details['sqlState'] === '25006'
 }
 
+/** One statement has filled the disk with what it sorts or groups. Servers say so by the name of the file alone, which is the same in every language. */
+export function isOfTemporaryFile({ code, message }: HeadraceError): boolean {
+  return code === 'disk-full' && /pgsql_tmp|#sql|'\(temporary\)'/.test(message)
+}
+
 /** A database has refused the data of a statement, and would refuse it again. */
 export interface Violation {
   readonly error: HeadraceError

@@ -16,7 +16,7 @@
  * Whether a home on a server answers, the signs of life of the node tell (`nodes/readiness.ts`).
  */
 import type { AnyCommand } from '../app/command.ts'
-import { isCrowded, isShutOut } from '../databases/failure-contract.ts'
+import { isCrowded, isOfTemporaryFile, isShutOut } from '../databases/failure-contract.ts'
 import type { Home } from '../home/contract.ts'
 import type { StorageTrouble } from '../link/vitals-contract.ts'
 import { Checkup } from '../std/checkup.ts'
@@ -24,7 +24,7 @@ import { HeadraceError } from '../std/errors.ts'
 import type { Lifetime } from '../std/lifetime.ts'
 import { usesDatabase } from './command.ts'
 import { HoldOff } from './hold-off.ts'
-import { isFatal, isOfTemporaryFile, isOutage } from './judgement.ts'
+import { isFatal, isOutage } from './judgement.ts'
 import { troubleIn } from './vitals.ts'
 
 /** A server that has no connection for a question still serves batches if one has ended within so many milliseconds. */

@@ -6,6 +6,7 @@ import {
   isLockedAtCommit,
   isOfReadOnlyTransaction,
   isOfSnapshot,
+  isOfTemporaryFile,
   isShutOut,
   readOnlyDatabase,
 } from '../databases/failure-contract.ts'
@@ -82,11 +83,6 @@ export function conflictIn(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
   if (isRowLocked(error) || isLockedAtCommit(error) || isDeadlock(error) || isOfSnapshot(error)) return error
   return error.code === 'transaction-aborted' ? conflictIn(error.cause) : null
-}
-
-/** One statement has filled the disk with what it sorts or groups. Servers say so by the name of the file alone, which is the same in every language. */
-export function isOfTemporaryFile({ code, message }: HeadraceError): boolean {
-  return code === 'disk-full' && /pgsql_tmp|#sql|'\(temporary\)'/.test(message)
 }
 
 /**

@@ -1,8 +1,7 @@
 /** What the owner tells of its health (`link/vitals-contract.ts`). */
-import { isCrowded } from '../databases/failure-contract.ts'
+import { isCrowded, isOfTemporaryFile } from '../databases/failure-contract.ts'
 import type { OwnerVitals, StorageTrouble } from '../link/vitals-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { isOfTemporaryFile } from './judgement.ts'
 import type { Stalls } from './stalls.ts'
 import type { TenantCounts } from './tenant-counts.ts'
 import type { Waiting } from './waiting.ts'

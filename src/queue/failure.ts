@@ -12,7 +12,7 @@ export class Unprocessable extends Error {
   }
 }
 
-/** Errors with which an inbox found its database away, before the work of a message began. They cost the message no try. */
+/** Errors with which an inbox found its database away or full. They cost the message no try. */
 export const outages = new WeakSet<HeadraceError>()
 
 export function reasonOf(error: unknown, attempts: number): DeathReason {

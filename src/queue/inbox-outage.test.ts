@@ -6,6 +6,7 @@ import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import type { Database } from '../databases/contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
+import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { createCoordinator } from '../transaction/index.ts'
@@ -62,6 +63,25 @@ async function consume(form: 'once' | 'fresh') {
   }
   return { producer: queue.producer, consumer, seen, faults }
 }
+
+it('keeps messages while the disk has room for the row of the inbox, and none for that of the handler', async () => {
+  const folder = temporaryFolder()
+  const schema = `create table page (text text); ${inboxSchema.sqlite}; pragma max_page_count = 20`
+  const data = sqliteTransactions({ file: join(folder, 'data.sqlite'), schema })
+  afterTest(() => data.close())
+  const errors: string[] = []
+  const queue = createQueue({ engine: sqliteQueue({ file: join(folder, 'queue.sqlite') }), onError: ({ code }) => errors.push(code) })
+  afterTest(() => queue.close())
+  await queue.declare('pages', { partitions: 1 })
+  for (let count = 0; count < 20; count++) await queue.producer.publish('pages', 'x'.repeat(3_000))
+  const inbox = createInbox({ engine: 'sqlite', transact: data.transact })
+  const keep = inbox.once<string>(({ value }, database) => database.insertMany('page', [{ text: value }]))
+  const consumer = await queue.consumer.run('pages', keep, { retries: 0, retryBaseMs: 2, retryMaxMs: 20 })
+  await expect.poll(() => errors.length + consumer.stats().dead).toBeGreaterThan(0)
+  expect(errors[0]).toBe('disk-full')
+  await data.transact((database) => database.sql`delete from page`)
+  await expect.poll(() => consumer.stats()).toMatchObject({ handled: 20, dead: 0 })
+})
 
 describe.skipIf(missing !== null).each(['once', 'fresh'] as const)(`inbox.%s${missing === null ? '' : ` (${missing})`}`, (form) => {
   it.each(['read-only', 'unreachable'] as const)(

@@ -28,7 +28,7 @@
  */
 import { checkNames, checkWhole } from '../std/bounds.ts'
 import type { Database, Row, SqlValue } from '../databases/contract.ts'
-import { isShutOut } from '../databases/failure-contract.ts'
+import { isOfTemporaryFile, isShutOut } from '../databases/failure-contract.ts'
 import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isInstance } from '../std/thrown.ts'
@@ -126,7 +126,7 @@ class MessageInbox implements Inbox {
           if (fresh.length === 0) return undefined
           isCalled = true
           return handler(fresh, database)
-        }).catch((error: unknown) => (isCalled ? Promise.reject(error) : throwBeforeWork(error)))
+        }).catch((error: unknown) => (isCalled ? throwInWork(error) : throwBeforeWork(error)))
       // Once more: now it can see what the other consumer has done.
       const result = await work().catch((error: unknown) => (isInstance(error, DoneMeanwhile) ? work() : Promise.reject(error)))
       this.#sincePruned += deliveries.length
@@ -233,6 +233,12 @@ const away: readonly ErrorCode[] = ['engine-unavailable', 'engine-timeout', 'tra
 
 function throwBeforeWork(error: unknown): never {
   if (HeadraceError.is(error) && (away.includes(error.code) || isShutOut(error))) outages.add(error)
+  throw error
+}
+
+/** The small row of the inbox may fit into a database whose tables cannot grow. */
+function throwInWork(error: unknown): never {
+  if (HeadraceError.is(error) && error.code === 'disk-full' && !isOfTemporaryFile(error)) outages.add(error)
   throw error
 }
 

@@ -109,6 +109,10 @@ export class Intake {
     if (this.#options.stop.aborted) return
     if (!this.#isShared) return this.#widen(now)
     if (consumers > 1) this.#giveBack(now)
+    this.putBackOverdue()
+  }
+
+  putBackOverdue(): void {
     const { overdue = 0 } = this.#options.lease
     if (overdue > 0) this.#putBackWaiting(({ message }) => message.position <= overdue)
   }

@@ -325,6 +325,8 @@ export class PartitionRun implements Startable {
     if (this.#outageTries === 0) this.#options.onError(error)
     if (!this.isOver) await this.#calls.rest(this.#outageTries++)
     for (const each of taken) this.#lanes.putBack(each)
+    // They begin again at once, so no review would find them waiting.
+    if (!this.isOver) this.#intake.putBackOverdue()
     this.#options.dispatcher.ready(this)
   }
 

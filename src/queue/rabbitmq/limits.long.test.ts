@@ -2,10 +2,10 @@
 import { connect } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/backoff.ts'
-import type { HeadraceError } from '../../std/errors.ts'
+import { HeadraceError } from '../../std/errors.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
 import { type QueueTopic, sharedPartition } from '../contract.ts'
-import { createQueue, Unprocessable } from '../index.ts'
+import { createInbox, createQueue, Unprocessable } from '../index.ts'
 import { meddled } from '../processes/meddler.ts'
 import {
   closeClients,
@@ -23,6 +23,7 @@ import {
   warningsOf,
 } from '../processes/rabbitmq-fixture.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
+import type { RabbitTopic } from './topic.ts'
 import { againName, intakeName, waitName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
@@ -114,7 +115,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await filled(topic, keyless, 2)
       const failedAt = Date.now()
       await lease.putBack(first!, { attempts: 1, crashes: 0 }, 2_000)
-      expect(await take()).toMatchObject([{ id: 'm-0', attempts: 1, interrupted: false }])
+      await expect.poll(take).toMatchObject([{ id: 'm-0', attempts: 1, interrupted: false }])
       expect(Date.now() - failedAt).toBeGreaterThan(1_900)
 
       // A death goes on record all the same, or a message could kill its consumers for as long as the queue is full.
@@ -127,6 +128,16 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       proxy.drop()
       const raw = await rawChannel()
       await expect.poll(() => raw.checkQueue(againName(topic.name, group))).toMatchObject({ messageCount: 1 })
+    })
+
+    it('costs no try to stop beside a full queue', async () => {
+      const { topic, name } = await opened('short')
+      await topic.append(numbered(0, 1, keyless))
+      const lease = await shared(topic)
+      await lease.take({ messagesMax: 1, bytesMax: 1, waitMs: 20_000 })
+      await filled(topic, keyless, 1)
+      await lease.release()
+      expect(await (await rawChannel()).get(againName(name, group))).toMatchObject({ fields: { redelivered: false } })
     })
 
     it('delivers a delayed message whose next wait has no room, and warns of that queue', async () => {
@@ -297,6 +308,47 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       } finally {
         await server.ctl('set_vm_memory_high_watermark', 'absolute', '1GB')
       }
+    })
+
+    it('in an alarm, begins no message whose death it cannot put on record, and lets others pass it and a retry', async () => {
+      const { topic, proxy } = await opened('twice', { consumerTimeoutMs })
+      await topic.append(numbered(0, 3, keyless))
+      let lease = await shared(topic)
+      const next = async (waitMs = 20_000) => (await lease.take({ messagesMax: 1, bytesMax: 1, waitMs }))[0]!
+      await next()
+      proxy.drop()
+      await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
+      try {
+        await expect.poll(() => (topic as RabbitTopic).publisher.alarm()).not.toBeNull()
+        lease = await shared(topic)
+        await lease.record([{ message: await next(), attempts: 1, crashes: 1 }])
+        const failing = await next()
+        await lease.putBack(failing, { attempts: 1, crashes: 0 }, 3_600_000)
+        const healthy = await next()
+        expect([failing.id, healthy.id]).toEqual(['m-1', 'm-2'])
+        await lease.acknowledge([healthy])
+        // Long enough for the delivery-limit, were they requeued as often as those that are about to begin.
+        expect(await next(consumerTimeoutMs / 2)).toBeUndefined()
+      } finally {
+        await server.ctl('set_vm_memory_high_watermark', 'absolute', '1GB')
+      }
+      expect(await next()).toMatchObject({ id: 'm-0', crashes: 1, interrupted: false })
+    })
+
+    it('keeps a message without a key whose inbox is away for longer', async () => {
+      const { queue, name } = await opened('none', { consumerTimeoutMs })
+      await queue.producer.publish(name, null)
+      const inbox = createInbox({
+        engine: 'postgres',
+        transact: () => Promise.reject(new HeadraceError('engine-unavailable', 'It is away.')),
+      })
+      const run = await queue.consumer.run(
+        name,
+        inbox.once(() => {}),
+        { group, retries: 0, retryMaxMs: 200 },
+      )
+      await pause(consumerTimeoutMs * 1.2)
+      expect(run.stats()).toMatchObject({ lost: 0, dead: 0 })
     })
 
     it('keeps a partition, its messages and their tries through an alarm that lasts longer; and warns who does not know the timeout', async () => {

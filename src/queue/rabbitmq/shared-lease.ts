@@ -9,7 +9,8 @@
  *
  * A full queue, or a broker in an alarm, takes no copies. To wait for it would stop the only
  * ones who can make room. So such a message *rests* here until its next try, and is requeued
- * when it is overdue. Its tries are then known only to this lease.
+ * when it is overdue. Its tries are then known only to this lease. One whose process died
+ * rests until the broker has that on record, or it could kill every consumer that starts.
  */
 import { randomUUID } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
@@ -27,6 +28,8 @@ import { idOf } from './wire.ts'
 
 /** The share of the consumer timeout that a message may wait for its handler. */
 const waitShareMax = 1 / 6
+/** The same for one that rests. A policy may limit how often it is requeued. */
+const restShareMax = 2 / 3
 
 /** Acknowledgements that the broker passes on at once, at least, and how long it may hold back others, about, in milliseconds. */
 const passedOnMin = 30
@@ -39,6 +42,9 @@ const filledLookMs = 5
 /** Requeued messages that are remembered. One that is not, or goes to another consumer, comes as interrupted. */
 const requeuedMax = 20_000
 
+/** Whether a message that stays here is not about to be taken again. */
+const restsOn = ({ held, dueAt }: Returning): boolean => held.raw.fields.redelivered || dueAt > Date.now()
+
 export class SharedLease extends RabbitLease {
   /** Of each queue, and its consumers. They are named here: the broker has one whose answer came too late all the same. */
   #prefetch = 0
@@ -46,9 +52,9 @@ export class SharedLease extends RabbitLease {
   #firstPrefetch = 0
   #overdue = 0
   /** With what ends the timer of each. */
-  readonly #resting = new Map<Returning, () => void>()
+  readonly #resting = new Map<Returning, (() => void) | null>()
   /** By id. */
-  readonly #requeued = new Map<string, Omit<Returning, 'held'>>()
+  readonly #requeued = new Map<string, Omit<Returning, 'held'> & { readonly isInterrupted: boolean }>()
 
   /** Of the queues of the priorities it consumes only when it is asked for messages. */
   static async open(host: LeaseHost, asked: LeaseOptions): Promise<SharedLease> {
@@ -79,8 +85,10 @@ export class SharedLease extends RabbitLease {
 
   protected override widen(messagesMax: number): Promise<void> | null {
     const { prefetch } = this.host.options
-    if (Math.min(messagesMax, prefetch) <= this.#prefetch) return null
-    return this.#setPrefetch(Math.min(Math.max(messagesMax, this.#prefetch * 2), prefetch))
+    let wanted = Math.max(messagesMax, this.#firstPrefetch)
+    for (const message of this.#resting.keys()) if (restsOn(message)) wanted += 1
+    if (Math.min(wanted, prefetch) <= this.#prefetch) return null
+    return this.#setPrefetch(Math.min(Math.max(wanted, this.#prefetch * 2), prefetch))
   }
 
   protected override deliver(raw: ConsumeMessage, partition: number): void {
@@ -89,6 +97,7 @@ export class SharedLease extends RabbitLease {
     super.deliver(raw, partition)
     if (id === null || known === undefined) return
     this.#requeued.delete(id)
+    raw.fields.redelivered = known.isInterrupted
     for (const held of this.deliveries.withdraw(this.last, this.last)) this.#keepHere({ ...known, held })
   }
 
@@ -99,9 +108,10 @@ export class SharedLease extends RabbitLease {
     this.#overdue = overdue
     const waiting = this.deliveries.withdraw(overdue).map(returning)
     const returned = [...waiting, ...this.#resting.keys()]
+    const isTooWide = waiting.length > 0 && this.#resting.size === 0 && this.#prefetch > this.#firstPrefetch
     this.#endRests()
     try {
-      if (waiting.length > 0 && this.#prefetch > this.#firstPrefetch) await this.life.during(this.#setPrefetch(this.#firstPrefetch))
+      if (isTooWide) await this.life.during(this.#setPrefetch(this.#firstPrefetch))
       await this.#sendBack(returned)
     } catch {
       for (const message of returned) this.#keepHere(message)
@@ -112,17 +122,18 @@ export class SharedLease extends RabbitLease {
   protected async finish(): Promise<void> {
     if ((await within(this.#stopConsuming(), finishMsMax)) === late) return
     const resting = new Map([...this.#resting.keys()].map((message) => [message.held, message]))
+    this.#endRests()
     const fresh = this.deliveries.all().filter(({ raw }) => !raw.fields.redelivered)
     await this.#sendBack(fresh.map((held) => resting.get(held) ?? returning(held)))
     // One by one, since others are between them: no consumer is left whose end could tell that the broker has all.
     if (this.unsettled > passedOnMin) await pause(settleMs)
   }
 
-  #isOverdue({ at }: Delivered): boolean {
-    return performance.now() - at > this.host.options.consumerTimeoutMs * waitShareMax
+  #isOverdue({ at }: Delivered, share = waitShareMax): boolean {
+    return performance.now() - at > this.host.options.consumerTimeoutMs * share
   }
 
-  /** What its own queue refuses goes to `again`, which no publisher fills, if it has a death to put on record. */
+  /** What its own queue refuses goes to `again`, which no publisher fills. */
   async #sendBack(messages: readonly Returning[]): Promise<void> {
     const { name } = this.host
     const again = againName(name, this.group)
@@ -130,7 +141,7 @@ export class SharedLease extends RabbitLease {
       crashes > 1 ? again : messagesName(name, this.group, held.partition),
     )
     await this.#copy(
-      refused.filter(({ held }) => held.raw.fields.redelivered),
+      refused.filter(({ dueAt }) => dueAt === 0),
       () => again,
     )
     for (const message of refused) this.#keepHere(message)
@@ -157,25 +168,31 @@ export class SharedLease extends RabbitLease {
   #keepHere(message: Returning): void {
     const { held, dueAt } = message
     if (!this.#holds(held)) return
+    const isInterrupted = held.raw.fields.redelivered
+    if (this.#isOverdue(held, restShareMax)) return this.#requeue(message)
+    this.#resting.set(message, isInterrupted ? null : this.life.after(Math.max(0, dueAt - Date.now()), 'idle', () => this.#offer(message)))
+    // A take makes room beside it.
+    if (restsOn(message)) this.wake()
+  }
+
+  #offer(message: Returning): void {
+    const { held } = message
+    this.#resting.delete(message)
+    if (!this.#holds(held)) return
     if (this.#isOverdue(held)) return this.#requeue(message)
     held.raw.properties.headers = { ...held.raw.properties.headers, ...headersOf(message) }
-    held.raw.fields.redelivered = false
-    const cancel = this.life.after(Math.max(0, dueAt - Date.now()), 'idle', () => {
-      this.#resting.delete(message)
-      this.deliveries.offerAgain(held)
-      this.wake()
-    })
-    this.#resting.set(message, cancel)
+    this.deliveries.offerAgain(held)
+    this.wake()
   }
 
   #endRests(): void {
-    for (const cancel of this.#resting.values()) cancel()
+    for (const cancel of this.#resting.values()) cancel?.()
     this.#resting.clear()
   }
 
   #requeue({ held, ...known }: Returning): void {
     if (this.#requeued.size >= requeuedMax) this.#requeued.clear()
-    this.#requeued.set(idOf(held.raw) ?? '', known)
+    this.#requeued.set(idOf(held.raw) ?? '', { ...known, isInterrupted: held.raw.fields.redelivered })
     this.remove(held)
     try {
       this.channel.nack(held.raw)
