@@ -84,8 +84,7 @@ export async function openChannel(connection: RabbitConnection, options: KnownOp
     (channel) => channel.on('error', (error) => warnOfTimeout(options, error)),
     (error: unknown) => {
       if (isOutOfChannels(error)) return null
-      // At a limit of the user or the node the broker ends the connection, and the channel is not told why.
-      throw connection.lastError ?? error
+      throw error
     },
   )
   const channel = await answered(options, 'opening a channel', opening, (unwanted) => unwanted && closeChannel(options, unwanted))

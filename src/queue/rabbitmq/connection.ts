@@ -22,10 +22,11 @@ import { backoffMs, pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { shown } from '../../std/shown.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import { queueClosed } from '../contract.ts'
-import { connectError } from './errors.ts'
+import { connectError, isChannelLimit } from './errors.ts'
 import type { KnownOptions } from './options.ts'
 
 const reconnectBaseMs = 50
@@ -54,6 +55,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #socketLife = new Lifetime()
   #model: ChannelModel | null = null
   #isConnecting = false
+  #hasWarnedOfLimit = false
   #failures = 0
   #upSince = 0
   #opened = 0
@@ -199,6 +201,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     model.on('close', (error) => {
       if (error !== undefined && !this.isClosed) {
         this.#lastError = connectError(this.#options.target, error)
+        if (isChannelLimit(error)) this.#warnOfLimit(this.#lastError)
         this.#notice(
           `The ${this.#role} connection to RabbitMQ at ${this.#options.target.address} was lost: ${this.#options.target.clean(errorMessage(error))}`,
         )
@@ -223,6 +226,12 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     this.#blocked = null
     this.#failures = performance.now() - this.#upSince < stableMs ? this.#failures + 1 : 0
     this.emit('lost')
+  }
+
+  /** Calls hear only that their channel has ended. */
+  #warnOfLimit({ message }: HeadraceError): void {
+    if (!this.#hasWarnedOfLimit) process.emitWarning(shown(message), { code: 'HEADRACE_CHANNEL_LIMIT' })
+    this.#hasWarnedOfLimit = true
   }
 
   #notice(message: string): void {

@@ -23,7 +23,7 @@ export function connectError(target: Target, error: unknown): HeadraceError {
   if (failure !== null) return failure
   if (/ACCESS[_-]REFUSED|Login was refused/i.test(said))
     return new HeadraceError('engine-refused', `${where} refused the user '${target.username}' or its password. Correct them in its url.`)
-  if (/number of channels opened/.test(said))
+  if (isChannelLimit(error))
     return new HeadraceError(
       'engine-unavailable',
       `${where} allows no more channels: ${target.clean(reasonIn(said))}. Raise that limit: each partition that is consumed takes two.`,
@@ -67,6 +67,9 @@ export function channelError(target: Target, what: string, error: unknown): Head
       return new HeadraceError('engine-unavailable', `${where} went away while ${what}: ${said}.`)
   }
 }
+
+/** At the limit of a user or a node, the broker ends the connection. */
+export const isChannelLimit = (error: unknown): boolean => errorMessage(error).includes('number of channels opened')
 
 /** The client counts the channels of a connection itself, against the `channel_max` of the broker. */
 export const isOutOfChannels = (error: unknown): boolean => errorMessage(error).includes('No channels left')

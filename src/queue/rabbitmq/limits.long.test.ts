@@ -240,11 +240,12 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     })
 
     it('names the limit of a user, which no further connection gets round', async () => {
-      const { queue, errors, name } = await opened('none')
+      const warnings = warningsOf('HEADRACE_CHANNEL_LIMIT')
+      const { queue, name } = await opened('none')
       await server.ctl('set_user_limits', 'guest', '{"max-channels":3}')
       onTestFinished(async () => void (await server.ctl('clear_user_limits', 'guest', 'all')))
       await queue.consumer.run(name, () => {}, { group })
-      await expect.poll(() => errors.map(({ message }) => message).join()).toContain('allows no more channels')
+      await expect.poll(() => warnings.join()).toContain('allows no more channels')
     })
   })
 
