@@ -182,12 +182,14 @@ export class DeadLetters {
       const name = nameOf(raw)
       const copy = copies.get(name) ?? 0
       copies.set(name, copy + 1)
-      const eviction = evictionsOf(raw).find(({ queue }) => !own.includes(queue))
-      return { raw, letter: copy === 0 ? name : `${name}-${copy}`, partition: placeFor(raw, this.#host), eviction }
+      const evictions = evictionsOf(raw)
+      const rounds = evictions.find(({ queue }) => queue === this.#queue)?.count ?? 0
+      const eviction = evictions.find(({ queue }) => !own.includes(queue))
+      return { raw, letter: copy === 0 ? name : `${name}-${copy}`, partition: placeFor(raw, this.#host), eviction, rounds }
     })
-    // Those that were evicted from here have come back behind younger ones.
-    const isTurned = messages.some((raw) => evictionsOf(raw).some(({ queue }) => queue === this.#queue))
-    return isTurned ? letters.sort((a, b) => diedUsOf(a) - diedUsOf(b)) : letters
+    // Those that were evicted from here have come back behind younger ones. Within one second, the older has had more looks.
+    const isTurned = letters.some(({ rounds }) => rounds > 0)
+    return isTurned ? letters.sort((a, b) => diedUsOf(a) - diedUsOf(b) || b.rounds - a.rounds) : letters
   }
 
   #read({ raw, letter, partition, eviction }: Letter): DeadMessage {

@@ -29,6 +29,8 @@ export interface Eviction {
   readonly reason: string
   /** Milliseconds since 1970, of a whole second. */
   readonly at: number
+  /** How often it has left that queue for that reason. */
+  readonly count: number
   /** It has expired, and its sender had given it an `expiration`. */
   readonly isWanted: boolean
 }
@@ -40,7 +42,13 @@ export function evictionsOf({ properties }: Message): Eviction[] {
   return deaths.flatMap((death: unknown) => {
     const [queue, reason, seconds] = [fieldOf(death, 'queue'), fieldOf(death, 'reason'), fieldOf(fieldOf(death, 'time'), 'value')]
     return typeof queue === 'string' && typeof reason === 'string' && typeof seconds === 'number'
-      ? { queue, reason, at: seconds * 1_000, isWanted: reason === 'expired' && fieldOf(death, 'original-expiration') !== undefined }
+      ? {
+          queue,
+          reason,
+          at: seconds * 1_000,
+          count: Number(fieldOf(death, 'count')) || 1,
+          isWanted: reason === 'expired' && fieldOf(death, 'original-expiration') !== undefined,
+        }
       : []
   })
 }

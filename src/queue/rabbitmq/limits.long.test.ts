@@ -1,5 +1,5 @@
 /** RabbitMQ under the rules of an operator: policies, a consumer timeout, few channels, an alarm. */
-import { connect } from 'amqplib'
+import { connect, type GetMessage } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -24,7 +24,7 @@ import {
 } from '../processes/rabbitmq-fixture.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
 import type { RabbitTopic } from './topic.ts'
-import { againName, intakeName, waitName } from './topology.ts'
+import { againName, intakeName, messagesName, waitName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
 const consumerTimeoutMs = 6_000
@@ -193,6 +193,17 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
         expect(await deadNumbers(topic)).toEqual(upTo(index + 1))
         expect(await deadNumbers(topic, 1)).toEqual([0])
       }
+    })
+
+    it('keeps the order of letters that the broker has made within one second', async () => {
+      const { topic, name } = await opened('twice')
+      await topic.append(numbered(0, 4, keyless))
+      const raw = await rawChannel()
+      for (const count of [1, 2, 3, 4]) {
+        raw.reject((await raw.get(messagesName(name, group, sharedPartition))) as GetMessage, false)
+        await expect.poll(async () => (await letters(topic)).length).toBe(count)
+      }
+      for (const _ of upTo(6)) expect(await deadNumbers(topic)).toEqual(upTo(4))
     })
 
     it('buries no more while a look holds dead letters that are full: they could not come back', async () => {
