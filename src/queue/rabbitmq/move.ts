@@ -78,10 +78,11 @@ class Move {
     await this.#until(() => this.#moved >= ready)
   }
 
-  /** Moves what has come since, until the queue is seen empty. */
+  /** Moves what has come since, until the queue is seen empty twice in a row: a delivery may come behind the answer that no longer counts it. */
   async catchUp(): Promise<void> {
     const deadline = performance.now() + this.#host.options.timeoutMs
-    while ((await this.#ready(1)) > 0 || this.#delivered.length > 0) {
+    const isEmpty = async (): Promise<boolean> => (await this.#ready(1)) === 0 && this.#delivered.length === 0
+    while (!((await isEmpty()) && (await isEmpty()))) {
       if (performance.now() > deadline) throw inUse(this.#from, 'publishes to')
       await this.#sendSome()
     }

@@ -25,7 +25,15 @@ import { intakeName, messagesName } from './topology.ts'
 const missing = serverMissing('rabbitmq')
 
 /** Calls of AMQP, by the numbers of their class and their own. */
-const calls = { bind: [50, 20], delete: [50, 40], deleteOk: [50, 41], unbind: [50, 50], ack: [60, 80] } as const
+const calls = {
+  declareOk: [50, 11],
+  bind: [50, 20],
+  delete: [50, 40],
+  deleteOk: [50, 41],
+  unbind: [50, 50],
+  deliver: [60, 60],
+  ack: [60, 80],
+} as const
 const has = (piece: Buffer, call: keyof typeof calls): boolean =>
   piece[0] === 1 && piece[8] === calls[call][0] && piece[10] === calls[call][1]
 
@@ -120,6 +128,59 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     const topic = await declare(engine, name)
     await topic.append(numbered(700, 1))
     expect(firsts(await takenUpTo(await granted(topic), 701))).toEqual(upTo(701))
+  })
+
+  it('loses no delayed message whose wait ends just before the intake is deleted, though it is killed then', async () => {
+    const { name, topic } = await oldTopic(0)
+    let isDeleting = false
+    const killed = upgraded(name, (piece) => {
+      if (isDeleting) return null
+      if (!has(piece, 'delete') || !piece.includes(`${intakeName(name)}\0`)) return piece
+      return topic.append(numbered(0, 1, { availableAt: Date.now() + 1_200 })).then(async () => {
+        await pause(500)
+        isDeleting = true
+        return piece
+      })
+    })
+    await refusal(killed)
+    await expect.poll(() => upgraded(name)).toBeDefined()
+    await takenUpTo(await granted(topic), 1, false, 20_000)
+  })
+
+  it('deletes no queue while one of its messages is on the way to be moved', async () => {
+    const { name, topic } = await oldTopic(0)
+    const queue = messagesName(name, group, home)
+    const raw = await rawChannel()
+    let isSent = false
+    let answers = 0
+    let delivery: Buffer | null = null
+    let isDeleting = false
+    const killed = upgraded(name, (piece, way) => {
+      if (isDeleting) return null
+      isDeleting = has(piece, 'delete') && piece.includes(queue)
+      if (!isSent && has(piece, 'unbind') && piece.includes(queue)) {
+        isSent = true
+        raw.sendToQueue(queue, Buffer.from('0'), { messageId: 'last' })
+        return expect
+          .poll(() => delivery)
+          .not.toBeNull()
+          .then(() => piece)
+      }
+      if (way === 'up' || !isSent) return piece
+      // The delivery comes behind the answer that nothing is ready, as from a channel that is busy.
+      if (has(piece, 'deliver')) {
+        delivery = piece
+        return Buffer.alloc(0)
+      }
+      if (delivery === null || !has(piece, 'declareOk')) return piece
+      if (answers++ === 0) return piece
+      const both = Buffer.concat([delivery, piece])
+      delivery = null
+      return both
+    })
+    await refusal(killed)
+    await expect.poll(() => upgraded(name)).toBeDefined()
+    await takenUpTo(await granted(topic), 1, false, 20_000)
   })
 
   it('loses no message that arrives in the moment before its queue is deleted, nor one whose wait ends meanwhile', async () => {

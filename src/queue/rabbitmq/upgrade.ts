@@ -22,6 +22,7 @@ import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { shown } from '../../std/shown.ts'
 import { checkQueueName, groupUnknown, type Upgraded } from '../contract.ts'
+import { heldMax } from './browse.ts'
 import { answered, stateOf, withChannel } from './calls.ts'
 import { replyCode } from './errors.ts'
 import { definedPartitions, hasExchange, hasQueue } from './find-topic.ts'
@@ -33,10 +34,13 @@ import {
   declareEither,
   declareExchange,
   declareMessages,
+  intakeName,
   intakeOf,
   type MessageQueue,
   queuePrefix,
   queuesOf,
+  waitName,
+  waitSteps,
 } from './topology.ts'
 
 /** How long queues are watched for a publisher before anything is changed, in milliseconds. */
@@ -92,16 +96,35 @@ export async function upgradeTopic(host: TokenHost, topic: string, groups: reado
     }
     let messages = 0
     for (const { queue, isOld } of left) {
-      const moving = movingOf(queue)
-      if (isOld) {
-        await declareMessages(channel, options, moving)
-        await moveQueue(host, channel, topic, queue, moving)
-        await declareMessages(channel, options, queue)
+      const replace = async (): Promise<number> => {
+        const moving = movingOf(queue)
+        if (isOld) {
+          await declareMessages(channel, options, moving)
+          await moveQueue(host, channel, topic, queue, moving)
+          await declareMessages(channel, options, queue)
+        }
+        return moveQueue(host, channel, topic, moving, queue)
       }
-      messages += await moveQueue(host, channel, topic, moving, queue)
+      messages += await (queue.name === intakeName(topic) ? holdingDelayed(host, topic, replace) : replace())
     }
     for (const mark of byMark.keys()) await answered(options, `deleting exchange '${mark}'`, channel.deleteExchange(mark))
     return { queues: left.length, messages }
+  })
+}
+
+/** A message that entered the intake just before its deletion would be only in our memory. The wait of one that is held does not end. */
+function holdingDelayed<T>({ consuming, options }: TokenHost, topic: string, run: () => Promise<T>): Promise<T> {
+  return withChannel(consuming, options, async (channel) => {
+    await answered(options, 'setting the prefetch', channel.prefetch(heldMax))
+    // The first release had none.
+    for (const queue of waitSteps.map((ms) => waitName(topic, ms)))
+      if (await hasQueue(consuming, options, queue))
+        await answered(
+          options,
+          `holding '${queue}'`,
+          channel.consume(queue, () => {}),
+        )
+    return run()
   })
 }
 
