@@ -129,6 +129,33 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await expect.poll(() => stateIn(topic, messagesName('t', 'g', 0)), { timeout: patienceMs }).toMatchObject({ consumers: 0 })
   })
 
+  it('keeps a partition whose acknowledgements are settled too late for fetching anew, and fetches later', async () => {
+    await (await emptied()).topic.append([message('done'), message('slow-one')])
+    const hold = holding('consumeOk')
+    let deliveries = 0
+    let isArmed = false
+    const meddle: Meddle = (piece, way) => {
+      if (way === 'down' && piece.includes('slow-one')) deliveries += 1
+      // It has given up, and closes the channel on which it wanted to fetch.
+      if (isArmed && count(piece, 'channelClose') > 0) hold.end()
+      return hold.meddle(piece, way)
+    }
+    const { topic } = await opened({ meddle, timeoutMs: 1_500, consumerTimeoutMs: 3_000 })
+    // Its token has another connection, which goes on.
+    const { topic: direct } = await opened()
+    await withChannel(direct.consuming, direct.options, (channel) => declareLease(channel, direct.options, leaseName('t', 'g', 0)))
+    let token: LeaseToken | null = null
+    while (token === null) token = await LeaseToken.claim(direct, leaseName('t', 'g', 0))
+    const lease = await OrderedLease.open(topic, { group: 'g', partition: 0, ttlMs: 60_000 }, token)
+    await lease.acknowledge(await take(lease, 1))
+    hold.begin()
+    isArmed = true
+    await expect.poll(() => deliveries > 1 || lease.lost.aborted).toBe(true)
+    expect(lease.lost.aborted).toBe(false)
+    await lease.acknowledge(await take(lease))
+    await lease.release()
+  })
+
   it('closes a channel that opens too late', async () => {
     const hold = holding('channelOpenOk')
     let open = 0

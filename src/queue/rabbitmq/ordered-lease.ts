@@ -8,6 +8,7 @@
  * and acknowledgements wait. If anything else comes, the lease is lost.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
+import { detach } from '../../std/detach.ts'
 import { Wakeup } from '../../std/wakeup.ts'
 import { late, within } from '../../std/within.ts'
 import type { LeaseOptions, MessagePosition, QueueMessage, Tried, Tries } from '../contract.ts'
@@ -121,7 +122,12 @@ export class OrderedLease extends RabbitLease {
   async #fetchOn(next: Channel): Promise<void> {
     const { life, channel: old } = this
     const { options } = this.host
-    await this.#settle()
+    try {
+      await this.#settle()
+    } catch {
+      // Nothing was given back yet, so the next look tries again. Not awaited: acknowledgements wait for us.
+      return detach(closeChannel(options, next))
+    }
     life.check()
     this.channel = this.watched(next)
     this.#awaited = this.deliveries.all().reverse()
