@@ -31,6 +31,8 @@ import { pause } from '../std/backoff.ts'
 
 export interface QueueHarness extends ConsumerHarness {
   readonly capabilities: QueueCapabilities
+  /** The engine sees a message only by taking it: `peek` refuses what waits, and all dead letters count for the shared partition. */
+  readonly isOpaque?: boolean | undefined
 }
 
 const partitions = 4
@@ -97,7 +99,16 @@ export function queueConformance(runner: QueueRunner, name: string, harness: Que
 /** What the engine promises by itself. */
 export function engineConformance(runner: QueueRunner, name: string, harness: QueueHarness): void {
   const { describe } = runner
-  const { capabilities } = harness
+  const { capabilities, isOpaque = false } = harness
+
+  const deadOf = async (topic: QueueTopic, partition: number): Promise<number | undefined> =>
+    (await topic.counts('g')).find((each) => each.partition === (isOpaque ? sharedPartition : partition))?.dead
+
+  async function checkPeek(topic: QueueTopic, partition: number, limit: number, waiting: readonly NewMessage[]): Promise<void> {
+    const peeked = topic.peek('g', partition, limit)
+    if (isOpaque) await assert.rejects(peeked, { code: 'queue-unsupported', message: new RegExp(` ${waiting.length} waiting`) })
+    else assert.deepEqual(idsOf(await peeked), idsOf(waiting.slice(0, limit)))
+  }
 
   interface Stage {
     readonly engine: QueueEngine
@@ -522,7 +533,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       const next = async (): Promise<QueueMessage> => (await taken(own, 1))[0] as QueueMessage
       await own.putBack(await next(), { attempts: 1, crashes: 0 }, 200)
       await own.bury(await next(), reason)
-      assert.equal((await topic.counts('g')).find((each) => each.partition === partition)?.dead, 1)
+      assert.equal(await deadOf(topic, partition), 1)
       assert.equal(await topic.redrive({ group: 'g', limit: 1 }), 1)
       const again = await next()
       assert.deepEqual([again.id, again.partition, again.headers, again.redriven], [urgent.id, partition, headers, 1])
@@ -942,7 +953,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       await own.acknowledge(got[2]?.position ?? 0)
       const counts = (await topic.counts('g'))[home]
       assert.equal(counts?.depth, 1)
-      assert.equal(counts?.dead, 1)
+      assert.equal(await deadOf(topic, home), 1)
       assert.equal(counts?.leases, 1)
       assert.equal(counts?.epoch, own.epoch)
       assert.ok([3, null].includes(counts?.acknowledged ?? null))
@@ -953,16 +964,13 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     it('counts the dead letters of each partition as they come and go, whoever buries them', async ({ topic, lease, same, another }) => {
       await topic.append([message(), message({ key: otherKey })])
       const [own, its] = [await lease(), await lease({ partition: other, topic: await same(await another()) })]
-      const dead = async (): Promise<number[]> => {
-        const counts = await topic.counts('g')
-        return [counts[home]?.dead ?? -1, counts[other]?.dead ?? -1]
-      }
+      const dead = async () => [await deadOf(topic, home), await deadOf(topic, other)]
       await own.bury((await taken(own, 1))[0] as QueueMessage, reason)
-      assert.deepEqual(await dead(), [1, 0])
+      assert.deepEqual(await dead(), isOpaque ? [1, 1] : [1, 0])
       const [letter] = await topic.deadLetters({ group: 'g', limit: 1 })
       assert.equal(await topic.drop({ group: 'g', letters: [letter?.letter as string] }), 1)
       await its.bury((await taken(its, 1))[0] as QueueMessage, reason)
-      assert.deepEqual(await dead(), [0, 1])
+      assert.deepEqual(await dead(), isOpaque ? [1, 1] : [0, 1])
       assert.equal(await topic.redrive({ group: 'g', limit: 10 }), 1)
       assert.deepEqual(await dead(), [0, 0])
     })
@@ -1015,7 +1023,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     it('shows what comes next without taking it', async ({ topic, lease }) => {
       const sent = numbered(3)
       await topic.append(sent)
-      assert.deepEqual(idsOf(await topic.peek('g', home, 2)), idsOf(sent.slice(0, 2)))
+      await checkPeek(topic, home, 2, sent)
       assert.deepEqual(await topic.peek('g', other, 2), [])
       assert.deepEqual(idsOf(await taken(await lease(), 3)), idsOf(sent))
     })
@@ -1023,7 +1031,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     it('takes nobody for dead who has only looked at messages without a key', async ({ topic, lease }) => {
       const sent = numbered(40, { key: '', partition: sharedPartition })
       await topic.append(sent)
-      for (const limit of [1, 3]) assert.deepEqual(idsOf(await topic.peek('g', sharedPartition, limit)), idsOf(sent.slice(0, limit)))
+      for (const limit of [1, 3]) await checkPeek(topic, sharedPartition, limit, sent)
       assert.equal((await topic.counts('g')).find(({ partition }) => partition === sharedPartition)?.depth, sent.length)
       const got = await taken(await lease({ partition: sharedPartition }), sent.length)
       assert.deepEqual(idsOf(got.filter(({ interrupted }) => !interrupted)), idsOf(sent))
@@ -1032,7 +1040,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     it('leaves the order as it was, however often and however far somebody looks', async ({ topic, lease }) => {
       const sent = numbered(100)
       await topic.append(sent)
-      for (const limit of [100, 2, 50, 1, 100]) assert.deepEqual(idsOf(await topic.peek('g', home, limit)), idsOf(sent.slice(0, limit)))
+      for (const limit of [100, 2, 50, 1, 100]) await checkPeek(topic, home, limit, sent)
       assert.deepEqual(idsOf(await taken(await lease(), sent.length)), idsOf(sent))
     })
 

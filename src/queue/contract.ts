@@ -255,7 +255,7 @@ export interface QueueTopic {
   consumers(group: string): Promise<number>
   /** Depth and age of every partition, as the group sees it, in the order of `allPartitions`. */
   counts(group: string): Promise<PartitionCounts[]>
-  /** The next messages of a partition, without taking them. */
+  /** The next messages of a partition, without taking them. 'queue-unsupported' where some may wait that the engine cannot show so (RabbitMQ). */
   peek(group: string, partition: number, limit: number): Promise<QueueMessage[]>
   /** Delayed messages of a group, the next ones first; `availableAt` tells when each is due. */
   delayed(group: string, limit: number): Promise<QueueMessage[]>

@@ -76,7 +76,20 @@ const poll = <T>(look: () => T | Promise<T>) => expect.poll(look, { interval: 10
 const patiently = <T>(call: () => Promise<T>): Promise<T> =>
   insist(call, { passes: (error, tries) => isPassing(error) && tries < 100, signal: undefined, baseMs: 10, maxMs: 100 })
 const hasNoConsumer = async (admin: TopicAdmin): Promise<boolean> => (await admin.counts()).every(({ leases }) => leases === 0)
-const waits = async ({ admin, id }: Stage): Promise<boolean> => (await admin.peek({ limit: 100 })).some((each) => each.id === id)
+
+/** Under a lease: RabbitMQ shows messages only to their consumer. */
+async function waits({ direct, topic, id }: Stage): Promise<boolean> {
+  const lease = await (await direct.engine.open(topic)).lease({ group: 'default', partition: sharedPartition, ttlMs: 60_000 })
+  try {
+    for (;;) {
+      const messages = (await lease?.take({ messagesMax: 100, bytesMax: 100_000, waitMs: 100 })) ?? []
+      if (messages.length === 0) return false
+      if (messages.some((each) => each.id === id)) return true
+    }
+  } finally {
+    await lease?.release()
+  }
+}
 
 function publishing(connects: boolean): QueueScene {
   return {

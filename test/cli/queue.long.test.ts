@@ -134,15 +134,26 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         expect(person.stdout).toMatch(/\n +mail +0 +0 +3 +– /)
         expect(person.stdout).toMatch(name === 'RabbitMQ' ? /growth\/s/ : /in\/s +out\/s/)
 
-        const waiting = documents<{ id: string; body: string }>(
-          await run(['peek', 'orders', '--group', 'billing', '--limit', '100', '--json'], url()),
-        )
-        expect(waiting.map(({ id }) => id).sort()).toEqual([...ids].sort())
-        expect(waiting.map(({ id }) => id).filter((id) => Number(id.slice(6)) % 2 === 0)).toEqual(ids.filter((_, index) => index % 2 === 0))
-        expect(JSON.parse(waiting[0]?.body ?? '')).toEqual({ index: 0, note: 'a\u001b[31mb' })
-        const peeked = await run(['peek', 'orders', '--group', 'billing', '--limit', '2'], url())
-        expect(peeked.stdout).toMatch(/even +order-0 .*"index":0/)
-        expect(peeked.stdout).not.toContain('\u001b')
+        if (name === 'RabbitMQ') {
+          const told = await run(['peek', 'orders', '--group', 'billing'], url())
+          expect([told.code, told.stdout, told.stderr]).toEqual([
+            1,
+            '',
+            expect.stringContaining('20 messages not yet delivered; no consumer'),
+          ])
+        } else {
+          const waiting = documents<{ id: string; body: string }>(
+            await run(['peek', 'orders', '--group', 'billing', '--limit', '100', '--json'], url()),
+          )
+          expect(waiting.map(({ id }) => id).sort()).toEqual([...ids].sort())
+          expect(waiting.map(({ id }) => id).filter((id) => Number(id.slice(6)) % 2 === 0)).toEqual(
+            ids.filter((_, index) => index % 2 === 0),
+          )
+          expect(JSON.parse(waiting[0]?.body ?? '')).toEqual({ index: 0, note: 'a\u001b[31mb' })
+          const peeked = await run(['peek', 'orders', '--group', 'billing', '--limit', '2'], url())
+          expect(peeked.stdout).toMatch(/even +order-0 .*"index":0/)
+          expect(peeked.stdout).not.toContain('\u001b')
+        }
         expect((await all())[0]).toMatchObject({ depth: 20 })
 
         const letters = documents<{ letter: string; message: { id: string }; reason: object }>(
@@ -170,16 +181,16 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         const none = await run(['redrive', 'orders', '--group', 'mail', '--id', letterOf('order-8'), '--json'], url())
         expect([none.code, onlyDocument(none)]).toEqual([1, { topic: 'orders', group: 'mail', redriven: 0, dead: 2 }])
         expect((await run(['redrive', 'orders', '--group', 'mail', '--all'], url())).stdout).toContain('Redriven: 2 dead letters')
-        const again = documents<{ id: string; redriven: number }>(await run(['peek', 'orders', '--group', 'mail', '--json'], url()))
-        expect(again.map(({ id, redriven }) => [id, redriven])).toEqual([
+        await consume(queue, 'mail', 3, () => true)
+        const back = documents<{ letter: string; message: { id: string; redriven: number } }>(
+          await run(['peek', 'orders', '--group', 'mail', '--dead', '--json'], url()),
+        )
+        expect(back.map(({ message: { id, redriven } }) => [id, redriven])).toEqual([
           ['order-8', 1],
           ['order-4', 1],
           ['order-12', 1],
         ])
 
-        await consume(queue, 'mail', 3, () => true)
-        const back = documents<{ letter: string }>(await run(['peek', 'orders', '--group', 'mail', '--dead', '--json'], url()))
-        expect(back).toHaveLength(3)
         expect((await run(['purge', 'orders', '--group', 'mail', '--dead'], url())).code).toBe(2)
         const dropped = await run(['purge', 'orders', '--group', 'mail', '--dead', '--id', back[0]?.letter ?? '', '--yes', '--json'], url())
         expect(documents(dropped)).toEqual([{ topic: 'orders', group: 'mail', dropped: 1, dead: 2 }])
@@ -367,7 +378,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         expect(rows).toMatchObject([{ partitions: 3, paused: null, inPerSecond: null, outPerSecond: null }])
         expect(rows[0]?.['leased']).toBeGreaterThanOrEqual(1)
         const hidden = await run(['peek', 'held', '--group', 'only'], rabbitUrl)
-        expect([hidden.code, hidden.stderr]).toEqual([0, expect.stringContaining('RabbitMQ shows nobody else')])
+        expect([hidden.code, hidden.stderr]).toEqual([1, expect.stringContaining('may hold more')])
         finish()
       },
     ))

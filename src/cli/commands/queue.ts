@@ -59,8 +59,8 @@ const listHelp = `
   growth/s  RabbitMQ: what waits now and did not before, a second
   consumed  partitions that a consumer has, of all
 
-RabbitMQ counts what it has delivered to a consumer as gone, and tells ages only
-with --ages.
+RabbitMQ counts what it has delivered to a consumer as gone, and tells no ages.
+Messages in the intake of a topic count as delayed there.
 
 Examples:
   headrace queue ls --url ./queue.sqlite --partitions
@@ -69,8 +69,9 @@ ${exitCodesHelp}`
 
 const peekHelp = `
 Without --partition it shows the first of all partitions together, oldest first.
-On RabbitMQ a look holds all messages of a partition for a moment, up to 65535;
-partitions that a process consumes cannot be looked into.
+RabbitMQ cannot show waiting messages without taking them: there it tells how many
+wait, with exit code 1. --dead and --delayed hold their messages for a moment;
+--delayed misses those that gather in the intake while no consumer runs.
 
 Examples:
   headrace queue peek orders --json | jq -r .body
@@ -135,7 +136,7 @@ export function addQueue(program: Command): void {
     .addOption(
       new Option('--interval <time>', 'between the two looks that tell rates; 0 looks once').argParser(lengthOfTime).default(1_000, '1s'),
     )
-    .option('--ages', 'RabbitMQ: look at messages that nobody consumes, to tell how old the oldest is')
+    .option('--ages', 'has no effect: RabbitMQ tells no age without delivering the message')
     .option('--watch', 'look again and again, until it is interrupted')
     .addHelpText('after', listHelp)
     .action(

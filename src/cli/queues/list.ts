@@ -4,7 +4,7 @@ import { pause } from '../../std/backoff.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { type Align, count, counted, duration, isUnread, table, type Terminal } from '../terminal.ts'
 import { openTopics, type QueueFlags, withQueues } from './engine.ts'
-import { type GroupRow, groupRows, type Look, look, type PartitionRow, partitionRows, type Rates, withAges } from './look.ts'
+import { type GroupRow, groupRows, type Look, look, type PartitionRow, partitionRows, type Rates } from './look.ts'
 
 export interface ListFlags extends QueueFlags {
   readonly group?: readonly string[]
@@ -12,8 +12,6 @@ export interface ListFlags extends QueueFlags {
   /** Between two looks, in milliseconds; 0 looks once, and tells no rates. */
   readonly interval: number
   readonly watch?: boolean
-  /** Finds out by a look at messages how old they are, where the engine does not tell. */
-  readonly ages?: boolean
 }
 
 /** Shortest time between two looks of `--watch`, in milliseconds. */
@@ -36,7 +34,7 @@ export function list(terminal: Terminal, flags: ListFlags, name: string | undefi
         before = now
         now = await look(engine, topics, only)
       }
-      const rows = partitionRows(flags.ages === true ? await withAges(topics, now) : now, before)
+      const rows = partitionRows(now, before)
       // In a pipe, one table comes after the other.
       if (watch && !terminal.json && process.stdout.isTTY) process.stdout.write(clearScreen)
       show(terminal, rows, flags.partitions === true)

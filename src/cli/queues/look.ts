@@ -1,6 +1,5 @@
 /** How deep queues are, and how fast messages come and go: two looks, some time apart. */
-import type { GroupCounts, PartitionCounts, QueueEngine, QueueTopic } from '../../queue/contract.ts'
-import { HeadraceError } from '../../std/errors.ts'
+import type { GroupCounts, QueueEngine, QueueTopic } from '../../queue/contract.ts'
 
 /** One look at the groups of topics. */
 export interface Look {
@@ -47,9 +46,6 @@ export interface GroupRow extends Omit<PartitionRow, 'partition' | 'leases' | 'e
   readonly leased: number
 }
 
-/** Partitions that are looked into to tell an age that the engine does not. */
-const oldestLooksMax = 64
-
 export async function look(engine: QueueEngine, topics: readonly QueueTopic[], only: readonly string[]): Promise<Look> {
   const groups: SeenGroup[] = []
   for (const topic of topics) {
@@ -61,36 +57,6 @@ export async function look(engine: QueueEngine, topics: readonly QueueTopic[], o
     }
   }
   return { groups }
-}
-
-/**
- * Fills in the age of the oldest message where the counts have none: of
- * partitions that nobody consumes, by reading their first message.
- */
-export async function withAges(topics: readonly QueueTopic[], { groups }: Look): Promise<Look> {
-  let looks = 0
-  const aged: SeenGroup[] = []
-  for (const seen of groups) {
-    const topic = topics.find(({ name }) => name === seen.topic) as QueueTopic
-    const partitions: PartitionCounts[] = []
-    for (const counts of seen.partitions) {
-      const unknown = counts.depth > 0 && counts.oldestPublishedAt === null && counts.leases === 0 && looks < oldestLooksMax
-      if (unknown) looks += 1
-      partitions.push(unknown ? { ...counts, oldestPublishedAt: await oldestOf(topic, seen.group, counts.partition) } : counts)
-    }
-    aged.push({ ...seen, partitions })
-  }
-  return { groups: aged }
-}
-
-async function oldestOf(topic: QueueTopic, group: string, partition: number): Promise<number | null> {
-  try {
-    return (await topic.peek(group, partition, 1))[0]?.publishedAt ?? null
-  } catch (error) {
-    // A consumer came meanwhile.
-    if (HeadraceError.is(error) && error.code === 'queue-unsupported') return null
-    throw error
-  }
 }
 
 /** A row for each partition, with rates when there was a look before. */

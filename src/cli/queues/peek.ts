@@ -46,18 +46,12 @@ async function messages(
   group: string,
   partition: number | undefined,
 ): Promise<number> {
-  const { next, hidden } = delayed
-    ? { next: await topic.delayed(group, limit), hidden: [] }
-    : partition === undefined
-      ? await fromAll(topic, group, limit)
-      : { next: await topic.peek(group, partition, limit), hidden: [] }
+  const next = await (delayed
+    ? topic.delayed(group, limit)
+    : nextOf(topic, group, partition === undefined ? allPartitions(topic.partitions) : [partition], limit))
   for (const message of next) terminal.document({ topic: topic.name, group, ...message })
-  if (hidden.length > 0)
-    terminal.note(
-      `Not shown: partition ${hidden.map(partitionName).join(', ')}. A process consumes ${hidden.length === 1 ? 'it' : 'them'}, and RabbitMQ shows nobody else what it has delivered.`,
-    )
   if (next.length === 0) {
-    terminal.print(hidden.length > 0 ? 'Nothing else waits.' : delayed ? 'Nothing is delayed.' : 'Nothing waits.')
+    terminal.print(delayed ? 'Nothing is delayed.' : 'Nothing waits.')
     return exitCodes.ok
   }
   const again = next.some(({ redriven }) => redriven > 0)
@@ -83,23 +77,39 @@ async function messages(
   return exitCodes.ok
 }
 
-/** The first of all partitions together, oldest first; and the partitions that cannot be looked into. */
-async function fromAll(
-  topic: QueueTopic,
-  group: string,
-  limit: number,
-): Promise<{ readonly next: readonly QueueMessage[]; readonly hidden: readonly number[] }> {
+/** The first of these partitions together, oldest first. */
+async function nextOf(topic: QueueTopic, group: string, partitions: readonly number[], limit: number): Promise<QueueMessage[]> {
   let next: QueueMessage[] = []
-  const hidden: number[] = []
-  for (const partition of allPartitions(topic.partitions)) {
+  const refusals: HeadraceError[] = []
+  for (const partition of partitions) {
     try {
       next = merged(next, await topic.peek(group, partition, limit)).slice(0, limit)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'queue-unsupported') throw error
-      hidden.push(partition)
+      refusals.push(error)
     }
   }
-  return { next, hidden }
+  if (refusals.length > 0) throw notShown(topic.name, group, refusals)
+  return next
+}
+
+/** What the refusals of several partitions tell, as one. */
+function notShown(topic: string, group: string, refusals: readonly HeadraceError[]): CliError {
+  const all = (name: string): number[] => refusals.map(({ details }) => Number(details?.[name] ?? 0))
+  const depth = all('depth').reduce((sum, each) => sum + each)
+  const consumed = all('consumers').filter((each) => each > 0).length
+  const intake = Math.max(...all('intake'))
+  const known = [
+    `${counted(depth, 'message')} not yet delivered`,
+    ...(intake === 0 ? [] : [`${counted(intake, 'message')} in the intake`]),
+    consumed === 0 ? 'no consumer' : `the consumers of ${counted(consumed, 'partition')} may hold more`,
+  ]
+  return new CliError(
+    exitCodes.failed,
+    'queue-unsupported',
+    `RabbitMQ cannot show messages without taking them. ${topic} for ${group}: ${known.join('; ')}.`,
+    'headrace queue ls --partitions counts them by partition.',
+  )
 }
 
 /** By time, but never against the order of a partition: what was redriven is older than what stands before it. */

@@ -64,7 +64,7 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
     withTopic('partition', async (topic) => {
       const ids = idsUpTo(120)
       await topic.append(ids.map((id) => message(id)))
-      expect((await topic.peek('g', 0, 10)).map(({ id }) => id)).toEqual(ids.slice(0, 10))
+      await expect(topic.peek('g', 0, 10)).rejects.toMatchObject({ details: { depth: 120 } })
       const first = await leased(topic)
       await first.take({ messagesMax: 1, bytesMax: 1_000_000, waitMs: 5_000 })
       await first.release()
@@ -82,7 +82,8 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
           properties: { persistent: true, mandatory: true, messageId, headers: { 'headrace:key': 'k' } },
         })),
       )
-      expect(await topic.delayed('g', 10)).toEqual([])
+      await topic.append([message('later', Date.now() + 3_600_000)])
+      expect(await topic.cancel(['later'])).toBe(1)
       await withChannel(topic.consuming, topic.options, async (channel) => {
         await channel.prefetch(1_000)
         await new Promise<unknown>((resolve) => void channel.consume(intakeName('intake'), resolve))
@@ -99,14 +100,7 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
       const dueAt = Date.now() + 60_000
       await topic.append(ids.map((id) => message(id, dueAt)))
       expect(await topic.cancel(ids.filter(isGone))).toBe(200)
-      const waiting = await browse(
-        topic.consuming,
-        topic.options,
-        waitName('delayed', 10_000),
-        1_000,
-        async (messages) => messages.map((raw) => idOf(raw)),
-        1_000,
-      )
+      const waiting = await browse(topic, waitName('delayed', 10_000), async (messages) => messages.map((raw) => idOf(raw)))
       expect(waiting).toEqual(ids.filter((id) => !isGone(id)))
     }))
 })

@@ -1,7 +1,7 @@
 /**
- * Looking into a queue without taking anything: its messages are consumed and
- * held unacknowledged, and then go back to their places, in order. Meanwhile
- * nobody else gets them.
+ * Looking into a queue: its messages are consumed and held unacknowledged, and then
+ * go back to their places, in order. Meanwhile nobody else gets them. Only for queues
+ * whose messages reach handlers as copies, so that a delivery costs no try (`peek.ts`).
  *
  * A quorum queue keeps what came back in a line of its own, ahead of the rest,
  * and what comes back again goes to the end of that line. To hold a part of it,
@@ -15,20 +15,20 @@
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { pause } from '../../std/backoff.ts'
 import { deferred } from '../../std/deferred.ts'
+import { HeadraceError } from '../../std/errors.ts'
 import type { Mutex } from '../../std/mutex.ts'
 import { within } from '../../std/within.ts'
 import { acknowledge, answered, settled, stateOf, withChannel } from './calls.ts'
-import type { RabbitConnection } from './connection.ts'
 import { channelError } from './errors.ts'
 import { bringBack } from './evicted.ts'
+import { type LookHost, withLookTurn } from './look-turn.ts'
 import type { KnownOptions } from './options.ts'
+import { hasEvicted, intakeName } from './topology.ts'
 
 /** Messages that one look sees at most. */
 export const browseMax = 10_000
 /** Messages that one consumer can hold: AMQP's count has 16 bits. For queues that are only looked at. */
 export const heldMax = 65_535
-/** A look ends when nothing more has come for this long, in milliseconds: somebody else holds the rest. */
-const quietMs = 1_000
 /** How long messages may take to be back in their queue, in milliseconds, and how often that is looked at. */
 const backMs = 2_000
 const backLookMs = 5
@@ -36,7 +36,7 @@ const backLookMs = 5
 /** Acknowledges messages of the look: they are gone when it resolves. */
 export type Forget = (messages: readonly ConsumeMessage[]) => Promise<void>
 
-/** Looks of one process take turns: one that came while another holds the messages would find none. */
+/** Calls of one process wait here, in order, so that only one of them asks the broker for the turn. */
 export async function inTurn<T>(turn: Mutex, look: () => Promise<T>): Promise<T> {
   await turn.acquire()
   try {
@@ -46,24 +46,61 @@ export async function inTurn<T>(turn: Mutex, look: () => Promise<T>): Promise<T>
   }
 }
 
-/**
- * Runs `look` on the first `limit` messages. Resolves when those that it did not
- * forget are back. `held` is how many the consumers of the queue hold.
- */
-export async function browse<T>(
-  connection: RabbitConnection,
-  options: KnownOptions,
+type Look<T> = (messages: readonly ConsumeMessage[], forget: Forget) => Promise<T>
+
+export interface Holding {
+  /** How many messages the consumers of the queue hold. */
+  readonly held: number
+  /** The look begins with fewer messages than were counted when none has come for this long, in milliseconds: the rest has expired. */
+  readonly quietMs: number
+}
+
+export const wholeQueue: Holding = { held: heldMax, quietMs: 1_000 }
+
+/** Runs `look` on the first `browseMax` messages. Resolves when those that it did not forget are back. */
+export async function browse<T>(host: LookHost, queue: string, look: Look<T>, holding = wholeQueue): Promise<T> {
+  const { name, consuming, options } = host
+  const atNothing = (): Promise<T> => look([], async () => {})
+  if (!hasEvicted(queue)) {
+    const { ready, consumers } = await withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
+    if (ready + consumers === 0) return atNothing()
+  }
+  return withLookTurn(host, async (channel) => {
+    const isIntake = queue === intakeName(name)
+    // A look that was killed, or one of an earlier release, holds messages without the turn.
+    if (!isIntake) await unconsumed(channel, options, queue)
+    await bringBack(consuming, options, queue)
+    const { ready, consumers } = await stateOf(channel, options, queue)
+    if (consumers > 0 && !isIntake) throw consumed(queue, ready, consumers)
+    // The consumer of an intake moves its messages on at once.
+    if (consumers > 0 || ready === 0) return atNothing()
+    const { answer, left } = await hold(host, queue, ready, look, holding)
+    try {
+      await unconsumed(channel, options, queue)
+      if ((await stateOf(channel, options, queue)).ready < left) await bringBack(consuming, options, queue, left)
+    } catch {
+      // What was done is done, also when the broker is away now.
+    }
+    return answer
+  })
+}
+
+const consumed = (queue: string, depth: number, consumers: number): HeadraceError =>
+  new HeadraceError(
+    'engine-unavailable',
+    `Somebody else consumes '${queue}', which has ${depth} waiting beside what they hold. A look would miss those, and change the order. Try again, or stop that consumer.`,
+    { details: { queue, depth, consumers } },
+  )
+
+function hold<T>(
+  { consuming, options }: LookHost,
   queue: string,
-  limit: number,
-  look: (messages: readonly ConsumeMessage[], forget: Forget) => Promise<T>,
-  held = options.prefetch,
-): Promise<T> {
-  await bringBack(connection, options, queue)
-  const { answer, left } = await withChannel(connection, options, async (channel) => {
-    const { ready } = await stateOf(channel, options, queue)
-    const count = Math.min(limit, ready, browseMax, held)
-    if (count === 0) return { answer: await look([], async () => {}), left: 0 }
-    const { messages } = await holdFirst(channel, options, queue, count, held)
+  ready: number,
+  look: Look<T>,
+  holding: Holding,
+): Promise<{ readonly answer: T; readonly left: number }> {
+  return withChannel(consuming, options, async (channel) => {
+    const messages = await holdFirst(channel, options, queue, Math.min(ready, browseMax, holding.held), holding)
     let left = ready
     const answer = await look(messages, async (gone) => {
       if (gone.length === 0) return
@@ -79,16 +116,10 @@ export async function browse<T>(
     })
     return { answer, left }
   })
-  // What was done is done, also when the broker is away now.
-  if (left > 0)
-    await withChannel(connection, options, async (channel) => {
-      if (!(await areBack(channel, options, queue, left))) await bringBack(connection, options, queue, left)
-    }).catch(() => {})
-  return answer
 }
 
 /** The broker notices the end of a channel a moment later. It takes away the consumer and gives back what that held in one step. */
-export async function areBack(channel: Channel, options: KnownOptions, queue: string, count: number, waitMs = backMs): Promise<boolean> {
+export async function areBack(channel: Channel, options: KnownOptions, queue: string, count: number, waitMs: number): Promise<boolean> {
   for (const deadline = performance.now() + waitMs; performance.now() < deadline; await pause(backLookMs)) {
     const { ready, consumers } = await stateOf(channel, options, queue)
     if (ready >= count || consumers === 0) return ready >= count
@@ -96,14 +127,18 @@ export async function areBack(channel: Channel, options: KnownOptions, queue: st
   return false
 }
 
+/** Waits for the end of the last consumer, for up to `backMs`. */
+const unconsumed = (channel: Channel, options: KnownOptions, queue: string): Promise<unknown> =>
+  areBack(channel, options, queue, Number.POSITIVE_INFINITY, backMs)
+
 /** The first `count` messages, by a consumer that may hold `held`. */
-export async function holdFirst(
+async function holdFirst(
   channel: Channel,
   options: KnownOptions,
   queue: string,
   count: number,
-  held: number,
-): Promise<{ readonly messages: ConsumeMessage[]; readonly consumerTag: string }> {
+  { held, quietMs }: Holding,
+): Promise<ConsumeMessage[]> {
   const messages: ConsumeMessage[] = []
   await answered(options, `looking at queue '${queue}'`, channel.prefetch(held))
   let more = deferred<void>()
@@ -112,7 +147,7 @@ export async function holdFirst(
     if (raw !== null && messages.length < count) messages.push(raw)
     more.resolve()
   }
-  const { consumerTag } = await answered(options, `looking at queue '${queue}'`, channel.consume(queue, deliver))
+  await answered(options, `looking at queue '${queue}'`, channel.consume(queue, deliver))
   for (let seen = -1; seen < messages.length && messages.length < count; ) {
     seen = messages.length
     more = deferred()
@@ -120,5 +155,5 @@ export async function holdFirst(
     // A broker that is silent or gone must not pass for a queue that has no more.
     if (messages.length === seen) await stateOf(channel, options, queue)
   }
-  return { messages, consumerTag }
+  return messages
 }

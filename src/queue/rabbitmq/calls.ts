@@ -56,16 +56,35 @@ export interface QueueState {
   readonly consumers: number
 }
 
+/** How long the broker waits for a quorum queue to count, in milliseconds. Then it answers for it: no messages, no consumers. */
+const countMsMax = 250
+
+/** Asks again when the queue may only have been too busy to answer, for up to `timeoutMs`. */
 export async function stateOf(channel: Channel, options: KnownOptions, queue: string): Promise<QueueState> {
-  const { messageCount, consumerCount } = await answered(options, `looking at queue '${queue}'`, channel.checkQueue(queue))
-  return { ready: messageCount, consumers: consumerCount }
+  const what = `looking at queue '${queue}'`
+  const deadline = performance.now() + options.timeoutMs
+  for (let roundTripMs = Number.POSITIVE_INFINITY, asked = 0; ; asked++) {
+    const askedAt = performance.now()
+    const { messageCount: ready, consumerCount: consumers } = await answered(options, what, channel.checkQueue(queue))
+    const answeredAt = performance.now()
+    if (ready > 0 || consumers > 0 || answeredAt - askedAt < countMsMax) return { ready, consumers }
+    // A broker that is far away takes as long for a call that asks no queue. One slow call may be this process standing still.
+    await answered(options, what, channel.cancel('nobody'))
+    roundTripMs = Math.min(roundTripMs, performance.now() - answeredAt)
+    if (asked === 0) continue
+    if (answeredAt - askedAt - roundTripMs < countMsMax / 2) return { ready, consumers }
+    if (answeredAt > deadline) throw unanswered(options, what)
+  }
 }
+
+const unanswered = ({ target, timeoutMs }: KnownOptions, what: string): HeadraceError =>
+  new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer ${what} within ${timeoutMs} ms.`)
 
 /** Bounds and translates an answer of the broker. `what` names the call: 'declaring queue x'. */
 export async function answered<T>(options: KnownOptions, what: string, work: Promise<T>, giveBack?: GiveBack<T>): Promise<T> {
   const { target, timeoutMs } = options
   const whenLate = (): never => {
-    throw new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer ${what} within ${timeoutMs} ms.`)
+    throw unanswered(options, what)
   }
   try {
     return await within(work, timeoutMs, whenLate, giveBack)

@@ -3,19 +3,19 @@
  * and when they died in headers. The broker adds those that a policy evicts from the
  * queues of the group, with headers of its own.
  *
- * Looking, redriving and dropping hold the letters for a moment, one at a time
- * in a process; another process that looks meanwhile sees fewer.
+ * Listing, redriving and dropping hold the letters for a moment. Counting does not: it
+ * runs all the time, for metrics and admission.
  */
 import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, type RedriveOptions, reasonCharactersMax } from '../contract.ts'
 import { Mutex } from '../../std/mutex.ts'
 import { type Partitioning, trackHeader } from '../partition.ts'
-import { browse, browseMax, type Forget, heldMax, inTurn } from './browse.ts'
-import { stateOf, withChannel } from './calls.ts'
-import { bringBack, type Eviction, evictionsOf } from './evicted.ts'
+import { browse, type Forget, inTurn } from './browse.ts'
+import { withChannel } from './calls.ts'
+import { countEvicted, type Eviction, evictionsOf } from './evicted.ts'
+import { CountsBesideLooks, type LookHost } from './look-turn.ts'
 import { checkKept, type Confirmation, type Outgoing } from './publisher.ts'
-import type { TokenHost } from './token.ts'
 import { deadName, evictedName, messagesName } from './topology.ts'
 import {
   crashesHeader,
@@ -41,11 +41,7 @@ const letterOnly = Object.fromEntries(
   [letterHeader, positionHeader, codeHeader, reasonHeader, attemptsHeader, crashesHeader, diedHeader].map((name) => [name, undefined]),
 )
 
-/** How long a count of letters by partition is good while their number stays, in milliseconds. */
-const countedMsMax = 30_000
-
-export interface DeadLettersHost extends TokenHost, Partitioning {
-  readonly name: string
+export interface DeadLettersHost extends LookHost, Partitioning {
   /** Sends messages; rejects unless all of them are kept. */
   keep(messages: readonly Outgoing[]): Promise<void>
 }
@@ -62,21 +58,21 @@ export class DeadLetters {
   readonly #host: DeadLettersHost
   readonly #queue: string
   readonly #group: string
+  readonly #counts: CountsBesideLooks
   readonly #turn = new Mutex()
   /** The time in the name of the last letter, in microseconds since 1970: it grows with each. */
   #buriedUs = 0
   #wasFull = false
-  #counted: { readonly ready: number; readonly counts: Map<number, number>; readonly at: number } | null = null
 
   constructor(host: DeadLettersHost, group: string) {
     this.#host = host
     this.#group = group
+    this.#counts = new CountsBesideLooks(host)
     this.#queue = deadName(host.name, group)
   }
 
   /** Writes a letter durably. `raw` is the message as it came, when it says more than ours. */
   async bury(message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void> {
-    this.#counted = null
     this.#buriedUs = Math.max(this.#buriedUs + 1, Date.now() * 1_000)
     const { position, redriven } = message
     const death: Record<string, string> = {
@@ -100,7 +96,7 @@ export class DeadLetters {
     checkKept(letter, answers)
   }
 
-  /** Letters after the one named, in the order in which they died. */
+  /** Letters after the one named, in the order in which they died. It reads all, whatever the limit: the oldest may have come back last. */
   async list(after: string | undefined, limit: number): Promise<DeadMessage[]> {
     return this.#look(async (letters) => {
       const from = after === undefined ? 0 : indexAfter(letters, after)
@@ -108,23 +104,10 @@ export class DeadLetters {
     })
   }
 
-  /** How many letters each partition has, of the first `browseMax`. */
-  async counts(): Promise<Map<number, number>> {
+  async count(): Promise<number> {
     const { consuming, options } = this.#host
-    const counts = new Map<number, number>()
-    const { ready } = await inTurn(this.#turn, async () => {
-      await bringBack(consuming, options, this.#queue)
-      return withChannel(consuming, options, (channel) => stateOf(channel, options, this.#queue))
-    })
-    if (ready === 0) return counts
-    // A look carries every letter over: who counts again and again, as metrics do, is answered from the last one.
-    const last = this.#counted
-    if (last?.ready === ready && performance.now() - last.at < countedMsMax) return last.counts
-    await this.#look(async (letters) => {
-      for (const { partition } of letters) counts.set(partition, (counts.get(partition) ?? 0) + 1)
-    })
-    this.#counted = { ready, counts, at: performance.now() }
-    return counts
+    const there = await withChannel(consuming, options, (channel) => this.#counts.of(channel, this.#queue))
+    return there + (await countEvicted(consuming, options, this.#queue))
   }
 
   redrive({ letters: names, limit, onTracked }: RedriveOptions): Promise<number> {
@@ -165,13 +148,7 @@ export class DeadLetters {
   }
 
   #look<T>(run: (letters: readonly Letter[], forget: Forget) => Promise<T>): Promise<T> {
-    const { consuming, options } = this.#host
-    const look = (messages: readonly ConsumeMessage[], forget: Forget): Promise<T> =>
-      run(this.#letters(messages), (gone) => {
-        this.#counted = null
-        return forget(gone)
-      })
-    return inTurn(this.#turn, () => browse(consuming, options, this.#queue, browseMax, look, heldMax))
+    return inTurn(this.#turn, () => browse(this.#host, this.#queue, (messages, forget) => run(this.#letters(messages), forget)))
   }
 
   /** A name is for one letter, whatever was dropped before. Copies are numbered. */

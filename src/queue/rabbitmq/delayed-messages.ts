@@ -1,34 +1,47 @@
 /** The delayed messages of a topic, for operators: they are looked at, moved and cancelled in the queues where they wait. */
 import type { Channel, ConsumeMessage } from 'amqplib'
+import { HeadraceError } from '../../std/errors.ts'
 import { Mutex } from '../../std/mutex.ts'
 import type { QueueMessage } from '../contract.ts'
-import { browse, browseMax, type Forget, heldMax, inTurn } from './browse.ts'
+import { browse, browseMax, type Forget, heldMax, type Holding, inTurn, wholeQueue } from './browse.ts'
 import { stateOf, withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
+import { countIntake, CountsBesideLooks } from './look-turn.ts'
 import { intakeName, intakePrefetch, queuePrefix, waitName, waitSteps } from './topology.ts'
 import { delayed, dueOf, targetOf } from './waiting.ts'
 import { idOf, messageFrom, placeFor, propertiesAgain } from './wire.ts'
 
 type Look = (messages: readonly ConsumeMessage[], forget: Forget) => Promise<void>
 
+/** A message that is held does not become due, so a list hardly waits for those that have gone on since they were counted. */
+const briefly: Holding = { ...wholeQueue, quietMs: 100 }
+
 export class DelayedMessages {
   readonly #host: DeadLettersHost
+  readonly #counts: CountsBesideLooks
   readonly #turn = new Mutex()
 
   constructor(host: DeadLettersHost) {
     this.#host = host
+    this.#counts = new CountsBesideLooks(host)
   }
 
-  count(channel: Channel): Promise<number> {
-    return inTurn(this.#turn, async () => {
-      let count = 0
-      for (const ms of waitSteps) count += (await stateOf(channel, this.#host.options, waitName(this.#host.name, ms))).ready
-      return count
-    })
+  /** With all of the intake: nobody can tell which of those are due. */
+  async count(channel: Channel): Promise<number> {
+    const { name, options } = this.#host
+    const waiting = await this.#countWaits(channel)
+    return waiting.reduce((sum, each) => sum + each) + (await stateOf(channel, options, intakeName(name))).ready
   }
 
+  /** Not those of the intake: it has the messages of other clients, too, whose order a `delivery-limit` would turn. */
   async list(group: string, limit: number): Promise<QueueMessage[]> {
-    const { name } = this.#host
+    const { name, consuming, options } = this.#host
+    const waiting = await withChannel(consuming, options, (channel) => this.#countWaits(channel))
+    if (waiting.some((count) => count > browseMax))
+      throw tooMany(
+        name,
+        waiting.reduce((sum, each) => sum + each),
+      )
     const found: QueueMessage[] = []
     const list: Look = async (messages) => {
       for (const raw of messages) {
@@ -38,10 +51,11 @@ export class DelayedMessages {
         found.push({ ...message, availableAt: Math.floor(dueOf(raw)) })
       }
     }
-    await inTurn(this.#turn, async () => {
-      await this.#lookAtWaits(list)
-      await this.#lookAtIntake(intakePrefetch, list)
-    })
+    await inTurn(this.#turn, () => this.#lookAtWaits(list, briefly))
+    if (found.length === 0) {
+      const ready = await this.#countIntake()
+      if (ready > 0) throw inIntake(name, ready)
+    }
     return found.sort((a, b) => (a.availableAt ?? 0) - (b.availableAt ?? 0)).slice(0, limit)
   }
 
@@ -70,31 +84,52 @@ export class DelayedMessages {
       for (const raw of chosen) missing.delete(idOf(raw) ?? '')
     }
     await inTurn(this.#turn, async () => {
-      await this.#lookAtWaits(take)
+      await this.#lookAtWaits(take, wholeQueue)
       // Also when all are found: what was published twice under its id is there twice.
       await this.#lookAtIntake(intakePrefetch, take)
       // One that is missed would come: that is worse than an order that turns.
-      if (missing.size > 0) await this.#lookAtIntake(heldMax, take)
+      if (missing.size > 0 && (await this.#countIntake()) > intakePrefetch) await this.#lookAtIntake(heldMax, take)
     })
     return gone
   }
 
+  async #countWaits(channel: Channel): Promise<number[]> {
+    const counts: number[] = []
+    for (const ms of waitSteps) counts.push(await this.#counts.of(channel, waitName(this.#host.name, ms)))
+    return counts
+  }
+
+  #countIntake(): Promise<number> {
+    const { consuming, options } = this.#host
+    return withChannel(consuming, options, (channel) => countIntake(this.#host, channel))
+  }
+
   /** Messages go from longer waits to shorter ones, so these are looked at last. */
-  async #lookAtWaits(look: Look): Promise<void> {
-    const { name, consuming, options } = this.#host
-    for (const ms of waitSteps.toReversed()) await browse(consuming, options, waitName(name, ms), browseMax, look, heldMax)
+  async #lookAtWaits(look: Look, holding: Holding): Promise<void> {
+    for (const ms of waitSteps.toReversed()) await browse(this.#host, waitName(this.#host.name, ms), look, holding)
   }
 
   /** Without a consumer of the topic, messages stay there between two waits. To hold more than `intakePrefetch` of them is for a second look. */
   async #lookAtIntake(held: number, look: Look): Promise<void> {
-    const { name, consuming, options } = this.#host
-    const { ready, consumers } = await withChannel(consuming, options, (channel) => stateOf(channel, options, intakeName(name)))
-    if (consumers > 0 || (held > intakePrefetch && ready <= intakePrefetch)) return
     const waiting: Look = (messages, forget) =>
       look(
         messages.filter((raw) => dueOf(raw) > 0),
         forget,
       )
-    await browse(consuming, options, intakeName(name), browseMax, waiting, held)
+    await browse(this.#host, intakeName(this.#host.name), waiting, { ...wholeQueue, held })
   }
 }
+
+const tooMany = (topic: string, count: number): HeadraceError =>
+  new HeadraceError(
+    'queue-unsupported',
+    `The topic '${topic}' has ${count} delayed messages. RabbitMQ shows them only by holding them, and more than ${browseMax} would come late. Use counts.`,
+    { details: { topic, delayed: count } },
+  )
+
+const inIntake = (topic: string, intake: number): HeadraceError =>
+  new HeadraceError(
+    'queue-unsupported',
+    `The intake of '${topic}' has ${intake} waiting, which may be delayed, and RabbitMQ cannot show them without taking them. Look again when a consumer of the topic has moved them on.`,
+    { details: { topic, intake } },
+  )

@@ -235,14 +235,13 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('shows and cancels delayed messages that nobody has moved to their next queue', async ({ expect }) => {
+  it('tells of and cancels delayed messages that nobody has moved to their next queue', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare({ name: 'unmoved', partitions: 1, groups: ['g'], messagesMax: 1_000 })
       const message = { partition: 0, key: 'k', id: 'a', headers: {}, body: '1', publishedAt: 1, availableAt: Date.now() + 1_500 }
       await topic.append([message])
-      await expect.poll(async () => (await topic.counts('g'))[0]?.delayed).toBe(0)
-      expect((await topic.delayed('g', 10)).map(({ id }) => id)).toEqual(['a'])
+      await expect.poll(() => topic.delayed('g', 10).catch((error: unknown) => error)).toMatchObject({ details: { intake: 1 } })
       expect(await topic.cancel(['a'])).toBe(1)
       expect(await topic.delayed('g', 10)).toEqual([])
     } finally {

@@ -71,6 +71,19 @@ export async function rejectEvicted(channel: Channel, options: KnownOptions, que
   return () => rejected
 }
 
+/** How many messages of a queue wait to be brought back. */
+export async function countEvicted(connection: RabbitConnection, options: KnownOptions, queue: string): Promise<number> {
+  try {
+    return (await withChannel(connection, options, (channel) => stateOf(channel, options, evictedName(queue)))).ready
+  } catch (error) {
+    if (isMissing(error)) return 0
+    throw error
+  }
+}
+
+/** A topic of an earlier release has no such queues. */
+const isMissing = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
+
 /** Resolves when a queue has what was evicted from it, or no more comes. `expected` messages are known to belong there: those on their way show nowhere. */
 export async function bringBack(connection: RabbitConnection, options: KnownOptions, queue: string, expected = 0): Promise<void> {
   if (!hasEvicted(queue)) return
@@ -91,7 +104,6 @@ export async function bringBack(connection: RabbitConnection, options: KnownOpti
         warnOfFull(options, `${all - there} messages that a delivery-limit has taken out of '${queue}'`)
     })
   } catch (error) {
-    // A topic of an earlier release has no such queue.
-    if (!HeadraceError.is(error) || error.code !== 'topic-unknown') throw error
+    if (!isMissing(error)) throw error
   }
 }

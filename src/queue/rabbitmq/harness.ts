@@ -9,6 +9,7 @@ export function rabbitmqHarness(url: () => string): QueueHarness & { close(): Pr
   const proxies = new Map<QueueEngine, TcpProxy>()
   return {
     capabilities: rabbitmqQueueCapabilities,
+    isOpaque: true,
     async open() {
       const { port } = new URL(url())
       const proxy = await TcpProxy.to(Number(port))

@@ -221,14 +221,14 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       const raw = await rawChannel()
       raw.sendToQueue(intakeName(name), Buffer.from('0'), { messageId: 'm', expiration: 1 })
       await expect.poll(() => raw.checkQueue(`${intakeName(name)}:evicted`)).toMatchObject({ messageCount: 1 })
-      await topic.delayed(group, 1)
+      await topic.cancel(['none'])
       expect(await raw.checkQueue(intakeName(name))).toMatchObject({ messageCount: 0 })
     })
 
     it('loses no message of the intake by looking at it', async () => {
       const { topic } = await opened('twice')
       await topic.append(numbered(0, 5, { availableAt: Date.now() + 300 }))
-      for (const _ of upTo(7)) expect(await topic.delayed(group, 10)).toHaveLength(5)
+      for (const _ of upTo(7)) expect(await topic.cancel(['none'])).toBe(0)
       expect(firsts(await takenUpTo(await granted(topic), 5))).toEqual(upTo(5))
     })
   })

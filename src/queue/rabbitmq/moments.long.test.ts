@@ -310,31 +310,21 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await cancelled).toBe(1)
   })
 
-  it('shows a partition while another call of its process looks into it', async () => {
-    await (await emptied()).topic.append([message('a')])
-    let second: Promise<unknown> | undefined
-    const meddle: Meddle = async (piece) => {
-      if (second !== undefined || count(piece, 'consumeOk') === 0) return piece
-      second = topic.peek('g', 0, 1).catch((error: unknown) => error)
-      await new Promise(setImmediate)
-      return piece
-    }
-    const { topic } = await opened({ meddle })
-    expect([await topic.peek('g', 0, 1), await second]).toMatchObject([[{ id: 'a' }], [{ id: 'a' }]])
-  })
-
   it('does not take a connection that is lost in a look for the end of the queue', async () => {
     const { topic: direct } = await emptied()
-    await direct.append([message('lost-on-its-way')])
+    await direct.append([message('lost-on-its-way', 0, Date.now() + 3_600_000)])
     let cut = false
+    let consumers = 0
     const meddle: Meddle = (piece) => {
       if (cut) return null
-      if (count(piece, 'consumeOk') === 0) return piece
+      // The first one is for the turn.
+      consumers += count(piece, 'consumeOk')
+      if (consumers < 2) return piece
       cut = true
       return piece.subarray(0, piece.readUInt32BE(3) + 8)
     }
     const { topic } = await opened({ meddle })
-    await expect(topic.peek('g', 0, 1)).rejects.toMatchObject({ code: 'engine-unavailable' })
+    await expect(topic.delayed('g', 1)).rejects.toMatchObject({ code: 'engine-unavailable' })
   })
 
   it('declares the stream of statuses once, however many come first', async () => {

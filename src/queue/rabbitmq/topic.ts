@@ -25,10 +25,8 @@ import {
 } from '../contract.ts'
 import { pause } from '../../std/backoff.ts'
 import { Lifetime } from '../../std/lifetime.ts'
-import { Mutex } from '../../std/mutex.ts'
 import { allPartitions, lowestPartition } from '../partition.ts'
 import { Appending } from './appending.ts'
-import { browse, inTurn } from './browse.ts'
 import { answered, stateOf, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { DeadLetters } from './dead-letters.ts'
@@ -39,14 +37,14 @@ import { LeaseQueues } from './lease-queues.ts'
 import type { LeaseHost, RabbitLease } from './lease.ts'
 import type { KnownOptions } from './options.ts'
 import { OrderedLease } from './ordered-lease.ts'
-import { peekUnordered } from './peek-unordered.ts'
+import { peek } from './peek.ts'
 import { checkKept, type Outgoing, type Publisher } from './publisher.ts'
 import { SharedLease } from './shared-lease.ts'
 import { StatusLog } from './status-log.ts'
 import type { TokenHost } from './token.ts'
 import { againName, leaseName, messagesName, scheduleName } from './topology.ts'
 import { delayed } from './waiting.ts'
-import { messageFrom, propertiesOf } from './wire.ts'
+import { propertiesOf } from './wire.ts'
 
 /** Under this name the record of a schedule has the time at which it was last due. */
 const dueNote = 'due'
@@ -70,7 +68,6 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly #delayed: DelayedMessages
   readonly #intake: Intake
   readonly #statuses: StatusLog
-  readonly #peeking = new Mutex()
   readonly #life = new Lifetime(queueClosed)
   /** A declaration sets it: it stands nowhere on the broker. */
   #messagesMax = messagesMaxLimit
@@ -179,7 +176,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   async counts(group: string): Promise<PartitionCounts[]> {
-    const dead = await this.#deadLetters(group).counts()
+    const dead = await this.#deadLetters(group).count()
     return withChannel(this.consuming, this.options, async (channel) => {
       const again = await stateOf(channel, this.options, againName(this.name, group))
       const counts: PartitionCounts[] = []
@@ -191,9 +188,9 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
         counts.push({
           partition,
           depth: ready + held + (partition === sharedPartition ? again.ready : 0),
-          // They wait together, whatever their partition.
+          // Both are kept together, whatever their partition.
           delayed: partition === sharedPartition ? await this.#delayed.count(channel) : 0,
-          dead: dead.get(partition) ?? 0,
+          dead: partition === sharedPartition ? dead : 0,
           oldestPublishedAt: lease?.peek(partition, 1)[0]?.publishedAt ?? null,
           acknowledged: null,
           epoch: lease?.epoch ?? 0,
@@ -207,22 +204,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   async peek(group: string, partition: number, limit: number): Promise<QueueMessage[]> {
     this.#deadLetters(group)
     checkWhole('partition', partition, lowestPartition, this.partitions - 1)
-    const [lease] = this.#leasesOf(group, partition)
-    return lease?.peek(partition, limit) ?? inTurn(this.#peeking, () => this.#peek(group, partition, limit))
-  }
-
-  async #peek(group: string, partition: number, limit: number): Promise<QueueMessage[]> {
-    const queue = messagesName(this.name, group, partition)
-    const { consumers } = await withChannel(this.consuming, this.options, (channel) => stateOf(channel, this.options, queue))
-    if (consumers > 0)
-      throw new HeadraceError(
-        'queue-unsupported',
-        `Another process consumes partition ${partition} of '${this.name}', and RabbitMQ shows nobody else what it has delivered. Look there, or stop that consumer.`,
-      )
-    const messages = await (partition < 0
-      ? peekUnordered(this, queue, limit)
-      : browse(this.consuming, this.options, queue, limit, async (held) => held))
-    return messages.map((raw, index) => messageFrom(raw, partition, this, index + 1))
+    return peek(this, group, partition, limit, () => this.#leasesOf(group, partition))
   }
 
   async delayed(group: string, limit: number): Promise<QueueMessage[]> {

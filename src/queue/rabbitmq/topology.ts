@@ -5,7 +5,7 @@
  * | name | what |
  * |---|---|
  * | `headrace:T` (exchange, direct) | takes messages; the routing key is the name of the partition |
- * | `headrace:T` (queue) | holds nothing: its x-max-length is the number of partitions, which makes the broker refuse another |
+ * | `headrace:T` (queue) | holds nothing: its x-max-length is the number of partitions, which makes the broker refuse another. Its consumer has the turn to look (`look-turn.ts`) |
  * | `headrace:T:declared` (exchange) | takes nothing: it is made last, so where it is a declaration has ended, with all of its groups |
  * | `headrace:T:first-format` (exchange) | takes nothing: the topic was made in the first format, and keeps its hash of keys |
  * | `headrace:T:in` | the intake: any client sends here, and the key is hashed for it |

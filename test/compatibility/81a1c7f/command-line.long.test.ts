@@ -101,12 +101,15 @@ describe('queue ls', () => {
   })
 
   const missing = serverMissing('rabbitmq')
-  test.skipIf(missing !== null)(['--ages tells how old the oldest message on RabbitMQ is', missing ?? []].flat().join('; '), async () => {
-    const url = await newVirtualHost()
-    await publish(rabbitmqQueue({ url }))
-    const ls = async (...more: string[]) =>
-      onlyDocument(await headrace(['queue', 'ls', 'orders', '--interval', '0', '--url', url, '--json', ...more]))
-    expect(await ls()).toMatchObject({ depth: 1, oldestAgeMs: null })
-    expect(await ls('--ages')).toMatchObject({ depth: 1, oldestAgeMs: expect.any(Number) })
-  })
+  test.skipIf(missing !== null)(
+    ['--ages is accepted, and for safety takes no message of RabbitMQ', missing ?? []].flat().join('; '),
+    async () => {
+      const url = await newVirtualHost()
+      await publish(rabbitmqQueue({ url }))
+      const ls = async (...more: string[]) =>
+        onlyDocument(await headrace(['queue', 'ls', 'orders', '--interval', '0', '--url', url, '--json', ...more]))
+      expect(await ls()).toMatchObject({ depth: 1, oldestAgeMs: null })
+      expect(await ls('--ages')).toMatchObject({ depth: 1, oldestAgeMs: null })
+    },
+  )
 })

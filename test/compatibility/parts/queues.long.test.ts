@@ -118,8 +118,10 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
       if (isFirst) {
         // As the command line finds it, before any program has declared it.
         const left = await (queue.engine.find?.('open', ['default']) ?? queue.engine.open('open'))
-        expect((await left.peek('default', 0, 10)).map(({ id }) => id)).toEqual(['2', '4'])
         expect((await left.counts('default'))[0]?.depth).toBe(2)
+        // RabbitMQ shows messages only to their consumer.
+        if (isBroker) await expect.poll(() => left.lease({ group: 'default', partition: 0, ttlMs: 60_000 })).not.toBeNull()
+        await expect.poll(async () => (await left.peek('default', 0, 10)).map(({ id }) => id)).toEqual(['2', '4'])
         if (!isBroker)
           expect((await queue.engine.declare({ name: 'later', partitions: 1, groups: ['g'], messagesMax: 1 })).isFirstFormat).toBe(false)
       } else {
