@@ -7,6 +7,9 @@
  * in the same order before anything later of those partitions goes out, so a
  * retry reorders nothing; the ids let the engine, or the inbox of the consumer,
  * recognise what was kept after all.
+ *
+ * With `onFull: 'wait'` the time of a message begins anew whenever the lane gets a message
+ * kept; in a partition that is full, only when that partition does.
  */
 import { backoffMs, pause } from '../std/backoff.ts'
 import { Deque } from '../std/deque.ts'
@@ -27,8 +30,8 @@ export class AppendLane {
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
   readonly #queues = new Map<number, Deque<Pending>>()
-  /** Partitions that were full, and when they are tried again. */
-  readonly #stalls = new Map<number, { readonly until: number; readonly count: number }>()
+  /** Partitions that were full, when they are tried again, and their own `extendedTo`. */
+  readonly #stalls = new Map<number, { readonly until: number; readonly count: number; readonly extendedTo: number }>()
   readonly #wakeup = new Wakeup()
   /** The messages of the call that is under way, or is to be repeated. */
   #sent: readonly Pending[] = []
@@ -37,6 +40,8 @@ export class AppendLane {
   /** Ends the pause before it is repeated. */
   #rest: AbortController | null = null
   readonly #calls = new Rounds(() => this.#call())
+  #extendedTo = 0
+  #isClosing = false
 
   constructor(topic: Target, limits: QueueLimits, onFull: OnFull) {
     this.#topic = topic
@@ -44,12 +49,17 @@ export class AppendLane {
     this.#onFull = onFull
   }
 
+  /** The deadline that its progress has earned for messages that wait. */
+  get extendedTo(): number {
+    return this.#extendedTo
+  }
+
   /** When `expire` has something to do next; Infinity for never. */
   get nextDeadline(): number {
     const firsts = [...this.#queues.values()].flatMap((queue) => firstOpen(queue) ?? [])
     const now = performance.now()
-    const sent = this.#sent.filter((each) => !each.isOver && (each.deadline > now || !this.#isAskedAgain(each)))
-    return [...sent, ...firsts].reduce((next, { deadline }) => Math.min(next, deadline), Number.POSITIVE_INFINITY)
+    const sent = this.#sent.filter((each) => !each.isOver && (this.#deadlineOf(each) > now || !this.#isAskedAgain(each)))
+    return [...sent, ...firsts].reduce((next, each) => Math.min(next, this.#deadlineOf(each)), Number.POSITIVE_INFINITY)
   }
 
   push(pending: Pending): void {
@@ -58,7 +68,9 @@ export class AppendLane {
     this.#calls.ask()
   }
 
-  idle(): Promise<void> {
+  /** Resolves when the lane is idle. No message gets more time from now on. */
+  close(): Promise<void> {
+    this.#isClosing = true
     return this.#calls.settled()
   }
 
@@ -66,9 +78,10 @@ export class AppendLane {
   expire(now: number): void {
     const { name } = this.#topic
     const late = (): HeadraceError => this.#failure ?? notDurableInTime(name, this.#limits.publishTimeoutMs)
-    for (const pending of this.#sent) if (!pending.isOver && pending.deadline <= now && !this.#isAskedAgain(pending)) pending.refuse(late())
+    for (const pending of this.#sent)
+      if (!pending.isOver && this.#deadlineOf(pending) <= now && !this.#isAskedAgain(pending)) pending.refuse(late())
     for (const [partition, queue] of this.#queues)
-      for (let first = firstOpen(queue); first !== undefined && first.deadline <= now; first = firstOpen(queue))
+      for (let first = firstOpen(queue); first !== undefined && this.#deadlineOf(first) <= now; first = firstOpen(queue))
         first.refuse(this.#stalls.has(partition) ? topicFull(name) : late())
     this.dropped()
   }
@@ -77,6 +90,10 @@ export class AppendLane {
   dropped(): void {
     if (this.#rest !== null && this.#sent.every(({ isOver }) => isOver)) this.#rest.abort()
     this.#wakeup.wake()
+  }
+
+  #deadlineOf({ deadline, message }: Pending): number {
+    return Math.max(deadline, this.#stalls.get(message.partition)?.extendedTo ?? this.#extendedTo)
   }
 
   /** Of a message that is sent: its partition was full before, and only the answer tells whether 'queue-full' is still true. */
@@ -101,6 +118,7 @@ export class AppendLane {
       for (let head = firstOpen(queue); head !== undefined && !isStalled; head = firstOpen(queue)) {
         if (batch.length >= this.#limits.appendMessagesMax || (batch.length > 0 && bytes + head.bytes > this.#limits.appendBytesMax)) {
           // The next batch begins with the partitions that had no turn.
+          if (batch.at(-1)?.message.partition !== partition) return batch
           this.#queues.delete(partition)
           this.#queues.set(partition, queue)
           return batch
@@ -139,7 +157,7 @@ export class AppendLane {
     if (blamed.length > 0) return
     const now = performance.now()
     const passes = why.retryable && why.code !== 'queue-closed'
-    for (const pending of this.#sent) if (!passes || pending.deadline <= now) pending.refuse(why)
+    for (const pending of this.#sent) if (!passes || this.#deadlineOf(pending) <= now) pending.refuse(why)
     if (this.#sent.every(({ isOver }) => isOver)) return
     this.#failure = why
     this.#rest = new AbortController()
@@ -148,11 +166,12 @@ export class AppendLane {
   }
 
   #settle(batch: readonly Pending[], answers: readonly Appended[]): void {
+    if (this.#onFull === 'wait' && !this.#isClosing) this.#extend(batch.filter((_, index) => answers[index] !== 'full'))
     const refused: Pending[] = []
     for (const [index, pending] of batch.entries()) {
       const answer = answers[index]
       if (answer === 'kept' || answer === 'duplicate') pending.keep(answer === 'duplicate')
-      else if (this.#onFull === 'refuse' || pending.deadline <= performance.now()) pending.refuse(topicFull(this.#topic.name))
+      else if (this.#onFull === 'refuse' || this.#deadlineOf(pending) <= performance.now()) pending.refuse(topicFull(this.#topic.name))
       else if (!pending.isOver) refused.push(pending)
     }
     if (refused.length === 0 && this.#stalls.size === 0) return
@@ -161,9 +180,17 @@ export class AppendLane {
     // Back to the front: what came later waits behind.
     for (const pending of refused.reverse()) this.#queueOf(pending.message.partition).unshift(pending)
     for (const partition of full) {
-      const count = this.#stalls.get(partition)?.count ?? 0
+      const { count, extendedTo } = this.#stalls.get(partition) ?? { count: 0, extendedTo: this.#extendedTo }
       const until = performance.now() + backoffMs(count, this.#limits.retryBaseMs, this.#limits.retryMaxMs)
-      this.#stalls.set(partition, { until, count: count + 1 })
+      this.#stalls.set(partition, { until, count: count + 1, extendedTo })
+    }
+  }
+
+  #extend(kept: readonly Pending[]): void {
+    if (kept.length > 0) this.#extendedTo = performance.now() + this.#limits.publishTimeoutMs
+    for (const { message } of kept) {
+      const stall = this.#stalls.get(message.partition)
+      if (stall !== undefined) this.#stalls.set(message.partition, { ...stall, extendedTo: this.#extendedTo })
     }
   }
 
@@ -171,8 +198,8 @@ export class AppendLane {
     tell('headrace:queue-publish', () => {
       const duplicates = answers.filter((answer) => answer === 'duplicate').length
       const kept = batch.filter((_, index) => answers[index] !== 'full')
-      const oldest = kept.reduce((first, { deadline }) => Math.min(first, deadline), Number.POSITIVE_INFINITY)
-      const waitMs = kept.length === 0 ? null : performance.now() - oldest + this.#limits.publishTimeoutMs
+      const oldest = kept.reduce((first, { calledAt }) => Math.min(first, calledAt), Number.POSITIVE_INFINITY)
+      const waitMs = kept.length === 0 ? null : performance.now() - oldest
       return { topic: this.#topic.name, event: 'kept', messages: kept.length, duplicates, waitMs, code: null }
     })
   }

@@ -14,7 +14,9 @@ export class Pending {
   readonly message: NewMessage
   readonly bytes: number
   /** In milliseconds of `performance.now()`. */
-  readonly deadline: number
+  readonly calledAt = performance.now()
+  /** On the same clock. Progress of the messages before it may put it off. */
+  deadline: number
   readonly answer: Promise<Kept>
   /** It has room, and counts as on its way. */
   isAdmitted = false
@@ -24,10 +26,10 @@ export class Pending {
   #resolve!: (kept: Kept) => void
   #reject!: (error: unknown) => void
 
-  constructor(message: NewMessage, deadline: number, answered: (pending: Pending) => void) {
+  constructor(message: NewMessage, timeoutMs: number, answered: (pending: Pending) => void) {
     this.message = message
     this.bytes = message.body.length + overheadBytes
-    this.deadline = deadline
+    this.deadline = this.calledAt + timeoutMs
     this.#answered = answered
     this.answer = new Promise((resolve, reject) => {
       this.#resolve = resolve

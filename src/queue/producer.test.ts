@@ -1,4 +1,5 @@
-import { describe, expect, it } from 'vitest'
+import { getEventListeners } from 'node:events'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Appended, NewMessage, QueueTopic } from './contract.ts'
 import { pause } from '../std/backoff.ts'
 import { within } from '../std/within.ts'
@@ -184,5 +185,103 @@ describe('the time limit of a publisher', () => {
     const producer = new TopicProducer({ name: 'orders', partitions: 1, append }, limits, 'wait')
     const ends = Promise.all([codeOf(producer.publish(message('a'))), producer.close()])
     expect(await within(ends, 10_000)).toEqual([code, undefined])
+  })
+})
+
+describe('many publishers at once', () => {
+  beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setImmediate', 'clearImmediate', 'performance'] }))
+  afterEach(() => void vi.useRealTimers())
+
+  /** Each call takes 10 seconds, a third of `publishTimeoutMs`. */
+  function producerOn(answer: (message: NewMessage, index: number) => Appended, limits = {}, onFull: 'wait' | 'refuse' = 'wait') {
+    const append = async (messages: readonly NewMessage[]): Promise<Appended[]> => {
+      await new Promise((resolve) => setTimeout(resolve, 10_000))
+      return messages.map(answer)
+    }
+    const all = checkQueueLimits({ inFlightMax: 10, appendMessagesMax: 2, appendLanes: 1, ...limits })
+    const producer = new TopicProducer({ name: 'orders', partitions: 4, append }, all, onFull)
+    const ends: string[] = []
+    const publish = (count: number, partition = 0): void => {
+      for (let index = 0; index < count; index++)
+        producer.publish(sized(`${partition}-${index}`, 1, partition)).then(
+          () => ends.push('kept'),
+          ({ code }: HeadraceError) => ends.push(code),
+        )
+    }
+    return { producer, ends, publish }
+  }
+
+  it.each([
+    ['is slow', (): Appended => 'kept'],
+    ['has room for one at a time', (_: NewMessage, index: number): Appended => (index === 0 ? 'kept' : 'full')],
+  ])('wait beyond publishTimeoutMs for an engine that %s', async (_, answer) => {
+    const { ends, publish } = producerOn(answer)
+    publish(40)
+    await vi.advanceTimersByTimeAsync(600_000)
+    expect(ends).toEqual(Array(40).fill('kept'))
+  })
+
+  it('are all refused publishTimeoutMs after the last progress', async () => {
+    let room = 10
+    const { ends, publish } = producerOn(() => (room-- > 0 ? 'kept' : 'full'))
+    publish(40)
+    await vi.advanceTimersByTimeAsync(79_000)
+    expect(ends).toEqual(Array(10).fill('kept'))
+    await vi.advanceTimersByTimeAsync(13_000)
+    expect(ends).toHaveLength(40)
+  })
+
+  it('wait no longer for a full partition because other partitions go on', async () => {
+    const { ends, publish } = producerOn(({ partition }) => (partition === 1 ? 'full' : 'kept'))
+    publish(1, 1)
+    publish(40)
+    await vi.advanceTimersByTimeAsync(60_000)
+    expect(ends).toContain('queue-full')
+  })
+
+  it('give each partition its turn', async () => {
+    const sent: number[] = []
+    const { publish } = producerOn(
+      ({ partition }) => {
+        sent.push(partition)
+        if (partition !== 1) publish(1, partition)
+        return 'kept'
+      },
+      { appendMessagesMax: 1 },
+    )
+    for (const partition of [0, 1, 2]) publish(1, partition)
+    await vi.advanceTimersByTimeAsync(100_000)
+    expect(sent).toContain(1)
+  })
+
+  it.each(['refuse', 'wait'] as const)('get no more time when they are not to wait, or the producer closes: %s', async (onFull) => {
+    const { producer, ends, publish } = producerOn(() => 'kept', {}, onFull)
+    publish(10)
+    await Promise.all([onFull === 'wait' && producer.close(), vi.advanceTimersByTimeAsync(41_000)])
+    expect(ends.at(-1)).toBe('engine-timeout')
+  })
+
+  it.each([
+    ['wait', 'publishersMax', 5],
+    ['wait', 'publishersBytesMax', 1_024],
+    ['refuse', 'inFlightMax', 5],
+    ['refuse', 'inFlightBytesMax', 1_024],
+  ] as const)('are told which bound refuses them: %s, %s', async (onFull, option, bound) => {
+    const { producer, ends, publish } = producerOn(() => 'kept', { [option]: bound, appendMessagesMax: 10 }, onFull)
+    for (let round = 0; round < 2; round++) {
+      publish(onFull === 'wait' ? 15 : 5)
+      const refused = expect(producer.publish(message('more'))).rejects.toThrow(`${option} (${bound})`)
+      await Promise.all([refused, vi.advanceTimersByTimeAsync(100_000)])
+    }
+    expect(new Set(ends)).toEqual(new Set(['kept']))
+  })
+
+  it('share one listener of their signal', async () => {
+    const { producer } = producerOn(() => 'kept')
+    const { signal } = new AbortController()
+    const all = Promise.all(['a', 'b', 'c'].map((id) => producer.publish(message(id), signal)))
+    expect(getEventListeners(signal, 'abort')).toHaveLength(1)
+    await Promise.all([all, vi.advanceTimersByTimeAsync(30_000)])
+    expect(getEventListeners(signal, 'abort')).toEqual([])
   })
 })

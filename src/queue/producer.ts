@@ -7,7 +7,7 @@
  * so no wake-up can be lost, and no message passes another.
  *
  * One timer, set for the oldest message, refuses those whose time is up, wherever
- * they are.
+ * they are. The time of those in the line begins anew with the progress of any lane.
  */
 import { answerLimit } from '../std/answer-limit.ts'
 import { Deque } from '../std/deque.ts'
@@ -34,7 +34,10 @@ export class TopicProducer {
   readonly #life = new Lifetime(queueClosed)
   /** Messages that wait for room, and among them some whose publishers have left. */
   #line = new Deque<Pending>()
+  /** One listener for each signal: adding a listener takes time by the number of those that a signal has. */
+  readonly #bySignal = new Map<AbortSignal, Set<Pending>>()
   #waiting = 0
+  #waitingBytes = 0
   #inFlight = 0
   #bytes = 0
   #endLimit: (() => void) | null = null
@@ -54,12 +57,13 @@ export class TopicProducer {
   publish(message: NewMessage, signal?: AbortSignal): Promise<Published> {
     if (this.#life.isOver) return Promise.reject(queueClosed())
     if (signal?.aborted === true) return Promise.reject(signal.reason)
-    const pending = new Pending(message, performance.now() + this.#limits.publishTimeoutMs, this.#answered)
+    const pending = new Pending(message, this.#limits.publishTimeoutMs, this.#answered)
     if (this.#waiting === 0 && this.#fits(pending)) this.#admit(pending)
-    else if (this.#onFull === 'refuse' || this.#waiting >= this.#limits.publishersMax) return Promise.reject(overloaded(this.#topic.name))
     else {
+      const bound = this.#boundAgainst(pending)
+      if (bound !== null) return Promise.reject(overloaded(this.#topic.name, bound, this.#limits[bound], this.#onFull))
       this.#line.push(pending)
-      this.#waiting += 1
+      this.#countWaiting(pending, 1)
     }
     this.#endLimit ??= answerLimit(this.#limits.publishTimeoutMs, this.#expire)
     return signal === undefined ? pending.answer : this.#answerUnless(signal, pending)
@@ -69,21 +73,45 @@ export class TopicProducer {
   close(): Promise<void> {
     return this.#life.close(() => {
       for (const pending of [...this.#line]) pending.refuse(queueClosed())
-      return Promise.all(this.#lanes.map((lane) => lane.idle()))
+      return Promise.all(this.#lanes.map((lane) => lane.close()))
     })
   }
 
   async #answerUnless(signal: AbortSignal, pending: Pending): Promise<Published> {
-    const stop = (): void => {
-      pending.refuse(signal.reason)
-      this.#laneOf(pending).dropped()
-    }
-    signal.addEventListener('abort', stop, { once: true })
+    const all = this.#bySignal.get(signal) ?? new Set()
+    if (all.size === 0) signal.addEventListener('abort', this.#aborted)
+    this.#bySignal.set(signal, all.add(pending))
     try {
       return await pending.answer
     } finally {
-      signal.removeEventListener('abort', stop)
+      all.delete(pending)
+      if (all.size === 0) {
+        this.#bySignal.delete(signal)
+        signal.removeEventListener('abort', this.#aborted)
+      }
     }
+  }
+
+  readonly #aborted = ({ target }: Event): void => {
+    const signal = target as AbortSignal
+    for (const pending of this.#bySignal.get(signal) ?? []) pending.refuse(signal.reason)
+    for (const lane of this.#lanes) lane.dropped()
+  }
+
+  /** The option that refuses a message which has no room; null when the message may wait. */
+  #boundAgainst({ bytes }: Pending): keyof QueueLimits | null {
+    if (this.#onFull === 'refuse') return this.#inFlight >= this.#limits.inFlightMax ? 'inFlightMax' : 'inFlightBytesMax'
+    if (this.#waiting >= this.#limits.publishersMax) return 'publishersMax'
+    return this.#waitingBytes + bytes > this.#limits.publishersBytesMax ? 'publishersBytesMax' : null
+  }
+
+  #countWaiting({ bytes }: Pending, change: 1 | -1): void {
+    this.#waiting += change
+    this.#waitingBytes += change * bytes
+  }
+
+  #deadlineInLine(pending: Pending | undefined): number {
+    return this.#lanes.reduce((latest, lane) => Math.max(latest, lane.extendedTo), pending?.deadline ?? Number.POSITIVE_INFINITY)
   }
 
   #fits({ bytes }: Pending): boolean {
@@ -105,7 +133,7 @@ export class TopicProducer {
     if (pending.isAdmitted) {
       this.#inFlight -= 1
       this.#bytes -= pending.bytes
-    } else this.#waiting -= 1
+    } else this.#countWaiting(pending, -1)
     if (this.#line.length > 0) this.#moveUp()
     if (this.#inFlight + this.#waiting > 0) return
     this.#endLimit?.()
@@ -117,11 +145,12 @@ export class TopicProducer {
       if (!first.isOver && (this.#life.isOver || !this.#fits(first))) break
       this.#line.shift()
       if (first.isOver) continue
-      this.#waiting -= 1
+      this.#countWaiting(first, -1)
+      first.deadline = this.#deadlineInLine(first)
       this.#admit(first)
     }
     // Publishers may come and leave without end behind one that stays.
-    if (this.#line.length - this.#waiting <= this.#limits.publishersMax) return
+    if (this.#line.length - this.#waiting <= this.#waiting) return
     const line = new Deque<Pending>()
     for (const pending of this.#line) if (!pending.isOver) line.push(pending)
     this.#line = line
@@ -130,15 +159,16 @@ export class TopicProducer {
   /** Refuses the messages whose time was up at that moment, and sets the timer for the next one. */
   readonly #expire = (now: number): void => {
     // The line first: room that the lanes make is not for these.
-    for (let first = this.#line.peek(); first !== undefined && first.deadline <= now; first = this.#line.peek())
+    for (let first = this.#line.peek(); first !== undefined && this.#deadlineInLine(first) <= now; first = this.#line.peek())
       first.refuse(notDurableInTime(this.#topic.name, this.#limits.publishTimeoutMs))
     for (const lane of this.#lanes) lane.expire(now)
-    const next = Math.min(this.#line.peek()?.deadline ?? Number.POSITIVE_INFINITY, ...this.#lanes.map((lane) => lane.nextDeadline))
+    const next = Math.min(this.#deadlineInLine(this.#line.peek()), ...this.#lanes.map((lane) => lane.nextDeadline))
     this.#endLimit = next === Number.POSITIVE_INFINITY ? null : answerLimit(Math.max(1, next - performance.now()), this.#expire)
   }
 }
 
-const overloaded = (topic: string): HeadraceError =>
-  new HeadraceError('overloaded', `Too many messages are on their way to '${topic}'. Publish it again later.`, {
-    retryAfterMs: fullRetryAfterMs,
-  })
+function overloaded(topic: string, option: string, bound: number, onFull: OnFull): HeadraceError {
+  const remedy = onFull === 'wait' ? 'or raise that option' : "raise that option, or set onFull: 'wait'"
+  const message = `Too many messages are on their way to '${topic}' for ${option} (${bound}). Publish it again later, ${remedy}.`
+  return new HeadraceError('overloaded', message, { retryAfterMs: fullRetryAfterMs })
+}

@@ -1,0 +1,33 @@
+/** The engines of the queue, for a test that runs on each. `place` makes an empty store, and answers a way to connect to it. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { onTestFinished } from 'vitest'
+import type { QueueEngine } from '../../src/queue/contract.ts'
+import { postgresQueue } from '../../src/queue/postgres/engine.ts'
+import { rabbitmqQueue } from '../../src/queue/rabbitmq/engine.ts'
+import { sqliteQueue } from '../../src/queue/sqlite/engine.ts'
+import { serverMissing } from '../../src/testing/servers/index.ts'
+import { newDatabase, newVirtualHost } from './shared-servers.ts'
+
+const on = (name: string, missing: string | null, place: () => Promise<() => QueueEngine>) => ({
+  title: missing === null ? name : `${name} (${missing})`,
+  isMissing: missing !== null,
+  place,
+})
+
+export const queueEngines = [
+  on('SQLite', null, async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'headrace-queue-'))
+    onTestFinished(() => rmSync(folder, { recursive: true }))
+    return () => sqliteQueue({ file: join(folder, 'queue.sqlite') })
+  }),
+  on('PostgreSQL', serverMissing('postgres'), async () => {
+    const url = await newDatabase('postgres')
+    return () => postgresQueue({ url })
+  }),
+  on('RabbitMQ', serverMissing('rabbitmq'), async () => {
+    const url = await newVirtualHost()
+    return () => rabbitmqQueue({ url })
+  }),
+]
