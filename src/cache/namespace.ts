@@ -24,6 +24,7 @@ import {
   ttlOf,
 } from './options.ts'
 import { Local } from './local.ts'
+import { PatternWarnings } from './patterns.ts'
 import { Filler } from './fill.ts'
 import { frequencyMax } from './l1/s3-fifo.ts'
 import type { Shared } from './l2/shared.ts'
@@ -40,6 +41,7 @@ export class Namespace {
   readonly #tiers: Tiers
   readonly #shared: Shared | null
   readonly #filler: Filler
+  readonly #patterns = new PatternWarnings()
   #untilSample = 1
 
   /** @internal Made by `cache.namespace()`. */
@@ -174,7 +176,7 @@ export class Namespace {
   /**
    * Lets a key fall. With a version, the floor goes up to it: nothing older is
    * served or stored again, whoever loaded it. Without one, the value is dropped
-   * and the loads under way are cut.
+   * and the loads under way are cut. The key is no pattern: for many keys use a tag.
    *
    * In this process it is in force when the call returns; the promise resolves
    * when it is in force on all nodes. Rejects with 'cache-unavailable' when the
@@ -201,6 +203,7 @@ export class Namespace {
       checkKey(kind, name)
       if (version !== null) checkVersion(version)
     }
+    for (const change of changes) this.#patterns.check(change, this.#local)
     return this.#change(changes)
   }
 

@@ -88,7 +88,7 @@ export interface About {
 
 export interface NamespaceOptions extends Optional<GetNumbers> {
   readonly tags?: readonly string[] | undefined
-  /** Writes values for the shared store. Default: JSON. */
+  /** Writes values for the shared store. Default: JSON that keeps Date, Map, Set, bytes, bigint, undefined and NaN. */
   readonly serializer?: Serializer | undefined
   /** Freeze plain objects and arrays, since all callers share them, and copy a Date, Map, Set or bytes for each. Default: true. */
   readonly freeze?: boolean | undefined

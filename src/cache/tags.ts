@@ -75,6 +75,10 @@ export class Tags {
     return seals
   }
 
+  has(tag: string): boolean {
+    return this.#marks.has(tag)
+  }
+
   /** The marks of these tags; new ones for those that are not known: right when there is no shared store. */
   sealed(tags: readonly string[]): Seal[] {
     return tags.map((tag) => {

@@ -112,9 +112,9 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
 
     it('look the same whoever loaded them: what the serializer changes is changed for all', async () => {
       const [one, other] = [await node(), await node()]
-      const at = new Date(0)
+      const at = new URL('http://shop/')
       const loaded = await one.get<unknown>('a', () => ({ at, skip: undefined }))
-      expect(loaded).toEqual({ at: at.toISOString() })
+      expect(loaded).toEqual({ at: at.href })
       expect(one.getSync('a')).toEqual(loaded)
       await expect.poll(() => other.get<unknown>('a', () => null)).toEqual(loaded)
     })
@@ -172,7 +172,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       const one = await node()
       const circle: { self?: unknown } = {}
       circle.self = circle
-      for (const value of [circle, 1n, { deep: 1n }])
+      for (const value of [circle, Symbol(), { deep: circle }])
         await expect(one.get<unknown>('a', () => value)).rejects.toMatchObject({ code: 'cache-value-invalid' })
       expect(await one.get('a', () => 1)).toBe(1)
     })
@@ -416,8 +416,8 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       await Promise.all(Array.from({ length: 100 }, (_, n) => one.set('price', n + 1)))
       expect(fills.mock.calls.length).toBe(2)
       expect(await other.get('price', () => 'loaded')).toBe(100)
-      const unwritable = one.set('price', 1n)
-      const ends = await Promise.allSettled([one.set('price', 101), one.set('price', 102), one.set('price', 1n), unwritable])
+      const unwritable = one.set('price', Symbol())
+      const ends = await Promise.allSettled([one.set('price', 101), one.set('price', 102), one.set('price', Symbol()), unwritable])
       expect(ends.map(({ status }) => status)).toEqual(['fulfilled', 'fulfilled', 'rejected', 'rejected'])
       expect(await other.get('price', () => 'loaded')).toBe('loaded')
     })

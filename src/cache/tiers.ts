@@ -8,7 +8,7 @@ import { SafeStore } from './l2/safe-store.ts'
 import type { Local } from './local.ts'
 import type { CacheOptions, NamespaceOptions } from './options.ts'
 import { Ring } from './l2/ring.ts'
-import { json } from './l2/codec.ts'
+import { typedJson } from './l2/typed-json.ts'
 import { Shared } from './l2/shared.ts'
 
 export class Tiers {
@@ -45,7 +45,7 @@ export class Tiers {
   share(local: Local, options: NamespaceOptions): Shared | null {
     this.#locals.set(local.namespace, local)
     if (this.#ring === null) return null
-    const shared = new Shared(this.#core, local, this.#ring, this.#delivery, options.serializer ?? json)
+    const shared = new Shared(this.#core, local, this.#ring, this.#delivery, options.serializer ?? typedJson)
     this.#shared.push(shared)
     return shared
   }

@@ -115,6 +115,7 @@ export interface Serializer {
   read(bytes: Uint8Array): unknown
 }
 
+/** Plain JSON: a Date comes back as a string, and a Map as `{}`. */
 export const json: Serializer = Object.freeze({
   id: 'json',
   write(value: unknown): Uint8Array {

@@ -1,0 +1,122 @@
+/**
+ * The default serializer: JSON that also keeps Date, Map, Set, bytes, bigint, undefined,
+ * NaN, the infinities and -0.
+ *
+ * A value without any of these is plain JSON. Any other is `!` and a JSON text in which
+ * each array begins with the name of its type: `!{"at":["Date",0],"ids":["Array",1,2]}`.
+ * That is no JSON, so the id can be that of `json`: a node that knows only JSON shares
+ * the namespace and its invalidations, and takes such a value for a miss.
+ *
+ * Not `node:v8`: it ignores `toJSON`, and its format changes with the version of Node.
+ */
+import { types } from 'node:util'
+import { isBytes } from '../copies.ts'
+import { json, type Serializer } from './codec.ts'
+
+const mark = Buffer.from('!')
+
+export const typedJson: Serializer = Object.freeze({
+  id: json.id,
+  write(value: unknown): Uint8Array {
+    const tagging = new Tagging()
+    const tagged = tagging.of(value, '')
+    return tagging.isNeeded ? Buffer.concat([mark, json.write(tagged)]) : json.write(value)
+  },
+  read: (bytes: Uint8Array): unknown => (bytes[0] === mark[0] ? restored(json.read(bytes.subarray(1))) : json.read(bytes)),
+})
+
+class Tagging {
+  /** Whether plain JSON would lose something of what was seen. */
+  isNeeded = false
+  readonly #holders = new Set<object>()
+
+  of(given: unknown, name: string | number): unknown {
+    const value = hasOwnForm(given) ? given.toJSON(String(name)) : given
+    if (value === undefined) return this.#tag('undefined', [])
+    if (typeof value === 'bigint') return this.#tag('bigint', [value.toString()])
+    if (Object.is(value, -0)) return this.#tag('number', ['-0'])
+    if (typeof value === 'number' && !Number.isFinite(value)) return this.#tag('number', [value.toString()])
+    if (typeof value === 'function') return undefined
+    if (typeof value !== 'object' || value === null) return value
+    if (this.#holders.has(value)) throw new TypeError('it contains itself')
+    this.#holders.add(value)
+    const tagged = this.#ofObject(value)
+    this.#holders.delete(value)
+    return tagged
+  }
+
+  #ofObject(value: object): unknown {
+    if (Array.isArray(value)) return ['Array', ...this.#ofEach(value)]
+    if (Object.getPrototypeOf(value) !== Object.prototype) {
+      if (types.isDate(value)) return this.#tag('Date', [value.getTime()])
+      if (types.isMap(value)) return this.#tag('Map', this.#ofEach(value))
+      if (types.isSet(value)) return this.#tag('Set', this.#ofEach(value))
+      if (isBytes(value)) return this.#tag(typeOfBytes(value), [bufferOf(value).toString('base64')])
+      if (types.isBoxedPrimitive(value)) return value
+    }
+    const fields: Record<string, unknown> = { ...value }
+    for (const name of Object.keys(fields)) fields[name] = this.of(fields[name], name)
+    return fields
+  }
+
+  #ofEach(items: Iterable<unknown>): unknown[] {
+    return [...items].map((item, index) => this.of(item, index))
+  }
+
+  #tag(type: string, items: readonly unknown[]): unknown[] {
+    this.isNeeded = true
+    return [type, ...items]
+  }
+}
+
+const hasOwnForm = (value: unknown): value is { toJSON(name: string): unknown } =>
+  typeof value === 'object' &&
+  value !== null &&
+  'toJSON' in value &&
+  typeof value.toJSON === 'function' &&
+  !types.isDate(value) &&
+  !isBytes(value)
+
+const typeOfBytes = (bytes: object): string => (Buffer.isBuffer(bytes) ? 'Buffer' : Object.prototype.toString.call(bytes).slice(8, -1))
+
+const bufferOf = (bytes: ArrayBufferView | ArrayBuffer): Buffer =>
+  ArrayBuffer.isView(bytes) ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength) : Buffer.from(bytes)
+
+function restored(tagged: unknown): unknown {
+  if (typeof tagged !== 'object' || tagged === null) return tagged
+  if (!Array.isArray(tagged)) {
+    const fields = tagged as Record<string, unknown>
+    for (const name of Object.keys(fields)) fields[name] = restored(fields[name])
+    return fields
+  }
+  const items = tagged.slice(1).map(restored)
+  switch (tagged[0]) {
+    case 'Array':
+      return items
+    case 'undefined':
+      return undefined
+    case 'bigint':
+      return BigInt(items[0] as string)
+    case 'number':
+      return Number(items[0])
+    case 'Date':
+      return new Date((items[0] as number | null) ?? Number.NaN)
+    case 'Map':
+      return new Map(items as [unknown, unknown][])
+    case 'Set':
+      return new Set(items)
+    default:
+      return restoredBytes(tagged[0], items[0] as string)
+  }
+}
+
+const viewTypes = /^(DataView|(Int|Uint|Float|BigInt|BigUint)\d+(Clamped)?Array)$/
+
+function restoredBytes(type: string, base64: string): unknown {
+  // Memory of its own: a small Buffer lies in a pool, at any offset.
+  const { buffer } = new Uint8Array(Buffer.from(base64, 'base64'))
+  if (type === 'ArrayBuffer') return buffer
+  if (type === 'Buffer') return Buffer.from(buffer)
+  if (!viewTypes.test(type)) throw new TypeError(`${type} is no known type`)
+  return Reflect.construct(Reflect.get(globalThis, type), [buffer])
+}
