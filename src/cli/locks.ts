@@ -1,7 +1,7 @@
 /** What `headrace lock ls`, `show` and `break` do. Looking at locks makes nothing: no file, no table. */
 import { HeadraceError } from '../std/errors.ts'
 import type { LockEngine } from '../lock/contract.ts'
-import { breakLock, listLocks, type LockListing } from '../lock/index.ts'
+import { breakLock, findLock, listLocks, type LockListing } from '../lock/inspect.ts'
 import { confirmed } from './confirm.ts'
 import { CliError, exitCodes } from './exit.ts'
 import { loaded } from './participants.ts'
@@ -14,19 +14,24 @@ export interface LockFlags {
   readonly schema?: string
 }
 
+export interface ListFlags extends LockFlags {
+  readonly max: number
+  readonly scan?: boolean
+}
+
 export interface BreakFlags extends LockFlags {
   readonly id?: string
   readonly yes?: boolean
 }
 
-/** Locks among which one is looked for by its key. */
+/** Locks in one listing. */
 const keysMax = 100_000
 
 /** Resolves with the exit code. */
-export function list(terminal: Terminal, flags: LockFlags & { readonly max: number }): Promise<number> {
+export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   return withEngine(flags, async (engine) => {
     // One more than is shown tells whether there are more.
-    const found = await listLocks(engine, { max: Math.min(flags.max + 1, keysMax) })
+    const found = await listLocks(engine, { max: Math.min(flags.max + 1, keysMax), scan: flags.scan })
     const locks = found.slice(0, flags.max)
     for (const lock of locks) terminal.document(lock)
     if (locks.length === 0) {
@@ -86,7 +91,7 @@ export function breakOne(terminal: Terminal, flags: BreakFlags, key: string): Pr
     for (const holder of holders) if ((await breakLock(engine, key, { id: holder.id })) > 0) from.push(holder)
     const broken = from.length
     if (broken === 0) throw unheld(key, holders[0]?.id)
-    const [left = null] = (await listLocks(engine, { max: keysMax })).filter((each) => each.key === key)
+    const left = await findLock(engine, key)
     terminal.document({ key, broken, from, now: left })
     terminal.print(`Broken: ${counted(broken, 'lease')} of ${JSON.stringify(key)}, token ${from.map(({ token }) => token).join(', ')}.`)
     terminal.print('The holder stops when it hears of it; until then only the guard in the database stops what it writes.')
@@ -121,8 +126,8 @@ function print(terminal: Terminal, lock: LockListing): void {
 }
 
 async function lockOf(engine: LockEngine, key: string): Promise<LockListing> {
-  const lock = (await listLocks(engine, { max: keysMax })).find((each) => each.key === key)
-  if (lock === undefined) throw unheld(key, undefined)
+  const lock = await findLock(engine, key)
+  if (lock === null) throw unheld(key, undefined)
   return lock
 }
 

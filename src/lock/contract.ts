@@ -112,8 +112,10 @@ export interface LockEngine {
   extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd>
   /** Ends a lease, or leaves the queue. */
   release(key: string, id: string): Promise<LockEnd>
-  /** Keys that are held or waited for, at most `max`. */
-  list(max: number): Promise<LockStatus[]>
+  /** Keys that are held or waited for, at most `max`. With `scan`, an engine that keeps an index of them does without it. */
+  list(max: number, scan?: boolean): Promise<LockStatus[]>
+  /** One key, null when it is free. Of an engine whose `list` may miss a key. */
+  status?(key: string): Promise<LockStatus | null>
   /** Takes the lock away from its holders (or from one of them), tells them, and serves the waiters. Returns how many. */
   break(key: string, id?: string): Promise<number>
   /** Closes the client. Its leases run out by themselves. */

@@ -25,12 +25,25 @@ export interface LockListing {
   readonly lastToken: number
 }
 
-/** The locks that are held or waited for, by key; at most `max`, 1000 unless said. */
-export async function listLocks(engine: LockEngine, options: { readonly max?: number | undefined } = {}): Promise<LockListing[]> {
-  const { max = 1_000 } = options
+export interface ListLocksOptions {
+  /** Default: 1000. */
+  readonly max?: number | undefined
+  /** On Redis: walks over all keys of the server, and so finds the locks that its index lacks, such as those of earlier releases. */
+  readonly scan?: boolean | undefined
+}
+
+/** The locks that are held or waited for, by key. */
+export async function listLocks(engine: LockEngine, options: ListLocksOptions = {}): Promise<LockListing[]> {
+  const { max = 1_000, scan } = options
   checkWhole('max', max, 1, listKeysMax)
-  const found = await engine.list(max)
+  const found = await engine.list(max, scan)
   return found.map(listing).sort((a, b) => (a.key < b.key ? -1 : 1))
+}
+
+/** The lock of one key; null when nobody holds it or waits for it. */
+export async function findLock(engine: LockEngine, key: string): Promise<LockListing | null> {
+  const found = engine.status === undefined ? (await engine.list(listKeysMax)).find((each) => each.key === key) : await engine.status(key)
+  return found ? listing(found) : null
 }
 
 /**

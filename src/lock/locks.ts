@@ -16,7 +16,7 @@ import { type LockEngine, type LockRequest, semaphoreLimitMax, wholeLimit } from
 import { type LockClock, monotonicClock } from './clock.ts'
 import { Releases } from './give-back.ts'
 import { type Grant, Hold, type HoldOwner } from './hold.ts'
-import { breakLock, listLocks, type LockListing } from './inspect.ts'
+import { breakLock, listLocks, type ListLocksOptions, type LockListing } from './inspect.ts'
 import { KeysLease, type Lease, NestedLease } from './lease.ts'
 import { type Acquisition, type AcquireOptions, checkAcquire, checkKeys, checkLocks, type LocksOptions } from './options.ts'
 import { heldHere, runHolding } from './reentry.ts'
@@ -43,7 +43,7 @@ export interface Locks {
   using<T>(key: string | readonly string[], run: (lease: Lease) => Promise<T> | T, options?: AcquireOptions): Promise<T>
   /** A semaphore: at most `limit` permits of the key, 1 to 1000000, are out at once. Everybody must give the same limit. */
   semaphore(key: string, limit: number): Semaphore
-  list(options?: { readonly max?: number | undefined }): Promise<LockListing[]>
+  list(options?: ListLocksOptions): Promise<LockListing[]>
   /** Takes a lock away from its holders. Returns how many leases were broken. */
   break(key: string, options?: { readonly id?: string | undefined }): Promise<number>
   /** Leases that this process holds, and callers of it that wait. */
@@ -144,7 +144,7 @@ class EngineLocks implements Locks, HoldOwner {
     }
   }
 
-  list(options?: { readonly max?: number }): Promise<LockListing[]> {
+  list(options?: ListLocksOptions): Promise<LockListing[]> {
     return listLocks(this.engine, options)
   }
 

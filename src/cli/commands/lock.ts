@@ -3,7 +3,7 @@ import { type Command, Option } from 'commander'
 import { act } from '../action.ts'
 import { exitCodesHelp } from '../exit.ts'
 import { wholeNumber } from '../flags.ts'
-import type { BreakFlags, LockFlags } from '../locks.ts'
+import type { BreakFlags, ListFlags, LockFlags } from '../locks.ts'
 
 const help = `
 Where the locks are: redis://… (or rediss://), postgres://…, or the path of the
@@ -36,10 +36,9 @@ export function addLock(program: Command): void {
 
   placed(group.command('ls').description('list the locks that are held or waited for, by key'))
     .option('--max <n>', 'at most this many', wholeNumber(1, 100_000), 1_000)
+    .option('--scan', 'Redis: walk over all keys, to find the locks of earlier releases too')
     .addHelpText('after', exitCodesHelp)
-    .action(
-      act<LockFlags & { readonly max: number }>(async ({ terminal, options }) => (await import('../locks.ts')).list(terminal, options)),
-    )
+    .action(act<ListFlags>(async ({ terminal, options }) => (await import('../locks.ts')).list(terminal, options)))
 
   placed(group.command('show').description('show who holds a lock').argument('<key>', 'as ls shows it'))
     .addHelpText('after', exitCodesHelp)

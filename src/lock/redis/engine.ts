@@ -1,6 +1,6 @@
 /**
  * Locks on Redis or Valkey, one server or a cluster. The protocol is in
- * `scripts.ts`, the pushes in `wake.ts`.
+ * `scripts.ts`, the pushes in `wake.ts`, what a listing reads in `lock-index.ts`.
  *
  * Redis may lose the last moments at a failover, and everything when it keeps
  * nothing on disk: then two clients can believe that they hold a lock until the
@@ -28,6 +28,7 @@ import {
   redisConnectionOptions,
 } from '../../connections/redis/connection.ts'
 import { warnOfEviction } from './eviction.ts'
+import { LockIndex } from './lock-index.ts'
 import { lockScripts, memoryOf, withMemory } from './scripts.ts'
 import { RedisLockWake } from './wake.ts'
 
@@ -39,6 +40,10 @@ export interface RedisLocksOptions extends RedisConnectionOptions {
   /** How long the last token of a key is kept after its last lease, in milliseconds. Default: one hour. */
   readonly tokenMemoryMs?: number | undefined
 }
+
+/** Keys of a server that one step of a scan looks at, and locks that are read at once. */
+const scanKeys = 1_000
+const readsAtOnce = 200
 
 /** Locks on Redis: `createLocks(redisLocks({ url }))`. */
 export function redisLocks(options: RedisLocksOptions = {}): LockEngine {
@@ -52,6 +57,7 @@ class RedisLockEngine implements LockEngine {
   readonly #connection: RedisConnection
   readonly #prefix: string
   readonly #wake: RedisLockWake
+  readonly #index: LockIndex
   readonly #memoryMs: number
   readonly #scripts: { readonly [K in keyof ReturnType<typeof lockScripts>]: RedisScript }
 
@@ -68,6 +74,7 @@ class RedisLockEngine implements LockEngine {
     this.#prefix = prefix
     this.#memoryMs = tokenMemoryMs
     this.#wake = new RedisLockWake(this.#connection, prefix, this.client)
+    this.#index = new LockIndex(this.#connection, prefix)
     const texts = lockScripts({ prefix, cluster: this.#connection.cluster, waitersMax, memoryMs: tokenMemoryMs })
     this.#scripts = {
       acquire: script(texts.acquire),
@@ -97,41 +104,47 @@ class RedisLockEngine implements LockEngine {
   }
 
   async #ask(hash: string, request: LockRequest, waitMs: number): Promise<LockAnswer> {
-    const { id, permits, limit, ttlMs, tokenFloor } = request
+    const { key, id, permits, limit, ttlMs, tokenFloor } = request
     const keepMs = ttlMs + this.#memoryMs
     const floor = String(tokenFloor).padStart(16, '0')
     const args = permits === wholeLimit ? [id, keepMs, waitMs, floor] : [id, keepMs, waitMs, floor, ` ${permits} ${limit} `]
     const reply = await this.#connection.script('taking a lock', this.#scripts.acquire, hash, args)
-    if (typeof reply === 'string') return { state: 'granted', token: Number(reply), remainingMs: ttlMs }
-    const [state, value, ms, tokenBefore] = (reply as unknown[]).map(Number) as [number, number, number, number]
-    switch (state) {
-      case 1:
-        return { state: 'granted', token: value, remainingMs: ms }
-      case 0:
-        return { state: 'queued', endsInMs: ms, tokenBefore }
-      case -1:
-        return { state: 'refused', endsInMs: ms, tokenBefore }
-      case -2:
-        return { state: 'limit-differs', limit: value }
-      default:
-        return { state: 'full' }
-    }
+    const answer = answerOf(reply, ttlMs)
+    if (answer.state === 'granted') this.#index.add(key, id, ttlMs, typeof reply !== 'string')
+    else if (answer.state === 'queued') this.#index.add(key, id, waitMs + ttlMs, true)
+    else if (answer.state === 'refused') this.#index.addHeld(key, answer.endsInMs)
+    return answer
   }
 
   async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
-    return end(await this.#connection.script('extending a lock', this.#scripts.extend, this.#hash(key), [id, token, ttlMs]))
+    const answer = end(await this.#connection.script('extending a lock', this.#scripts.extend, this.#hash(key), [id, token, ttlMs]))
+    if (answer.held) this.#index.add(key, id, ttlMs, true)
+    return answer
   }
 
   async release(key: string, id: string): Promise<LockEnd> {
-    return end(await this.#connection.script('releasing a lock', this.#scripts.release, this.#hash(key), [id]))
+    const answer = end(await this.#connection.script('releasing a lock', this.#scripts.release, this.#hash(key), [id]))
+    this.#index.remove(key, id)
+    return answer
   }
 
   async break(key: string, id = ''): Promise<number> {
     return Number(await this.#connection.script('breaking a lock', this.#scripts.break, this.#hash(key), [id]))
   }
 
-  async list(max: number): Promise<LockStatus[]> {
-    const found: LockStatus[] = []
+  async list(max: number, scan = false): Promise<LockStatus[]> {
+    const found = new Map<string, LockStatus>()
+    for await (const keys of this.#keys(scan)) {
+      for (let from = 0; from < keys.length && found.size < max; from += readsAtOnce)
+        for (const status of await Promise.all(keys.slice(from, from + readsAtOnce).map((key) => this.status(key))))
+          if (status !== null) found.set(status.key, status)
+      if (found.size >= max) break
+    }
+    return [...found.values()].slice(0, max)
+  }
+
+  /** The keys that may be in use. A scan misses none, so it serves wherever it takes only one step. */
+  async *#keys(scan: boolean): AsyncGenerator<string[]> {
     const { cluster, keyPrefix } = this.#connection
     if (cluster && this.#connection.client.status !== 'ready') await this.#connection.call('listing locks', (client) => client.ping())
     // The client puts its prefix before keys, but not before a pattern, and leaves it in the answer.
@@ -139,24 +152,20 @@ class RedisLockEngine implements LockEngine {
     for (const node of this.#connection.masters()) {
       let cursor = '0'
       do {
-        const [next, names] = await this.#connection.call('listing locks', () => node.scan(cursor, 'MATCH', pattern, 'COUNT', 200))
+        const [next, names] = await this.#connection.call('listing locks', () => node.scan(cursor, 'MATCH', pattern, 'COUNT', scanKeys))
         cursor = next
-        for (const name of names) {
-          const hash = name.slice(keyPrefix.length)
-          if (found.length >= max) return found
-          const status = this.#status(hash, await this.#connection.script('listing locks', this.#scripts.status, hash, []))
-          if (status !== null) found.push(status)
-        }
+        if (cursor !== '0' && !scan) return yield await this.#index.keys()
+        yield names.map((name) => decodeKey(name.slice(keyPrefix.length + this.#prefix.length + 1, -1)))
       } while (cursor !== '0')
     }
-    return found
   }
 
   close(): Promise<void> {
     return this.#connection.close()
   }
 
-  #status(hash: string, reply: unknown): LockStatus | null {
+  async status(key: string): Promise<LockStatus | null> {
+    const reply = await this.#connection.script('listing locks', this.#scripts.status, this.#hash(key), [])
     const [time, value, waiters, flat] = reply as [unknown, string, unknown, string[]]
     const now = Number(time)
     const waiting = Number(waiters)
@@ -172,7 +181,7 @@ class RedisLockEngine implements LockEngine {
     }
     if (holders.length === 0 && waiting === 0) return null
     return {
-      key: decodeKey(hash.slice(this.#prefix.length + 1, -1)),
+      key,
       limit: Number(one ? fourth : second),
       lastToken: Number(last),
       holders,
@@ -183,6 +192,23 @@ class RedisLockEngine implements LockEngine {
   /** The name of the hash: the key in braces is the hash tag, so everything of a lock is in one slot. */
   #hash(key: string): string {
     return `${this.#prefix}{${encodeKey(key)}}`
+  }
+}
+
+function answerOf(reply: unknown, ttlMs: number): LockAnswer {
+  if (typeof reply === 'string') return { state: 'granted', token: Number(reply), remainingMs: ttlMs }
+  const [state, value, ms, tokenBefore] = (reply as unknown[]).map(Number) as [number, number, number, number]
+  switch (state) {
+    case 1:
+      return { state: 'granted', token: value, remainingMs: ms }
+    case 0:
+      return { state: 'queued', endsInMs: ms, tokenBefore }
+    case -1:
+      return { state: 'refused', endsInMs: ms, tokenBefore }
+    case -2:
+      return { state: 'limit-differs', limit: value }
+    default:
+      return { state: 'full' }
   }
 }
 

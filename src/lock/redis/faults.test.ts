@@ -189,7 +189,8 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await first.release()
     await waiting
     const stats = await admin.info('commandstats')
-    const scripts = [...stats.matchAll(/cmdstat_eval(?:sha)?:calls=(\d+)/g)].reduce((sum, [, calls]) => sum + Number(calls), 0)
+    // Each script of a lock reads it once. The writes of the index go by time, not by hand-offs.
+    const scripts = Number(/cmdstat_get:calls=(\d+)/.exec(stats)?.[1])
     // All were in the queue already: what is left is one release each.
     expect(scripts).toBeGreaterThanOrEqual(501)
     expect(scripts).toBeLessThanOrEqual(510)
