@@ -32,8 +32,8 @@ export interface FenceHarness {
   read(name: string): Promise<number>
   /** The fence without its table; restored afterwards. */
   withoutTable(run: () => Promise<void>): Promise<void>
-  /** The fence on a connection that is in no transaction, where the client can tell; else null. */
-  outside: ((lease: Fenceable) => Promise<void>) | null
+  /** The fence on a connection that is in no transaction. */
+  outside: (lease: Fenceable) => Promise<void>
   /** Runs the steps in the function of the fence that commits, and catches what each of them throws. */
   careless(lease: Fenceable, steps: readonly CarelessStep[]): Promise<void>
   /** Whether nothing is written once the transaction has ended: not where each further statement commits alone. */
@@ -212,12 +212,9 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       }
     }
 
-    const { outside } = harness
-    if (outside !== null) {
-      it('refuses to work outside of a transaction, where it would hold nothing', async () => {
-        await assert.rejects(outside(withTokens([newName(), 1])), /must run inside a transaction/)
-      })
-    }
+    it('refuses to work outside of a transaction, where it would hold nothing', async () => {
+      await assert.rejects(harness.outside(withTokens([newName(), 1])), /must run inside a transaction/)
+    })
 
     if (harness.concurrent) {
       for (const ending of ['fails', 'returns']) {

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type FencedRegisters, fenceConformance } from '../fence-conformance.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
-import { mysqlFenced, mysqlFenceSql } from './fence.ts'
+import { mysqlFence, mysqlFenced, mysqlFenceSql } from './fence.ts'
 
 const missing = serverMissing('mariadb')
 
@@ -49,7 +49,7 @@ describe.skipIf(missing !== null)(`the fence in MariaDB${missing === null ? '' :
 
   fenceConformance({ describe, it }, 'mysql', {
     concurrent: true,
-    outside: null,
+    outside: (lease) => mysqlFence(pool, lease),
     fenced: (lease, run) =>
       mysqlFenced(pool, lease, (connection) => run({ ...registers(connection), giveBack: () => connection.release() })),
     read: (name) => registers(pool).read(name),

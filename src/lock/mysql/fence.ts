@@ -36,7 +36,7 @@ const raise =
 /**
  * Refuses the transaction that `connection` is in when a token of the lease is
  * older than one that this database has seen. Call it first, before anything is
- * read, and after BEGIN: outside of a transaction it holds nothing.
+ * read, and after BEGIN: outside of a transaction it would hold nothing ('sql-failed').
  *
  * Throws `FencedError`: roll back, nothing may be written.
  */
@@ -45,6 +45,11 @@ export async function mysqlFence(connection: MysqlFenceConnection, lease: Fencea
     for (const key of [...lease.tokens.keys()].sort()) {
       const token = lease.tokens.get(key) as number
       const [answer] = await connection.query(raise, [Buffer.from(key), token])
+      if (isOutside(answer))
+        throw new HeadraceError(
+          'sql-failed',
+          'The fence must run inside a transaction: send BEGIN first, and pass that connection, not the pool.',
+        )
       const highest = Number((answer as { insertId: number | string }).insertId)
       // 0 for the first write of all: there was no row to take a token from.
       if (highest !== token && highest !== 0) throw new FencedError(key, token, highest)
@@ -114,6 +119,9 @@ const committingAlone = new WeakSet<object>()
 const inTransaction = 1
 const commitsAlone = 2
 const statusOf = (answer: unknown): number => (answer as { serverStatus?: number } | undefined)?.serverStatus ?? commitsAlone
+/** An answer without a status proves nothing. */
+const isOutside = (answer: unknown): boolean =>
+  'serverStatus' in Object(answer) && (statusOf(answer) & (inTransaction | commitsAlone)) === commitsAlone
 
 /**
  * Begins a transaction. Answers whether statements of the session else commit by

@@ -1,5 +1,5 @@
 import pg from 'pg'
-import { afterAll, beforeAll, describe, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type FencedRegisters, fenceConformance } from '../fence-conformance.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
@@ -66,5 +66,11 @@ describe.skipIf(missing !== null)(`the fence in PostgreSQL${missing === null ? '
         client.release()
       }
     },
+  })
+
+  it('refuses a pool, and takes a transaction whose client does not tell its status', async () => {
+    const lease = { tokens: new Map([['untold', 1]]) }
+    await expect(postgresFence(pool, lease)).rejects.toThrow('must run inside a transaction')
+    await postgresFenced(pool, lease, (client) => postgresFence({ query: (text, values) => client.query(text, values) }, lease))
   })
 })

@@ -9,7 +9,7 @@
  */
 import type { PoolClient } from 'pg'
 import { lend, postgresMethods } from '../../connections/lend.ts'
-import { connectionLost, isRefusedAsReadOnly } from '../../connections/postgres/errors.ts'
+import { connectionLost, isRefusedAsReadOnly, sqlState } from '../../connections/postgres/errors.ts'
 import { hearClient, hearClients } from '../../connections/postgres/pool.ts'
 import { refusedByPolicy } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
@@ -38,6 +38,12 @@ select resource, token from asked where resource not in (select resource from pa
 /** A statement of its own: the one above may not see what it had to wait for. */
 const read = 'select token from headrace_fence where resource = $1'
 
+/** For a client that does not tell its status, such as a pool: the server refuses this outside of a transaction. `pass` takes the same lock. */
+const prove = 'lock table headrace_fence in row exclusive mode'
+
+const noneOpen = (): HeadraceError =>
+  new HeadraceError('sql-failed', 'The fence must run inside a transaction: send BEGIN first, and pass that client, not the pool.')
+
 /**
  * Refuses the transaction that `client` is in when a token of the lease is older
  * than one that this database has seen. Call it first, before anything is read.
@@ -45,9 +51,10 @@ const read = 'select token from headrace_fence where resource = $1'
  * Throws `FencedError`: roll back, nothing may be written.
  */
 export async function postgresFence(client: PostgresFenceClient, lease: Fenceable): Promise<void> {
-  if (isOutside(client)) throw new HeadraceError('sql-failed', 'The fence must run inside a transaction: send BEGIN first.')
+  if (isOutside(client)) throw noneOpen()
   const keys = [...lease.tokens.keys()].sort()
   try {
+    if (!('getTransactionStatus' in client)) await client.query(prove)
     const { rows } = await client.query(pass, [keys, keys.map((key) => lease.tokens.get(key))])
     const [refused] = rows
     if (refused === undefined) return
@@ -59,7 +66,8 @@ export async function postgresFence(client: PostgresFenceClient, lease: Fenceabl
     )
   } catch (error) {
     refuseRowSecurity('PostgreSQL', refusedByPolicy(error))
-    if ((error as { code?: string }).code !== '42P01') throw error
+    if (sqlState(error) === '25P01') throw noneOpen()
+    if (sqlState(error) !== '42P01') throw error
     throw new HeadraceError(
       'sql-failed',
       'The table headrace_fence is missing: run postgresFenceSql once, in a migration, or put its schema into the search path.',
