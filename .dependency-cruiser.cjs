@@ -152,7 +152,7 @@ module.exports = {
       name: 'imports-resolve',
       comment: 'An import that leads nowhere fails at run time. examples/beside has packages of its own, which its test installs.',
       severity: 'error',
-      from: { pathNot: '^examples/beside/' },
+      from: { pathNot: ['^examples/beside/', '^test/docs/orm-transactions'] },
       to: { couldNotResolve: true },
     },
   ],

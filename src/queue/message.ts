@@ -42,8 +42,8 @@ export interface PublishOptions {
   readonly signal?: AbortSignal | undefined
   /**
    * A transaction of yours in the database of a queue on PostgreSQL: a client of
-   * `pg`, or what Kysely, Drizzle or postgres.js gives. The message is published
-   * if and only if it commits.
+   * `pg`, or what Kysely, Drizzle, postgres.js, Prisma, TypeORM, Sequelize or Knex gives. The
+   * message is published if and only if it commits. 'option-invalid' when no transaction is open.
    */
   readonly transaction?: unknown
 }

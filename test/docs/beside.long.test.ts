@@ -174,4 +174,18 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
     old.child.kill()
     expect(await old.ended).toMatchObject({ code: 0 })
   })
+
+  // Here, because Prisma is installed.
+  test('publishes in transactions of Prisma, TypeORM, Sequelize and Knex, and refuses their clients outside of one', async () => {
+    const odd = 'it\'s $1 $$ ? \\? :name "x" \n 😀'
+    environment['ODD'] = odd
+    await database.query('create schema orms')
+    cpSync(path.join(root, 'test/docs/orm-transactions.mjs'), path.join(temporary.path, 'orms.ts'))
+    await sh('npm install knex@3.3.0 sequelize@6.37.8 typeorm@1.1.4')
+    const told = Object.entries(JSON.parse(await sh('npx headrace run orms.ts')) as object)
+    expect(told).toHaveLength(8)
+    expect(told).toEqual(
+      told.map(([topic]) => [topic, { kept: [odd, 'second'], refusals: ['option-invalid'], elsewhere: 'tables-missing' }]),
+    )
+  })
 })

@@ -4,10 +4,10 @@ import { drizzle } from 'drizzle-orm/node-postgres'
 import { Kysely, PostgresDialect } from 'kysely'
 import pg from 'pg'
 import postgres from 'postgres'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
-import { createQueue, type Queue } from '../index.ts'
+import { createQueue, type PublishOptions, type Queue } from '../index.ts'
 import { sqliteQueue } from '../sqlite/engine.ts'
 import { postgresQueue } from './engine.ts'
 
@@ -92,6 +92,53 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
       .toBe(true)
   })
 
+  /** Publishes in a transaction that does nothing else. */
+  const committed = (topic: string, options: PublishOptions): Promise<unknown> =>
+    other.begin((transaction) => queue.producer.publish(topic, 1, { ...options, transaction }))
+
+  it.for([100, 1_000_000])('refuses what has no transaction open, and publishes nothing (messagesMax %i)', async (messagesMax) => {
+    const name = `slips-${messagesMax}`
+    const topic = await queue.declare(name, { partitions: 1, messagesMax })
+    const client = await pool.connect()
+    onTestFinished(() => client.release())
+    const slips: unknown[] = [pool, client, other, drizzle(pool), new Kysely({ dialect: new PostgresDialect({ pool }) })]
+    for (const [kind, begin] of Object.entries(clients)) await begin(`${name}-${kind}`, async (ended) => void slips.push(ended))
+    for (const transaction of slips)
+      await expect(queue.producer.publish(name, 1, { key: 'a', transaction })).rejects.toMatchObject({
+        code: 'option-invalid',
+        message: expect.stringContaining('no transaction open'),
+      })
+    expect(await topic.peek({ partition: 0 })).toEqual([])
+  })
+
+  it.for(['rollback', 'rollback; begin; select txid_current()'])('publishes nothing when "%s" overtakes the call', async (ending) => {
+    const topic = await queue.declare('overtaken', { partitions: 1 })
+    const client = await pool.connect()
+    onTestFinished(() => client.release())
+    await client.query('begin')
+    let calls = 0
+    const query = async (text: string, values: unknown[]) => {
+      const answer = await client.query(text, values)
+      if (calls++ === 0) await client.query(ending)
+      return answer
+    }
+    const published = queue.producer.publish('overtaken', 1, { key: 'a', transaction: { query } })
+    await expect(published).rejects.toMatchObject({ code: 'option-invalid' })
+    await client.query('commit')
+    expect(await topic.peek({ partition: 0 })).toEqual([])
+  })
+
+  it('keeps the order of calls that are made at once, in a transaction that has written nothing, and follows savepoints', async () => {
+    const topic = await queue.declare('at-once', { partitions: 1 })
+    await other.begin(async (transaction) => {
+      const publish = (id: string): Promise<unknown> => queue.producer.publish('at-once', 1, { id, key: 'a', transaction })
+      await transaction.savepoint(() => Promise.all(['a', 'b', 'c'].map(publish)))
+      await expect(transaction.savepoint(() => publish('never').then(() => Promise.reject(new Error('undone'))))).rejects.toThrow('undone')
+      await publish('d')
+    })
+    expect((await topic.peek({ partition: 0 })).map(({ id }) => id)).toEqual(['a', 'b', 'c', 'd'])
+  })
+
   it('keeps what others publish while the same id is published without the transaction', async () => {
     await queue.declare('unread', { partitions: 1 })
     const client = await pool.connect()
@@ -110,8 +157,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
 
   it('bounds, counts, shows and purges such messages while nobody consumes', async () => {
     const topic = await queue.declare('unheard', { partitions: 1, messagesMax: 3 })
-    const publish = (id: string, delay = 0): Promise<unknown> =>
-      queue.producer.publish('unheard', 1, { id, key: 'a', delay, transaction: pool })
+    const publish = (id: string, delay = 0): Promise<unknown> => committed('unheard', { id, key: 'a', delay })
     await publish('later', 3_600_000)
     await publish('a')
     await publish('b')
@@ -138,7 +184,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
   it('bounds them a moment later where they are too many to count at each publish', async () => {
     await queue.declare('large', { partitions: 1, messagesMax: 10_001 })
     await pool.query("update headrace_queue_part set next = 10001 where topic = (select n from headrace_queue_topic where name = 'large')")
-    const publish = (): Promise<unknown> => queue.producer.publish('large', 1, { key: 'a', transaction: pool })
+    const publish = (): Promise<unknown> => committed('large', { key: 'a' })
     await expect.poll(() => publish().catch((error: unknown) => error), { timeout: 20_000 }).toMatchObject({ code: 'queue-full' })
   })
 
