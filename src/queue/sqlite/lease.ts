@@ -39,6 +39,9 @@ export interface LeaseHost {
 /** A partition, for those who wait for its messages: they wait for all without a key together. */
 export const waitingFor = (topic: number, partition: number): string => `${topic}/${Math.max(partition, sharedPartition)}`
 
+/** How long the wait for a delayed message trusts that the clock is not set and the machine does not sleep, in milliseconds. */
+const clockTrustMs = 3_000
+
 export class SqliteLease implements QueueLease {
   readonly group: string
   readonly partition: number
@@ -72,13 +75,14 @@ export class SqliteLease implements QueueLease {
     for (;;) {
       const wakeup = new Wakeup()
       // From before the look, so that nothing that comes meanwhile is missed.
-      const stop = this.#engine.watch(() => wakeup.wake(), waitingFor(this.#held.topic.n, this.partition))
+      const stop = this.#engine.watch(() => wakeup.wake(), this.#place)
       try {
         const messages = await this.#next(messagesMax, bytesMax)
         if (messages.length > 0) return messages
         const leftMs = deadline - performance.now()
         if (leftMs <= 0 || ended()) return []
-        await wakeup.wait({ signal, ms: Math.max(0, Math.min(leftMs, this.#dueAt() - Date.now())) })
+        const dueMs = this.#dueAt() - Date.now()
+        await wakeup.wait({ signal, ms: Math.max(0, Number.isFinite(dueMs) ? Math.min(leftMs, dueMs, clockTrustMs) : leftMs) })
         if (ended()) return []
       } finally {
         stop()
@@ -99,7 +103,7 @@ export class SqliteLease implements QueueLease {
 
   putBack({ partition, position }: QueueMessage, tries: Tries, delayMs: number): Promise<void> {
     const due = delayMs === 0 ? null : Date.now() + delayMs
-    return this.#step((store) => store.putBack({ ...this.#held, partition }, position, tries, due), 'all')
+    return this.#step((store) => store.putBack({ ...this.#held, partition }, position, tries, due), new Set([this.#place]))
   }
 
   bury({ partition, position }: QueueMessage, reason: DeathReason): Promise<void> {
@@ -108,8 +112,14 @@ export class SqliteLease implements QueueLease {
 
   async extend(): Promise<boolean> {
     if (this.#over) return false
-    // It may free messages of a consumer that died.
-    const held = await this.#engine.step(false, () => this.#engine.store.leases.extend(this.#held, this.#ttlMs), 'all')
+    // It may free messages of a consumer that died, or find the lease lost.
+    const touched = new Set<string>()
+    const extend = (): boolean => {
+      const stays = this.#engine.store.leases.extend(this.#held, this.#ttlMs)
+      if (!stays || this.partition === sharedPartition) touched.add(this.#place)
+      return stays
+    }
+    const held = await this.#engine.step(false, extend, touched)
     if (!held) this.#end()
     return held
   }
@@ -117,7 +127,11 @@ export class SqliteLease implements QueueLease {
   async release(): Promise<void> {
     if (this.#over) return
     this.#over = true
-    await this.#engine.step(false, () => this.#engine.store.leases.release(this.#held), 'all')
+    await this.#engine.step(false, () => this.#engine.store.leases.release(this.#held), new Set([this.#place]))
+  }
+
+  get #place(): string {
+    return waitingFor(this.#held.topic.n, this.partition)
   }
 
   /** Looks first: who finds nothing writes nothing. */
@@ -166,7 +180,7 @@ export class SqliteLease implements QueueLease {
    * Nothing here waits for the disk: a power cut takes back a whole step, and
    * those after it, and the messages are as they were before.
    */
-  async #step<T>(run: (store: QueueStore) => T, touches?: 'all'): Promise<T> {
+  async #step<T>(run: (store: QueueStore) => T, touches?: Touches): Promise<T> {
     const { topic, group, partition } = this.#held
     if (this.#over) throw queueLeaseLost(topic.name, group, partition)
     const held = (): T => {

@@ -40,6 +40,10 @@ export class StoredLeases {
     return epoch
   }
 
+  isTaken(topic: TopicRow, { group, partition }: LeaseOptions): boolean {
+    return partition !== sharedPartition && isHeld(placeOf(this.#sql, topic, group, partition))
+  }
+
   holds({ topic, group, partition, epoch }: LeasedPartition): boolean {
     if (partition < 0) return this.#sql.isMember.get(topic.n, group, epoch) !== undefined
     const place = placeOf(this.#sql, topic, group, partition)

@@ -45,7 +45,11 @@ export class SqliteTopic implements QueueTopic {
     checkQueueName('group', options.group)
     checkWhole('partition', options.partition, sharedPartition, this.partitions - 1)
     checkWhole('ttlMs', options.ttlMs, leaseTtlMsMin, leaseTtlMsMax)
-    const epoch = await this.#engine.step(false, () => this.#engine.store.leases.grant(this.#row, options), 'all')
+    const { leases } = this.#engine.store
+    // A consumer without its share asks again and again: that locks nothing and wakes nobody.
+    if (this.#engine.read(() => leases.isTaken(this.#row, options))) return null
+    const touched = new Set([waitingFor(this.#row.n, options.partition)])
+    const epoch = await this.#engine.step(false, () => leases.grant(this.#row, options), touched)
     return epoch === null ? null : new SqliteLease(this.#engine, this.#row, options, epoch)
   }
 
