@@ -1,7 +1,8 @@
 /** The queues on which leases are asked for (`token.ts`): made when somebody asks for one first. */
 import { HeadraceError } from '../../std/errors.ts'
 import { isPassing } from '../../std/insist.ts'
-import { stateOf, withChannel } from './calls.ts'
+import { withChannel } from './calls.ts'
+import { lookAt } from './looks.ts'
 import { LeaseToken, type TokenHost } from './token.ts'
 import { declareLease } from './topology.ts'
 
@@ -25,7 +26,7 @@ export class LeaseQueues {
       this.#ready.add(queue)
     }
     try {
-      const { consumers } = await withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
+      const { consumers } = await lookAt(consuming, options, queue)
       if (consumers > 0) return null
       // A claim that cannot succeed would count as a delivery of the record, and a policy may limit those.
       if (this.#host.publisher.isBlocked) await this.checkClaimable()

@@ -34,6 +34,7 @@ import { DelayedMessages } from './delayed-messages.ts'
 import { Depths } from './depths.ts'
 import { Intake } from './intake.ts'
 import { LeaseQueues } from './lease-queues.ts'
+import { lookAt } from './looks.ts'
 import type { LeaseHost, RabbitLease } from './lease.ts'
 import type { KnownOptions } from './options.ts'
 import { OrderedLease } from './ordered-lease.ts'
@@ -163,7 +164,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     this.#deadLetters(group)
     // Each of them has one consumer there, whatever it takes at the moment.
     const queue = againName(this.name, group)
-    const { consumers } = await withChannel(this.consuming, this.options, (channel) => stateOf(channel, this.options, queue))
+    const { consumers } = await lookAt(this.consuming, this.options, queue)
     // Who hears another number gives partitions back: somebody must be able to take them.
     const hasOrdered = [...this.#leases].some((lease) => lease.group === group && lease.partition >= 0)
     if (hasOrdered && consumers !== this.#consumersTold.get(group)) await this.#leaseQueues.checkClaimable()

@@ -1,0 +1,28 @@
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { newVirtualHost } from '../../../test/support/shared-servers.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import { meddled } from '../processes/meddler.ts'
+import { rabbitmqQueue } from './engine.ts'
+
+const missing = serverMissing('rabbitmq')
+/** The method channel.open, and the end of its frame. */
+const channelOpen = Buffer.from([0, 20, 0, 10, 0, 0xce])
+
+describe.skipIf(missing !== null)(`idle consumers on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
+  it('count each other on one channel, and on another when that is lost', async () => {
+    let [opened, cuts] = [0, 0]
+    const url = await meddled(await newVirtualHost(), (piece) => {
+      if (piece.includes(channelOpen)) opened += 1
+      return piece.includes('counted') && cuts-- > 0 ? null : piece
+    })
+    const engine = rabbitmqQueue({ url })
+    onTestFinished(() => engine.close())
+    const topic = await engine.declare({ name: 'counted', partitions: 1, groups: ['g'], messagesMax: 10 })
+    opened = 0
+    for (let look = 0; look < 5; look++) await topic.consumers('g')
+    expect(opened).toBe(1)
+    cuts = 1
+    await expect(topic.consumers('g')).rejects.toMatchObject({ retryable: true })
+    expect(await topic.consumers('g')).toBe(0)
+  })
+})
