@@ -6,11 +6,12 @@
  * States: running ⇄ paused → draining → ended.
  */
 import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
-import { type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
+import { type QueueLease, type QueueTopic, type Sharing, sharedPartition } from './contract.ts'
 import { backoffMs, pause } from '../std/backoff.ts'
 import { detach } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { late, within } from '../std/within.ts'
+import { untilBeatMs } from '../std/beat.ts'
 import { Dispatcher } from './dispatch.ts'
 import { enginePauses } from './lease-calls.ts'
 import { type ConsumerLimits, consumerLimitTable } from './options.ts'
@@ -111,10 +112,11 @@ export class Consumption implements AsyncDisposable {
     const { limits, random, onError } = this.#options
     const { baseMs, maxMs } = enginePauses(limits)
     for (let failures = 0; !this.#life.isOver; ) {
-      let pauseMs = limits.shareEveryMs * (0.5 + random() / 2)
+      let pauseMs: number
       try {
         await look()
         failures = 0
+        pauseMs = this.#untilNextLookMs()
       } catch (error) {
         const why = headraceErrorOf(error, 'internal')
         if (why.code === 'queue-closed') return
@@ -125,10 +127,22 @@ export class Consumption implements AsyncDisposable {
     }
   }
 
+  /** Consumers look together where that saves calls. Elsewhere they look apart, as often, so that two seldom ask for one lease at once. */
+  #untilNextLookMs(): number {
+    const { topic, limits, random } = this.#options
+    return topic.sharing === undefined ? limits.shareEveryMs * (0.5 + random() / 2) : untilBeatMs(limits.shareEveryMs * 0.75)
+  }
+
+  /** Where the engine does not tell what is free, every partition may be. */
+  async #sharing(): Promise<Sharing> {
+    const { topic, group } = this.#options
+    return topic.sharing?.(group) ?? { consumers: await topic.consumers(group), free: [...Array(topic.partitions).keys()] }
+  }
+
   /** Gives back the partitions that belong to others by now, those with the least to finish first, and takes what is free. */
   async #share(): Promise<void> {
-    const { topic, group, random } = this.#options
-    const counted = await topic.consumers(group).catch((error: unknown) => this.#keepAll(error))
+    const { topic, random } = this.#options
+    const { consumers: counted, free } = await this.#sharing().catch((error: unknown) => this.#keepAll(error))
     const consumers = Math.max(1, counted)
     this.#limitRate(consumers)
     const share = new Share(topic.partitions, consumers)
@@ -137,8 +151,8 @@ export class Consumption implements AsyncDisposable {
     const now = performance.now()
     for (const run of inOrder) run.review(consumers, excess, now)
     // As many at once as it may have; then others in the place of those that are taken.
-    const first = Math.floor(random() * topic.partitions)
-    const untried = new Set(Array.from({ length: topic.partitions }, (_, index) => (first + index) % topic.partitions))
+    const first = Math.floor(random() * free.length)
+    const untried = new Set([...free.slice(first), ...free.slice(0, first)])
     while (!this.#life.isOver) {
       const held = [...this.#runs].map((run) => run.partition)
       const asked: number[] = []

@@ -227,6 +227,13 @@ export interface GroupCounts {
   readonly partitions: readonly PartitionCounts[]
 }
 
+/** How the consumers of a group share a topic. */
+export interface Sharing {
+  readonly consumers: number
+  /** The ordered partitions that have no live lease. */
+  readonly free: readonly number[]
+}
+
 export interface QueueTopic {
   readonly name: string
   readonly partitions: number
@@ -253,6 +260,8 @@ export interface QueueTopic {
   groups(): Promise<string[]>
   /** Consumers of the group: leases of the shared partition that live. */
   consumers(group: string): Promise<number>
+  /** `consumers`, and what is free. Where the engine answers all calls of one moment together. */
+  sharing?(group: string): Promise<Sharing>
   /** Depth and age of every partition, as the group sees it, in the order of `allPartitions`. */
   counts(group: string): Promise<PartitionCounts[]>
   /** The next messages of a partition, without taking them. 'queue-unsupported' where some may wait that the engine cannot show so (RabbitMQ). */

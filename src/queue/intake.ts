@@ -31,6 +31,8 @@ export interface IntakeOptions {
 /** How long one take waits for messages, in milliseconds, and how many it gets; then it is asked again. */
 const takeWaitMs = 5_000
 const takeMessagesMax = 5_000
+/** How long it waits when nothing came and nothing is here, in milliseconds: the room stays as it is, and each take costs the engine. */
+const idleWaitMs = 3_600_000
 /** How long messages wait for a handler, or the intake for room, before something is done about it, in milliseconds. */
 const patienceMs = 500
 /** A handler that is free again within this time ends the sparing, in milliseconds. */
@@ -69,6 +71,7 @@ export class Intake {
   async run(admit: (messages: readonly QueueMessage[]) => void): Promise<void> {
     const { lease, limits, dispatcher, lanes, calls, stop } = this.#options
     let full = false
+    let isIdle = false
     for (let failures = 0; !stop.aborted; ) {
       const isReserved = this.#reserved !== null
       const room = isReserved ? limits.batch : this.#room
@@ -81,11 +84,13 @@ export class Intake {
       }
       const start = performance.now()
       try {
-        const waitMs = isReserved ? 0 : takeWaitMs
+        const patientMs: number = isIdle ? idleWaitMs : takeWaitMs
+        const waitMs = isReserved ? 0 : patientMs
         const messages = await lease.take({ messagesMax: room, bytesMax: limits.prefetchBytesMax, waitMs, signal: this.#wanted.signal })
         // Only a take that need not wait for messages tells what a take costs, and whether it came too late.
         if (full && messages.length > 0) this.tuner.took(performance.now() - start, lanes.held === 0)
         full = messages.length === room && !isReserved
+        isIdle = messages.length === 0 && lanes.held === 0
         failures = 0
         if (messages.length > 0) admit(messages)
         if (isReserved) this.#endReservation(messages.length > 0)

@@ -29,7 +29,7 @@ describe('a lease that is kept', () => {
     told = []
     answer = async () => true
     record = answer
-    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'clearTimeout'] })
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     vi.spyOn(performance, 'now').mockImplementation(() => now)
     vi.spyOn(Date, 'now').mockImplementation(() => now)
   })
@@ -101,6 +101,21 @@ describe('a lease that is kept', () => {
     await new Promise(setImmediate)
     expect(told).toEqual(['held'])
     expect(kept.isSure).toBe(true)
+  })
+
+  it('is extended at the same moments as a lease that came later', async () => {
+    const extendedAt: number[] = []
+    answer = async () => extendedAt.push(now) > 0
+    const pass = (ms: number): void => {
+      for (const end = now + ms; now < end; vi.advanceTimersByTime(1)) now += 1
+    }
+    keep(sharedPartition)
+    const first = kept
+    pass(40)
+    keep(sharedPartition)
+    pass(200)
+    first.stop()
+    expect(extendedAt).toEqual([1_100, 1_100, 1_200, 1_200])
   })
 
   it('is not extended once it is lost: others must get the partition', async () => {

@@ -1,6 +1,7 @@
 /** Keeping the lease of a partition while its messages are handled. */
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import { untilBeatMs } from '../std/beat.ts'
 import { type QueueLease, sharedPartition } from './contract.ts'
 
 /** Whether a call of the lease says that it is gone: whatever else fails may be tried again under it. */
@@ -78,7 +79,8 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
   /** A clock that was set looks the same, so the engine is asked, and nothing is lost by this alone. */
   const mayHaveSlept = (): boolean => isOrdered && Date.now() - heldAtWall > ttlMs
   let beatAt = heldAt
-  life.every(everyMs, 'busy', () => {
+  const beat = (): void => {
+    life.after(untilBeatMs(everyMs), 'busy', beat)
     const now = performance.now()
     // After a pause of the process, answers may have come that are not read yet.
     const stoodStill = now - beatAt > everyMs * 1.5
@@ -86,7 +88,8 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
     if (mayHaveSlept()) isConfirmed = false
     if (!stoodStill && isSilent()) lose()
     else ask()
-  })
+  }
+  life.after(untilBeatMs(everyMs), 'busy', beat)
   if (!isConfirmed) ask()
   return {
     get isSure() {

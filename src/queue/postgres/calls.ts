@@ -4,6 +4,7 @@ import { trackHeader } from '../partition.ts'
 import { isRedrivable } from '../repeated-id.ts'
 import { promotedMax, queueChannel, quoted, sharedQueue } from './sql.ts'
 import { outside } from './tables.ts'
+import { upkeepCalls } from './upkeep-sql.ts'
 
 /** When the statement came, in milliseconds since 1970. Unlike the running clock it can bound the scan of an index. */
 const nowMs = '(extract(epoch from statement_timestamp()) * 1000)::bigint'
@@ -51,7 +52,7 @@ export function queueCalls(schema: string) {
       ) < (select messages_max from ${s}.headrace_queue_topic where n = $1)
       or exists (select from ${s}.headrace_queue_message where topic = $1 and id = $4 and partition = $3)`,
     lease: call('lease', 4),
-    consumers: `select count(*) as n from ${s}.headrace_queue_member where topic = $1 and name = $2 and ends > clock_timestamp()`,
+    ...upkeepCalls(s),
     take: call('take', 8),
     acknowledge: call('acknowledge', 6),
     // A transaction that locks nothing and waits for the disk, and so for all that was committed before it. Not for a

@@ -81,6 +81,10 @@ export class QueueClient {
     return this.#life.isOver
   }
 
+  get life(): Lifetime {
+    return this.#life
+  }
+
   get timeoutMs(): number {
     return this.#options.timeoutMs
   }

@@ -24,6 +24,7 @@ import {
   type QueueEngine,
   type QueueLease,
   type QueueTopic,
+  type Sharing,
   sharedPartition,
   topicFull,
   type TopicOptions,
@@ -35,6 +36,7 @@ import { QueueClient } from './client.ts'
 import { PostgresLease } from './lease.ts'
 import { appendedOf, messageIn, rowOf } from './rows.ts'
 import { callWithin } from './transaction.ts'
+import { Upkeep } from './upkeep.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface PostgresQueueOptions extends SchemaOptions {
@@ -88,11 +90,13 @@ class PostgresQueueEngine implements QueueEngine {
   readonly engine = 'postgres'
   readonly capabilities = postgresQueueCapabilities
   readonly #client: QueueClient
+  readonly #upkeep: Upkeep
   /** One line of appends for each topic, so that calls keep their order whoever makes them. */
   readonly #appends = new Map<number, QueueAppends>()
 
   constructor(client: QueueClient) {
     this.#client = client
+    this.#upkeep = new Upkeep(client)
   }
 
   async declare(options: TopicOptions): Promise<QueueTopic> {
@@ -140,7 +144,7 @@ class PostgresQueueEngine implements QueueEngine {
       appends = new QueueAppends(this.#client, n)
       this.#appends.set(n, appends)
     }
-    return new PostgresTopic(this.#client, known, appends)
+    return new PostgresTopic(this.#client, known, appends, this.#upkeep)
   }
 }
 
@@ -152,8 +156,9 @@ class PostgresTopic implements QueueTopic {
   readonly #isCounted: boolean
   readonly #client: QueueClient
   readonly #appends: QueueAppends
+  readonly #upkeep: Upkeep
 
-  constructor(client: QueueClient, { n, name, partitions, messagesMax }: KnownTopic, appends: QueueAppends) {
+  constructor(client: QueueClient, { n, name, partitions, messagesMax }: KnownTopic, appends: QueueAppends, upkeep: Upkeep) {
     this.name = name
     this.partitions = partitions
     this.isFirstFormat = client.isFirstFormat(n)
@@ -161,6 +166,7 @@ class PostgresTopic implements QueueTopic {
     this.#isCounted = messagesMax <= countedMax
     this.#client = client
     this.#appends = appends
+    this.#upkeep = upkeep
   }
 
   append(messages: readonly NewMessage[]): Promise<Appended[]> {
@@ -195,12 +201,17 @@ class PostgresTopic implements QueueTopic {
     const { rows } = await this.#client.query(this.#client.calls.lease, [this.#n, partition, group, ttlMs])
     if (rows[0] === undefined) throw await this.#unknown(group)
     const { epoch = null } = rows[0]
-    return epoch === null ? null : new PostgresLease(this.#client, { n: this.#n, name: this.name }, options, Number(epoch))
+    return epoch === null ? null : new PostgresLease(this.#client, this.#upkeep, { n: this.#n, name: this.name }, options, Number(epoch))
   }
 
   async consumers(group: string): Promise<number> {
-    const { rows } = await this.#client.read(this.#client.calls.consumers, [this.#n, group])
-    return Number(rows[0]?.['n'])
+    return (await this.sharing(group)).consumers
+  }
+
+  async sharing(group: string): Promise<Sharing> {
+    // A name that the server refuses would fail the statement for all.
+    checkQueueName('group', group)
+    return this.#upkeep.sharing(this.#n, group)
   }
 
   async groups(): Promise<string[]> {

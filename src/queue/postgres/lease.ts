@@ -30,19 +30,21 @@ import { takeOrder } from '../partition.ts'
 import { rangesOf } from '../ranges.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 import { messageIn } from './rows.ts'
+import type { LeaseKey, Upkeep } from './upkeep.ts'
 
 /** Calls that do something with a message for good. */
 const done: ReadonlySet<string> = new Set(['acknowledge', 'putBack', 'bury'])
 
-/** How long a waiting take trusts that it is notified, in milliseconds. */
-const trustMs = 1_000
+/** A timer cannot be set for every `waitMs`. */
+const sleepMsMax = 2 ** 31 - 1
 
 export class PostgresLease implements QueueLease {
   readonly group: string
   readonly partition: number
   readonly epoch: number
   readonly #client: QueueClient
-  readonly #topic: number
+  readonly #upkeep: Upkeep
+  readonly #key: LeaseKey
   readonly #ttlMs: number
   readonly #life: Lifetime
   readonly #lost = new AbortController()
@@ -55,6 +57,7 @@ export class PostgresLease implements QueueLease {
 
   constructor(
     client: QueueClient,
+    upkeep: Upkeep,
     topic: { readonly n: number; readonly name: string },
     { group, partition, ttlMs }: LeaseOptions,
     epoch: number,
@@ -63,7 +66,8 @@ export class PostgresLease implements QueueLease {
     this.partition = partition
     this.epoch = epoch
     this.#client = client
-    this.#topic = topic.n
+    this.#upkeep = upkeep
+    this.#key = { topic: topic.n, name: group, partition, epoch }
     this.#ttlMs = ttlMs
     this.#life = new Lifetime(() => queueLeaseLost(topic.name, group, partition))
   }
@@ -78,7 +82,9 @@ export class PostgresLease implements QueueLease {
     const wakeup = new Wakeup()
     const wake = (): void => wakeup.wake()
     // Listening comes first: whoever appends after a look that found nothing is heard.
-    const unwatch = await unless(this.#client.watch(`${this.#topic} ${this.partition}`, wake), signal, undefined, (unwanted) => unwanted())
+    const unwatch = await unless(this.#client.watch(`${this.#key.topic} ${this.partition}`, wake), signal, undefined, (unwanted) =>
+      unwanted(),
+    )
     if (unwatch === aborted) return []
     const forget = this.#life.atClose(wake)
     try {
@@ -103,7 +109,9 @@ export class PostgresLease implements QueueLease {
         const leftMs = deadline - performance.now()
         if (leftMs <= 0 || this.#client.closed) return []
         const dueMs = Number(rows[0]?.['due_ms'] ?? Number.POSITIVE_INFINITY)
-        await wakeup.wait({ ms: Math.max(0, Math.min(leftMs, dueMs, trustMs)), signal })
+        const stopLooking = this.#upkeep.watch(this.#key, this.#taken, wake)
+        await wakeup.wait({ ms: Math.max(0, Math.min(leftMs, dueMs, sleepMsMax)), signal })
+        stopLooking()
         if (this.#client.closed) return []
       }
     } catch (error) {
@@ -150,8 +158,9 @@ export class PostgresLease implements QueueLease {
 
   async extend(): Promise<boolean> {
     if (this.#life.isOver) return false
-    const [row] = await this.#call('extend', this.partition, this.#ttlMs)
-    if (row?.['stays'] !== true) this.#lose()
+    const alone = async (): Promise<boolean> =>
+      !this.#life.isOver && (await this.#call('extend', this.partition, this.#ttlMs))[0]?.['stays'] === true
+    if (!(await this.#upkeep.extend(this.#key, this.#ttlMs, alone)) && !this.#life.isOver) this.#lose()
     return !this.#life.isOver
   }
 
@@ -169,7 +178,7 @@ export class PostgresLease implements QueueLease {
   ): Promise<readonly QueueRow[]> {
     this.#life.check()
     try {
-      const given = [this.#topic, where, this.group, this.epoch, ...values]
+      const given = [this.#key.topic, where, this.group, this.epoch, ...values]
       const { rows } = await this.#client.query(this.#client.calls[name], given, done.has(name) ? this.#client.calls.written : undefined)
       return rows
     } catch (error) {

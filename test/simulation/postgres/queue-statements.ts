@@ -77,13 +77,15 @@ function knowChange(text: string, run: (session: Session, values: Values) => Res
   })
 }
 
-function mustHold(session: Session, place: Place, epoch: number): void {
+function holds(session: Session, place: Place, epoch: number): boolean {
   const row = rowAt(session, place)
-  const holds =
-    place.partition < 0
-      ? session.get('queue_member', `${place.topic}/${place.group}/${epoch}`) !== undefined
-      : row?.['held'] === true && row['epoch'] === epoch
-  if (!holds) throw new SqlError(leaseOver, 'the lease is over')
+  return place.partition < 0
+    ? session.get('queue_member', `${place.topic}/${place.group}/${epoch}`) !== undefined
+    : row?.['held'] === true && row['epoch'] === epoch
+}
+
+function mustHold(session: Session, place: Place, epoch: number): void {
+  if (!holds(session, place, epoch)) throw new SqlError(leaseOver, 'the lease is over')
 }
 
 /** Gives delayed messages that are due their place in the order. */
@@ -95,7 +97,7 @@ function promote(session: Session, place: Place): void {
     const next = Number(rowAt(session, place)?.['next'])
     drop(session, row)
     keep(session, { ...row, position: next, due: null })
-    change(session, place, ({ delayed }) => ({ next: next + 1, delayed: Number(delayed) - 1 }))
+    change(session, place, ({ delayed }) => ({ next: next + 1, delayed: Number(delayed) - 1, waiting: false }))
   }
 }
 
@@ -347,9 +349,61 @@ knowChange(calls.release, (session, [topic, partition, group, epoch]) => {
 const members = (session: Session, topic: unknown, group: unknown): number =>
   session.all('queue_member').filter((row) => row['topic'] === Number(topic) && row['name'] === group && Number(row['ends']) > nowMs())
     .length
+
+/** Of src/queue/postgres/upkeep-sql.ts. */
+type Question = Record<'ord' | 'topic' | 'partition' | 'epoch' | 'ttl' | 'taken' | 'within', number> & { readonly name: string }
+const questionsOf = ([json]: Values): Question[] => (JSON.parse(String(json)) as Question[]).map((each, n) => ({ ...each, ord: n + 1 }))
+const ofGroup = (session: Session, table: string, { topic, name }: Question): Row[] =>
+  session.all(table).filter((row) => row['topic'] === topic && row['name'] === name)
 know(
-  calls.consumers,
-  atOnce((session, [topic, group]) => rowsOf('n:int', [{ n: members(session, topic, group) }])),
+  calls.sharing,
+  atOnce((session, values) => {
+    const rows = questionsOf(values).map((asked) => {
+      const free = ofGroup(session, 'queue_place', asked)
+        .filter(({ partition, held, ends }) => Number(partition) >= 0 && !(held === true && Number(ends) > nowMs()))
+        .map(({ partition }) => Number(partition))
+      return { ord: asked.ord, consumers: members(session, asked.topic, asked.name), free: JSON.stringify(free.sort((a, b) => a - b)) }
+    })
+    return rowsOf('ord:int consumers:int free:text', rows)
+  }),
+)
+// It waits for its topics, so it finds no row locked.
+know(calls.extendAll, function* (session, values) {
+  const questions = questionsOf(values)
+  for (const topic of new Set(questions.map(({ topic }) => String(topic)).sort())) yield* session.lock('queue', topic)
+  if (session.transaction !== null) session.transaction.late = true
+  const seesDead = (asked: Question): boolean =>
+    asked.partition < 0 &&
+    ofGroup(session, 'queue_member', asked).some(({ epoch, ends }) => epoch !== asked.epoch && Number(ends) < nowMs())
+  const extended = questions.filter(
+    (asked) => !seesDead(asked) && holds(session, placeOf(asked.topic, asked.partition, asked.name), asked.epoch),
+  )
+  for (const { topic, partition, name, epoch, ttl } of extended) {
+    const [table, key] =
+      partition < 0 ? ['queue_member', `${topic}/${name}/${epoch}`] : ['queue_place', placeOf(topic, partition, name).key]
+    write(session, table, key, { ...session.get(table, key), ends: nowMs() + ttl })
+  }
+  return rowsOf(
+    'ord:int state:text',
+    questions.map((asked) => ({ ord: asked.ord, state: extended.includes(asked) ? 'extended' : 'alone' })),
+  )
+})
+know(
+  calls.takable,
+  atOnce((session, values) => {
+    const isTakable = (asked: Question, partition: number): boolean => {
+      const place = placeOf(asked.topic, partition, asked.name)
+      const { waiting, next, gone, taken } = rowAt(session, place) ?? {}
+      if (!holds(session, place, asked.epoch) || waiting === false) return true
+      if (Number(next) - 1 > Math.max(Number(gone), partition < 0 ? Number(taken) : asked.taken)) return true
+      return messagesAt(session, place).some(({ due }) => due !== null && Number(due) <= nowMs() + asked.within)
+    }
+    const partitionsOf = ({ partition }: Question): readonly number[] => (partition < 0 ? allPartitions(0) : [partition])
+    return rowsOf(
+      'ord:int',
+      questionsOf(values).filter((asked) => partitionsOf(asked).some((partition) => isTakable(asked, partition))),
+    )
+  }),
 )
 know(
   calls.counts,
