@@ -44,6 +44,8 @@ export interface Tables {
    * them from later ones, so the condition `found` does. `sql` leaves them recorded as version 1.
    */
   readonly fromFirstRelease?: { readonly found: string; readonly sql: string }
+  /** In PostgreSQL: statements that run before any step when tables of an older version exist, to lock them. */
+  readonly beforeUpgrade?: string
   /** Default: a note on the first table of step 1, which is dropped with that table. Without a note, it has version 1. */
   readonly record?: VersionRecord
   /** Functions in PostgreSQL, as they are today: replaced after the steps. A change needs a step, which may be empty. */

@@ -128,7 +128,7 @@ perform set_config('search_path', headrace_path, true);`,
 
 /** Makes or upgrades the tables, and replaces their functions. Safe to run again, and by several at once. */
 export function postgresScript(tables: Tables, lock: string = stepLocks.others, placing?: Placing): string {
-  const { steps, fromFirstRelease, functions = '' } = tables
+  const { steps, fromFirstRelease, beforeUpgrade, functions = '' } = tables
   // Nothing to decide and nothing to record: plain statements, which every migration tool takes.
   if (steps.length === 1 && tables.record === undefined && functions === '' && placing === undefined) return (steps[0] as Step).sql
   const record = postgresRecord(tables)
@@ -146,13 +146,17 @@ end if;`
   const change = ({ version, sql }: Step): string =>
     `if headrace_version < ${version} then\n${ended(sql)}\n${record.write(version)}\nend if;`
   const upgrade = fromFirstRelease === undefined ? '' : `if ${fromFirstRelease.found} then\n${ended(fromFirstRelease.sql)}\nend if;\n`
+  const before =
+    beforeUpgrade === undefined
+      ? ''
+      : `if headrace_version between 1 and ${lastVersion(tables) - 1} then\n${ended(beforeUpgrade)}\nend if;\n`
   return `do $steps$
 declare headrace_version bigint := 0;${declare}
 begin
 perform pg_advisory_xact_lock(${lock});
 ${enter}${upgrade}if ${record.table === null ? 'true' : `${found(record.table)} is not null`} then headrace_version := coalesce(${record.read}, 0); end if;
 if headrace_version > ${lastVersion(tables)} then ${raise(newerMessage(tables, 'PostgreSQL', '%'), 'headrace_version')} end if;
-${steps.map((step) => (step.version === 1 ? make(step) : change(step))).join('\n')}
+${before}${steps.map((step) => (step.version === 1 ? make(step) : change(step))).join('\n')}
 ${functions}${leave}
 end $steps$;
 `
