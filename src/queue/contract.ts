@@ -281,7 +281,7 @@ export interface QueueTopic {
   redrive(options: RedriveOptions): Promise<number>
   /** Gives dead letters up. Returns how many there were. */
   drop(options: { readonly group: string; readonly letters: readonly string[] }): Promise<number>
-  /** Acknowledges all that waits for a group, whoever holds its leases. Returns how many. Delayed messages and dead letters stay. */
+  /** Acknowledges all that waits for a group, whoever holds its leases. Returns how many. Messages that are not yet due and dead letters stay. One that rejects may have done a part. */
   purge(group: string): Promise<number>
   /**
    * Keeps how a message stands, as a text, instead of what was kept before. For

@@ -7,9 +7,10 @@ const code = 'id-repeated'
 /** In SQL: the columns code, reason and attempts of such a letter. */
 export const repeatedIdReason = `'${code}', 'An earlier message with the same id was waiting when the queue was upgraded. This one was not delivered: redrive it when that one is done.', 0`
 
-/** In SQL, of a letter `d`. A redrive merges messages of one id, so it leaves such a letter until its turn. `prefix`: of the names of the tables. */
-export function isRedrivable(prefix = ''): string {
-  const same = 'o.topic = d.topic and o.id = d.id and o.partition = d.partition and o.name = d.name'
-  return `(d.code <> '${code}' or not exists (select 1 from ${prefix}message o where ${same})
-    and not exists (select 1 from ${prefix}dead o where ${same} and (o.code <> d.code or o.n < d.n)))`
-}
+/**
+ * In SQL, of a letter `d`. A redrive merges messages of one id, so it leaves such a letter until its turn.
+ * `sameId`: a table as `o`, and the condition for its rows with the id, partition and group of `d`.
+ */
+export const isRedrivable = (sameId: (table: 'message' | 'dead') => string): string =>
+  `(d.code <> '${code}' or (select 1 from ${sameId('message')} limit 1) is null
+    and (select 1 from ${sameId('dead')} and (o.code <> d.code or o.n < d.n) limit 1) is null)`

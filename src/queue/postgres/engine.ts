@@ -31,6 +31,7 @@ import {
   topicUnknown,
   queueClosed,
 } from '../contract.ts'
+import { purgeInSteps } from '../purge.ts'
 import { QueueAppends } from './appends.ts'
 import { QueueClient } from './client.ts'
 import { PostgresLease } from './lease.ts'
@@ -247,7 +248,7 @@ class PostgresTopic implements QueueTopic {
   }
 
   async reschedule(id: string, dueAt: number): Promise<boolean> {
-    return (await this.#client.query(this.#client.calls.reschedule, [this.#n, id, dueAt])).changed > 0
+    return (await this.#client.query(this.#client.calls.reschedule, [this.#n, id, dueAt])).rows[0]?.['moved'] === true
   }
 
   async cancel(ids: readonly string[]): Promise<number> {
@@ -280,15 +281,15 @@ class PostgresTopic implements QueueTopic {
 
   async drop({ group, letters }: Parameters<QueueTopic['drop']>[0]): Promise<number> {
     await this.isPaused(group)
-    const { changed } = await this.#client.query(this.#client.calls.drop, [this.#n, group, letterNumbers(letters)])
-    return changed
+    const { rows } = await this.#client.query(this.#client.calls.drop, [this.#n, group, letterNumbers(letters)])
+    return Number(rows[0]?.['dropped'])
   }
 
   async purge(group: string): Promise<number> {
-    await this.isPaused(group)
-    await this.#appends.placing.placeDue(null)
-    const { rows } = await this.#client.query(this.#client.calls.purge, [this.#n, group])
-    return Number(rows[0]?.['purged'])
+    return purgeInSteps(await this.counts(group), async (partition, last) => {
+      const { rows } = await this.#client.query(this.#client.calls.purge, [this.#n, partition, group, last])
+      return Number(rows[0]?.['purged'])
+    })
   }
 
   async keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void> {

@@ -1,69 +1,127 @@
-/** The functions behind what operators do: cancel, redrive, purge. `sql.ts` tells how they lock. */
+/** The functions behind what operators do: cancel, reschedule, redrive, drop, purge. `sql.ts` tells how they lock. */
+import { purgedMax } from '../purge.ts'
+import { isRedrivable } from '../repeated-id.ts'
+import { countGone, headOf, here, lettersAmong, nowMs, onePlan, unplaced, withId } from './plans.ts'
 import { messageColumns as names, outside } from './tables.ts'
 
-export const operatorFunctions = (s: string): string => `
+export function operatorFunctions(s: string): string {
+  const sameId = (table: string): string =>
+    `${s}.headrace_queue_${table} o where ${withId('o', 'd.id', { partition: 'd.partition', group: 'p_group' })}`
+  const first = (which: string): string => `select d.n, d.id, d.published_at, d.redriven, d.headers from ${s}.headrace_queue_dead d
+      where ${which} and ${isRedrivable(sameId)}`
+  return `
 -- Gives up messages that no consumer has. Returns how many ids there were.
-create or replace function ${s}.headrace_queue_cancel(p_topic integer, p_ids text[]) returns bigint language plpgsql as $$
+create or replace function ${s}.headrace_queue_cancel(p_topic integer, p_ids text[]) returns bigint language plpgsql ${onePlan} as $$
 declare
-  r record;
+  p_partition integer;
+  p_group text;
+  p_id text;
   l ${s}.headrace_queue_place;
   at bigint;
   cancelled text[] := '{}';
 begin
-  for r in select partition, name, id from ${s}.headrace_queue_message where topic = p_topic and id = any (p_ids) order by partition, name loop
-    perform ${s}.headrace_queue_lock(p_topic, array[r.partition]);
-    select * into l from ${s}.headrace_queue_place q where q.topic = p_topic and q.partition = r.partition and q.name = r.name for update;
-    delete from ${s}.headrace_queue_message m where m.topic = p_topic and m.partition = r.partition and m.name = r.name and m.id = r.id
-      and m.holder is null and (r.partition < 0 or m.position < 0 or m.position > l.taken or not l.held) returning m.position into at;
+  for p_partition, p_group, p_id in select m.* from unnest(p_ids) i, lateral (
+    select m.partition, m.name, m.id from ${s}.headrace_queue_message m where ${withId('m', 'i')} offset 0) m order by m.partition, m.name
+  loop
+    perform ${s}.headrace_queue_lock(p_topic, array[p_partition]);
+    select * into l from ${s}.headrace_queue_place q where ${here('q')} for update;
+    delete from ${s}.headrace_queue_message m where ${withId('m', 'p_id', { partition: 'p_partition', group: 'p_group' })}
+      and m.holder is null and (p_partition < 0 or m.position < 0 or m.position > l.taken or not l.held) returning m.position into at;
     continue when not found;
-    cancelled := cancelled || r.id;
+    cancelled := cancelled || p_id;
     if at > 0 then
-      update ${s}.headrace_queue_place q set gone = gone + 1 where q.topic = p_topic and q.partition = r.partition and q.name = r.name;
+      ${countGone(s, '1')};
     elsif at >= ${outside} then
-      update ${s}.headrace_queue_part q set delayed = delayed - 1 where q.topic = p_topic and q.partition = r.partition and q.name = r.name;
+      update ${s}.headrace_queue_part q set delayed = delayed - 1 where ${here('q')};
     end if;
   end loop;
   return (select count(distinct c) from unnest(cancelled) c);
 end $$;
 
-create or replace function ${s}.headrace_queue_redrive(p_topic integer, p_group text, p_letters bigint[], p_limit integer)
-returns bigint language plpgsql as $$
-declare
-  chosen bigint[];
+create or replace function ${s}.headrace_queue_reschedule(p_topic integer, p_id text, p_due bigint) returns boolean language plpgsql ${onePlan} as $$
 begin
-  select array_agg(n) into chosen from (
-    select n from ${s}.headrace_queue_dead d where d.topic = p_topic and d.name = p_group and (p_letters is null or d.n = any (p_letters))
-    order by partition, origin limit p_limit) c;
-  perform ${s}.headrace_queue_lock(p_topic, (select array_agg(distinct partition) from ${s}.headrace_queue_dead where n = any (chosen)));
-  with back as (
-    delete from ${s}.headrace_queue_dead where n = any (chosen) returning *
-  ), placed as (
-    -- Its publisher may have sent it again: then it waits already.
-    select b.*, row_number() over (partition by b.partition order by b.origin) as nth from (
-      select distinct on (partition, id) * from back where not exists (
-        select from ${s}.headrace_queue_message m where m.topic = p_topic and m.id = back.id and m.partition = back.partition and m.name = p_group)
-      order by partition, id, origin) b
-  ), put as (
-    insert into ${s}.headrace_queue_message (topic, partition, name, position, ${names}, redriven, origin)
-    select p_topic, partition, p_group, q.next - 1 + nth, ${names}, redriven + 1, origin
-    from placed join ${s}.headrace_queue_part q using (topic, partition, name)
-  )
-  update ${s}.headrace_queue_part q set next = q.next + c.n, waiting = false
-  from (select partition, count(*) as n from placed group by partition) c where q.topic = p_topic and q.partition = c.partition and q.name = p_group;
-  return coalesce(cardinality(chosen), 0);
+  -- 'due is not null' would offer the index of delayed messages.
+  update ${s}.headrace_queue_message m set due = p_due where ${withId('m', 'p_id')} and num_nonnulls(m.due) = 1;
+  return found;
 end $$;
 
-create or replace function ${s}.headrace_queue_purge(p_topic integer, p_group text) returns bigint language plpgsql as $$
+-- The letters for a redrive, locked: what somebody else redrives or drops at this moment is not chosen.
+create or replace function ${s}.headrace_queue_choose(p_topic integer, p_group text, p_letters bigint[], p_limit integer)
+returns table (n bigint, id text, published_at bigint, redriven integer, headers text) language plpgsql ${onePlan} as $$
+begin
+  if p_letters is null then
+    return query ${first('d.topic = p_topic and d.name = p_group')} order by d.partition, d.origin limit p_limit for update;
+  else
+    return query ${first(lettersAmong('d', 'p_letters'))} order by d.partition, d.origin limit p_limit for update;
+  end if;
+end $$;
+
+create or replace function ${s}.headrace_queue_redrive(p_topic integer, p_group text, p_letters bigint[], p_limit integer)
+returns bigint language plpgsql ${onePlan} as $$
 declare
+  chosen bigint[] := array(select n from ${s}.headrace_queue_choose(p_topic, p_group, p_letters, p_limit));
   p_partition integer;
+  letters bigint[];
+begin
+  for p_partition, letters in select partition, array_agg(n) from ${s}.headrace_queue_dead where n = any (chosen) group by 1 order by 1 loop
+    perform ${s}.headrace_queue_lock(p_topic, array[p_partition]);
+    with back as (
+      delete from ${s}.headrace_queue_dead where n = any (letters) returning *
+    ), put as (
+      insert into ${s}.headrace_queue_message (topic, partition, name, position, ${names}, redriven, origin)
+      select p_topic, p_partition, p_group, (select q.next - 1 from ${s}.headrace_queue_part q where ${here('q')}) + row_number() over (order by origin),
+        ${names}, redriven + 1, origin
+      -- Its publisher may have sent it again: then it waits already.
+      from (select distinct on (id) * from back d where (select 1 from ${sameId('message')} limit 1) is null order by id, origin) b returning 1
+    )
+    update ${s}.headrace_queue_part q set next = q.next + (select count(*) from put), waiting = false where ${here('q')};
+  end loop;
+  return cardinality(chosen);
+end $$;
+
+create or replace function ${s}.headrace_queue_drop(p_topic integer, p_group text, p_letters bigint[], out dropped bigint) language plpgsql ${onePlan} as $$
+begin
+  delete from ${s}.headrace_queue_dead d where ${lettersAmong('d', 'p_letters')};
+  get diagnostics dropped = row_count;
+end $$;
+
+-- A step of a purge: deletes the first messages up to a position, and then those that are due, as if they had been placed.
+create or replace function ${s}.headrace_queue_purge_step(p_topic integer, p_partition integer, p_group text, p_last bigint)
+returns bigint language plpgsql ${onePlan} as $$
+declare
+  ahead bigint;
+  placed bigint;
+  ready bigint;
+  counted bigint;
+begin
+  select greatest(p_last - (q.next - 1), 0) into ahead from ${s}.headrace_queue_part q where ${here('q')} for update;
+  perform 1 from ${s}.headrace_queue_place q where ${here('q')} for update;
+  delete from ${s}.headrace_queue_message where ctid = any (array(select ctid from ${s}.headrace_queue_message m
+    where ${here('m')} and m.position between ${headOf(s)} and p_last order by m.position limit ${purgedMax}));
+  get diagnostics placed = row_count;
+  with gone as (
+    delete from ${s}.headrace_queue_message where ctid = any (array(select ctid from ${s}.headrace_queue_message m
+      where ${unplaced('m')} and m.due <= ${nowMs} order by m.due, m.position desc limit least(ahead, ${purgedMax} - placed))) returning position)
+  select count(*), count(*) filter (where position >= ${outside}) into ready, counted from gone;
+  update ${s}.headrace_queue_part q set next = q.next + ready, delayed = q.delayed - counted where ${here('q')};
+  ${countGone(s, 'placed + ready')};
+  return placed + ready;
+end $$;
+
+-- For running nodes that know version 1 of the tables: all steps in one transaction.
+create or replace function ${s}.headrace_queue_purge(p_topic integer, p_group text) returns bigint language plpgsql ${onePlan} as $$
+declare
+  q record;
   removed bigint;
   purged bigint := 0;
 begin
-  for p_partition in select partition from ${s}.headrace_queue_place q where q.topic = p_topic and q.name = p_group order by partition for update loop
-    delete from ${s}.headrace_queue_message m where m.topic = p_topic and m.partition = p_partition and m.name = p_group and m.position > 0;
-    get diagnostics removed = row_count;
-    update ${s}.headrace_queue_place q set gone = gone + removed where q.topic = p_topic and q.partition = p_partition and q.name = p_group;
-    purged := purged + removed;
+  for q in select partition, next from ${s}.headrace_queue_part where topic = p_topic and name = p_group order by partition for update loop
+    loop
+      removed := ${s}.headrace_queue_purge_step(p_topic, q.partition, p_group, q.next - 1);
+      exit when removed = 0;
+      purged := purged + removed;
+    end loop;
   end loop;
   return purged;
 end $$;`
+}

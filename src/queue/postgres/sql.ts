@@ -8,7 +8,7 @@
  * commit: identity values would commit out of order, and a reader would skip what
  * commits late.
  *
- * Locks are taken in one order: part, place, message.
+ * Locks are taken in one order: part, place, message. `plans.ts` has the rules for statements.
  *
  * NOTIFY takes a lock of the whole database at commit, so an append notifies
  * only when a consumer has said that it waits: `take` leaves its word in part,
@@ -22,8 +22,10 @@ import type { Tables } from '../../connections/steps.ts'
 import { sharedPartition } from '../contract.ts'
 import { lowestPartition as lowest } from '../partition.ts'
 import { operatorFunctions } from './operator-sql.ts'
-import { messageColumns as names, outside, tablesOfVersion1 } from './tables.ts'
-import { isFirstFormat, queueUpgrade } from './upgrade.ts'
+import { countGone, headOf, here, nowMs, onePlan, unplaced, withId } from './plans.ts'
+import { readingFunctions } from './reading-sql.ts'
+import { messageColumns as names, outside, tablesOfVersion1, tablesOfVersion3 } from './tables.ts'
+import { isFirstFormat, lockTablesInUse, queueUpgrade } from './upgrade.ts'
 
 export const queueChannel = 'headrace_queue'
 
@@ -36,9 +38,6 @@ export const promotedMax = 1_000
 /** Quotes a name that has been checked to be plain. */
 export const quoted = (name: string): string => `"${name}"`
 
-/** The clock of the server, in milliseconds since 1970. */
-const nowMs = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
-
 /** As steps (`connections/steps.ts`). */
 export function queueTables(schema: string): Tables {
   const s = quoted(schema)
@@ -46,8 +45,12 @@ export function queueTables(schema: string): Tables {
   return {
     name: sharedQueue.name,
     fromFirstRelease: { found: isFirstFormat(s), sql: queueUpgrade(s) },
-    // The first release has taken version 2, so the next is 3.
-    steps: [{ version: 1, sql: tablesOfVersion1(s) }],
+    // The first release has taken version 2.
+    steps: [
+      { version: 1, sql: tablesOfVersion1(s) },
+      { version: 3, sql: tablesOfVersion3(s) },
+    ],
+    beforeUpgrade: lockTablesInUse(s),
     record: {
       table: meta,
       read: `(select max(version) from ${meta})`,
@@ -84,14 +87,15 @@ export const sharedQueue: SharedTables = {
 }
 
 function functions(s: string): string {
-  const here = (row: string): string => `${row}.topic = p_topic and ${row}.partition = p_partition and ${row}.name = p_group`
-  const among = (row: string): string => `${row}.topic = p_topic and ${row}.partition = any (p_partitions) and ${row}.name = p_group`
+  const waits = `(select 1 from ${s}.headrace_queue_message m where ${withId('m', 'i', { partition: 'p' })} limit 1) is not null`
+  const gone = `(select l.gone from ${s}.headrace_queue_place l where ${here('l', 'q.partition', 'q.name')})`
+  const partsOf = (partition: string): string => `${s}.headrace_queue_part q where q.topic = p_topic and q.partition = ${partition}`
   const nextDue = `(select min(d.due) from unnest(p_partitions) p, lateral (
     select m.due from ${s}.headrace_queue_message m
-    where m.topic = p_topic and m.partition = p and m.name = p_group and m.due is not null order by m.due limit 1) d)`
+    where ${unplaced('m', 'p')} order by m.due limit 1) d)`
   return `
 create or replace function ${s}.headrace_queue_declare(p_name text, p_partitions integer, p_max bigint, p_groups text[])
-returns table (n integer, partitions integer) language plpgsql as $$
+returns table (n integer, partitions integer) language plpgsql ${onePlan} as $$
 #variable_conflict use_column
 declare
   t ${s}.headrace_queue_topic;
@@ -114,37 +118,36 @@ begin
   return query select t.n, t.partitions;
 end $$;
 
-create or replace function ${s}.headrace_queue_lock(p_topic integer, p_partitions integer[]) returns void language plpgsql as $$
+create or replace function ${s}.headrace_queue_lock(p_topic integer, p_partitions integer[]) returns void language plpgsql ${onePlan} as $$
 declare
-  q ${s}.headrace_queue_part;
+  r record;
 begin
-  for q in select * from ${s}.headrace_queue_part where topic = p_topic and partition = any (p_partitions) order by partition, name for update loop
-    if q.waiting then perform pg_notify('${queueChannel}', p_topic || ' ' || greatest(q.partition, ${sharedPartition})); end if;
+  for r in select p, locked.waiting from (select unnest(p_partitions) as p order by 1) given,
+    lateral (select q.waiting from ${partsOf('p')} order by q.name for update) locked
+  loop
+    if r.waiting then perform pg_notify('${queueChannel}', p_topic || ' ' || greatest(r.p, ${sharedPartition})); end if;
   end loop;
 end $$;
 
 -- State 0: kept; 1: the id waits already; 2: the partition is full.
 create or replace function ${s}.headrace_queue_append(p_topic integer, p_partitions integer[], p_messages json)
-returns table (ord bigint, state integer) language plpgsql as $$
+returns table (ord bigint, state integer) language plpgsql ${onePlan} as $$
 #variable_conflict use_column
 begin
   perform ${s}.headrace_queue_lock(p_topic, p_partitions);
   -- What is due was published before: it keeps its place.
-  perform ${s}.headrace_queue_promote(p_topic, d.partition, d.name) from (
-    select distinct m.partition, m.name from ${s}.headrace_queue_message m
-    where m.topic = p_topic and m.partition = any (p_partitions) and m.due <= ${nowMs}) d;
+  perform ${s}.headrace_queue_promote(p_topic, d.partition, d.name) from ${s}.headrace_queue_due(p_topic, p_partitions, 1) d;
   return query
   with given as (
     select * from rows from (json_to_recordset(p_messages) as (p integer, i text, k text, h text, b text, t bigint, a bigint))
       with ordinality as given (p, i, k, h, b, t, a, ord)
   ), part as materialized (
-    select q.partition, min(m.messages_max - (q.next - 1 - l.gone + q.delayed)) as room
-    from ${s}.headrace_queue_part q join ${s}.headrace_queue_place l using (topic, partition, name) join ${s}.headrace_queue_topic m on m.n = q.topic
-    where q.topic = p_topic and q.partition = any (p_partitions) group by q.partition
-  ), known as (
-    select given.*, part.room, coalesce(a > ${nowMs}, false) as late,
-      exists (select from ${s}.headrace_queue_message m where m.topic = p_topic and m.id = i and m.partition = p) as waits
-    from given join part on part.partition = p
+    select q.* from (select distinct unnest(p_partitions) as p) named, lateral (
+      select q.partition, q.name, q.next, q.first, q.next - 1 - ${gone} + q.delayed as held from ${partsOf('p')} offset 0) q
+  ), known as materialized (
+    select given.*, (select messages_max from ${s}.headrace_queue_topic where n = p_topic) - fullest.held as room,
+      coalesce(a > ${nowMs}, false) as late, ${waits} as waits
+    from given join (select partition, max(held) as held from part group by partition) fullest on fullest.partition = p
   ), first as (
     select *, not waits and row_number() over (partition by p, i order by known.ord) = 1 as fresh from known
   ), fitting as (
@@ -156,7 +159,7 @@ begin
   ), put as (
     insert into ${s}.headrace_queue_message (topic, partition, name, position, ${names}, due, origin)
     select p_topic, p, q.name, at, i, k, h, b, t, a, case when late then a end, at
-    from placed join ${s}.headrace_queue_part q on q.topic = p_topic and q.partition = p,
+    from placed join part q on q.partition = p,
       lateral (select case when late then q.first - nth else q.next - 1 + nth end as at) o
     where keeps
   ), moved as (
@@ -169,7 +172,7 @@ end $$;
 
 -- Appends the message of a schedule for a time, unless that was done for this time or a later one; a full partition leaves the time open. State as of append; 1 when it was done.
 create or replace function ${s}.headrace_queue_append_due(p_topic integer, p_partition integer, p_message json, p_schedule text, p_at bigint)
-returns integer language plpgsql as $$
+returns integer language plpgsql ${onePlan} as $$
 declare
   done integer;
 begin
@@ -184,16 +187,15 @@ end $$;
 
 -- An append in a transaction of the user's. It takes no lock that others would wait for until the commit: the
 -- messages stand with those that are delayed, due at once, and get their place from whoever looks first.
-create or replace function ${s}.headrace_queue_publish(p_topic integer, p_messages json) returns table (state integer) language plpgsql as $$
+create or replace function ${s}.headrace_queue_publish(p_topic integer, p_messages json) returns table (state integer) language plpgsql ${onePlan} as $$
 #variable_conflict use_column
 begin
   perform pg_notify('${queueChannel}', p_topic || ' ' || p) from (select distinct greatest(p, ${sharedPartition}) as p from json_to_recordset(p_messages) as (p integer)) d;
   return query
   with given as (
     select g.*, row_number() over () as ord,
-      exists (select from ${s}.headrace_queue_message m where m.topic = p_topic and m.id = i and m.partition = p) as waits,
-      (select max(q.next - 1 - l.gone) from ${s}.headrace_queue_part q join ${s}.headrace_queue_place l using (topic, partition, name)
-        where q.topic = p_topic and q.partition = p) >= (select messages_max from ${s}.headrace_queue_topic where n = p_topic) as is_full
+      ${waits} as waits,
+      (select max(q.next - 1 - ${gone}) from ${partsOf('p')}) >= (select messages_max from ${s}.headrace_queue_topic where n = p_topic) as is_full
     from json_to_recordset(p_messages) as g (p integer, i text, k text, h text, b text, t bigint, a bigint)
   ), put as (
     insert into ${s}.headrace_queue_message (topic, partition, name, position, ${names}, due, origin)
@@ -205,23 +207,26 @@ begin
 end $$;
 
 -- Gives delayed messages that are due their place in the order.
-create or replace function ${s}.headrace_queue_promote(p_topic integer, p_partition integer, p_group text) returns void language plpgsql as $$
+create or replace function ${s}.headrace_queue_promote(p_topic integer, p_partition integer, p_group text) returns void language plpgsql ${onePlan} as $$
+declare
+  tids tid[];
+  counted bigint;
+  last bigint;
 begin
   perform ${s}.headrace_queue_lock(p_topic, array[p_partition]);
-  with due as (
-    select position, row_number() over (order by due, position desc) as nth from ${s}.headrace_queue_message m
-    where ${here('m')} and due <= ${nowMs} order by due, position desc limit ${promotedMax}
-  ), moved as (
-    update ${s}.headrace_queue_message m set position = q.next - 1 + nth, due = null, origin = case when origin < 1 then q.next - 1 + nth else origin end
-    from due, ${s}.headrace_queue_part q where ${here('m')} and m.position = due.position and ${here('q')}
-  )
-  update ${s}.headrace_queue_part q set next = q.next + c.n, delayed = q.delayed - c.counted, waiting = false
-  from (select count(*) as n, count(*) filter (where position >= ${outside}) as counted from due) c where ${here('q')};
+  select array_agg(ctid order by due, position desc), count(*) filter (where position >= ${outside}) into tids, counted from (
+    select m.ctid, m.due, m.position from ${s}.headrace_queue_message m
+    where ${unplaced('m')} and m.due <= ${nowMs} order by m.due, m.position desc limit ${promotedMax} for update) due;
+  if tids is null then return; end if;
+  update ${s}.headrace_queue_part q set next = q.next + cardinality(tids), delayed = q.delayed - counted, waiting = false
+    where ${here('q')} returning q.next - 1 - cardinality(tids) into last;
+  update ${s}.headrace_queue_message m set position = last + nth, due = null, origin = case when origin < 1 then last + nth else origin end
+    from unnest(tids) with ordinality t (tid, nth) where m.ctid = t.tid;
 end $$;
 
 -- The epoch of the lease; null when somebody else has it; no row when there is no such group.
 create or replace function ${s}.headrace_queue_lease(p_topic integer, p_partition integer, p_group text, p_ttl_ms integer)
-returns table (epoch bigint) language plpgsql as $$
+returns table (epoch bigint) language plpgsql ${onePlan} as $$
 #variable_conflict use_column
 declare
   l ${s}.headrace_queue_place;
@@ -235,7 +240,7 @@ begin
   if p_partition >= 0 and l.held and l.ends > stamp then return query select null::bigint; return; end if;
   -- It was not released: its holder died, or stands still.
   if p_partition >= 0 and l.held then
-    update ${s}.headrace_queue_message m set interrupted = true where ${here('m')} and position between 1 and l.taken;
+    update ${s}.headrace_queue_message m set interrupted = true where ${here('m')} and position between l.head and l.taken;
   end if;
   l.epoch := greatest(l.epoch + 1, (extract(epoch from stamp) * 1000000)::bigint);
   update ${s}.headrace_queue_place q set epoch = l.epoch, held = p_partition >= 0, taken = case when p_partition < 0 then taken else 0 end, ends = till where ${here('q')};
@@ -244,7 +249,7 @@ begin
 end $$;
 
 -- Locks the place of a lease, or raises.
-create or replace function ${s}.headrace_queue_hold(p_topic integer, p_partition integer, p_group text, p_epoch bigint) returns void language plpgsql as $$
+create or replace function ${s}.headrace_queue_hold(p_topic integer, p_partition integer, p_group text, p_epoch bigint) returns void language plpgsql ${onePlan} as $$
 begin
   perform 1 from ${s}.headrace_queue_place q where ${here('q')} and (p_partition < 0 or q.epoch = p_epoch and q.held) for update;
   if found and p_partition < 0 then
@@ -256,13 +261,13 @@ end $$;
 -- The next messages of the first of these partitions that has some. When none has: when the next delayed one is due, and word that somebody waits.
 create or replace function ${s}.headrace_queue_take(p_topic integer, p_partitions integer[], p_group text, p_epoch bigint, p_after bigint, p_max integer, p_bytes bigint, p_turn bigint)
 returns table (due_ms bigint, partition integer, "position" bigint, id text, key text, headers text, body text, published_at bigint, available_at bigint,
-  attempts integer, crashes integer, interrupted boolean, redriven integer) language plpgsql as $$
+  attempts integer, crashes integer, interrupted boolean, redriven integer) language plpgsql ${onePlan} as $$
 #variable_conflict use_column
 declare
   p_partition integer;
   there boolean := false;
   next_due bigint;
-  after bigint := p_after;
+  after bigint;
   upto bigint;
 begin
   perform set_config('synchronous_commit', 'off', true);
@@ -272,17 +277,21 @@ begin
   end if;
   for attempt in 1..2 loop
     foreach p_partition in array p_partitions loop
-      if p_partition < 0 then select taken into after from ${s}.headrace_queue_place q where ${here('q')}; end if;
+      select greatest(head - 1, case when p_partition < 0 then taken else p_after end) into after from ${s}.headrace_queue_place q where ${here('q')};
       there := exists (select from ${s}.headrace_queue_message m where ${here('m')} and m.position > after and m.holder is null)
         and not (select paused from ${s}.headrace_queue_group g where g.topic = p_topic and g.name = p_group);
       exit when there;
     end loop;
     exit when there;
-    if attempt = 1 then perform 1 from ${s}.headrace_queue_part q where ${among('q')} order by q.partition for update; end if;
+    if attempt = 1 then
+      perform 1 from (select unnest(p_partitions) as p order by 1) given, lateral (select from ${s}.headrace_queue_part q where ${here('q', 'p')} for update) locked;
+    end if;
   end loop;
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
   if not there then
-    update ${s}.headrace_queue_part q set waiting = true where ${among('q')} and not q.waiting;
+    foreach p_partition in array p_partitions loop
+      update ${s}.headrace_queue_part q set waiting = true where ${here('q')} and not q.waiting;
+    end loop;
     -- Looked at again: under the lock, nothing that is put back meanwhile is missed.
     return query select ${nextDue} - ${nowMs}, null::integer, null::bigint, null, null, null, null, null::bigint, null::bigint, null::integer, null::integer, null::boolean, null::integer;
     return;
@@ -290,9 +299,9 @@ begin
   if p_partition < 0 then
     -- It comes late: its client has given it up, and would not hear what it gave.
     if (select m.turn > p_turn from ${s}.headrace_queue_member m where m.topic = p_topic and m.name = p_group and m.epoch = p_epoch) then return; end if;
-    select taken into after from ${s}.headrace_queue_place q where ${here('q')};
+    select greatest(head - 1, taken) into after from ${s}.headrace_queue_place q where ${here('q')};
   end if;
-  -- The last of them; then the same range again, which is an index scan whatever the planner knows of a table that fills and empties.
+  -- The last of them; then the same range again.
   select max(c.at) into upto from (
     select n.position as at, sum(octet_length(n.body)) over (order by n.position) as bytes, row_number() over (order by n.position) as nth from (
       select m.position, m.body from ${s}.headrace_queue_message m
@@ -314,33 +323,36 @@ end $$;
 
 -- Messages in these ranges of positions are done.
 create or replace function ${s}.headrace_queue_acknowledge(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_from bigint[], p_to bigint[])
-returns void language plpgsql as $$
+returns void language plpgsql ${onePlan} as $$
 declare
   removed bigint;
   total bigint := 0;
+  lowest bigint;
 begin
   perform set_config('synchronous_commit', 'off', true);
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
+  lowest := ${headOf(s)};
   for i in 1..cardinality(p_from) loop
-    delete from ${s}.headrace_queue_message m where ${here('m')} and m.position between p_from[i] and p_to[i] and (p_partition >= 0 or m.holder = p_epoch);
+    delete from ${s}.headrace_queue_message m where ${here('m')} and m.position between greatest(p_from[i], lowest) and p_to[i] and (p_partition >= 0 or m.holder = p_epoch);
     get diagnostics removed = row_count;
     total := total + removed;
   end loop;
-  update ${s}.headrace_queue_place q set gone = gone + total where ${here('q')};
+  ${countGone(s, 'total')};
 end $$;
 
 create or replace function ${s}.headrace_queue_record(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_positions bigint[], p_attempts integer[], p_crashes integer[])
-returns void language plpgsql as $$
+returns void language plpgsql ${onePlan} as $$
 begin
   perform set_config('synchronous_commit', 'off', true);
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
-  update ${s}.headrace_queue_message m set attempts = t.attempts, crashes = t.crashes, interrupted = false
-    from unnest(p_positions, p_attempts, p_crashes) t (at, attempts, crashes) where ${here('m')} and m.position = t.at;
+  for i in 1..cardinality(p_positions) loop
+    update ${s}.headrace_queue_message m set attempts = p_attempts[i], crashes = p_crashes[i], interrupted = false where ${here('m')} and m.position = p_positions[i];
+  end loop;
 end $$;
 
 -- Gives a message of the shared partition back, to be taken after a time.
 create or replace function ${s}.headrace_queue_put_back(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_position bigint, p_attempts integer, p_crashes integer, p_delay_ms bigint)
-returns void language plpgsql as $$
+returns void language plpgsql ${onePlan} as $$
 declare
   q ${s}.headrace_queue_part;
 begin
@@ -352,23 +364,23 @@ begin
     where ${here('m')} and m.position = p_position;
   if not found then return; end if;
   update ${s}.headrace_queue_part r set first = first - 1, delayed = delayed + 1, waiting = false where ${here('r')};
-  update ${s}.headrace_queue_place l set gone = gone + 1 where ${here('l')};
+  ${countGone(s, '1')};
 end $$;
 
 create or replace function ${s}.headrace_queue_bury(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_position bigint, p_code text, p_reason text, p_attempts integer)
-returns void language plpgsql as $$
+returns void language plpgsql ${onePlan} as $$
 begin
   perform set_config('synchronous_commit', 'off', true);
   perform ${s}.headrace_queue_hold(p_topic, p_partition, p_group, p_epoch);
-  with gone as (delete from ${s}.headrace_queue_message m where ${here('m')} and m.position = p_position returning *), letter as (
-    insert into ${s}.headrace_queue_dead (topic, name, partition, position, ${names}, redriven, origin, code, reason, attempts, died_at)
-    select topic, name, partition, position, ${names}, redriven, origin, p_code, p_reason, p_attempts, ${nowMs} from gone)
-  update ${s}.headrace_queue_place q set gone = q.gone + (select count(*) from gone) where ${here('q')};
+  with gone as (delete from ${s}.headrace_queue_message m where ${here('m')} and m.position = p_position returning *)
+  insert into ${s}.headrace_queue_dead (topic, name, partition, position, ${names}, redriven, origin, code, reason, attempts, died_at)
+    select topic, name, partition, position, ${names}, redriven, origin, p_code, p_reason, p_attempts, ${nowMs} from gone;
+  if found then ${countGone(s, '1')}; end if;
 end $$;
 
 -- False when the lease is over. The consumers look after each other: messages of those that died are free again.
 create or replace function ${s}.headrace_queue_extend(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_ttl_ms integer)
-returns boolean language plpgsql as $$
+returns boolean language plpgsql ${onePlan} as $$
 declare
   till timestamptz := clock_timestamp() + p_ttl_ms * interval '1 millisecond';
   dead bigint;
@@ -387,9 +399,10 @@ end $$;
 
 -- Ends a lease, or only one take of the shared partition, whose answer was lost; what it had is free again.
 create or replace function ${s}.headrace_queue_leave(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_turn bigint, p_died boolean)
-returns void language plpgsql as $$
+returns void language plpgsql ${onePlan} as $$
 declare
   freed boolean := false;
+  l ${s}.headrace_queue_place;
 begin
   if p_partition >= 0 then
     update ${s}.headrace_queue_place q set held = false where ${here('q')} and q.epoch = p_epoch;
@@ -403,9 +416,12 @@ begin
   end if;
   if not found then return; end if;
   for p_partition in ${lowest}..-1 loop
+    select * into l from ${s}.headrace_queue_place q where ${here('q')};
     with free as (
-      update ${s}.headrace_queue_message m set holder = null, interrupted = interrupted or p_died where ${here('m')} and m.holder = p_epoch and (p_turn is null or m.turn = p_turn) returning position)
-    update ${s}.headrace_queue_place q set taken = least(taken, (select min(position) - 1 from free)) where ${here('q')} and exists (select from free);
+      update ${s}.headrace_queue_message m set holder = null, interrupted = interrupted or p_died
+      where ${here('m')} and m.position between l.head and greatest(l.taken, l.reached) and m.holder = p_epoch and (p_turn is null or m.turn = p_turn) returning position)
+    update ${s}.headrace_queue_place q set reached = greatest(reached, taken), taken = least(taken, (select min(position) - 1 from free))
+    where ${here('q')} and exists (select from free);
     freed := freed or found;
   end loop;
   if freed then perform pg_notify('${queueChannel}', p_topic || ' ${sharedPartition}'); end if;
@@ -413,7 +429,7 @@ end $$;
 
 -- Keeps how a message stands, for those who follow it, and drops a few that are old: more than come.
 create or replace function ${s}.headrace_queue_keep_status(p_topic integer, p_group text, p_id text, p_status text, p_retention_ms bigint)
-returns void language plpgsql as $$
+returns void language plpgsql ${onePlan} as $$
 begin
   perform set_config('synchronous_commit', 'off', true);
   delete from ${s}.headrace_queue_status where ctid = any (array(
@@ -423,6 +439,7 @@ begin
   perform pg_notify('${queueChannel}', p_topic || ' ' || p_group || ' ' || p_id);
 end $$;
 
+${readingFunctions(s)}
 ${operatorFunctions(s)}
 `
 }

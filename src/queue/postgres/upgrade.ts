@@ -1,5 +1,5 @@
 /**
- * From the first format of the queue tables to version 1.
+ * From the first format of the queue tables to version 1, and the locks of every upgrade.
  *
  * The first format has one message for all groups, and how far each group is: all up
  * to 'acked' is done, but for what is 'open'. Each group gets a copy of what it has not
@@ -19,6 +19,8 @@ const made = ['part', 'place', 'message', 'member', 'schedule', 'status']
 /** What `queueSetUpLocks` raises when its time is up; the message names what it has waited for. */
 export const setUpBlocked = 'HR002'
 
+const openTransaction = 'a session that has used them in an open transaction, as pg_dump does'
+
 const tablesIn = (s: string, names: readonly string[]): string => names.map((name) => `${s}.headrace_queue_${name}`).join(', ')
 
 /** What the first format has on record. No step has this version. */
@@ -37,11 +39,30 @@ declare
   awaited text := 'another process that sets them up or upgrades them';
 begin
   perform pg_advisory_xact_lock(${stepLocks.queue});
-  awaited := 'a session that has used them in an open transaction, as pg_dump does';
+  awaited := '${openTransaction}';
   if ${isFirstFormat(s)} then ${lockFirstFormat(s)} end if;
 exception when query_canceled or lock_not_available then
   raise exception '%', awaited using errcode = '${setUpBlocked}';
 end $locks$;`
+
+const lockTriesMax = 5
+
+/**
+ * Locks the tables before an upgrade has done any work. Running nodes use them in every order, so a
+ * deadlock can happen, and its loser tries again. Messages come first, as in the transactions of
+ * users, which nobody would repeat.
+ */
+export const lockTablesInUse = (s: string): string => `
+for headrace_try in 1..${lockTriesMax} loop
+  begin
+    lock table ${tablesIn(s, ['message', 'place', 'dead', 'status', 'meta'])};
+    exit;
+  exception when deadlock_detected then if headrace_try = ${lockTriesMax} then raise; end if;
+  when lock_not_available then raise exception '${openTransaction}' using errcode = '${setUpBlocked}';
+  -- Step 1 makes it.
+  when undefined_table then exit;
+  end;
+end loop;`
 
 /** In the schema `s`, as SQL quotes it. */
 export function queueUpgrade(s: string): string {

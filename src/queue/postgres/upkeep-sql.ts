@@ -40,7 +40,7 @@ export function upkeepCalls(s: string) {
         select bool_or(not q.waiting
           or (select q.next - 1 > greatest(r.gone, case when q.partition < 0 then r.taken else a.taken end) from ${ofGroup('place')} and r.partition = q.partition)
             and not (select r.paused from ${ofGroup('group')})
-          or (select r.due from ${ofGroup('message')} and r.partition = q.partition and r.due is not null order by r.due limit 1)
+          or ${s}.headrace_queue_next_due(a.topic, q.partition, a.name)
             <= (extract(epoch from clock_timestamp()) * 1000)::bigint + a.within)
         from ${s}.headrace_queue_part q where q.topic = a.topic and q.name = a.name
           and q.partition between case when a.partition < 0 then ${lowestPartition} else a.partition end and a.partition)`,

@@ -22,8 +22,9 @@ import {
   type Tries,
 } from '../contract.ts'
 import { allPartitions } from '../partition.ts'
+import { purgedMax } from '../purge.ts'
 import { rangesOf } from '../ranges.ts'
-import { type DeadRow, messageOf, type MessageRow, type TopicRow } from './rows.ts'
+import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { isHeld, type LeasedPartition, placeOf, StoredLeases } from './stored-leases.ts'
 
@@ -39,6 +40,13 @@ interface End {
   first: number
   added: number
   delayed: number
+}
+
+interface CountsRow extends PlaceRow {
+  /** Delayed messages that are due. */
+  readonly ready: number
+  readonly dead: number
+  readonly oldest: number | null
 }
 
 /** Old statuses that are dropped when one is written: more than come. */
@@ -160,7 +168,7 @@ export class QueueStore {
     }
     const last = messages.at(-1)
     if (isShared) for (const { position } of messages) this.#sql.claim.run(topic.n, partition, group, position, epoch)
-    else if (last !== undefined) this.#sql.took.run(topic.n, partition, group, last.position)
+    if (last !== undefined) this.#sql.took.run(topic.n, partition, group, last.position)
     return messages
   }
 
@@ -193,16 +201,22 @@ export class QueueStore {
     this.acknowledge(held, [{ partition, position }])
   }
 
-  /** The next messages of a group that nobody has acknowledged. */
-  peek(topic: TopicRow, group: string, partition: number, limit: number): QueueMessage[] {
+  /** The next messages of a group that nobody has acknowledged. Those that are due stand where they will. */
+  peek(topic: TopicRow, group: string, partition: number, limit: number, now: number): QueueMessage[] {
     this.isPaused(topic, group)
-    return (this.#sql.next.all(topic.n, partition, group, 0, limit) as MessageRow[]).map(messageOf)
+    const rows = this.#sql.peek.all(topic.n, partition, group, now, limit) as (MessageRow & { readonly next: number | null })[]
+    let ready = 0
+    return rows.map((row) => messageOf(row.next === null ? row : { ...row, position: row.next + ready++ }))
   }
 
-  delayed(topic: TopicRow, group: string, limit: number): QueueMessage[] {
+  delayed(topic: TopicRow, group: string, limit: number, now: number): QueueMessage[] {
     this.isPaused(topic, group)
-    const rows = this.#sql.delayed.all(topic.n, group, limit) as (MessageRow & { readonly due: number })[]
-    return rows.map((row) => ({ ...messageOf(row), availableAt: row.due }))
+    let first: (MessageRow & { readonly due: number })[] = []
+    for (const partition of allPartitions(topic.partitions)) {
+      const rows = this.#sql.delayed.all(topic.n, partition, group, now, limit) as typeof first
+      first = [...first, ...rows].sort((a, b) => a.due - b.due || b.position - a.position).slice(0, limit)
+    }
+    return first.map((row) => ({ ...messageOf(row), availableAt: row.due }))
   }
 
   reschedule(topic: TopicRow, id: string, dueAt: number): boolean {
@@ -267,29 +281,25 @@ export class QueueStore {
     return letters.reduce((dropped, letter) => dropped + Number(this.#sql.dropDead.run(topic.n, group, Number(letter)).changes), 0)
   }
 
-  purge(topic: TopicRow, group: string): number {
-    this.isPaused(topic, group)
-    let purged = 0
-    for (const partition of allPartitions(topic.partitions)) {
-      const removed = Number(this.#sql.purge.run(topic.n, partition, group).changes)
-      this.#sql.count.run(topic.n, partition, group, 0, removed, 0)
-      purged += removed
-    }
-    return purged
+  /** A step of `purgeInSteps`. */
+  purge(topic: TopicRow, group: string, partition: number, last: number, now: number): number {
+    this.promote({ topic, group, partition }, now)
+    const removed = Number(this.#sql.purge.run(topic.n, partition, group, last, purgedMax).changes)
+    this.#sql.count.run(topic.n, partition, group, 0, removed, 0)
+    return removed
   }
 
-  counts(topic: TopicRow, group: string): PartitionCounts[] {
+  counts(topic: TopicRow, group: string, now: number): PartitionCounts[] {
     this.isPaused(topic, group)
     return allPartitions(topic.partitions).map((partition) => {
-      const place = placeOf(this.#sql, topic, group, partition)
-      const { next, gone, delayed, epoch } = place
-      const oldest = this.#sql.next.get(topic.n, partition, group, 0, 1) as MessageRow | undefined
+      const place = this.#sql.counts.get(topic.n, partition, group, now) as CountsRow
+      const { next, gone, delayed, epoch, ready, dead, oldest } = place
       return {
         partition,
-        depth: next - 1 - gone,
-        delayed,
-        dead: (this.#sql.deadCount.get(topic.n, partition, group) as { n: number }).n,
-        oldestPublishedAt: oldest?.published_at ?? null,
+        depth: next - 1 - gone + ready,
+        delayed: delayed - ready,
+        dead,
+        oldestPublishedAt: oldest,
         acknowledged: gone,
         epoch,
         leases: partition < 0 ? this.consumers(topic, group) : Number(isHeld(place)),

@@ -107,6 +107,16 @@ create table if not exists dead (
 create index if not exists dead_order on dead (topic, name, n);
 `
 
+const tablesOfVersion3 = `
+-- A member that 'is_bounded' holds no message above 'reached'. Running processes that know version 1 keep neither.
+alter table place add column reached integer not null default 0;
+alter table member add column is_bounded integer not null default 0;
+drop index message_due;
+create index message_due on message (topic, partition, name, due, position desc) where due is not null;
+create index dead_origin on dead (topic, name, partition, origin);
+create index dead_id on dead (topic, id, partition, name);
+`
+
 const fields = 'id, key, headers, body, published_at, available_at'
 
 /**
@@ -156,8 +166,11 @@ pragma user_version = 1;`
 export const queueTables: Tables = {
   name: 'the tables of the queue',
   fromFirstRelease: { found: '(select user_version = 2 from pragma_user_version)', sql: upgradeSql },
-  // The first release has taken version 2, so the next is 3.
-  steps: [{ version: 1, sql: tablesOfVersion1 }],
+  // The first release has taken version 2.
+  steps: [
+    { version: 1, sql: tablesOfVersion1 },
+    { version: 3, sql: tablesOfVersion3 },
+  ],
   record: {
     table: null,
     read: '(select user_version from pragma_user_version)',

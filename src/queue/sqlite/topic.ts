@@ -13,6 +13,7 @@ import {
   topicUnknown,
 } from '../contract.ts'
 import { isTracked } from '../partition.ts'
+import { purgeInSteps } from '../purge.ts'
 import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
 import type { TopicRow } from './rows.ts'
 
@@ -62,15 +63,15 @@ export class SqliteTopic implements QueueTopic {
   }
 
   async counts(group: string): ReturnType<QueueTopic['counts']> {
-    return this.#engine.read(() => this.#engine.store.counts(this.#row, group))
+    return this.#engine.read(() => this.#engine.store.counts(this.#row, group, Date.now()))
   }
 
   async peek(group: string, partition: number, limit: number): ReturnType<QueueTopic['peek']> {
-    return this.#engine.read(() => this.#engine.store.peek(this.#row, group, partition, limit))
+    return this.#engine.read(() => this.#engine.store.peek(this.#row, group, partition, limit, Date.now()))
   }
 
   async delayed(group: string, limit: number): ReturnType<QueueTopic['delayed']> {
-    return this.#engine.read(() => this.#engine.store.delayed(this.#row, group, limit))
+    return this.#engine.read(() => this.#engine.store.delayed(this.#row, group, limit, Date.now()))
   }
 
   reschedule(id: string, dueAt: number): Promise<boolean> {
@@ -95,8 +96,13 @@ export class SqliteTopic implements QueueTopic {
     return this.#engine.step(true, () => this.#engine.store.drop(this.#row, group, letters))
   }
 
-  purge(group: string): Promise<number> {
-    return this.#engine.step(true, () => this.#engine.store.purge(this.#row, group))
+  async purge(group: string): Promise<number> {
+    const { store } = this.#engine
+    // As a step, it comes after the appends that were called before it.
+    const counts = await this.#engine.step(false, () => store.counts(this.#row, group, Date.now()))
+    return purgeInSteps(counts, (partition, last) =>
+      this.#engine.step(true, () => store.purge(this.#row, group, partition, last, Date.now())),
+    )
   }
 
   keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void> {

@@ -1,4 +1,4 @@
-/** The upgrades from 81a1c7f, with copies of what it stored in rarer states, and beside other programs. */
+/** The upgrades from releases, with copies of what they stored in rarer states, and beside other programs. */
 import { DatabaseSync } from '@photostructure/sqlite'
 import pg from 'pg'
 import { postgres, postgresLocks, postgresQueue } from '../../../src/entries/postgres.ts'
@@ -130,6 +130,33 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     await end()
     expect(refusal).toMatchObject({ retryable: true, message: expect.stringMatching(message) })
     expect(await queue.topics()).toEqual(['open', 'orders'])
+  })
+
+  it('of a queue of version 1 lets a transaction end that uses it, and keeps the calls of older nodes', async () => {
+    const url = await storedDatabase('65c8e7d', 'queues/postgres.sql', 'postgres')
+    const older = new pg.Client(url)
+    await older.connect()
+    onTestFinished(() => older.end())
+    const [{ n }] = (await older.query("select n from headrace_queue_declare('busy', 1, 10, '{default}')")).rows
+    const append = (i: string) =>
+      older.query("select headrace_queue_append($1, '{-1}', $2)", [n, JSON.stringify([{ p: -1, i, k: '', h: '{}', b: '1', t: 1 }])])
+    await append('held')
+    const [{ epoch }] = (await older.query("select epoch from headrace_queue_lease($1, -1, 'default', 600000)", [n])).rows
+    const take = async (turn: number) =>
+      (await older.query("select id from headrace_queue_take($1, '{-1}', 'default', $2, 0, 10, 1000, $3)", [n, epoch, turn])).rows
+    await take(0)
+    // As when another member has left.
+    await older.query('update headrace_queue_place set taken = 0')
+    await older.query('begin; select from headrace_queue_message')
+    await expect(queueOn(postgresQueue({ url, timeoutMs: 1_000 })).topics()).rejects.toMatchObject({ code: 'engine-timeout' })
+    const upgraded = queueOn(postgresQueue({ url, timeoutMs: 30_000 })).topics()
+    await expect.poll(() => waiting(url)).toBe(1)
+    await append('meanwhile')
+    await older.query('commit')
+    expect(await upgraded).toContain('busy')
+    await older.query("select headrace_queue_leave($1, -1, 'default', $2, 0, false)", [n, epoch])
+    expect(await take(1)).toEqual([{ id: 'held' }, { id: 'meanwhile' }])
+    expect((await older.query("select headrace_queue_purge($1, 'default')::integer as n", [n])).rows).toEqual([{ n: 2 }])
   })
 
   it('of a queue is ended timeoutMs after close(), on the server too', async () => {

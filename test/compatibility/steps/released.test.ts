@@ -22,6 +22,8 @@ const digests: Readonly<Record<string, string>> = {
   'postgres own from the first release': 'E7Plar0Qa73c',
   'postgres queue 1': '70D1JBvFxVfX',
   'postgres queue 1, functions': 'hT0o06MO67un',
+  'postgres queue 3': 'fM4QABipAKeB',
+  'postgres queue 3, functions': '9cZl_a5jSd2x',
   'postgres queue from the first release': 'LjSFQXPRmles',
   'postgres sagas 1': 'FHYX2IBbFVku',
   'sqlite barrier 1': '7tSRt_Jb3yAt',
@@ -34,6 +36,7 @@ const digests: Readonly<Record<string, string>> = {
   'sqlite own 1': 'YpPaoTKVzCz0',
   'sqlite own from the first release': 'SfGf0qSrFHIh',
   'sqlite queue 1': 'tfDZwfddHahP',
+  'sqlite queue 3': 'j9dl9-rmUzCC',
   'sqlite queue from the first release': 'Pcx8LWvXtuYR',
   'sqlite sagas 1': 'zsFUWpZDI9yg',
 }

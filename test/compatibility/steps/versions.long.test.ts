@@ -96,7 +96,7 @@ describeOn(['postgres'], 'tables in PostgreSQL are made', () => {
     for (const url of [await newDatabase('postgres'), await storedDatabase('81a1c7f', 'queues/postgres.sql', 'postgres')]) {
       await runSql(url, 'create publication everything for all tables')
       await closedAtEnd(postgresQueue({ url })).topics()
-      expect(await runSql(url, 'select version from headrace_queue_meta')).toEqual([{ version: 1 }])
+      expect(await runSql(url, 'select version from headrace_queue_meta')).toEqual([{ version: 3 }])
     }
   })
 
