@@ -1,7 +1,7 @@
 /**
  * The queue against the bare client of RabbitMQ and job queues on PostgreSQL; how
- * late a message is on an idle queue; what consumers that join and keys that fail
- * cost. `npm run bench -- queue`; `queue-more` has BullMQ, rows and settings.
+ * late a message is on an idle queue; what consumers that join, keys that fail and
+ * a backlog cost. `npm run bench -- queue`; `queue-more` has BullMQ, rows and settings.
  *
  * Every contender of a comparison uses one server and one process. What is
  * published is thrown away before the next contender has its turn. Consumers
@@ -10,6 +10,7 @@
  */
 import { bench, type Comparison, comparison, type Opening } from './harness.ts'
 import type { BareSettings } from './queue/amqp.ts'
+import { backlogs } from './queue/backlog.ts'
 import type { BenchQueue } from './queue/contender.ts'
 import { failingKeys } from './queue/failing-keys.ts'
 import { measured, onPostgres, onRabbitmq } from './queue/headrace.ts'
@@ -109,5 +110,6 @@ export default bench('queue', {
     idleLatency(),
     ...joiningConsumers(),
     ...failingKeys(),
+    ...backlogs(),
   ],
 })

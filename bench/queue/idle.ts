@@ -10,29 +10,36 @@ const messages = 150
 /** Longer than any of them needs, so that each message finds the queue idle. */
 const pauseMs = 8
 
+/** Starts a consumer, and gives the way to measure a round. */
+export async function idleConsumer(queue: Queue) {
+  let handled = (): void => {}
+  const consumption = await queue.consumer.run(topic, () => handled())
+  async function measure(quick: boolean) {
+    const latencies = recordLatencies()
+    for (let number = 0; number < (quick ? 20 : messages); number++) {
+      await new Promise((resolve) => setTimeout(resolve, pauseMs))
+      const order = orderOf(number)
+      const arrived = new Promise<void>((resolve) => {
+        handled = resolve
+      })
+      const started = performance.now()
+      const published = queue.producer.publish(topic, order, { key: order.sku })
+      await arrived
+      latencies.record(performance.now() - started)
+      await published
+    }
+    const measured = latencies.percentiles()
+    return { value: measured.p50Ms, p99: measured.p99Ms, ...measured }
+  }
+  return { consumption, measure }
+}
+
 function idle(open: (directory: string, url: string) => Promise<Queue>, server?: Shared): Opening {
   return async ({ directory }) => {
     const queue = await open(directory, (await server?.enter()) ?? '')
-    let handled = (): void => {}
-    const consumption = await queue.consumer.run(topic, () => handled())
+    const { consumption, measure } = await idleConsumer(queue)
     return {
-      async run({ quick }) {
-        const latencies = recordLatencies()
-        for (let number = 0; number < (quick ? 20 : messages); number++) {
-          await new Promise((resolve) => setTimeout(resolve, pauseMs))
-          const order = orderOf(number)
-          const arrived = new Promise<void>((resolve) => {
-            handled = resolve
-          })
-          const started = performance.now()
-          const published = queue.producer.publish(topic, order, { key: order.sku })
-          await arrived
-          latencies.record(performance.now() - started)
-          await published
-        }
-        const measured = latencies.percentiles()
-        return { value: measured.p50Ms, p99: measured.p99Ms, ...measured }
-      },
+      run: ({ quick }) => measure(quick),
       async close() {
         await consumption.close()
         await queue.close()

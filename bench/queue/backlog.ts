@@ -1,0 +1,95 @@
+/** What a million waiting messages cost on PostgreSQL: for another topic, and for their own consumers. Each contender has its own database. */
+import type { Queue } from 'headrace/queue'
+import pg from 'pg'
+import { type Comparison, comparison, inLanes, type Opening, perSecond } from '../harness.ts'
+import { orderOf } from './contender.ts'
+import { measured, onPostgres, publishersAtOnce, topic } from './headrace.ts'
+import { idleConsumer } from './idle.ts'
+import { newDatabase, postgresql, type Shared } from './servers.ts'
+
+const million = 1_000_000
+const few = 50_000
+const sized = (count: number, quick: boolean): number => (quick ? count / 50 : count)
+
+/** Without keys, so all of them are in one partition. */
+const publish = (queue: Queue, name: string, count: number): Promise<void> =>
+  inLanes(count, publishersAtOnce, (number) => queue.producer.publish(name, orderOf(number)))
+
+async function open(server: Shared) {
+  const url = await newDatabase(await server.enter())
+  const queue = await onPostgres(url)
+  const admin = new pg.Client(url)
+  // An interrupted run stops the server first.
+  admin.on('error', () => {})
+  await admin.connect()
+  return {
+    queue,
+    /** What autovacuum does within a minute, and would do in the time of the other contender. */
+    vacuum: () => admin.query('vacuum analyze headrace_queue_message'),
+    async close() {
+      await Promise.all([queue.close(), admin.end()])
+      await server.leave()
+    },
+  }
+}
+
+function beside(server: Shared, backlog: number): Opening {
+  return async ({ quick }) => {
+    const { queue, vacuum, close } = await open(server)
+    await queue.declare('backlog')
+    await publish(queue, 'backlog', sized(backlog, quick))
+    await vacuum()
+    return {
+      async run() {
+        const count = sized(few, quick)
+        const value = await perSecond(count, () => Promise.all([measured(queue).consume(count), publish(queue, topic, count)]))
+        const { consumption, measure } = await idleConsumer(queue)
+        const latencies = await measure(quick)
+        await consumption.close()
+        await vacuum()
+        return { ...latencies, value }
+      },
+      close,
+    }
+  }
+}
+
+function draining(server: Shared, backlog: number): Opening {
+  return async ({ quick }) => {
+    const { queue, vacuum, close } = await open(server)
+    return {
+      async run({ index }) {
+        const count = sized(index < 0 ? few : backlog, quick)
+        await publish(queue, topic, count)
+        await vacuum()
+        const rate = await measured(queue).consume(count)
+        await vacuum()
+        return rate
+      },
+      close,
+    }
+  }
+}
+
+export function backlogs(): Comparison[] {
+  const server = postgresql()
+  return [
+    comparison({
+      unit: 'messages/s',
+      contenders: { beside: beside(server, million), alone: beside(server, 0) },
+      figures: [
+        { name: 'PostgreSQL, a topic beside a million', of: 'beside' },
+        { name: 'PostgreSQL, a topic beside a million over alone, rate', ratio: ['beside', 'alone'], goal: { atLeast: 0.9 } },
+        { name: 'PostgreSQL, a topic beside a million over alone, p50', ratio: ['beside', 'alone'], take: 'p50Ms', goal: { atMost: 2 } },
+      ],
+    }),
+    comparison({
+      unit: 'messages/s',
+      contenders: { million: draining(server, million), few: draining(server, few) },
+      figures: [
+        { name: 'PostgreSQL, a million drain', of: 'million' },
+        { name: 'PostgreSQL, a million drain over a small backlog', ratio: ['million', 'few'], goal: { atLeast: 0.8 } },
+      ],
+    }),
+  ]
+}
