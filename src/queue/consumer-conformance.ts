@@ -330,7 +330,7 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
     )
 
     it(
-      'get the message of a schedule once for each time, from however many processes, and the last one that all missed',
+      'get the message of a schedule once for each time, from however many processes, and after it was changed back',
       staged(async ({ topic, member }) => {
         const members = [await member(), await member(), await member()]
         const seen: string[] = []
@@ -344,9 +344,8 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
         await pause(1_500)
         const before = seen.length
         assert.equal(new Set(seen).size, before)
-        // All of them were away for a moment.
         await (await member()).queue.schedule(name, every('* * * * * *'))
-        await until('the one that was missed is there', () => seen.length > before)
+        await until('the next one is there', () => seen.length > before)
       }),
     )
 

@@ -26,6 +26,7 @@
  */
 import { HeadraceError } from '../std/errors.ts'
 import type { OldCapabilities } from '../deprecated/queue/capabilities.ts'
+import type { ScheduleRule } from './schedule-contract.ts'
 
 export interface QueueCapabilities extends OldCapabilities {
   /** A lease ends `ttlMs` after its last extension. Without it (RabbitMQ) a lease ends with the connection of its holder. */
@@ -245,11 +246,11 @@ export interface QueueTopic {
    */
   append(messages: readonly NewMessage[]): Promise<Appended[]>
   /**
-   * Appends the message of a schedule for a time, unless that was done for this
-   * time or a later one. The first call for a schedule appends nothing: it begins
-   * with the next time. 'queue-full' leaves the time open: try again.
+   * Does what `rule` makes of the record of a schedule, with no other change of that
+   * record in between. 'queue-full' leaves the record as it is: try again. Without a
+   * rule it appends when `at` is later than all times before, but not at the first call.
    */
-  appendDue(schedule: string, at: number, message: NewMessage): Promise<void>
+  appendDue(schedule: string, at: number, message: NewMessage, rule?: ScheduleRule): Promise<void>
   /**
    * `append` in a transaction of the user's, on a client of theirs: the messages
    * are there if and only if it commits. Where the engine can.

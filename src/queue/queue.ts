@@ -46,6 +46,7 @@ import {
 } from './options.ts'
 import { placeOf } from './partition.ts'
 import type { BatchHandler } from './run-options.ts'
+import type { ScheduleRule } from './schedule-contract.ts'
 import { type Schedule, Schedules } from './schedules.ts'
 import { type Published, TopicProducer } from './producer.ts'
 import { admin, type TopicAdmin } from './topic-admin.ts'
@@ -157,7 +158,7 @@ class MessageQueue implements Queue {
     const onError = (error: HeadraceError): void => tellError(options.onError, error)
     this.#companion = options.companion === undefined ? null : new Companion(createQueue({ engine: options.companion, onError }), this)
     this.#schedules = new Schedules({
-      append: (name, at, schedule) => this.#appendDue(name, at, schedule),
+      append: (...due) => this.#appendDue(...due),
       onError,
     })
     this.#life.atClose(
@@ -272,10 +273,15 @@ class MessageQueue implements Queue {
     }
   }
 
-  async #appendDue(name: string, at: Date, { topic, message, cron: _, timezone: __, ...publishing }: Schedule): Promise<void> {
+  async #appendDue(
+    name: string,
+    at: Date,
+    { topic, message, cron: _, timezone: __, ...publishing }: Schedule,
+    rule: ScheduleRule,
+  ): Promise<void> {
     const { topic: known } = await this.#known(topic)
     const options = { ...publishing, id: `${name}@${at.toISOString()}` }
-    await known.appendDue(name, at.getTime(), newMessage(message, options, known, this.#limits.messageBytesMax, Date.now()))
+    await known.appendDue(name, at.getTime(), newMessage(message, options, known, this.#limits.messageBytesMax, Date.now()), rule)
   }
 
   async #run(name: string, handler: BatchHandler, given: RunOptions): Promise<Consumption> {

@@ -3,20 +3,21 @@
  *
  * Every process that knows a schedule looks at its clock, and asks the engine to
  * append the message for that time. The engine does so for the first of them
- * (`appendDue`), and writes down the time with the message. So it happens once
- * over all processes, and whoever starts after a time that everybody missed makes
- * good the last one.
+ * (`appendDue`), and writes down the time with the message (`schedule-record.ts`). So
+ * it happens once over all processes, and whoever starts after a time that everybody
+ * missed makes good the last one.
  */
-import type { Cron } from 'croner'
 import { pause } from '../std/backoff.ts'
 import { checkNames } from '../std/bounds.ts'
 import { detach } from '../std/detach.ts'
-import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
 import { insist, isPassing } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import { errorMessage } from '../std/thrown.ts'
 import { checkQueueName, queueClosed } from './contract.ts'
 import type { PublishOptions } from './message.ts'
+import type { ScheduleRule } from './schedule-contract.ts'
+import { atStart, whenDue } from './schedule-record.ts'
+import { type ScheduleTimes, scheduleTimes } from './schedule-times.ts'
 
 export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'headers'> {
   readonly topic: string
@@ -28,8 +29,8 @@ export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'hea
 }
 
 export interface SchedulesOptions {
-  /** Appends the message of a schedule for a time, unless that is done. */
-  append(name: string, at: Date, schedule: Schedule): Promise<void>
+  /** Appends the message of a schedule for a time, if the rule says so. */
+  append(name: string, at: Date, schedule: Schedule, rule: ScheduleRule): Promise<void>
   onError(error: HeadraceError): void
 }
 
@@ -63,17 +64,18 @@ export class Schedules {
       checkQueueName('schedule', name)
       checkNames(`The schedule '${name}'`, schedule, ['topic', 'cron', 'timezone', 'message', 'key', 'priority', 'headers'])
       const own = { ...schedule }
-      const cron = await parsed(name, own)
+      const times = await scheduleTimes(name, own.cron, own.timezone)
       this.#life.check()
-      const last = cron.previousRuns(1)[0] ?? new Date()
-      await this.#append(name, last, own, this.#life, (why, tries) => isPassing(why) && tries < startTriesMax)
+      const now = Date.now()
+      const begin = (): Promise<void> => this.#options.append(name, new Date(times.upTo(now) ?? now), own, atStart(times, now))
+      await this.#insist(begin, this.#life, (why, tries) => isPassing(why) && tries < startTriesMax)
       this.#life.check()
       const before = this.#running.get(name)
       if (before !== undefined && before.call > call) return
       before?.life.end()
       const life = new Lifetime()
       this.#running.set(name, { call, life })
-      detach(this.#life.keep(this.#run(name, own, cron, last, life)))
+      detach(this.#life.keep(this.#run(name, own, times, now, life)))
     })
   }
 
@@ -83,46 +85,29 @@ export class Schedules {
     return this.#life.close()
   }
 
-  async #run(name: string, schedule: Schedule, cron: Cron, last: Date, life: Lifetime): Promise<void> {
-    let done = last.getTime()
-    for (let from = done; !life.isOver; from = Math.max(done, Date.now())) {
-      const at = cron.nextRun(new Date(from))
-      if (at === null) return
+  async #run(name: string, schedule: Schedule, times: ScheduleTimes, began: number, life: Lifetime): Promise<void> {
+    for (let from = began; !life.isOver; from = Date.now()) {
+      const next = times.after(from)
+      if (next === null) return
+      let now = Date.now()
       // A clock that is set back may have an earlier time before it.
-      const isSetBack = (): boolean => from > done && Date.now() < from
-      while (at.getTime() > Date.now() && !life.isOver && !isSetBack())
-        await pause(Math.min(at.getTime() - Date.now(), lookEveryMs), life.signal)
-      if (life.isOver || at.getTime() > Date.now()) continue
+      for (; from <= now && now < next && !life.isOver; now = Date.now()) await pause(Math.min(next - now, lookEveryMs), life.signal)
+      if (life.isOver || now < next) continue
+      // The last of the times that have passed: if the clock has jumped by mistake, the first is still to come.
+      const at = times.upTo(now) ?? next
+      const append = (): Promise<void> => this.#options.append(name, new Date(at), schedule, whenDue(times, at))
       // Any error may pass here, and each is told: somebody may declare the topic again. Only an end gets through.
-      await this.#append(name, at, schedule, life, () => true).catch(() => life.end())
-      done = at.getTime()
+      await this.#insist(append, life, () => true).catch(() => life.end())
     }
   }
 
-  async #append(
-    name: string,
-    at: Date,
-    schedule: Schedule,
-    { signal }: Lifetime,
-    goesOn: (why: HeadraceError, tries: number) => boolean,
-  ): Promise<void> {
+  async #insist(append: () => Promise<void>, { signal }: Lifetime, goesOn: (why: HeadraceError, tries: number) => boolean): Promise<void> {
     const passes = (error: unknown, tries: number): boolean => {
       const why = headraceErrorOf(error, 'internal')
       if (why.code === 'queue-closed' || !goesOn(why, tries)) throw why
       this.#options.onError(why)
       return true
     }
-    await insist(() => this.#options.append(name, at, schedule), { passes, signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
-  }
-}
-
-async function parsed(name: string, { cron, timezone = 'UTC' }: Schedule): Promise<Cron> {
-  const { Cron } = await import('croner')
-  try {
-    const parsed = new Cron(cron, { timezone, paused: true })
-    parsed.nextRun()
-    return parsed
-  } catch (error) {
-    throw new HeadraceError('option-invalid', `The schedule '${name}' is not valid: ${errorMessage(error)}`)
+    await insist(append, { passes, signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
   }
 }

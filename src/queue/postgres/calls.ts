@@ -1,6 +1,7 @@
 /** The statements that the engine sends; the functions that they call are in `sql.ts`. */
 import { hiddenSql } from '../../connections/postgres/shared-tables.ts'
 import { trackHeader } from '../partition.ts'
+import { scheduleRecordSql } from './schedule-sql.ts'
 import { promotedMax, queueChannel, quoted, sharedQueue } from './sql.ts'
 import { upkeepCalls } from './upkeep-sql.ts'
 
@@ -26,7 +27,8 @@ export function queueCalls(schema: string) {
     topics: `select name from ${s}.headrace_queue_topic order by name`,
     groups: `select name from ${s}.headrace_queue_group where topic = $1 order by name`,
     append: `${call('append', 3)} ${unlessBehind('$2')}`,
-    appendDue: `select ${s}.headrace_queue_append_due($1, $2, $3, $4, $5) as state ${unlessBehind('array[$2::integer]')}`,
+    scheduleRecord: `select ${scheduleRecordSql(s, '$1::text')}::text as record`,
+    appendDue: `select ${s}.headrace_queue_append_scheduled($1, $2, $3, $4, $5, $6) as state ${unlessBehind('array[$2::integer]')}`,
     // In the order in which appends lock. `more`: another call has something to do.
     promote: `select ${s}.headrace_queue_promote($1, partition, name), more from (
       select partition, name, n > ${promotedMax} or count(*) over () > ${promotedPartsMax} as more

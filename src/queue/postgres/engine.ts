@@ -32,10 +32,12 @@ import {
   queueClosed,
 } from '../contract.ts'
 import { purgeInSteps } from '../purge.ts'
+import { afterLatest } from '../schedule-contract.ts'
 import { QueueAppends } from './appends.ts'
 import { QueueClient } from './client.ts'
 import { PostgresLease } from './lease.ts'
 import { appendedOf, messageIn, rowOf } from './rows.ts'
+import { recordChanged } from './schedule-sql.ts'
 import { callWithin } from './transaction.ts'
 import { Upkeep } from './upkeep.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
@@ -174,10 +176,26 @@ class PostgresTopic implements QueueTopic {
     return this.#appends.append(messages)
   }
 
-  async appendDue(schedule: string, at: number, message: NewMessage): Promise<void> {
-    const values = [this.#n, message.partition, JSON.stringify(rowOf(message)), schedule, at]
-    const rows = await this.#appends.placing.append(this.#client.calls.appendDue, values, [message.partition])
-    if (appendedOf(rows[0]?.['state']) === 'full') throw topicFull(this.name)
+  async appendDue(schedule: string, at: number, message: NewMessage, rule = afterLatest(at)): Promise<void> {
+    const { calls, timeoutMs } = this.#client
+    for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; ) {
+      const record = (await this.#client.query(calls.scheduleRecord, [schedule])).rows[0]?.['record'] as string
+      const { appends, changes } = rule(JSON.parse(record))
+      if (!appends && Object.keys(changes).length === 0) return
+      const values = [
+        this.#n,
+        message.partition,
+        appends ? JSON.stringify(rowOf(message)) : null,
+        schedule,
+        record,
+        JSON.stringify(changes),
+      ]
+      const [row] = await this.#appends.placing.append(calls.appendDue, values, [message.partition])
+      if (Number(row?.['state']) === recordChanged) continue
+      if (appendedOf(row?.['state']) === 'full') throw topicFull(this.name)
+      return
+    }
+    throw new HeadraceError('engine-timeout', `Other processes kept changing the schedule '${schedule}' for ${timeoutMs} ms. Try again.`)
   }
 
   async appendWithin(transaction: unknown, messages: readonly NewMessage[]): Promise<Appended[]> {

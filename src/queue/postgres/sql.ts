@@ -26,6 +26,7 @@ import { countGone, headOf, here, nowMs, onePlan, unplaced, withId } from './pla
 import { readingFunctions } from './reading-sql.ts'
 import { messageColumns as names, outside, tablesOfVersion1, tablesOfVersion3 } from './tables.ts'
 import { isFirstFormat, lockTablesInUse, queueUpgrade } from './upgrade.ts'
+import { scheduleFunctions } from './schedule-sql.ts'
 
 export const queueChannel = 'headrace_queue'
 
@@ -169,7 +170,8 @@ begin
   )
   select placed.ord, case when keeps then 0 when waits or kept then 1 else 2 end from placed order by placed.ord;
 end $$;
-
+${scheduleFunctions(s)}
+-- Only nodes of earlier releases call this.
 -- Appends the message of a schedule for a time, unless that was done for this time or a later one; a full partition leaves the time open. State as of append; 1 when it was done.
 create or replace function ${s}.headrace_queue_append_due(p_topic integer, p_partition integer, p_message json, p_schedule text, p_at bigint)
 returns integer language plpgsql ${onePlan} as $$

@@ -26,6 +26,7 @@ import {
 import { pause } from '../../std/backoff.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { allPartitions, lowestPartition } from '../partition.ts'
+import { afterLatest, scheduleFields } from '../schedule-contract.ts'
 import { Appending } from './appending.ts'
 import { answered, stateOf, withChannel } from './calls.ts'
 import type { RabbitConnection } from './connection.ts'
@@ -47,7 +48,7 @@ import { againName, leaseName, messagesName, scheduleName } from './topology.ts'
 import { delayed } from './waiting.ts'
 import { propertiesOf } from './wire.ts'
 
-/** Under this name the record of a schedule has the time at which it was last due. */
+/** The fields of the record of a schedule are notes whose names begin with this. */
 const dueNote = 'due'
 /** Between two questions for a schedule that another process has, in milliseconds. */
 const heldPauseMs = 200
@@ -117,17 +118,19 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return answers
   }
 
-  async appendDue(schedule: string, at: number, message: NewMessage): Promise<void> {
+  async appendDue(schedule: string, at: number, message: NewMessage, rule = afterLatest(at)): Promise<void> {
     const deadline = performance.now() + this.options.timeoutMs
     for (;;) {
       this.#life.check()
       const token = await this.#leaseQueues.claim(scheduleName(schedule))
       if (token !== null) {
         try {
-          const { attempts: last } = token.triesOf(dueNote)
-          if (last >= at) return
-          if (last > 0 && (await this.append([message]))[0] === 'full') throw topicFull(this.name)
-          await token.note([[dueNote, { attempts: at, crashes: 0 }]])
+          const { appends, changes } = rule(
+            Object.fromEntries(scheduleFields.map((field) => [field, token.triesOf(dueNote + field).attempts])),
+          )
+          if (appends && (await this.append([message]))[0] === 'full') throw topicFull(this.name)
+          const notes = Object.entries(changes).map(([field, attempts]) => [dueNote + field, { attempts, crashes: 0 }] as const)
+          if (notes.length > 0) await token.note(notes)
           return
         } finally {
           await token.release(token.base)

@@ -72,8 +72,8 @@ export const queueStatements = {
   purge: `delete from message where ${here} and position between 1 and (
     select max(position) from (select position from message where ${here} and position between 1 and ?4 order by position limit ?5))`,
 
-  lastDue: 'select at from schedule where name = ?1',
-  wasDue: 'insert into schedule (name, at) values (?1, ?2) on conflict do update set at = ?2',
+  scheduleRecord: "select substr(name, length(?1) + 1) as field, at from schedule where name >= ?1 and name < ?1 || '!'",
+  setScheduleField: 'insert into schedule (name, at) values (?1, ?2) on conflict do update set at = ?2',
 
   status: 'select status from status where topic = ?1 and name = ?2 and id = ?3',
   keepStatus: `insert into status (topic, name, id, status, until) values (?1, ?2, ?3, ?4, ?5)

@@ -25,6 +25,7 @@ import { allPartitions } from '../partition.ts'
 import { purgedMax } from '../purge.ts'
 import { rangesOf } from '../ranges.ts'
 import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
+import type { ScheduleRule } from '../schedule-contract.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { isHeld, type LeasedPartition, placeOf, StoredLeases } from './stored-leases.ts'
 
@@ -120,11 +121,11 @@ export class QueueStore {
     return answers
   }
 
-  appendDue(topic: TopicRow, schedule: string, at: number, message: NewMessage): void {
-    const last = this.#sql.lastDue.get(schedule) as { at: number } | undefined
-    if (last !== undefined && last.at >= at) return
-    if (last !== undefined && this.append(topic, [message], Date.now())[0] === 'full') throw topicFull(topic.name)
-    this.#sql.wasDue.run(schedule, at)
+  appendDue(topic: TopicRow, schedule: string, message: NewMessage, rule: ScheduleRule): void {
+    const rows = this.#sql.scheduleRecord.all(schedule) as { field: string; at: number }[]
+    const { appends, changes } = rule(Object.fromEntries(rows.map(({ field, at }) => [field, at])))
+    if (appends && this.append(topic, [message], Date.now())[0] === 'full') throw topicFull(topic.name)
+    for (const [field, value] of Object.entries(changes)) this.#sql.setScheduleField.run(schedule + field, value)
   }
 
   /** When the next delayed message is due; Infinity when there is none. */

@@ -14,6 +14,7 @@ import {
 } from '../contract.ts'
 import { isTracked } from '../partition.ts'
 import { purgeInSteps } from '../purge.ts'
+import { afterLatest } from '../schedule-contract.ts'
 import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
 import type { TopicRow } from './rows.ts'
 
@@ -38,8 +39,8 @@ export class SqliteTopic implements QueueTopic {
     return this.#engine.step(true, () => store.append(this.#current(), messages, Date.now()), touched)
   }
 
-  appendDue(schedule: string, at: number, message: NewMessage): Promise<void> {
-    return this.#engine.step(true, () => this.#engine.store.appendDue(this.#current(), schedule, at, message))
+  appendDue(schedule: string, at: number, message: NewMessage, rule = afterLatest(at)): Promise<void> {
+    return this.#engine.step(true, () => this.#engine.store.appendDue(this.#current(), schedule, message, rule))
   }
 
   async lease(options: LeaseOptions): Promise<QueueLease | null> {

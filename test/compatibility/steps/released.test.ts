@@ -23,7 +23,7 @@ const digests: Readonly<Record<string, string>> = {
   'postgres queue 1': '70D1JBvFxVfX',
   'postgres queue 1, functions': 'hT0o06MO67un',
   'postgres queue 3': 'fM4QABipAKeB',
-  'postgres queue 3, functions': '9cZl_a5jSd2x',
+  'postgres queue 3, functions': '2YqdUAZSw4z6',
   'postgres queue from the first release': 'LjSFQXPRmles',
   'postgres sagas 1': 'FHYX2IBbFVku',
   'sqlite barrier 1': '7tSRt_Jb3yAt',

@@ -1,0 +1,35 @@
+/** The record of a schedule (`../schedule-record.ts`): a row for each field. The row of the bare name is its lock. */
+import { onePlan } from './plans.ts'
+
+/** What `headrace_queue_append_scheduled` answers when the record is no longer the one that was read. */
+export const recordChanged = -1
+
+/** The record as one jsonb. Its rows are the name alone or followed by a space, and `!` comes right after the space. */
+export const scheduleRecordSql = (s: string, name: string): string =>
+  `(select coalesce(jsonb_object_agg(substr(name, length(${name}) + 1), at), '{}') from ${s}.headrace_queue_schedule
+    where name >= ${name} and name < ${name} || '!')`
+
+export const scheduleFunctions = (s: string): string => `
+-- Changes the record of a schedule and appends its message, if there is one; a full partition leaves the record as it is. State as of append; 1 without a message.
+create or replace function ${s}.headrace_queue_append_scheduled(p_topic integer, p_partition integer, p_message json, p_schedule text, p_read jsonb, p_changes jsonb)
+returns integer language plpgsql ${onePlan} as $$
+declare
+  done integer := 1;
+begin
+  if p_read -> '' is null then
+    insert into ${s}.headrace_queue_schedule (name, at) values (p_schedule, 0) on conflict do nothing;
+    if not found then return ${recordChanged}; end if;
+  else
+    perform 1 from ${s}.headrace_queue_schedule where name = p_schedule for update;
+    if ${scheduleRecordSql(s, 'p_schedule')} <> p_read then return ${recordChanged}; end if;
+  end if;
+  if p_message is not null then
+    select a.state into done from ${s}.headrace_queue_append(p_topic, array[p_partition], json_build_array(p_message)) a;
+  end if;
+  if done < 2 then
+    insert into ${s}.headrace_queue_schedule (name, at) select p_schedule || key, value::bigint from jsonb_each_text(p_changes)
+    on conflict (name) do update set at = excluded.at;
+  end if;
+  return done;
+end $$;
+`

@@ -1,0 +1,90 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { afterLatest, scheduleFields, type ScheduleRule } from './schedule-contract.ts'
+import { atStart, whenDue } from './schedule-record.ts'
+import { scheduleTimes } from './schedule-times.ts'
+
+const hour = (count: number): number => Date.UTC(2027, 0, 1) + count * 3_600_000
+const hourly = await scheduleTimes('s', '0 * * * *')
+const halfHourly = await scheduleTimes('s', '*/30 * * * *')
+
+/** Whether each rule in turn has published. */
+function appended(...rules: ScheduleRule[]): boolean[] {
+  const record = {}
+  return rules.map((rule) => {
+    const { appends, changes } = rule(record)
+    expect(scheduleFields).toEqual(expect.arrayContaining(Object.keys(changes)))
+    Object.assign(record, changes)
+    return appends
+  })
+}
+
+describe('the record of a schedule', () => {
+  it('lets each time out exactly once, however far the clocks differ', () => {
+    const clocks = fc.array(fc.integer({ min: 1, max: 60 }), { minLength: 1, maxLength: 5 })
+    fc.assert(
+      fc.property(clocks, fc.array(fc.nat(), { minLength: 60, maxLength: 100 }), ([...hours], turns) => {
+        const due = turns.map((turn) => (hours[turn % hours.length] as number)++)
+        const [, ...answers] = appended(atStart(hourly, hour(0)), ...due.map((at) => whenDue(hourly, hour(at))))
+        expect(answers).toEqual(due.map((at, index) => due.indexOf(at) === index))
+      }),
+      { numRuns: 15 },
+    )
+  })
+
+  it('goes on after a first start, or a release, whose clock was ahead', () => {
+    for (const ahead of [atStart(hourly, hour(900)), afterLatest(hour(900))])
+      expect(appended(ahead, atStart(hourly, hour(0.1)), whenDue(hourly, hour(1)))).toEqual([false, false, true])
+  })
+
+  it('lets two definitions run side by side, with their common times once', () => {
+    const starts = [hourly, halfHourly, hourly, halfHourly].map((times) => atStart(times, hour(0.6)))
+    const due = [whenDue(hourly, hour(1)), whenDue(halfHourly, hour(1)), whenDue(halfHourly, hour(1.5)), whenDue(hourly, hour(2))]
+    expect(appended(...starts, ...due)).toEqual([false, false, false, false, true, false, true, true])
+  })
+
+  it('takes no time away from a running process when another definition starts just then', () => {
+    for (const due of [whenDue(hourly, hour(2)), afterLatest(hour(2))])
+      expect(appended(atStart(hourly, hour(0)), whenDue(hourly, hour(1)), atStart(halfHourly, hour(2) + 1), due).slice(2)).toEqual([
+        false,
+        true,
+      ])
+  })
+
+  it('makes good one time after each outage, also when the next start has a slower clock', () => {
+    const outages = Array.from({ length: 40 }, (_, index) => hour(5 * index + 5))
+    const starts = outages.flatMap((at) => [atStart(hourly, at), atStart(hourly, at - 1)])
+    expect(appended(atStart(hourly, hour(0)), ...starts).slice(1)).toEqual(outages.flatMap(() => [true, false]))
+  })
+
+  it('sees that a release had another definition', () => {
+    expect(appended(afterLatest(hour(0.5)), atStart(hourly, hour(3)), atStart(hourly, hour(3.1)))).toEqual([false, false, false])
+  })
+
+  it('publishes nothing before the first time, however often it starts', async () => {
+    const once = await scheduleTimes('s', '0 0 5 1 1 * 2027')
+    expect(appended(...[1, 2, 6, 7].map((at) => atStart(once, hour(at))))).toEqual([false, false, true, false])
+  })
+})
+
+describe('the times around a change of the clocks, in minutes from it', () => {
+  it.each([
+    ['Europe/Berlin', '2027-10-31T01:00Z', '15,45 2 * * *', [-45, -15]],
+    ['Europe/Berlin', '2027-10-31T01:00Z', '30 1-3 * * *', [-30]],
+    ['Europe/Berlin', '2027-10-31T01:00Z', '*/30 * * * *', [-30, 0, 30]],
+    ['Europe/Berlin', '2027-10-31T01:00Z', '15 * * * *', [-45, 15]],
+    ['Europe/Berlin', '2027-03-28T01:00Z', '15,45 2 * * *', [0]],
+    ['Europe/Berlin', '2027-03-28T01:00Z', '15 * * * *', [-45, 15]],
+    ['Australia/Lord_Howe', '2027-04-03T15:00Z', '15,45 1 * * *', [-45, -15]],
+    ['Australia/Lord_Howe', '2027-04-03T15:00Z', '*/30 * * * *', [-30, 0, 30]],
+    ['Australia/Lord_Howe', '2027-10-02T15:30Z', '15,45 2 * * *', [0, 15]],
+    ['America/Santiago', '2021-09-05T04:00Z', '@daily', [0]],
+  ])('are the same from wherever a process starts: %s, %s, %s', async (zone, change, cron, minutes) => {
+    const times = await scheduleTimes('s', cron, zone)
+    const at = (minute: number): number => Date.parse(change) + minute * 60_000
+    for (let minute = -60; minute < 60; minute += 5) {
+      expect(Math.min(times.after(at(minute)) ?? 0, at(60))).toBe(at(minutes.find((each) => each > minute) ?? 60))
+      expect(Math.max(times.upTo(at(minute)) ?? 0, at(-60))).toBe(at(minutes.findLast((each) => each <= minute) ?? -60))
+    }
+  })
+})
