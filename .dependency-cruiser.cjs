@@ -82,7 +82,7 @@ module.exports = {
           '^src/$1/$2/',
           '^src/cache/l2/record.ts',
           '^src/databases/sql/',
-          '^src/queue/(?:partition|purge|ranges|repeated-id).ts',
+          '^src/queue/(?:partition|purge|ranges|job|repeated-id).ts',
           contract,
         ],
       },

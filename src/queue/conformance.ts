@@ -11,7 +11,6 @@ import type { ErrorCode } from '../std/error-table.ts'
 import { HeadraceError } from '../std/errors.ts'
 import {
   type DeadMessage,
-  type Death,
   type LeaseOptions,
   type NewMessage,
   type Priority,
@@ -24,9 +23,11 @@ import {
   sharedPartition,
   type TakeOptions,
 } from './contract.ts'
-import { type ConsumerHarness, consumerConformance, type QueueRunner } from './consumer-conformance.ts'
+import { consumerConformance } from './consumer-conformance.ts'
+import type { ConsumerHarness, QueueRunner } from './stage-conformance.ts'
+import { statusConformance } from './status-conformance.ts'
 import { outboxConformance } from './outbox-conformance.ts'
-import { allPartitions, partitionOf, placeOf, priorityHeader, trackHeader } from './partition.ts'
+import { allPartitions, partitionOf, placeOf, priorityHeader } from './partition.ts'
 import { pause } from '../std/backoff.ts'
 
 export interface QueueHarness extends ConsumerHarness {
@@ -93,6 +94,7 @@ const reason = { code: 'handler-failed', message: 'it did not work', attempts: 3
 export function queueConformance(runner: QueueRunner, name: string, harness: QueueHarness): void {
   engineConformance(runner, name, harness)
   consumerConformance(runner, name, harness)
+  statusConformance(runner, name, harness)
   outboxConformance(runner, name, harness)
 }
 
@@ -538,19 +540,6 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       const again = await next()
       assert.deepEqual([again.id, again.partition, again.headers, again.redriven], [urgent.id, partition, headers, 1])
       await own.acknowledge([again])
-    })
-
-    it('names the tracked messages of a redrive, as they died', async ({ topic, lease }) => {
-      const tracked = message({ headers: { [trackHeader]: '1' } })
-      await topic.append([message(), tracked])
-      const own = await lease()
-      for (const each of await taken(own, 2)) await own.bury(each, reason)
-      const told: unknown[] = []
-      const onTracked = (deaths: readonly Death[]) =>
-        told.push(...deaths.map(({ id, publishedAt, redriven }) => [id, publishedAt, redriven]))
-      assert.equal(await topic.redrive({ group: 'g', limit: 5, onTracked }), 2)
-      assert.equal(await topic.redrive({ group: 'g', limit: 5, onTracked }), 0)
-      assert.deepEqual(told, [[tracked.id, tracked.publishedAt, 0]])
     })
 
     it('counts the tries of a message anew whenever it is redriven', async ({ topic, lease }) => {

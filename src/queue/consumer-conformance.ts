@@ -6,88 +6,11 @@ import assert from 'node:assert/strict'
 import { inspect } from 'node:util'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
-import type { QueueEngine } from './contract.ts'
-import type { Delivery, PublishOptions } from './message.ts'
-import { type Consumer, createQueue, type Queue, type RunOptions } from './queue.ts'
-
-/** How long a test waits for what must come, in milliseconds: a bound for the test, not a promise. */
-const waitMs = 60_000
-/** A lease outlasts a pause of the whole process; what dead consumers had is free at once (`crash`). */
-const fast = { retryBaseMs: 1, retryMaxMs: 20, leaseTtlMs: 4_000, shareEveryMs: 50, drainTimeoutMs: 50 } as const
-
-/** What a test runner gives: `describe` and `it`. */
-export interface QueueRunner {
-  readonly describe: (name: string, define: () => void) => void
-  readonly it: { (name: string, run: () => Promise<void>): void; skip(name: string, run: () => Promise<void>): void }
-}
-
-export interface ConsumerHarness {
-  /** Opens one more client, as another process would, on the same store. The suite closes it. */
-  open(): Promise<QueueEngine>
-  /** Ends a client without a word, as kill -9 ends a process: nothing is released. Its leases have run out when this resolves, or end with its connection. */
-  crash(engine: QueueEngine): Promise<void>
-}
-
-let names = 0
-
-interface Member {
-  readonly engine: QueueEngine
-  readonly queue: Queue
-  run(handler: (delivery: Delivery<number>) => unknown, options?: RunOptions): ReturnType<Consumer['run']>
-}
-
-async function until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
-  for (const deadline = performance.now() + waitMs; !(await holds()); await pause(10))
-    assert.ok(performance.now() < deadline, `not within ${waitMs} ms: ${what}`)
-}
+import type { Delivery } from './message.ts'
+import { type ConsumerHarness, type Member, type QueueRunner, staging, until, waitMs } from './stage-conformance.ts'
 
 export function consumerConformance({ describe, it }: QueueRunner, name: string, harness: ConsumerHarness): void {
-  interface Stage {
-    readonly topic: string
-    readonly queue: Queue
-    /** One more process that may consume. */
-    member(): Promise<Member>
-    publish(count: number, keyOf: (index: number) => string | undefined): Promise<void>
-    /** Ends a member as kill -9 ends a process. */
-    kill(member: Member): Promise<void>
-    dead(): Promise<number[]>
-    depth(): Promise<number>
-  }
-
-  const staged =
-    (run: (stage: Stage) => Promise<void>, partitions = 4) =>
-    async (): Promise<void> => {
-      const topic = `c${process.pid}-${Date.now().toString(36)}-${names++}`
-      const open: Queue[] = []
-      const member = async (): Promise<Member> => {
-        const engine = await harness.open()
-        const queue = createQueue({ engine, onError: () => {} })
-        open.push(queue)
-        await queue.declare(topic, { partitions })
-        return { engine, queue, run: (handler, options) => queue.consumer.run(topic, handler, { ...fast, ...options }) }
-      }
-      try {
-        const { queue } = await member()
-        const admin = await queue.topic(topic)
-        await run({
-          topic,
-          queue,
-          member,
-          publish: async (count, keyOf) => {
-            const publish = (index: number): Promise<unknown> => {
-              const key = keyOf(index)
-              return queue.producer.publish(topic, index, key === undefined ? {} : { key })
-            }
-            await Promise.all(Array.from({ length: count }, (_, index) => publish(index)))
-          },
-          kill: ({ engine }) => harness.crash(engine),
-          dead: async () => (await admin.deadLetters()).map(({ message }) => Number(message.body)).sort((a, b) => a - b),
-          depth: async () => (await admin.counts()).reduce((sum, { depth }) => sum + depth, 0),
-        })
-      } finally {
-        await Promise.all(open.map((queue) => queue.close()))
-      }
-    }
+  const staged = staging(harness)
 
   describe(`consumers on ${name}`, () => {
     it(
@@ -363,47 +286,6 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
         await until('all are done', () => times.length === 60)
         const ms = Math.max(...times) - Math.min(...times)
         assert.ok(ms > 1_000, `60 calls took ${Math.round(ms)} ms`)
-      }),
-    )
-
-    it(
-      'tell whoever follows a message how far it is, what came of it, or why it died, in any process',
-      staged(async ({ topic, member }) => {
-        const [one, two, three] = [await member(), await member(), await member()]
-        const gate = deferred<void>()
-        const work = async ({ value, progress }: Delivery<number>): Promise<unknown> => {
-          if (value < 0) throw new Error('no such number')
-          progress({ half: value / 2 })
-          await gate.promise
-          return { double: value * 2 }
-        }
-        await two.run(work, { retries: 1 })
-        const publish = async (value: number, options: PublishOptions): Promise<string> =>
-          (await one.queue.producer.publish(topic, value, options)).id
-        const [id, keyed, dead, silent] = [
-          await publish(4, { track: true }),
-          await publish(6, { track: true, key: 'k' }),
-          await publish(-1, { track: true }),
-          await publish(8, {}),
-        ]
-        const [here, there] = [await one.queue.topic(topic), await three.queue.topic(topic)]
-        const seen: unknown[] = []
-        const open = { state: 'open', result: null, reason: null }
-        const ended = there.status(id, {
-          waitMs,
-          onProgress: (progress) => {
-            seen.push(progress)
-            gate.resolve()
-          },
-        })
-        assert.deepEqual(await ended, { state: 'done', progress: { half: 2 }, result: { double: 8 }, reason: null })
-        assert.deepEqual(seen, [{ half: 2 }])
-        assert.deepEqual((await here.status(keyed, { waitMs })).result, { double: 12 })
-        const { state, reason } = await here.status(dead, { waitMs })
-        assert.deepEqual([state, reason], ['dead', { code: 'handler-failed', message: 'no such number', attempts: 2 }])
-        // Nobody asked for this one.
-        await until('all are done', async () => (await there.counts()).every(({ depth }) => depth === 0))
-        assert.deepEqual(await there.status(silent, { waitMs: 20 }), { ...open, progress: null })
       }),
     )
 

@@ -108,6 +108,8 @@ export interface TopicOptions {
   readonly groups: readonly string[]
   /** Messages that one partition holds for its slowest group, delayed ones included; past it 'full'. A repeated declaration sets it anew. */
   readonly messagesMax: number
+  /** Whether each message is a job of its own (`job.ts`). A declaration without it keeps what is stored; false for a new topic. */
+  readonly reusesIds?: boolean | undefined
 }
 
 export interface LeaseOptions {
@@ -193,13 +195,22 @@ export interface DeadLetterQuery {
   readonly limit: number
 }
 
-/** What tells one death of a message from another. */
-export type Death = Pick<QueueMessage, 'id' | 'publishedAt' | 'redriven'>
-
 export interface RedriveOptions extends Pick<DeadLetterQuery, 'group' | 'limit'> {
   readonly letters?: readonly string[]
-  /** Hears of the tracked messages among those that are back, as they died. */
-  readonly onTracked?: (deaths: readonly Death[]) => void
+}
+
+/** What an engine knows of an id in a group, all of one moment. */
+export interface Standing {
+  /** As `keepStatus` was given it, or as the engine keeps it of a tracked message that it gives up. */
+  readonly status: string | null
+  /** The message that waits, is delayed or is being handled. 'gone': there is none. 'unseen': there may be one that the engine cannot see. */
+  readonly queued: Queued | 'gone' | 'unseen'
+}
+
+/** Tells a message from others of its id (`job.ts`). */
+export interface Queued {
+  readonly job: string
+  readonly stay: string
 }
 
 export interface PartitionCounts {
@@ -240,6 +251,8 @@ export interface QueueTopic {
   readonly partitions: number
   /** Made in the first format of its engine. Such a topic keeps the hash by which it places keys (`partition.ts`). */
   readonly isFirstFormat?: boolean
+  /** As stored when the topic was opened. */
+  readonly reusesIds?: boolean
   /**
    * Keeps messages durably, in the order given. The answers stand in the same
    * order. An engine that refuses all of them for one names that one: `isBlamed`.
@@ -287,14 +300,17 @@ export interface QueueTopic {
   /**
    * Keeps how a message stands, as a text, instead of what was kept before. For
    * `retentionMs`; where the engine counts no time (RabbitMQ), the newest of a
-   * topic are kept. Durable before an acknowledgement that follows.
+   * topic are kept. Durable before an acknowledgement that follows. An engine
+   * that holds several jobs of an id at once keeps a status for each `job`.
    */
-  keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void>
+  keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void>
   /** A small write that no consumer sees. Where an engine may answer reads while it refuses writes. */
   tryWrite?(group: string): Promise<void>
   /** What is kept of a message; null for nothing. */
-  status(group: string, id: string): Promise<string | null>
-  /** Where `status` answers from a copy: resolves when the copy has all that was kept before, or time is up. */
+  status(group: string, id: string, job?: string): Promise<string | null>
+  /** Of this job if the engine tells jobs apart, or else of the newest. Without it a message is taken to wait until its status has ended. */
+  standing?(group: string, id: string, job?: string): Promise<Standing>
+  /** Where `standing` answers from a copy: resolves when the copy has all that was kept before. */
   catchUpStatuses?(): Promise<void>
   /** Calls back whenever `status` may answer something else; returns the way to stop. */
   watchStatus(group: string, id: string, wake: () => void): Promise<() => void>
@@ -364,8 +380,9 @@ export function checkQueueName(what: 'topic' | 'group' | 'schedule', name: unkno
 }
 
 /** What every driver checks of a declaration. Throws 'topic-invalid' and 'option-invalid'. */
-export function checkTopic({ name, partitions, groups, messagesMax }: TopicOptions): void {
+export function checkTopic({ name, partitions, groups, messagesMax, reusesIds = false }: TopicOptions): void {
   checkQueueName('topic', name)
+  if (typeof reusesIds !== 'boolean') throw new HeadraceError('option-invalid', `reusesIds of topic '${name}' must be true or false.`)
   whole(`partitions of topic '${name}'`, partitions, partitionsLimit)
   whole(`messagesMax of topic '${name}'`, messagesMax, messagesMaxLimit)
   if (groups.length < 1 || groups.length > groupsLimit)

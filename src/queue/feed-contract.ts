@@ -16,6 +16,8 @@ export interface FeedItem {
   readonly body: string
   /** When it was written, in milliseconds since 1970. */
   readonly at: number
+  /** Tells it from other items of its id, where a feed can have such. */
+  readonly serial?: string
 }
 
 /** Why an item can never go out. */

@@ -13,7 +13,7 @@ import { bounded } from '../std/within.ts'
 import type { MessageHeaders, QueueLease } from './contract.ts'
 import type { Item } from './key-lanes.ts'
 import type { Delivery } from './message.ts'
-import type { Reporter } from './status.ts'
+import type { Reporter } from './reporter.ts'
 
 export class HandlerCall {
   readonly #timeoutMs: number

@@ -7,6 +7,7 @@ import assert from 'node:assert/strict'
 import { HeadraceError } from '../std/errors.ts'
 import { type QueueEngine, sharedPartition } from './contract.ts'
 import { createInbox, type InboxEngine, type Transact } from './inbox.ts'
+import { jobHeader } from './job.ts'
 import type { Delivery } from './message.ts'
 import { addToOutbox, startOutboxRelay } from './outbox.ts'
 import { createQueue } from './queue.ts'
@@ -67,6 +68,15 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       )
       assert.equal(await count(transact, `${topic}:a`), 1)
       assert.equal(await count(transact, `${topic}:b`), 1)
+    })
+
+    it('does each job of an id once, with the longest names', async () => {
+      const [topic, group, id] = [newName().padEnd(64, 't'), 'g'.repeat(64), 'i'.repeat(128)]
+      const done: unknown[] = []
+      const handle = createInbox({ engine, transact: harness.transact() }).once(({ value }) => done.push(value))
+      for (const value of ['1', '2', '1', '3', '2'])
+        await handle(delivery({ topic, group, id, value, partition: 1_023, headers: { [jobHeader]: value.padStart(48, '0') } }))
+      assert.deepEqual(done, ['1', '2', '3'])
     })
 
     it('remembers nothing of a handler that failed', async () => {

@@ -9,7 +9,7 @@
  *    database, whatever its consumer believes. The row is read with a shared
  *    lock that lasts to the commit, so handlers of one consumer run side by
  *    side, and a takeover waits for those that are in the middle.
- * 2. *The row of the message*, by its id: there already means done, and the
+ * 2. *The row of the message*, by its id and job: there already means done, and the
  *    handler is not called. Its unique key lets only one of two transactions
  *    commit.
  *
@@ -36,6 +36,7 @@ import { FencedError } from '../lock/contract.ts'
 import { sharedPartition } from './contract.ts'
 import { outages } from './failure.ts'
 import { Handed } from './handler-call.ts'
+import { jobOf, workName } from './job.ts'
 import type { Delivery } from './message.ts'
 import { scriptsOf } from '../connections/step-scripts.ts'
 import { inboxTables } from './tables-contract.ts'
@@ -256,7 +257,7 @@ const isOrdered = ({ partition }: Delivery): boolean => partition !== sharedPart
 const scopeOf = ({ topic, group, partition }: Delivery): string => `${topic}/${group}/${partition}`
 const epochsOf = (deliveries: readonly Delivery[]): Map<string, number> =>
   new Map(deliveries.filter(isOrdered).map((delivery) => [scopeOf(delivery), delivery.epoch]))
-const markOf = (delivery: Delivery): string => `${scopeOf(delivery)}/${delivery.id}`
+const markOf = (delivery: Delivery): string => `${scopeOf(delivery)}/${workName(delivery.id, jobOf(delivery))}`
 
 /** A statement put together from constants, as the tag of a template gets it. */
 export function template(...parts: readonly string[]): TemplateStringsArray {

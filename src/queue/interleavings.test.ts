@@ -560,11 +560,8 @@ describe('a status', () => {
     expect(await states(20_000)).toEqual(['dead', 'dead'])
   })
 
-  it('is open after a redrive of two letters of its id, whichever note would be kept last', async () => {
-    const { queue, name, admin } = await staged((topic) => {
-      const redrive = topic.redrive.bind(topic)
-      topic.redrive = (asked) => redrive({ ...asked, onTracked: (deaths) => asked.onTracked?.(deaths.toReversed()) })
-    })
+  it('is open after a redrive of two letters of its id', async () => {
+    const { queue, name, admin } = await staged()
     const consumption = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), fast)
     for (const letters of [1, 2]) {
       await pause(2)
@@ -598,6 +595,36 @@ describe('a status', () => {
     await consumption.close()
     await admin.resume()
     expect(await admin.status(id)).toMatchObject({ state: 'open', progress: null })
+  })
+
+  it.for(['done', 'dead'])('is %s only when the id of its job is free', async (state) => {
+    const [isAsked, gate] = [deferred<void>(), deferred<void>()]
+    const held =
+      <A extends unknown[]>(call: (...given: A) => Promise<void>) =>
+      async (...given: A) => {
+        isAsked.resolve()
+        await gate.promise
+        await call(...given)
+      }
+    const { queue, name, admin } = await staged(
+      eachLease((lease) => Object.assign(lease, { acknowledge: held(lease.acknowledge.bind(lease)), bury: held(lease.bury.bind(lease)) })),
+    )
+    await queue.consumer.run(name, () => state === 'done' || Promise.reject(new Unprocessable('no')), fast)
+    await queue.declare(name, { partitions: (await queue.engine.open(name)).partitions, reusesIds: true })
+    await queue.producer.publish(name, 1, { id: 'a' })
+    await isAsked.promise
+    const early = await admin.status('a', { waitMs: 20 })
+    gate.resolve()
+    expect([early.state, (await admin.status('a', { waitMs: 20_000 })).state]).toEqual(['open', state])
+    expect(await queue.producer.publish(name, 2, { id: 'a' })).toMatchObject({ duplicate: false })
+  })
+
+  it('is unknown when it has expired', async () => {
+    const { queue, name, admin } = await staged()
+    await queue.consumer.run(name, () => 'sent', { ...fast, statusRetentionMs: 1_000 })
+    const sent = async (id?: string) => admin.status((await queue.producer.publish(name, 1, { id, track: true })).id, { waitMs: 20_000 })
+    await sent('old')
+    await expect.poll(() => sent().then(() => admin.status('old')), soon).toMatchObject({ state: 'unknown' })
   })
 
   it('rejects with what its onProgress rejects with', async () => {

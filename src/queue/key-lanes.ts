@@ -13,7 +13,7 @@
 import type { QueueMessage, Tries } from './contract.ts'
 import { Deque } from '../std/deque.ts'
 import { readMessage } from './message.ts'
-import type { Reporter } from './status.ts'
+import type { Reporter } from './reporter.ts'
 
 export interface Item {
   readonly message: QueueMessage

@@ -17,10 +17,12 @@ import {
   type NewMessage,
   type Priority,
   type QueueMessage,
+  type QueueTopic,
   sharedPartitions,
 } from './contract.ts'
 import { isStorable } from '../std/text.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { asJob } from './job.ts'
 import { type Partitioning, placeOf, priorityHeader, trackHeader } from './partition.ts'
 
 export interface PublishOptions {
@@ -32,7 +34,7 @@ export interface PublishOptions {
   readonly delay?: number | undefined
   /** The moment before which nobody gets it: a schedule, on the clock of the engine. */
   readonly at?: Date | undefined
-  /** Names the message for good: publish it again under the same id after an error. 1 to 128 visible ASCII characters. Default: a new one. */
+  /** Names the message for good, unless its topic has `reusesIds`: publish it again under the same id after an error. 1 to 128 visible ASCII characters. Default: a new one. */
   readonly id?: string | undefined
   /** Attributes of CloudEvents, `traceparent`, and your own: texts by lower-case name. */
   readonly headers?: MessageHeaders | undefined
@@ -116,6 +118,10 @@ export function newMessage(value: unknown, options: PublishOptions, topic: Parti
     availableAt: dueAt(options, now),
   }
 }
+
+/** A message as one call of a publisher appends it: a new job where the topic reuses ids. */
+export const publication = (message: NewMessage, { reusesIds }: Pick<QueueTopic, 'reusesIds'>): NewMessage =>
+  reusesIds === true ? asJob(message, newId(message.publishedAt)) : message
 
 /** The message of the user, or why its body is none. */
 export function readMessage(message: QueueMessage): { readonly value: unknown } | { readonly malformed: string } {

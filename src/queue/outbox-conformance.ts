@@ -8,16 +8,12 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
-import { pause } from '../std/backoff.ts'
-import type { ConsumerHarness, QueueRunner } from './consumer-conformance.ts'
+import { type ConsumerHarness, type QueueRunner, until } from './stage-conformance.ts'
 import type { QueueEngine } from './contract.ts'
 import { Unprocessable } from './failure.ts'
 import { createInbox, inboxSchema, type Transact } from './inbox.ts'
 import { addToOutbox, type OutboxRelay, outboxSchema, type RelayOptions, startOutboxRelay } from './outbox.ts'
 import { createQueue } from './queue.ts'
-
-/** How long a test waits for what must come, in milliseconds: a bound for the test, not a promise. */
-const waitMs = 40_000
 
 let names = 0
 
@@ -32,11 +28,6 @@ interface Stage {
     readonly told: string[]
     relay(options?: Partial<RelayOptions>): OutboxRelay
   }>
-}
-
-async function until(what: string, holds: () => boolean | Promise<boolean>): Promise<void> {
-  for (const deadline = performance.now() + waitMs; !(await holds()); await pause(5))
-    assert.ok(performance.now() < deadline, `not within ${waitMs} ms: ${what}`)
 }
 
 async function declared(engine: QueueEngine, name: string, messagesMax = 1_000): Promise<() => Promise<number>> {
@@ -79,6 +70,33 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
   }
 
   describe(`inbox and outbox with ${name}`, () => {
+    for (const reusesIds of [false, true])
+      it(
+        reusesIds ? 'handle each job of an id where the topic reuses ids' : 'handle an id once, however often it is published',
+        staged(async ({ name: topicName, transact, process: another }) => {
+          const topic = topicName('assets')
+          const queue = createQueue({ engine: (await another()).engine })
+          try {
+            const admin = await queue.declare(topic, { partitions: 1, reusesIds })
+            const relay = (await another()).relay()
+            const handled: unknown[] = []
+            const consumption = await queue.consumer.run(
+              topic,
+              createInbox({ engine: 'sqlite', transact }).once(({ value }) => handled.push(value)),
+            )
+            for (const message of [1, 2, 3, 4]) {
+              if (message <= 2) await queue.producer.publish(topic, message, { id: 'asset-7' })
+              else await transact((database) => addToOutbox(database, [{ topic, message, id: 'asset-7' }]))
+              await until('it is delivered', () => consumption.stats().handled === message && relay.published >= message - 2)
+              await until('it has left', async () => (await admin.counts()).every(({ depth }) => depth === 0))
+            }
+            assert.deepEqual(handled, reusesIds ? [1, 2, 3, 4] : [1])
+          } finally {
+            await queue.close()
+          }
+        }),
+      )
+
     it(
       'publishes a message whose topic is declared later, also one that an older version has set aside, and no other waits for it',
       staged(async ({ name: topicName, transact, process: another }) => {

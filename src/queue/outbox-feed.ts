@@ -144,4 +144,5 @@ const itemOf = ({ n, topic, key_text, id, headers, body, published_at }: OutboxR
   headers,
   body,
   at: Number(published_at),
+  serial: String(n),
 })

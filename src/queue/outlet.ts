@@ -19,10 +19,11 @@ import {
   topicFull,
 } from './contract.ts'
 import type { FeedItem, Refused } from './feed-contract.ts'
+import { asJob } from './job.ts'
 import { queueLimitTable } from './options.ts'
 import { placeOf } from './partition.ts'
 
-export type OpenTopic = Pick<QueueTopic, 'partitions' | 'isFirstFormat' | 'append'>
+export type OpenTopic = Pick<QueueTopic, 'partitions' | 'isFirstFormat' | 'reusesIds' | 'append'>
 
 /** Where items go. */
 export interface Topics {
@@ -126,12 +127,16 @@ const isKept = (answer: Appended | undefined): boolean => answer === 'kept' || a
 function lettersOf<Item extends FeedItem>(items: readonly Item[], topic: OpenTopic, { refused }: Sent<Item>): Letter<Item>[] {
   const letters: Letter<Item>[] = []
   for (const item of items) {
-    const { key, id, body, at } = item
+    const { key, id, body, at, serial = '' } = item
     try {
       const headers = JSON.parse(item.headers) as MessageHeaders
       if (headers === null || typeof headers !== 'object') throw new TypeError('they are no object')
       const message = { partition: placeOf(key, topic, headers), key, id, headers, body, publishedAt: at, availableAt: null }
-      letters.push({ item, message, bytes: Buffer.byteLength(body) })
+      letters.push({
+        item,
+        message: topic.reusesIds === true ? asJob(message, `${at}-${serial}`) : message,
+        bytes: Buffer.byteLength(body),
+      })
     } catch (error) {
       refused.push(refusedFor(item, new HeadraceError('message-invalid', `The headers of '${id}' are not valid: ${errorMessage(error)}`)))
     }

@@ -37,7 +37,7 @@ import { isFenced, type KeptLease, keepLease } from './keep-lease.ts'
 import { type Item, itemOf, itemsOf, KeyLanes, type Taken, triesOf } from './key-lanes.ts'
 import { LeaseCalls } from './lease-calls.ts'
 import type { RunOptions } from './run-options.ts'
-import { reporterOf } from './status.ts'
+import { reporterOf } from './reporter.ts'
 
 const partitionLost = (): HeadraceError =>
   new HeadraceError('lease-lost', 'The partition of this message was lost: another consumer has it.')

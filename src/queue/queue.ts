@@ -34,7 +34,7 @@ import { DepthLooks } from './depth-looks.ts'
 import { checkBounds, checkNames } from '../std/bounds.ts'
 import { Consumption } from './consumption.ts'
 import { tellError } from './failure.ts'
-import { type Delivery, newMessage, type PublishOptions } from './message.ts'
+import { type Delivery, newMessage, publication, type PublishOptions } from './message.ts'
 import {
   checkConsumerLimits,
   checkQueueLimits,
@@ -69,6 +69,11 @@ export interface DeclareOptions {
   readonly groups?: readonly string[] | undefined
   /** Messages that one partition holds. Default: 1000000. */
   readonly messagesMax?: number | undefined
+  /**
+   * An id may be used again when its job has ended: status and inbox tell the jobs apart,
+   * and every message is tracked. Stored with the topic. Default: as stored, or false.
+   */
+  readonly reusesIds?: boolean | undefined
 }
 
 export interface RunOptions extends Optional<ConsumerLimits>, OldRunOptions {
@@ -118,7 +123,7 @@ export function createQueue(options: QueueOptions): Queue {
 
 const queueNames = [...Object.keys(queueLimitTable), 'engine', 'onFull', 'onError', 'random']
 const runNames = [...Object.keys(consumerLimitTable), 'group', 'prefetch']
-const declareNames = [...Object.keys(topicLimitTable), 'groups']
+const declareNames = [...Object.keys(topicLimitTable), 'groups', 'reusesIds']
 /** Stands in for a topic that is not open yet. */
 const unopened = { partitions: 1 }
 
@@ -182,9 +187,11 @@ class MessageQueue implements Queue {
   async declare(name: string, options: DeclareOptions = {}): Promise<TopicAdmin> {
     this.#life.check()
     checkNames(`The topic '${name}'`, options, declareNames)
-    const { groups = [standardGroup] } = options
+    const { groups = [standardGroup], reusesIds } = options
     const { partitions, messagesMax } = checkBounds(topicLimitTable, options)
-    const topic = await this.engine.declare({ name, partitions, groups, messagesMax })
+    const topic = await this.engine.declare({ name, partitions, groups, messagesMax, reusesIds })
+    if (reusesIds === true && topic.reusesIds === undefined)
+      throw new HeadraceError('queue-unsupported', `The engine '${this.engine.engine}' cannot reuse ids.`)
     // Publishers that wait for the topic to open go first, also those of a second try.
     let opening: Promise<Known> | undefined
     while (opening !== this.#topics.get(name)) {
@@ -255,6 +262,7 @@ class MessageQueue implements Queue {
       const { signal, transaction } = options
       const { topic, producer } = await this.#known(name)
       if (opened === undefined) message = { ...message, partition: placeOf(message.key, topic, message.headers) }
+      message = publication(message, topic)
       if (signal !== undefined) signal.throwIfAborted()
       if (transaction === undefined) return await producer.publish(message, signal)
       return await publishWithin(transaction, topic, message)

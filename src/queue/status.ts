@@ -1,36 +1,24 @@
 /**
- * How a message stands, for whoever follows it: what its handler reports, then
- * what it returned, or why it became a dead letter.
+ * How a message stands, for whoever follows it.
  *
- * Only messages that were published with `track` have a status, so that others
- * cost nothing: a header asks for it. The engine keeps the newest status of a
- * message as a text. That of its end is kept before the message is acknowledged
- * or buried, so a crash in between repeats the message, and loses no result.
+ * Only tracked messages have a status, so that others cost nothing. The engine keeps
+ * it as a text (`reporter.ts`), and knows whether the message is still in the queue.
+ * The answer comes from both:
  *
- * A redrive must not write that status: a consumer may have kept a result by
- * then. It notes under a name of its own which death is undone (`redrive`).
+ * | kept | the message is queued | it is not |
+ * |---|---|---|
+ * | nothing, or a progress | open | unknown |
+ * | done, of an id that stays for good | done: this is a repetition | done |
+ * | any other end | open | that end |
+ *
+ * So who hears that a job has ended can publish its id again at once.
  */
 import { checkNames, checkWhole } from '../std/bounds.ts'
-import { Rounds } from '../std/rounds.ts'
 import { isThenable } from '../std/thenable.ts'
-import { errorMessage } from '../std/thrown.ts'
 import { Wakeup } from '../std/wakeup.ts'
-import type { Death, DeathReason, QueueMessage, QueueTopic, RedriveOptions } from './contract.ts'
-import type { KeptLease } from './keep-lease.ts'
-import { bodyOf } from './message.ts'
-import { consumerLimitTable } from './options.ts'
-import { isTracked } from './partition.ts'
-
-export interface MessageStatus {
-  /** 'open' until its handler has returned; 'dead' when it is a dead letter. */
-  readonly state: 'open' | 'done' | 'dead'
-  /** What its handler reported last; null before. */
-  readonly progress: unknown
-  /** What its handler returned; null for nothing. */
-  readonly result: unknown
-  /** Why it is dead, or why its result could not be kept. */
-  readonly reason: DeathReason | null
-}
+import { unless } from '../std/within.ts'
+import type { QueueTopic, Standing } from './contract.ts'
+import { keptIn, type MessageStatus, unknown } from './status-contract.ts'
 
 export interface StatusOptions {
   /** Default: 'default'. */
@@ -43,49 +31,45 @@ export interface StatusOptions {
   readonly onProgress?: ((progress: unknown) => unknown) | undefined
 }
 
-/** As the engine keeps it. */
-interface KeptStatus extends Partial<MessageStatus> {
-  /** Of a dead letter: tells this death from others under its id. */
-  readonly death?: string
+interface Look {
+  readonly status: MessageStatus
+  readonly queued: Standing['queued']
+  /** Its end is kept, and it is about to leave the queue. Nothing tells when it has. */
+  readonly isLeaving?: boolean
 }
 
-const unknown: MessageStatus = Object.freeze({ state: 'open', progress: null, result: null, reason: null })
+const open: MessageStatus = Object.freeze({ ...unknown, state: 'open' })
 const waitMsMax = 24 * 3_600_000
 /** How long the word of the engine is trusted that a status changes, in milliseconds. */
 const trustMs = 5_000
-/** Notes of a redrive that are on their way to the engine at once. */
-const notesMax = 50
 
-const deathOf = ({ publishedAt, redriven }: Death): string => `${publishedAt} ${redriven}`
-/** No id has a space. */
-const undoneName = (id: string): string => `${id} undone`
+const hasEnded = ({ state }: MessageStatus): boolean => state !== 'open' && state !== 'unknown'
 
-async function read(topic: QueueTopic, group: string, id: string): Promise<MessageStatus> {
-  const text = await topic.status(group, id)
-  if (text === null) return unknown
-  const { death, ...status } = JSON.parse(text) as KeptStatus
-  return death !== undefined && death === (await topic.status(group, undoneName(id))) ? unknown : { ...unknown, ...status }
+/** `followed`: the job that was queued at the last look. */
+async function lookAt(topic: QueueTopic, group: string, id: string, followed: string | undefined): Promise<Look> {
+  const { status: text, queued } = await (topic.standing?.(group, id, followed) ?? presumed(topic, group, id))
+  const { job, death, ...status } = keptIn(text)
+  if (typeof queued === 'string') return { queued, status: hasEnded(status) ? status : unknown }
+  if (job !== queued.job) return { queued, status: job === followed && hasEnded(status) ? status : open }
+  if (status.state === 'open' || (status.state === 'done' && job === '')) return { queued, status }
+  // Consumers of 65c8e7d name no stay.
+  const isLeaving = status.state === 'done' || (status.state === 'dead' && (death ?? queued.stay) === queued.stay)
+  return { queued, isLeaving, status: isLeaving ? { ...open, progress: status.progress } : open }
 }
 
-/** The redrive of the engine; afterwards its tracked messages are 'open' again. */
-export async function redrive(topic: QueueTopic, options: Omit<RedriveOptions, 'onTracked'>): Promise<number> {
-  let deaths: Death[] = []
-  const onTracked = (tracked: readonly Death[]): void => {
-    // An id has one note and one status: those of the message that was published last.
-    const inOrder = tracked.toSorted((a, b) => a.publishedAt - b.publishedAt)
-    deaths = [...new Map(inOrder.map((death) => [death.id, death])).values()]
-  }
-  const count = await topic.redrive({ ...options, onTracked })
-  const note = (death: Death): Promise<void> =>
-    topic.keepStatus(options.group, undoneName(death.id), deathOf(death), consumerLimitTable.statusRetentionMs.max)
-  if (deaths.length === 0) return count
-  try {
-    while (deaths.length > 0) await Promise.all(deaths.splice(0, notesMax).map(note))
-    await topic.catchUpStatuses?.()
-  } catch {
-    // The messages are back, whatever becomes of the notes.
-  }
-  return count
+async function presumed(topic: QueueTopic, group: string, id: string): Promise<Standing> {
+  const status = await topic.status(group, id)
+  return { status, queued: hasEnded(keptIn(status)) ? 'gone' : { job: '', stay: '' } }
+}
+
+/** A copy of the statuses may lack what the caller has just done. Catching up is a write, so it is left out where an older answer does no harm. */
+async function firstLook(topic: QueueTopic, group: string, id: string, { waitMs = 0, signal }: StatusOptions): Promise<Look> {
+  const look = await lookAt(topic, group, id, undefined)
+  const { state } = look.status
+  const isHarmless = topic.reusesIds === true ? state === 'open' && waitMs === 0 : state === 'open' || state === 'done'
+  if (isHarmless || topic.catchUpStatuses === undefined) return look
+  const again = topic.catchUpStatuses().then(() => lookAt(topic, group, id, undefined))
+  return signal === undefined ? again : unless(again, signal, (): Look => ({ status: unknown, queued: 'unseen' }))
 }
 
 /** The status of a message: at its end, or when the time is up. */
@@ -103,114 +87,25 @@ export async function statusOf(topic: QueueTopic, group: string, id: string, opt
     wakeup.wake()
   }
   try {
-    for (let told = 'null'; ; ) {
-      const status = await read(topic, group, id)
+    let told = 'null'
+    let followed: string | undefined
+    let leavingLooks = 0
+    for (let look = await firstLook(topic, group, id, options); ; look = await lookAt(topic, group, id, followed)) {
+      const { status, queued, isLeaving } = look
       if (failures.length > 0) throw failures[0]
       const progress = JSON.stringify(status.progress)
-      const telling = progress === told ? undefined : onProgress?.(status.progress)
+      const telling = progress === told || status.progress === null ? undefined : onProgress?.(status.progress)
       if (isThenable(telling)) Promise.resolve(telling).catch(fail)
       told = progress
       const leftMs = deadline - performance.now()
-      if (status.state !== 'open' || leftMs <= 0 || signal?.aborted === true) return status
-      await wakeup.wait({ signal, ms: Math.min(leftMs, trustMs) })
+      // One that was never seen may still come: from an outbox, or with the commit of a transaction.
+      const hasLeft = queued === 'gone' && followed !== undefined
+      if (hasEnded(status) || hasLeft || leftMs <= 0 || signal?.aborted === true) return status
+      if (typeof queued !== 'string') followed = queued.job
+      leavingLooks = isLeaving === true ? leavingLooks + 1 : 0
+      await wakeup.wait({ signal, ms: Math.min(leftMs, trustMs, isLeaving === true ? 2 ** leavingLooks : trustMs) })
     }
   } finally {
     stop?.()
   }
 }
-
-export interface ReporterOptions {
-  readonly topic: QueueTopic
-  readonly group: string
-  readonly kept: KeptLease
-  readonly statusBytesMax: number
-  readonly statusRetentionMs: number
-}
-
-/** Tells how a message stands that a consumer has. One call to the engine at a time: of what is reported meanwhile the newest goes next. */
-export class Reporter {
-  readonly #options: ReporterOptions
-  readonly #message: QueueMessage
-  /** An inbox has found that its work is done. */
-  wasDone = false
-  #progress: unknown = null
-  #next: string | null = null
-  readonly #writes = new Rounds(() => this.#write())
-
-  constructor(options: ReporterOptions, message: QueueMessage) {
-    this.#options = options
-    this.#message = message
-  }
-
-  /** Throws 'message-invalid' and 'message-too-large'. An engine that is away misses the report. */
-  progress(progress: unknown): void {
-    this.#next = this.#text({ state: 'open', progress })
-    this.#progress = progress
-    this.#writes.ask()
-  }
-
-  /** Resolves when none of its reports can come after what is done next. */
-  async settled(): Promise<void> {
-    this.#next = null
-    await this.#writes.settled()
-  }
-
-  /** Resolves when whoever follows the message can see the result. */
-  async done(result: unknown, isRepeated: boolean): Promise<void> {
-    await this.settled()
-    const { topic, group } = this.#options
-    // An inbox lets no handler run again that was done: its result is there.
-    if (
-      result === undefined &&
-      (isRepeated || this.wasDone) &&
-      (await topic.status(group, this.#message.id))?.startsWith(doneStart) === true
-    )
-      return
-    await this.#keep(this.#ended(result))
-  }
-
-  async dead(reason: DeathReason): Promise<void> {
-    await this.settled()
-    await this.#keep(this.#reasoned({ state: 'dead', reason, death: deathOf(this.#message) }))
-  }
-
-  #ended(result: unknown): string {
-    try {
-      return this.#text({ state: 'done', progress: this.#progress, result: result ?? null })
-    } catch (error) {
-      const reason = { code: 'result-invalid', message: errorMessage(error), attempts: 0 }
-      return this.#reasoned({ state: 'done', reason })
-    }
-  }
-
-  /** Rather without what was reported last than not at all: the message would never end. */
-  #reasoned(status: KeptStatus): string {
-    try {
-      return this.#text({ ...status, progress: this.#progress })
-    } catch {
-      return JSON.stringify(status)
-    }
-  }
-
-  #text(status: KeptStatus): string {
-    return bodyOf(status, this.#options.statusBytesMax, 'statusBytesMax')
-  }
-
-  async #write(): Promise<void> {
-    const text = this.#next
-    this.#next = null
-    if (text !== null) await this.#keep(text).catch(() => {})
-  }
-
-  async #keep(text: string): Promise<void> {
-    const { topic, group, kept, statusRetentionMs } = this.#options
-    // After this process stood still, another consumer may have kept the result.
-    await kept.confirm()
-    await topic.keepStatus(group, this.#message.id, text, statusRetentionMs)
-  }
-}
-
-const doneStart = '{"state":"done"'
-
-export const reporterOf = (options: ReporterOptions, message: QueueMessage): Reporter | null =>
-  isTracked(message) ? new Reporter(options, message) : null

@@ -2,7 +2,8 @@
 import { type LeasedCounts, withLeased } from '../deprecated/queue/options.ts'
 import { type DeadMessage, type QueueMessage, type QueueTopic, sharedPartition, standardGroup } from './contract.ts'
 import { timeOf } from './message.ts'
-import { type MessageStatus, redrive, statusOf, type StatusOptions } from './status.ts'
+import type { MessageStatus } from './status-contract.ts'
+import { statusOf, type StatusOptions } from './status.ts'
 
 /** What an operator sees of a topic, and does to it. Groups default to 'default'. */
 export interface TopicAdmin {
@@ -55,7 +56,7 @@ export function admin(topic: QueueTopic): TopicAdmin {
     deadLetters: ({ group = standardGroup, limit = 100, after } = {}) =>
       topic.deadLetters({ group, limit, ...(after === undefined ? {} : { after }) }),
     redrive: ({ group = standardGroup, letters, limit = Math.max(pageMax, letters?.length ?? 0) } = {}) =>
-      redrive(topic, { group, limit, ...(letters === undefined ? {} : { letters }) }),
+      topic.redrive({ group, limit, ...(letters === undefined ? {} : { letters }) }),
     drop: ({ group = standardGroup, letters }) => topic.drop({ group, letters }),
     purge: (group = standardGroup) => topic.purge(group),
     pause: (group = standardGroup) => topic.setPaused(group, true),

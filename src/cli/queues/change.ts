@@ -1,6 +1,5 @@
 /** What `headrace queue pause`, `resume`, `cancel`, `delay`, `purge` and `redrive` do. */
 import type { QueueTopic } from '../../queue/contract.ts'
-import { redrive as redriveTracked } from '../../queue/status.ts'
 import { confirmed } from '../confirm.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { count, counted, type Terminal } from '../terminal.ts'
@@ -125,7 +124,7 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
     let redriven = 0
     for (;;) {
       // Always with all that are left: the engine puts them in the order of their first append.
-      const moved = letters.length === 0 ? 0 : await redriveTracked(topic, { group, letters, limit: callLettersMax })
+      const moved = letters.length === 0 ? 0 : await topic.redrive({ group, letters, limit: callLettersMax })
       redriven += moved
       if (moved < callLettersMax) break
     }

@@ -1,6 +1,6 @@
 /** What `headrace queue publish` and `status` do. */
 import { type Priority, type QueueTopic, topicFull } from '../../queue/contract.ts'
-import { newMessage } from '../../queue/message.ts'
+import { newMessage, publication } from '../../queue/message.ts'
 import { queueLimitTable } from '../../queue/options.ts'
 import { statusOf } from '../../queue/status.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -37,7 +37,7 @@ export function publish(terminal: Terminal, flags: PublishFlags, name: string, b
     const given = Object.entries({ id, key, priority, delay }).filter(([, value]) => value !== undefined)
     const options = { ...Object.fromEntries(given), track: wait !== undefined }
     const message = usable(() => newMessage(parsed(body), options, topic, queueLimitTable.messageBytesMax.default, Date.now()))
-    const [answer] = await topic.append([message])
+    const [answer] = await topic.append([publication(message, topic)])
     if (answer === 'full') throw topicFull(name)
     if (wait !== undefined) return follow(terminal, topic, group, message.id, wait)
     terminal.document({ topic: name, id: message.id, duplicate: answer === 'duplicate' })
@@ -61,14 +61,14 @@ async function follow(terminal: Terminal, topic: QueueTopic, group: string, id: 
     onProgress: (value) => terminal.note(`${id}: ${show(value)}`),
   })
   terminal.document({ topic: topic.name, group, id, state, progress, result, reason })
-  const open = `${id} is not done, as far as is known. It has a status when it was published with track, or with --wait.`
-  terminal.print(
-    state === 'open'
-      ? open
-      : state === 'dead'
-        ? `${id} is a dead letter: ${shortened(reason?.message ?? '', valueCharacters)}`
-        : show(result),
-  )
+  const words = {
+    done: show(result),
+    open: `${id} waits or is being handled.`,
+    dead: `${id} is a dead letter: ${shortened(reason?.message ?? '', valueCharacters)}`,
+    cancelled: `${id} was cancelled or purged.`,
+    unknown: `Nothing is known of ${id}: it was not published with track or --wait, or its status has expired.`,
+  }
+  terminal.print(words[state])
   return state === 'done' ? exitCodes.ok : exitCodes.failed
 }
 

@@ -1,6 +1,5 @@
 /** The statements that the engine sends; the functions that they call are in `sql.ts`. */
 import { hiddenSql } from '../../connections/postgres/shared-tables.ts'
-import { trackHeader } from '../partition.ts'
 import { scheduleRecordSql } from './schedule-sql.ts'
 import { promotedMax, queueChannel, quoted, sharedQueue } from './sql.ts'
 import { upkeepCalls } from './upkeep-sql.ts'
@@ -22,8 +21,8 @@ export function queueCalls(schema: string) {
   return {
     hidden: hiddenSql(sharedQueue, schema),
     tables: `select * from ${s}.headrace_queue_meta`,
-    declare: call('declare', 4),
-    open: `select n, partitions, messages_max from ${s}.headrace_queue_topic where name = $1`,
+    declare: call('declare_reusing', 5),
+    open: `select n, partitions, messages_max, reuses_ids from ${s}.headrace_queue_topic where name = $1`,
     topics: `select name from ${s}.headrace_queue_topic order by name`,
     groups: `select name from ${s}.headrace_queue_group where topic = $1 order by name`,
     append: `${call('append', 3)} ${unlessBehind('$2')}`,
@@ -54,15 +53,10 @@ export function queueCalls(schema: string) {
     reschedule: `select ${s}.headrace_queue_reschedule($1, $2, $3) as moved`,
     cancel: `select ${s}.headrace_queue_cancel($1, $2) as cancelled`,
     keepStatus: `select ${s}.headrace_queue_keep_status($1, $2, $3, $4, $5)`,
-    status: call('read_status', 3),
+    standing: call('standing', 3),
     counts: call('counts', 2),
     dead: call('read_dead', 4),
-    redrive: `with chosen as materialized (
-      select n, id, published_at, redriven, strpos(headers, '"${trackHeader}":') > 0 as tracked
-      from ${s}.headrace_queue_choose($1, $2, $3, $4))
-      select ${s}.headrace_queue_redrive($1, $2, (select coalesce(array_agg(n), '{}') from chosen), $4) as moved,
-      (select coalesce(json_agg(json_build_object('id', id, 'publishedAt', published_at, 'redriven', redriven)), '[]')::text
-        from chosen where tracked) as tracked`,
+    redrive: `select ${s}.headrace_queue_redrive($1, $2, $3, $4) as moved`,
     drop: call('drop', 3),
     purge: `select ${s}.headrace_queue_purge_step($1, $2, $3, $4) as purged`,
     paused: `select paused from ${s}.headrace_queue_group where topic = $1 and name = $2`,

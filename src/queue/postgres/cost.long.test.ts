@@ -27,7 +27,7 @@ async function open() {
   const run = async (text: string, ...values: unknown[]) => (await client.query(text, values)).rows
   await run(`set synchronous_commit = off; ${postgresQueueSql()}`)
   for (const table of ['message', 'dead', 'status']) await run(`alter table headrace_queue_${table} set (autovacuum_enabled = off)`)
-  for (const name of ['large', 'small']) await run(calls.declare, name, 1, 1_000_000, [group])
+  for (const name of ['large', 'small']) await run(calls.declare, name, 1, 1_000_000, [group], null)
   const costly: string[] = []
   let ids = 0
 
@@ -87,7 +87,7 @@ async function open() {
     await call('drop', group, [letters[1].n, 0])
     await call('redrive', group, null, 1)
     await call('keepStatus', group, moved.i, '', 0)
-    await call('status', group, moved.i)
+    await call('standing', group, moved.i)
     await call('purge', partition, group, Number(last.position) + 2)
   }
 

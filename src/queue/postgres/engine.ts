@@ -11,7 +11,6 @@ import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import {
   type Appended,
-  type Death,
   checkQueueName,
   checkTopic,
   groupUnknown,
@@ -26,11 +25,13 @@ import {
   type QueueTopic,
   type Sharing,
   sharedPartition,
+  type Standing,
   topicFull,
   type TopicOptions,
   topicUnknown,
   queueClosed,
 } from '../contract.ts'
+import { standingIn } from '../job.ts'
 import { purgeInSteps } from '../purge.ts'
 import { afterLatest } from '../schedule-contract.ts'
 import { QueueAppends } from './appends.ts'
@@ -70,6 +71,7 @@ interface KnownTopic {
   readonly partitions: number
   /** When it was opened. */
   readonly messagesMax: number
+  readonly reusesIds: boolean
 }
 
 const optionNames = ['url', 'headraceSchema', 'schema', 'setUp', 'timeoutMs', 'connectionsMax']
@@ -105,12 +107,12 @@ class PostgresQueueEngine implements QueueEngine {
   async declare(options: TopicOptions): Promise<QueueTopic> {
     if (this.#client.closed) throw queueClosed()
     checkTopic(options)
-    const { name, partitions, messagesMax, groups } = options
+    const { name, partitions, messagesMax, groups, reusesIds = null } = options
     await this.#client.setUp()
-    const { rows } = await this.#client.query(this.#client.calls.declare, [name, partitions, messagesMax, groups])
+    const { rows } = await this.#client.query(this.#client.calls.declare, [name, partitions, messagesMax, groups, reusesIds])
     const known = Number(rows[0]?.['partitions'])
     if (known !== partitions) throw partitionsDiffer(name, known, partitions)
-    return this.#topic({ n: Number(rows[0]?.['n']), name, partitions, messagesMax })
+    return this.#topic({ n: Number(rows[0]?.['n']), name, partitions, messagesMax, reusesIds: rows[0]?.['reuses_ids'] === true })
   }
 
   async open(name: string): Promise<QueueTopic> {
@@ -122,7 +124,13 @@ class PostgresQueueEngine implements QueueEngine {
       throw topicUnknown(name)
     }
     const { n, partitions, messages_max: messagesMax } = rows[0]
-    return this.#topic({ n: Number(n), name, partitions: Number(partitions), messagesMax: Number(messagesMax) })
+    return this.#topic({
+      n: Number(n),
+      name,
+      partitions: Number(partitions),
+      messagesMax: Number(messagesMax),
+      reusesIds: rows[0]['reuses_ids'] === true,
+    })
   }
 
   async topics(): Promise<string[]> {
@@ -155,16 +163,18 @@ class PostgresTopic implements QueueTopic {
   readonly name: string
   readonly partitions: number
   readonly isFirstFormat: boolean
+  readonly reusesIds: boolean
   readonly #n: number
   readonly #isCounted: boolean
   readonly #client: QueueClient
   readonly #appends: QueueAppends
   readonly #upkeep: Upkeep
 
-  constructor(client: QueueClient, { n, name, partitions, messagesMax }: KnownTopic, appends: QueueAppends, upkeep: Upkeep) {
+  constructor(client: QueueClient, { n, name, partitions, messagesMax, reusesIds }: KnownTopic, appends: QueueAppends, upkeep: Upkeep) {
     this.name = name
     this.partitions = partitions
     this.isFirstFormat = client.isFirstFormat(n)
+    this.reusesIds = reusesIds
     this.#n = n
     this.#isCounted = messagesMax <= countedMax
     this.#client = client
@@ -285,7 +295,7 @@ class PostgresTopic implements QueueTopic {
     }))
   }
 
-  async redrive({ group, letters, limit, onTracked }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
+  async redrive({ group, letters, limit }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
     await this.isPaused(group)
     const { rows } = await this.#client.query(this.#client.calls.redrive, [
       this.#n,
@@ -293,7 +303,6 @@ class PostgresTopic implements QueueTopic {
       letters === undefined ? null : letterNumbers(letters),
       limit,
     ])
-    onTracked?.(JSON.parse(String(rows[0]?.['tracked'])) as Death[])
     return Number(rows[0]?.['moved'])
   }
 
@@ -319,8 +328,14 @@ class PostgresTopic implements QueueTopic {
   }
 
   async status(group: string, id: string): Promise<string | null> {
-    const { rows } = await this.#client.read(this.#client.calls.status, [this.#n, group, id])
-    return rows[0] === undefined ? null : String(rows[0]['status'])
+    const { rows } = await this.#client.read(this.#client.calls.standing, [this.#n, group, id])
+    return standingIn(rows[0] ?? {}).status
+  }
+
+  async standing(group: string, id: string): Promise<Standing> {
+    const { rows } = await this.#client.read(this.#client.calls.standing, [this.#n, group, id])
+    if (rows[0] === undefined) throw await this.#unknown(group)
+    return standingIn(rows[0])
   }
 
   watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {

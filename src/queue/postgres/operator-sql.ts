@@ -2,12 +2,13 @@
 import { purgedMax } from '../purge.ts'
 import { isRedrivable } from '../repeated-id.ts'
 import { countGone, headOf, here, lettersAmong, nowMs, onePlan, unplaced, withId } from './plans.ts'
+import { trackedAmong } from './status-sql.ts'
 import { messageColumns as names, outside } from './tables.ts'
 
 export function operatorFunctions(s: string): string {
   const sameId = (table: string): string =>
     `${s}.headrace_queue_${table} o where ${withId('o', 'd.id', { partition: 'd.partition', group: 'p_group' })}`
-  const first = (which: string): string => `select d.n, d.id, d.published_at, d.redriven, d.headers from ${s}.headrace_queue_dead d
+  const first = (which: string): string => `select d.n from ${s}.headrace_queue_dead d
       where ${which} and ${isRedrivable(sameId)}`
   return `
 -- Gives up messages that no consumer has. Returns how many ids there were.
@@ -18,6 +19,8 @@ declare
   p_id text;
   l ${s}.headrace_queue_place;
   at bigint;
+  ids text[];
+  jobs text[];
   cancelled text[] := '{}';
 begin
   for p_partition, p_group, p_id in select m.* from unnest(p_ids) i, lateral (
@@ -25,9 +28,11 @@ begin
   loop
     perform ${s}.headrace_queue_lock(p_topic, array[p_partition]);
     select * into l from ${s}.headrace_queue_place q where ${here('q')} for update;
-    delete from ${s}.headrace_queue_message m where ${withId('m', 'p_id', { partition: 'p_partition', group: 'p_group' })}
-      and m.holder is null and (p_partition < 0 or m.position < 0 or m.position > l.taken or not l.held) returning m.position into at;
-    continue when not found;
+    with gone as (delete from ${s}.headrace_queue_message m where ${withId('m', 'p_id', { partition: 'p_partition', group: 'p_group' })}
+      and m.holder is null and (p_partition < 0 or m.position < 0 or m.position > l.taken or not l.held) returning m.position, m.id, m.headers)
+    select max(position), ${trackedAmong} into at, ids, jobs from gone;
+    continue when at is null;
+    perform ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
     cancelled := cancelled || p_id;
     if at > 0 then
       ${countGone(s, '1')};
@@ -47,7 +52,7 @@ end $$;
 
 -- The letters for a redrive, locked: what somebody else redrives or drops at this moment is not chosen.
 create or replace function ${s}.headrace_queue_choose(p_topic integer, p_group text, p_letters bigint[], p_limit integer)
-returns table (n bigint, id text, published_at bigint, redriven integer, headers text) language plpgsql ${onePlan} as $$
+returns table (n bigint) language plpgsql ${onePlan} as $$
 begin
   if p_letters is null then
     return query ${first('d.topic = p_topic and d.name = p_group')} order by d.partition, d.origin limit p_limit for update;
@@ -62,9 +67,13 @@ declare
   chosen bigint[] := array(select n from ${s}.headrace_queue_choose(p_topic, p_group, p_letters, p_limit));
   p_partition integer;
   letters bigint[];
+  moved bigint := 0;
 begin
   for p_partition, letters in select partition, array_agg(n) from ${s}.headrace_queue_dead where n = any (chosen) group by 1 order by 1 loop
     perform ${s}.headrace_queue_lock(p_topic, array[p_partition]);
+    -- A job of one of their ids may have come before the lock.
+    letters := array(select n from ${s}.headrace_queue_choose(p_topic, p_group, letters, p_limit));
+    moved := moved + cardinality(letters);
     with back as (
       delete from ${s}.headrace_queue_dead where n = any (letters) returning *
     ), put as (
@@ -76,7 +85,7 @@ begin
     )
     update ${s}.headrace_queue_part q set next = q.next + (select count(*) from put), waiting = false where ${here('q')};
   end loop;
-  return cardinality(chosen);
+  return moved;
 end $$;
 
 create or replace function ${s}.headrace_queue_drop(p_topic integer, p_group text, p_letters bigint[], out dropped bigint) language plpgsql ${onePlan} as $$
@@ -93,16 +102,20 @@ declare
   placed bigint;
   ready bigint;
   counted bigint;
+  ids text[];
+  jobs text[];
 begin
   select greatest(p_last - (q.next - 1), 0) into ahead from ${s}.headrace_queue_part q where ${here('q')} for update;
   perform 1 from ${s}.headrace_queue_place q where ${here('q')} for update;
-  delete from ${s}.headrace_queue_message where ctid = any (array(select ctid from ${s}.headrace_queue_message m
-    where ${here('m')} and m.position between ${headOf(s)} and p_last order by m.position limit ${purgedMax}));
-  get diagnostics placed = row_count;
+  with gone as (delete from ${s}.headrace_queue_message where ctid = any (array(select ctid from ${s}.headrace_queue_message m
+    where ${here('m')} and m.position between ${headOf(s)} and p_last order by m.position limit ${purgedMax})) returning id, headers)
+  select count(*), ${trackedAmong} into placed, ids, jobs from gone;
+  perform ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
   with gone as (
     delete from ${s}.headrace_queue_message where ctid = any (array(select ctid from ${s}.headrace_queue_message m
-      where ${unplaced('m')} and m.due <= ${nowMs} order by m.due, m.position desc limit least(ahead, ${purgedMax} - placed))) returning position)
-  select count(*), count(*) filter (where position >= ${outside}) into ready, counted from gone;
+      where ${unplaced('m')} and m.due <= ${nowMs} order by m.due, m.position desc limit least(ahead, ${purgedMax} - placed))) returning position, id, headers)
+  select count(*), count(*) filter (where position >= ${outside}), ${trackedAmong} into ready, counted, ids, jobs from gone;
+  perform ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
   update ${s}.headrace_queue_part q set next = q.next + ready, delayed = q.delayed - counted where ${here('q')};
   ${countGone(s, 'placed + ready')};
   return placed + ready;

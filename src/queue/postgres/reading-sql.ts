@@ -89,10 +89,5 @@ returns table (n bigint, partition integer, ${message}, code text, reason text, 
 begin
   return query select d.n, d.partition, d.position, available_at, ${fields}, code, reason, died_at from ${s}.headrace_queue_dead d
     where ${lettersAfter('d', 'p_after')} order by d.n * 1 limit p_limit;
-end $$;
-
-create or replace function ${s}.headrace_queue_read_status(p_topic integer, p_group text, p_id text) returns table (status text) ${reading}
-begin
-  return query select status from ${s}.headrace_queue_status where topic = p_topic and name = p_group and id = p_id;
 end $$;`
 }

@@ -24,9 +24,10 @@ import { lowestPartition as lowest } from '../partition.ts'
 import { operatorFunctions } from './operator-sql.ts'
 import { countGone, headOf, here, nowMs, onePlan, unplaced, withId } from './plans.ts'
 import { readingFunctions } from './reading-sql.ts'
+import { scheduleFunctions } from './schedule-sql.ts'
+import { statusFunctions } from './status-sql.ts'
 import { messageColumns as names, outside, tablesOfVersion1, tablesOfVersion3 } from './tables.ts'
 import { isFirstFormat, lockTablesInUse, queueUpgrade } from './upgrade.ts'
-import { scheduleFunctions } from './schedule-sql.ts'
 
 export const queueChannel = 'headrace_queue'
 
@@ -117,6 +118,18 @@ begin
     insert into ${s}.headrace_queue_place (topic, partition, name) select t.n, i, name from added, generate_series(${lowest}, t.partitions - 1) i;
   end if;
   return query select t.n, t.partitions;
+end $$;
+
+-- A function of its own, since running nodes of earlier releases call the one above. Null keeps the choice.
+create or replace function ${s}.headrace_queue_declare_reusing(p_name text, p_partitions integer, p_max bigint, p_groups text[], p_reuses_ids boolean)
+returns table (n integer, partitions integer, reuses_ids boolean) language plpgsql ${onePlan} as $$
+begin
+  select d.n, d.partitions into n, partitions from ${s}.headrace_queue_declare(p_name, p_partitions, p_max, p_groups) d;
+  select q.reuses_ids into reuses_ids from ${s}.headrace_queue_topic q where q.name = p_name;
+  if partitions = p_partitions and reuses_ids <> p_reuses_ids then
+    update ${s}.headrace_queue_topic q set reuses_ids = p_reuses_ids where q.name = p_name returning q.reuses_ids into reuses_ids;
+  end if;
+  return next;
 end $$;
 
 create or replace function ${s}.headrace_queue_lock(p_topic integer, p_partitions integer[]) returns void language plpgsql ${onePlan} as $$
@@ -429,18 +442,7 @@ begin
   if freed then perform pg_notify('${queueChannel}', p_topic || ' ${sharedPartition}'); end if;
 end $$;
 
--- Keeps how a message stands, for those who follow it, and drops a few that are old: more than come.
-create or replace function ${s}.headrace_queue_keep_status(p_topic integer, p_group text, p_id text, p_status text, p_retention_ms bigint)
-returns void language plpgsql ${onePlan} as $$
-begin
-  perform set_config('synchronous_commit', 'off', true);
-  delete from ${s}.headrace_queue_status where ctid = any (array(
-    select ctid from ${s}.headrace_queue_status where until < ${nowMs} order by until limit 10 for update skip locked));
-  insert into ${s}.headrace_queue_status (topic, name, id, status, until) values (p_topic, p_group, p_id, p_status, ${nowMs} + p_retention_ms)
-    on conflict (topic, name, id) do update set status = excluded.status, until = excluded.until;
-  perform pg_notify('${queueChannel}', p_topic || ' ' || p_group || ' ' || p_id);
-end $$;
-
+${statusFunctions(s, queueChannel)}
 ${readingFunctions(s)}
 ${operatorFunctions(s)}
 `

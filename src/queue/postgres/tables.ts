@@ -110,6 +110,7 @@ create index if not exists headrace_queue_dead_group on ${s}.headrace_queue_dead
 
 /** Step 3. `plans.ts` tells why the indexes spell their columns so. */
 export const tablesOfVersion3 = (s: string): string => `
+alter table ${s}.headrace_queue_topic add column reuses_ids boolean not null default false;
 -- No message stands between 0 and 'head'. No member holds one above both 'taken' and 'reached'.
 alter table ${s}.headrace_queue_place add column head bigint not null default 1, add column reached bigint not null default 0;
 update ${s}.headrace_queue_place l set reached = q.next - 1 from ${s}.headrace_queue_part q

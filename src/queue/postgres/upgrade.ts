@@ -55,7 +55,7 @@ const lockTriesMax = 5
 export const lockTablesInUse = (s: string): string => `
 for headrace_try in 1..${lockTriesMax} loop
   begin
-    lock table ${tablesIn(s, ['message', 'place', 'dead', 'status', 'meta'])};
+    lock table ${tablesIn(s, ['message', 'place', 'dead', 'status', 'topic', 'meta'])};
     exit;
   exception when deadlock_detected then if headrace_try = ${lockTriesMax} then raise; end if;
   when lock_not_available then raise exception '${openTransaction}' using errcode = '${setUpBlocked}';

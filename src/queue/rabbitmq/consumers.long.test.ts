@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, it } from 'vitest'
 import { newVirtualHost } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { consumerConformance } from '../consumer-conformance.ts'
+import { statusConformance } from '../status-conformance.ts'
 import { outboxConformance } from '../outbox-conformance.ts'
 import { rabbitmqHarness } from './harness.ts'
 
@@ -18,5 +19,6 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
   afterAll(() => harness.close())
 
   consumerConformance({ describe, it }, 'RabbitMQ', harness)
+  statusConformance({ describe, it }, 'RabbitMQ', harness)
   outboxConformance({ describe, it }, 'RabbitMQ', harness)
 })

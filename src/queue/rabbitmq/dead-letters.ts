@@ -10,12 +10,13 @@ import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, type RedriveOptions, reasonCharactersMax } from '../contract.ts'
 import { Mutex } from '../../std/mutex.ts'
-import { type Partitioning, trackHeader } from '../partition.ts'
+import type { Partitioning } from '../partition.ts'
 import { browse, type Forget, inTurn } from './browse.ts'
 import { withChannel } from './calls.ts'
 import { countEvicted, type Eviction, evictionsOf } from './evicted.ts'
 import { CountsBesideLooks, type LookHost } from './look-turn.ts'
 import { checkKept, type Confirmation, type Outgoing } from './publisher.ts'
+import type { Change, NotedMessage } from './standings.ts'
 import { deadName, evictedName, messagesName } from './topology.ts'
 import {
   crashesHeader,
@@ -44,6 +45,8 @@ const letterOnly = Object.fromEntries(
 export interface DeadLettersHost extends LookHost, Partitioning {
   /** Sends messages; rejects unless all of them are kept. */
   keep(messages: readonly Outgoing[]): Promise<void>
+  /** Tells followers what an operator has done. Never rejects: it is done, whatever becomes of the note. */
+  note(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void>
 }
 
 interface Letter {
@@ -110,7 +113,7 @@ export class DeadLetters {
     return there + (await countEvicted(consuming, options, this.#queue))
   }
 
-  redrive({ letters: names, limit, onTracked }: RedriveOptions): Promise<number> {
+  redrive({ letters: names, limit }: RedriveOptions): Promise<number> {
     return this.#look(async (letters, forget) => {
       const asked = names === undefined ? letters.slice(0, limit) : letters.filter(({ letter }) => names.includes(letter))
       let latest = 0
@@ -133,7 +136,12 @@ export class DeadLetters {
       const back = chosen.filter((_, index) => answers[index] === 'confirmed')
       // Only now that they are in their queue: a crash in between gives them twice, under their ids.
       await forget(back.map(({ raw }) => raw))
-      onTracked?.(back.filter(({ raw }) => headerText(raw, trackHeader) !== undefined).map((letter) => this.#read(letter).message))
+      const messages = back.map((letter) => this.#read(letter).message)
+      await this.#host.note(
+        this.#group,
+        'queued',
+        messages.map((message) => ({ ...message, availableAt: null, redriven: message.redriven + 1 })),
+      )
       checkKept(outgoing, answers)
       return back.length
     })

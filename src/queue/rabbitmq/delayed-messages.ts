@@ -7,6 +7,7 @@ import { browse, browseMax, type Forget, heldMax, type Holding, inTurn, wholeQue
 import { stateOf, withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
 import { countIntake, CountsBesideLooks } from './look-turn.ts'
+import { allGroups, type Change } from './standings.ts'
 import { intakeName, intakePrefetch, queuePrefix, waitName, waitSteps } from './topology.ts'
 import { delayed, dueOf, targetOf } from './waiting.ts'
 import { idOf, messageFrom, placeFor, propertiesAgain } from './wire.ts'
@@ -64,12 +65,23 @@ export class DelayedMessages {
     const moved = await this.#takeOut([id], (messages) =>
       this.#host.keep(messages.map((raw) => delayed(name, raw.content, propertiesAgain(raw, {}), dueAt, targetOf(raw)))),
     )
+    await this.#note('moved', moved, dueAt)
     return moved.length > 0
   }
 
   /** What waits in a partition belongs to its consumer, and stays. */
   async cancel(ids: readonly string[]): Promise<number> {
-    return new Set((await this.#takeOut(ids, async () => {})).map((raw) => idOf(raw))).size
+    const gone = await this.#takeOut(ids, async () => {})
+    await this.#note('cancelled', gone, null)
+    return new Set(gone.map((raw) => idOf(raw))).size
+  }
+
+  async #note(change: Change, changed: readonly ConsumeMessage[], availableAt: number | null): Promise<void> {
+    const host = this.#host
+    const groupOf = (raw: ConsumeMessage): string => targetOf(raw)?.slice(queuePrefix(host.name).length).split(':')[0] ?? allGroups
+    const read = (raw: ConsumeMessage): QueueMessage => ({ ...messageFrom(raw, placeFor(raw, host), host, 0), availableAt })
+    for (const group of new Set(changed.map(groupOf)))
+      await host.note(group, change, changed.filter((raw) => groupOf(raw) === group).map(read))
   }
 
   /** `before` is done with them while they are still there. */

@@ -25,10 +25,10 @@ import { Lifetime } from '../../std/lifetime.ts'
 import { within } from '../../std/within.ts'
 import { RabbitConnection } from './connection.ts'
 import { type KnownOptions, knownOptions, type RabbitmqQueueOptions } from './options.ts'
-import { findPartitions, hasFirstFormat } from './find-topic.ts'
+import { findPartitions, hasExchange, hasFirstFormat } from './find-topic.ts'
 import { Publisher } from './publisher.ts'
 import { RabbitTopic } from './topic.ts'
-import { declareTopic } from './topology.ts'
+import { declareTopic, reusesIdsName } from './topology.ts'
 import { checkNotUpgrading, upgradeTopic, warnOfOldQueues } from './upgrade.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
@@ -112,8 +112,9 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     const isFirstFormat = known?.isFirstFormat ?? (await hasFirstFormat(this.consuming, this.options, name))
     const areGuarded = await declareTopic(this.consuming, this.options, options, isFirstFormat)
     if (!areGuarded && known === undefined) warnOfOldQueues(this, name, options.groups)
+    const reusesIds = options.reusesIds ?? (await hasExchange(this.consuming, this.options, reusesIdsName(name)))
     const topic = this.#topic(name, partitions, isFirstFormat)
-    topic.know(options)
+    topic.know({ ...options, reusesIds })
     return topic
   }
 
@@ -133,8 +134,9 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     const isFirstFormat = await hasFirstFormat(this.consuming, this.options, name)
     // Its groups lack queues, unless a program has declared them since.
     if (isFirstFormat) await declareTopic(this.consuming, this.options, { name, partitions, groups }, true)
+    const reusesIds = await hasExchange(this.consuming, this.options, reusesIdsName(name))
     const topic = this.#topic(name, partitions, isFirstFormat)
-    topic.know({ groups })
+    topic.know({ groups, reusesIds })
     return topic
   }
 

@@ -12,7 +12,7 @@ import { serverMissing } from '../../testing/servers/index.ts'
 import { type NewMessage, type QueueLease, type QueueMessage, sharedPartition } from '../contract.ts'
 import { type Meddle, meddled } from '../processes/meddler.ts'
 import { stateOf, withChannel } from './calls.ts'
-import { redrive, statusOf } from '../status.ts'
+import { statusOf } from '../status.ts'
 import { rabbitmqQueue } from './engine.ts'
 import { OrderedLease } from './ordered-lease.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
@@ -339,22 +339,16 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(declared).toBe(1)
   })
 
-  it('has read the note of a redrive when the redrive ends, though the stream comes late', async () => {
-    let isSlow = false
+  it('knows a tracked message as soon as it is appended, though the stream comes late', async () => {
     const meddle: Meddle = async (piece, way) => {
-      if (isSlow && way === 'down' && piece.includes('a undone')) await pause(300)
+      if (way === 'down' && piece.includes('"queued"')) await pause(300)
       return piece
     }
     const { topic } = await opened({ meddle })
-    await patiently(() => topic.keepStatus('g', 'a', '{"state":"dead","death":"1 0"}'))
-    expect(await statusOf(topic, 'g', 'a', {})).toMatchObject({ state: 'dead' })
-    topic.redrive = async ({ onTracked }) => {
-      onTracked?.([{ id: 'a', publishedAt: 1, redriven: 0 }])
-      return 1
-    }
-    isSlow = true
-    await redrive(topic, { group: 'g', limit: 1 })
-    expect(await statusOf(topic, 'g', 'a', {})).toMatchObject({ state: 'open' })
+    expect(await patiently(() => statusOf(topic, 'g', 'noted', {}))).toMatchObject({ state: 'unknown' })
+    await topic.append([{ ...message('noted'), headers: { 'headrace:track': 'true' } }])
+    expect(await statusOf(topic, 'g', 'noted', {})).toMatchObject({ state: 'open' })
+    await topic.purge('g')
   })
 
   it('reads statuses for longer than timeoutMs, as long as they come', async () => {

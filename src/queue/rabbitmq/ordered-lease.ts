@@ -12,6 +12,7 @@ import { detach } from '../../std/detach.ts'
 import { Wakeup } from '../../std/wakeup.ts'
 import { late, within } from '../../std/within.ts'
 import type { LeaseOptions, MessagePosition, QueueMessage, Tried, Tries } from '../contract.ts'
+import { jobHeader, jobOf, workName } from '../job.ts'
 import { areBack } from './browse.ts'
 import { closeChannel, openChannel, settled } from './calls.ts'
 import type { Delivered } from './deliveries.ts'
@@ -19,13 +20,14 @@ import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
 import { copyOf, returningAfter } from './returning.ts'
 import type { LeaseToken } from './token.ts'
 import { messagesName } from './topology.ts'
-import { headerNumber, idOf, redrivenHeader } from './wire.ts'
+import { headerNumber, headerText, idOf, redrivenHeader } from './wire.ts'
 
 /** The share of the consumer timeout after which messages are fetched anew. Late, since a policy may limit their deliveries. */
 const ageShareMax = 2 / 3
 
 /** Under which name a token has the tries of a message. Those from before a redrive stay on record when their holder is killed. */
-const triedName = ({ id, redriven }: Pick<QueueMessage, 'id' | 'redriven'>): string => (redriven === 0 ? id : `${id} ${redriven}`)
+const triedName = (message: Pick<QueueMessage, 'id' | 'headers' | 'redriven'>): string =>
+  workName(message.id, jobOf(message)) + (message.redriven === 0 ? '' : ` ${message.redriven}`)
 
 export class OrderedLease extends RabbitLease {
   readonly #token: LeaseToken
@@ -72,7 +74,13 @@ export class OrderedLease extends RabbitLease {
   protected remove(held: Delivered): void {
     this.deliveries.remove(held, Number.POSITIVE_INFINITY)
     if (this.#token.hasTries)
-      this.#token.forget(triedName({ id: idOf(held.raw) ?? '', redriven: headerNumber(held.raw, redrivenHeader) ?? 0 }))
+      this.#token.forget(
+        triedName({
+          id: idOf(held.raw) ?? '',
+          headers: { [jobHeader]: headerText(held.raw, jobHeader) ?? '' },
+          redriven: headerNumber(held.raw, redrivenHeader) ?? 0,
+        }),
+      )
   }
 
   protected override read(delivered: Delivered): QueueMessage {

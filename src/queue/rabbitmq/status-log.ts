@@ -1,6 +1,7 @@
 /**
  * How messages stand that somebody follows, on a stream of the topic: consumers
- * append to it, and a process that follows messages reads it, first what is
+ * append statuses, others notes (`standings.ts`),
+ * and a process that follows messages reads it, first what is
  * there, then what comes. The broker keeps the newest `statusLogBytes`, so every
  * process can look, also when the one that published is gone.
  *
@@ -13,13 +14,24 @@ import { HeadraceError } from '../../std/errors.ts'
 import { deferred } from '../../std/deferred.ts'
 import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
+import { Rounds } from '../../std/rounds.ts'
 import { late, within } from '../../std/within.ts'
+import { jobHeader } from '../job.ts'
+import { isTracked } from '../partition.ts'
 import { answered, closeChannel, openChannel, withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
+import { hasQueue } from './find-topic.ts'
+import { type Change, type Note, noted, type NotedMessage, Standings } from './standings.ts'
 import { declareStatuses, statusesName, statusLogBytes } from './topology.ts'
 import { headerText } from './wire.ts'
 
 const groupHeader = 'headrace:group'
+/** The message_id of a note. No id has a space. */
+const noteId = 'a note'
+/** How the message_id of a mark begins, which tells a reader that it has caught up. */
+const markStart = 'mark '
+/** Messages that one note names. */
+const notedMax = 200
 /** Statuses that the broker sends ahead. */
 const readAhead = 1_000
 /** How long the stream is read when nobody asks, at least, in milliseconds. */
@@ -32,21 +44,30 @@ export class StatusLog {
   /** One for all: the broker answers a second declaration before the stream is there, and ends the connection that publishes then. */
   #declared: Promise<void> | null = null
   /** Null from the moment in which its reader ends. */
-  #newest: Promise<Newest> | null = null
+  #standings: Promise<Standings> | null = null
   #wasAsked = false
+  readonly #catchUps = new Rounds(() => this.#catchUp())
 
   constructor(host: DeadLettersHost) {
     this.#host = host
     this.#queue = statusesName(host.name)
   }
 
-  async keep(group: string, id: string, status: string): Promise<void> {
+  /** Makes the stream. */
+  async declare(): Promise<void> {
     const { consuming, options, name } = this.#host
-    this.#declared ??= withChannel(consuming, options, (channel) => declareStatuses(channel, options, name))
+    this.#declared ??= withChannel(consuming, options, (channel) => declareStatuses(channel, options, name)).catch((error: unknown) => {
+      this.#declared = null
+      throw error
+    })
+    await this.#declared
+  }
+
+  async keep(group: string, id: string, status: string, job = ''): Promise<void> {
+    await this.declare()
     const declared = this.#declared
-    const properties = { messageId: id, headers: { [groupHeader]: group } }
+    const properties = { messageId: id, headers: { [groupHeader]: group, ...(job === '' ? {} : { [jobHeader]: job }) } }
     try {
-      await declared
       await this.#host.keep([{ exchange: '', routingKey: this.#queue, content: Buffer.from(status), properties }])
     } catch (error) {
       // Somebody may have deleted it: the next call makes it again.
@@ -55,46 +76,84 @@ export class StatusLog {
     }
   }
 
-  async status(group: string, id: string): Promise<string | null> {
-    this.#wasAsked = true
-    this.#newest ??= this.#read()
-    return (await this.#newest).get(keyOf(group, id))
+  /** Tells followers what was done with these messages, as far as they are tracked. */
+  async note(group: string, change: Change, all: readonly NotedMessage[]): Promise<void> {
+    const messages = all.filter(isTracked).map(noted)
+    const notes: Note[] = []
+    while (messages.length > 0) notes.push({ change, messages: messages.splice(0, notedMax) })
+    await Promise.all(notes.map((note) => this.keep(group, noteId, JSON.stringify(note))))
   }
 
-  /** Waits until the reader has read what is there now, or has ended, for `timeoutMs` at most. A new reader reads all by itself. */
-  async catchUp(): Promise<void> {
-    if (this.#newest === null) return
-    const mark = randomUUID()
+  async notePurge(group: string): Promise<void> {
+    const note: Note = { purgedAt: Date.now() }
+    if (await hasQueue(this.#host.consuming, this.#host.options, this.#queue)) await this.keep(group, noteId, JSON.stringify(note))
+  }
+
+  /** What has been read of the stream. */
+  read(): Promise<Standings> {
+    this.#wasAsked = true
+    this.#standings ??= this.#read()
+    return this.#standings
+  }
+
+  /** Waits until the reader has read what is there now, or has ended: a new reader reads all by itself. */
+  catchUp(): Promise<void> {
+    return this.#catchUps.next()
+  }
+
+  watch(id: string, wake: () => void): () => void {
+    const watching = this.#watching.get(id) ?? new Set()
+    this.#watching.set(id, watching.add(wake))
+    return () => {
+      watching.delete(wake)
+      if (watching.size === 0 && this.#watching.get(id) === watching) this.#watching.delete(id)
+    }
+  }
+
+  async #catchUp(): Promise<void> {
+    const { publisher, options } = this.#host
+    // During an alarm no mark gets in, and nothing else either.
+    if (this.#standings === null || publisher.isBlocked) return
+    const mark = markStart + randomUUID()
     const isRead = deferred<void>()
-    const stop = this.watch('', mark, isRead.resolve)
+    const stop = this.watch(mark, isRead.resolve)
     try {
       await this.keep('', mark, '')
-      await within(isRead.promise, this.#host.options.timeoutMs)
+      await answered(options, `reading '${this.#queue}'`, isRead.promise)
+    } catch (error) {
+      if (!publisher.isBlocked) throw error
     } finally {
       stop()
     }
   }
 
-  watch(group: string, id: string, wake: () => void): () => void {
-    const key = keyOf(group, id)
-    const watching = this.#watching.get(key) ?? new Set()
-    this.#watching.set(key, watching.add(wake))
-    return () => {
-      watching.delete(wake)
-      if (watching.size === 0 && this.#watching.get(key) === watching) this.#watching.delete(key)
+  #wake(ids: Iterable<string>): void {
+    for (const id of ids) for (const wake of this.#watching.get(id) ?? []) wake()
+  }
+
+  #enter(standings: Standings, raw: ConsumeMessage): void {
+    const [id, group, text] = [String(raw.properties.messageId), headerText(raw, groupHeader) ?? '', raw.content.toString()]
+    if (id !== noteId) {
+      if (group !== '') standings.report(group, id, headerText(raw, jobHeader) ?? '', text)
+      return this.#wake([id])
     }
+    const note = JSON.parse(text) as Note
+    standings.note(group, note)
+    this.#wake(
+      'messages' in note ? note.messages.map(([each]) => each) : [...this.#watching.keys()].filter((each) => !each.startsWith(markStart)),
+    )
   }
 
   /** Resolves when all is read that was there before. `timeoutMs` bounds a silence; the size of the stream bounds the whole. */
-  async #read(): Promise<Newest> {
+  async #read(): Promise<Standings> {
     const { consuming, options } = this.#host
     const mark = randomUUID()
-    const newest = new Newest()
+    const standings = new Standings()
     const isRead = deferred<boolean>()
     const reader = new Lifetime()
-    let characters = 0
+    let bytes = 0
     reader.atClose(() => {
-      this.#newest = null
+      this.#standings = null
       isRead.resolve(false)
     })
     try {
@@ -104,19 +163,21 @@ export class StatusLog {
       reader.atClose(() => {
         detach(closeChannel(options, channel))
         // Who waits looks again, and so reads the stream anew.
-        for (const watching of this.#watching.values()) for (const wake of watching) wake()
+        this.#wake(this.#watching.keys())
       })
-      await this.#consume(channel, reader, (id, group, status) => {
-        if (id === mark) return isRead.resolve(true)
-        const key = keyOf(group, id)
-        characters += key.length + status.length
+      await this.#consume(channel, reader, (raw) => {
+        if (raw.properties.messageId === mark) return isRead.resolve(true)
+        bytes += String(raw.properties.messageId).length + raw.content.length
         // More than the stream holds: the broker has dropped the mark before the reader came to it.
-        if (characters > 2 * statusLogBytes) isRead.resolve(true)
-        newest.set(key, status)
-        for (const wake of this.#watching.get(key) ?? []) wake()
+        if (bytes > 2 * statusLogBytes) isRead.resolve(true)
+        try {
+          this.#enter(standings, raw)
+        } catch {
+          // A note that somebody else has written: an error here would close the channel, at each reading.
+        }
       })
-      for (let before = characters; (await within(isRead.promise, options.timeoutMs)) === late; before = characters)
-        if (characters === before)
+      for (let before = bytes; (await within(isRead.promise, options.timeoutMs)) === late; before = bytes)
+        if (bytes === before)
           throw new HeadraceError(
             'engine-timeout',
             `RabbitMQ at ${options.target.address} sent nothing of '${this.#queue}' for ${options.timeoutMs} ms.`,
@@ -131,10 +192,10 @@ export class StatusLog {
       if (!this.#wasAsked) reader.end()
       this.#wasAsked = false
     })
-    return newest
+    return standings
   }
 
-  async #consume(channel: Channel, reader: Lifetime, tell: (id: string, group: string, status: string) => void): Promise<void> {
+  async #consume(channel: Channel, reader: Lifetime, tell: (raw: ConsumeMessage) => void): Promise<void> {
     const { options } = this.#host
     await answered(options, 'setting the prefetch', channel.prefetch(readAhead))
     const fromStart = { arguments: { 'x-stream-offset': 'first' } }
@@ -153,37 +214,8 @@ export class StatusLog {
       if (raw === null) return reader.end()
       if (last === null) setImmediate(acknowledge)
       last = raw
-      tell(String(raw.properties.messageId), headerText(raw, groupHeader) ?? '', raw.content.toString())
+      tell(raw)
     }
     await answered(options, `consuming '${this.#queue}'`, channel.consume(this.#queue, deliver, fromStart))
-  }
-}
-
-const keyOf = (group: string, id: string): string => `${group} ${id}`
-
-/** The newest status of each message, as many as the broker keeps. */
-class Newest {
-  readonly #statuses = new Map<string, string>()
-  #characters = 0
-
-  get(key: string): string | null {
-    return this.#statuses.get(key) ?? null
-  }
-
-  set(key: string, status: string): void {
-    this.#drop(key)
-    this.#statuses.set(key, status)
-    this.#characters += key.length + status.length
-    for (const oldest of this.#statuses.keys()) {
-      if (this.#characters <= statusLogBytes) return
-      this.#drop(oldest)
-    }
-  }
-
-  #drop(key: string): void {
-    const status = this.#statuses.get(key)
-    if (status === undefined) return
-    this.#statuses.delete(key)
-    this.#characters -= key.length + status.length
   }
 }

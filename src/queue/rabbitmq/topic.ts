@@ -19,13 +19,14 @@ import {
   type QueueMessage,
   type QueueTopic,
   sharedPartition,
+  type Standing,
   topicFull,
   type TopicOptions,
   queueClosed,
 } from '../contract.ts'
 import { pause } from '../../std/backoff.ts'
 import { Lifetime } from '../../std/lifetime.ts'
-import { allPartitions, lowestPartition } from '../partition.ts'
+import { allPartitions, isTracked, lowestPartition } from '../partition.ts'
 import { afterLatest, scheduleFields } from '../schedule-contract.ts'
 import { Appending } from './appending.ts'
 import { answered, stateOf, withChannel } from './calls.ts'
@@ -42,6 +43,7 @@ import { OrderedLease } from './ordered-lease.ts'
 import { peek } from './peek.ts'
 import { checkKept, type Outgoing, type Publisher } from './publisher.ts'
 import { SharedLease } from './shared-lease.ts'
+import { allGroups, type Change, type NotedMessage } from './standings.ts'
 import { StatusLog } from './status-log.ts'
 import type { TokenHost } from './token.ts'
 import { againName, leaseName, messagesName, scheduleName } from './topology.ts'
@@ -57,6 +59,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly name: string
   readonly partitions: number
   readonly isFirstFormat: boolean
+  reusesIds = false
   readonly options: KnownOptions
   readonly consuming: RabbitConnection
   readonly publisher: Publisher
@@ -89,9 +92,14 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   /** What a declaration says beside the number of partitions. */
-  know({ groups, messagesMax = this.#messagesMax }: Partial<TopicOptions> & Pick<TopicOptions, 'groups'>): void {
+  know({
+    groups,
+    messagesMax = this.#messagesMax,
+    reusesIds = this.reusesIds,
+  }: Partial<TopicOptions> & Pick<TopicOptions, 'groups'>): void {
     for (const group of groups) if (!this.#groups.has(group)) this.#groups.set(group, new DeadLetters(this, group))
     this.#messagesMax = messagesMax
+    this.reusesIds = reusesIds
   }
 
   async append(messages: readonly NewMessage[]): Promise<Appended[]> {
@@ -102,9 +110,12 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       asked.set(partition, (asked.get(partition) ?? 0) + 1)
     }
     const reserved = this.#depths.reserve(asked, this.#messagesMax)
+    const hasTracked = messages.some(isTracked)
     // Calls are sent in the order in which they were made, however long one of them waits for the depth.
     const sent = this.#order.then(async () => {
       const { taken, outgoing } = this.#withRoom(messages, await reserved)
+      // A stream that cannot be made refuses the messages before they are kept.
+      if (hasTracked) await this.#statuses.declare()
       return { taken, confirmed: this.publisher.send(outgoing) }
     })
     this.#order = sent.catch(() => {})
@@ -115,6 +126,12 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       if (confirmations[order] === 'returned') throw this.#unroutable(messages[index]?.partition ?? 0)
       if (confirmations[order] === 'confirmed') answers[index] = 'kept'
     }
+    if (hasTracked)
+      await this.#statuses.note(
+        allGroups,
+        'queued',
+        messages.filter((_, index) => answers[index] === 'kept'),
+      )
     return answers
   }
 
@@ -238,7 +255,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async purge(group: string): Promise<number> {
     this.#deadLetters(group)
-    return withChannel(this.consuming, this.options, async (channel) => {
+    const purged = await withChannel(this.consuming, this.options, async (channel) => {
       let count = 0
       const queues = allPartitions(this.partitions).map((partition) => messagesName(this.name, group, partition))
       for (const queue of [...queues, againName(this.name, group)])
@@ -247,23 +264,34 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       for (const lease of this.#leases) if (lease.group === group) count += await lease.giveUp()
       return count
     })
+    // They are gone, whatever becomes of the note.
+    if (purged > 0) await this.#statuses.notePurge(group).catch(() => {})
+    return purged
   }
 
   /** The broker keeps the newest, whatever their age. */
-  keepStatus(group: string, id: string, status: string): Promise<void> {
-    return this.#statuses.keep(group, id, status)
+  keepStatus(group: string, id: string, status: string, _retentionMs?: number, job?: string): Promise<void> {
+    return this.#statuses.keep(group, id, status, job)
   }
 
-  status(group: string, id: string): Promise<string | null> {
-    return this.#statuses.status(group, id)
+  async status(group: string, id: string, job?: string): Promise<string | null> {
+    return (await this.#statuses.read()).status(group, id, job)
+  }
+
+  async standing(group: string, id: string, job?: string): Promise<Standing> {
+    return (await this.#statuses.read()).standing(group, id, job)
+  }
+
+  note(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void> {
+    return this.#statuses.note(group, change, messages).catch(() => {})
   }
 
   catchUpStatuses(): Promise<void> {
     return this.#statuses.catchUp()
   }
 
-  async watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {
-    return this.#statuses.watch(group, id, wake)
+  async watchStatus(_group: string, id: string, wake: () => void): Promise<() => void> {
+    return this.#statuses.watch(id, wake)
   }
 
   /** In this process only. */

@@ -1,6 +1,6 @@
 /**
  * The queues and exchanges of a topic, their names and arguments. All are
- * durable; all but the stream are quorum queues. Only `upgrade.ts` ever deletes one.
+ * durable; all but the stream are quorum queues. Only `upgrade.ts` ever deletes a queue.
  *
  * | name | what |
  * |---|---|
@@ -8,6 +8,7 @@
  * | `headrace:T` (queue) | holds nothing: its x-max-length is the number of partitions, which makes the broker refuse another. Its consumer has the turn to look (`look-turn.ts`) |
  * | `headrace:T:declared` (exchange) | takes nothing: it is made last, so where it is a declaration has ended, with all of its groups |
  * | `headrace:T:first-format` (exchange) | takes nothing: the topic was made in the first format, and keeps its hash of keys |
+ * | `headrace:T:reuses-ids` (exchange) | takes nothing: the topic was declared with `reusesIds` |
  * | `headrace:T:in` | the intake: any client sends here, and the key is hashed for it |
  * | `headrace:T:wait:MS` | delayed messages; after so many milliseconds each goes to the intake (`waiting.ts`) |
  * | `headrace:T:G:N` | the messages of partition N for group G, with a single active consumer |
@@ -47,6 +48,7 @@ export const exchangeName = (topic: string): string => `headrace:${topic}`
 export const definitionName = (topic: string): string => exchangeName(topic)
 export const declaredName = (topic: string): string => `headrace:${topic}:declared`
 export const firstFormatName = (topic: string): string => `headrace:${topic}:first-format`
+export const reusesIdsName = (topic: string): string => `headrace:${topic}:reuses-ids`
 export const intakeName = (topic: string): string => `headrace:${topic}:in`
 /** What the names of its other queues begin with; those of a group go on with its name and a colon. */
 export const queuePrefix = (topic: string): string => `headrace:${topic}:`
@@ -116,13 +118,16 @@ export function queuesOf(topic: string, group: string, partitions: number): Mess
 export function declareTopic(
   connection: RabbitConnection,
   options: KnownOptions,
-  { name, partitions, groups }: Omit<TopicOptions, 'messagesMax'>,
+  { name, partitions, groups, reusesIds }: Omit<TopicOptions, 'messagesMax'>,
   isFirstFormat: boolean,
 ): Promise<boolean> {
   return withChannel(connection, options, async (channel) => {
     await declareDefinition(channel, options, name, partitions)
     await declareExchange(channel, options, exchangeName(name))
     if (isFirstFormat) await declareExchange(channel, options, firstFormatName(name))
+    const mark = reusesIdsName(name)
+    if (reusesIds === true) await declareExchange(channel, options, mark)
+    if (reusesIds === false) await answered(options, `deleting exchange '${mark}'`, channel.deleteExchange(mark))
     for (const ms of waitSteps)
       await declareQueue(channel, options, waitName(name, ms), { 'x-message-ttl': ms, ...guarded(intakeName(name)) })
     let areGuarded = true

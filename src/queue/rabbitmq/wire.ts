@@ -7,6 +7,7 @@
  * | header `headrace:key` | key; '' when absent |
  * | header `headrace:published-at`, or property `timestamp` | publishedAt |
  * | header `headrace:priority` | a header of the message, too: where it goes without a key |
+ * | headers `headrace:track`, `headrace:job` | headers of the message, too (`job.ts`) |
  * | header `headrace:available-at` | availableAt, when there is one |
  * | header `headrace:redriven` | redriven |
  * | headers `headrace:attempts`, `headrace:crashes` | how often it was tried |
@@ -23,6 +24,7 @@ import { utf8Of } from '../../std/encoding.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { checkUtf8, parseJson } from '../../std/json-input.ts'
 import { isStorable } from '../../std/text.ts'
+import { jobHeader } from '../job.ts'
 import { type Partitioning, partitionIn, placeOf, priorityHeader, trackHeader } from '../partition.ts'
 
 export type Properties = Options.Publish & { readonly messageId: string }
@@ -40,7 +42,7 @@ export const firstHeader = `${own}first`
 const idPattern = /^[\x21-\x7e]+$/
 const headerPattern = /^[a-z][a-z0-9_.-]{0,63}$/
 /** Headers of ours that are those of the message, too. */
-const forConsumers = new Set([priorityHeader, trackHeader])
+const forConsumers = new Set([priorityHeader, trackHeader, jobHeader])
 /** What the broker itself adds. */
 const brokerPattern = /^x-(death|first-death-.*|last-death-.*|delivery-count|acquired-count|opt-.*|routing-.*)$/
 

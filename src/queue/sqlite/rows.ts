@@ -6,6 +6,7 @@ export interface TopicRow {
   readonly name: string
   readonly partitions: number
   readonly messages_max: number
+  readonly reuses_ids: number
   /** Only a file that was upgraded has this column. */
   readonly is_first_format?: number
 }

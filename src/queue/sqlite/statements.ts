@@ -5,7 +5,10 @@
  * messages of the topic instead (`statements.test.ts`).
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
+import { hasHeaderSql, jobHeader } from '../job.ts'
+import { trackHeader } from '../partition.ts'
 import { isRedrivable } from '../repeated-id.ts'
+import { cancelledText, doneStart } from '../status-contract.ts'
 
 const fields = 'id, key, headers, body, published_at, available_at'
 const read = `partition, position, ${fields}, attempts, crashes, interrupted, redriven`
@@ -22,6 +25,7 @@ export const queueStatements = {
   topics: 'select name from topic order by name',
   addTopic: 'insert into topic (name, partitions, messages_max) values (?1, ?2, ?3)',
   setMax: 'update topic set messages_max = ?2 where n = ?1',
+  setReusesIds: 'update topic set reuses_ids = ?2 where name = ?1',
   groups: 'select name from topic_group where topic = ?1 order by name',
   group: 'select paused from topic_group where topic = ?1 and name = ?2',
   addGroup: 'insert into topic_group (topic, name) values (?1, ?2) on conflict do nothing',
@@ -69,14 +73,23 @@ export const queueStatements = {
   /** ?6: the lease, in the shared partition. */
   remove: `delete from message where ${here} and position between ?4 and ?5 and (partition >= 0 or holder = ?6)`,
   drop: `delete from message where ${here} and position = ?4`,
-  purge: `delete from message where ${here} and position between 1 and (
-    select max(position) from (select position from message where ${here} and position between 1 and ?4 order by position limit ?5))`,
+  purgeEnd: `select coalesce(max(position), 0) as upTo from (select position from message where ${here} and position between 1 and ?4 order by position limit ?5)`,
+  purge: `delete from message where ${here} and position between 1 and ?4`,
 
   scheduleRecord: "select substr(name, length(?1) + 1) as field, at from schedule where name >= ?1 and name < ?1 || '!'",
   setScheduleField: 'insert into schedule (name, at) values (?1, ?2) on conflict do update set at = ?2',
 
   status: 'select status from status where topic = ?1 and name = ?2 and id = ?3',
   keepStatus: `insert into status (topic, name, id, status, until) values (?1, ?2, ?3, ?4, ?5)
+    on conflict do update set status = excluded.status, until = excluded.until`,
+  /** Beside max(), SQLite gives the other columns of that row. */
+  standing: `select (select status from status where topic = ?1 and name = ?2 and id = ?3) as status, m.* from topic_group g, (
+    select headers, max(published_at) as published_at, redriven from message indexed by message_id where topic = ?1 and name = ?2 and id = ?3) m
+    where g.topic = ?1 and g.name = ?2`,
+  /** Of the messages from position ?4 to ?5, until ?6. A result stays when only a repetition of its message is given up. */
+  keepCancelled: `insert into status (topic, name, id, status, until) select topic, name, id, '${cancelledText}', ?6 from message m
+    where ${here} and position between ?4 and ?5 and ${hasHeaderSql('headers', trackHeader)} and (${hasHeaderSql('headers', jobHeader)} or not exists (
+      select 1 from status s where s.topic = ?1 and s.name = ?3 and s.id = m.id and s.status like '${doneStart}%'))
     on conflict do update set status = excluded.status, until = excluded.until`,
   dropStatus: `delete from status where (topic, name, id) in (select topic, name, id from status indexed by status_until where until < ?1 order by until limit ?2)`,
 

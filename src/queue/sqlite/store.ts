@@ -17,15 +17,18 @@ import {
   type MessagePosition,
   type QueueMessage,
   reasonCharactersMax,
+  type Standing,
   topicFull,
   type TopicOptions,
   type Tries,
 } from '../contract.ts'
+import { standingIn } from '../job.ts'
 import { allPartitions } from '../partition.ts'
 import { purgedMax } from '../purge.ts'
 import { rangesOf } from '../ranges.ts'
-import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
 import type { ScheduleRule } from '../schedule-contract.ts'
+import { cancelledRetentionMs } from '../status-contract.ts'
+import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { isHeld, type LeasedPartition, placeOf, StoredLeases } from './stored-leases.ts'
 
@@ -72,11 +75,12 @@ export class QueueStore {
     return (this.#sql.topics.all() as { name: string }[]).map(({ name }) => name)
   }
 
-  declare({ name, partitions, groups, messagesMax }: TopicOptions): TopicRow {
+  declare({ name, partitions, groups, messagesMax, reusesIds }: TopicOptions): TopicRow {
     const known = this.topic(name)
     if (known !== null && known.partitions !== partitions) throw partitionsDiffer(name, known.partitions, partitions)
     if (known === null) this.#sql.addTopic.run(name, partitions, messagesMax)
     else if (known.messages_max !== messagesMax) this.#sql.setMax.run(known.n, messagesMax)
+    if (reusesIds !== undefined) this.#sql.setReusesIds.run(name, Number(reusesIds))
     const topic = this.topic(name) as TopicRow
     for (const group of groups)
       if (this.#sql.addGroup.run(topic.n, group).changes)
@@ -233,6 +237,7 @@ export class QueueStore {
       })[]) {
         const { held, taken } = placeOf(this.#sql, topic, name, partition)
         if (holder !== null || (partition >= 0 && held === 1 && position > 0 && position <= taken)) continue
+        this.#keepCancelled(topic, name, partition, position, position)
         this.#sql.drop.run(topic.n, partition, name, position)
         this.#sql.count.run(topic.n, partition, name, 0, position > 0 ? 1 : 0, position > 0 ? 0 : -1)
         cancelled.add(id)
@@ -243,6 +248,12 @@ export class QueueStore {
 
   status(topic: TopicRow, group: string, id: string): string | null {
     return (this.#sql.status.get(topic.n, group, id) as { status: string } | undefined)?.status ?? null
+  }
+
+  standing(topic: TopicRow, group: string, id: string): Standing {
+    const row = this.#sql.standing.get(topic.n, group, id) as Record<string, unknown> | undefined
+    if (row === undefined) throw groupUnknown(topic.name, group)
+    return standingIn(row)
   }
 
   keepStatus(topic: TopicRow, group: string, id: string, status: string, now: number, retentionMs: number): void {
@@ -260,7 +271,7 @@ export class QueueStore {
     }))
   }
 
-  redrive(topic: TopicRow, group: string, letters: readonly string[] | undefined, limit: number): QueueMessage[] {
+  redrive(topic: TopicRow, group: string, letters: readonly string[] | undefined, limit: number): number {
     this.isPaused(topic, group)
     const rows =
       letters === undefined
@@ -274,7 +285,7 @@ export class QueueStore {
       this.#count(end)
       this.#sql.dropDead.run(topic.n, group, row.n)
     }
-    return first.map(messageOf)
+    return first.length
   }
 
   drop(topic: TopicRow, group: string, letters: readonly string[]): number {
@@ -285,7 +296,9 @@ export class QueueStore {
   /** A step of `purgeInSteps`. */
   purge(topic: TopicRow, group: string, partition: number, last: number, now: number): number {
     this.promote({ topic, group, partition }, now)
-    const removed = Number(this.#sql.purge.run(topic.n, partition, group, last, purgedMax).changes)
+    const { upTo } = this.#sql.purgeEnd.get(topic.n, partition, group, last, purgedMax) as { upTo: number }
+    this.#keepCancelled(topic, group, partition, 1, upTo)
+    const removed = Number(this.#sql.purge.run(topic.n, partition, group, upTo).changes)
     this.#sql.count.run(topic.n, partition, group, 0, removed, 0)
     return removed
   }
@@ -306,6 +319,12 @@ export class QueueStore {
         leases: partition < 0 ? this.consumers(topic, group) : Number(isHeld(place)),
       }
     })
+  }
+
+  #keepCancelled(topic: TopicRow, group: string, partition: number, first: number, last: number): void {
+    const now = Date.now()
+    const kept = Number(this.#sql.keepCancelled.run(topic.n, partition, group, first, last, now + cancelledRetentionMs).changes)
+    if (kept > 0) this.#sql.dropStatus.run(now, kept + droppedMax)
   }
 
   /** With `now`, behind all that is due by then. */

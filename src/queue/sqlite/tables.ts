@@ -111,6 +111,7 @@ const tablesOfVersion3 = `
 -- A member that 'is_bounded' holds no message above 'reached'. Running processes that know version 1 keep neither.
 alter table place add column reached integer not null default 0;
 alter table member add column is_bounded integer not null default 0;
+alter table topic add column reuses_ids integer not null default 0;
 drop index message_due;
 create index message_due on message (topic, partition, name, due, position desc) where due is not null;
 create index dead_origin on dead (topic, name, partition, origin);

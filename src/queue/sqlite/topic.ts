@@ -10,9 +10,9 @@ import {
   type QueueLease,
   type QueueTopic,
   sharedPartition,
+  type Standing,
   topicUnknown,
 } from '../contract.ts'
-import { isTracked } from '../partition.ts'
 import { purgeInSteps } from '../purge.ts'
 import { afterLatest } from '../schedule-contract.ts'
 import { type LeaseHost, SqliteLease, waitingFor } from './lease.ts'
@@ -22,6 +22,7 @@ export class SqliteTopic implements QueueTopic {
   readonly name: string
   readonly partitions: number
   readonly isFirstFormat: boolean
+  readonly reusesIds: boolean
   readonly #engine: LeaseHost
   readonly #row: TopicRow
 
@@ -29,6 +30,7 @@ export class SqliteTopic implements QueueTopic {
     this.name = row.name
     this.partitions = row.partitions
     this.isFirstFormat = row.is_first_format === 1
+    this.reusesIds = row.reuses_ids === 1
     this.#engine = engine
     this.#row = row
   }
@@ -87,10 +89,8 @@ export class SqliteTopic implements QueueTopic {
     return this.#engine.read(() => this.#engine.store.deadLetters(this.#row, query))
   }
 
-  async redrive({ group, letters, limit, onTracked }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
-    const moved = await this.#engine.step(true, () => this.#engine.store.redrive(this.#row, group, letters, limit))
-    onTracked?.(moved.filter(isTracked))
-    return moved.length
+  redrive({ group, letters, limit }: Parameters<QueueTopic['redrive']>[0]): Promise<number> {
+    return this.#engine.step(true, () => this.#engine.store.redrive(this.#row, group, letters, limit))
   }
 
   drop({ group, letters }: Parameters<QueueTopic['drop']>[0]): Promise<number> {
@@ -117,6 +117,10 @@ export class SqliteTopic implements QueueTopic {
 
   async status(group: string, id: string): Promise<string | null> {
     return this.#engine.read(() => this.#engine.store.status(this.#row, group, id))
+  }
+
+  async standing(group: string, id: string): Promise<Standing> {
+    return this.#engine.read(() => this.#engine.store.standing(this.#row, group, id))
   }
 
   async watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {

@@ -132,7 +132,7 @@ know(
 knowChange(calls.declare, (session, [name, partitions, most, groups]) => {
   const known = session.get('queue_topic', String(name))
   const n = Number(known?.['n'] ?? session.all('queue_topic').length + 1)
-  const row = known ?? { n, name: String(name), partitions: Number(partitions), messages_max: Number(most) }
+  const row = known ?? { n, name: String(name), partitions: Number(partitions), messages_max: Number(most), reuses_ids: false }
   write(session, 'queue_topic', String(name), row)
   for (const group of list(groups)) {
     if (session.get('queue_group', `${n}/${group}`) !== undefined) continue
@@ -143,7 +143,7 @@ knowChange(calls.declare, (session, [name, partitions, most, groups]) => {
       write(session, 'queue_place', place.key, { topic: n, partition, name: group, ...counts, held: false, waiting: false })
     }
   }
-  return rowsOf('n:int partitions:int', [row])
+  return rowsOf('n:int partitions:int reuses_ids:bool', [row])
 })
 know(
   calls.open,
