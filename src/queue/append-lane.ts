@@ -62,6 +62,10 @@ export class AppendLane {
     return [...sent, ...firsts].reduce((next, each) => Math.min(next, this.#deadlineOf(each)), Number.POSITIVE_INFINITY)
   }
 
+  isFull(partition: number): boolean {
+    return this.#stalls.has(partition)
+  }
+
   push(pending: Pending): void {
     this.#queueOf(pending.message.partition).push(pending)
     if (this.#stalls.size > 0) this.#wakeup.wake()
@@ -175,7 +179,7 @@ export class AppendLane {
       else if (!pending.isOver) refused.push(pending)
     }
     if (refused.length === 0 && this.#stalls.size === 0) return
-    const full = new Set(refused.map(({ message }) => message.partition))
+    const full = new Set(batch.filter((_, index) => answers[index] === 'full').map(({ message }) => message.partition))
     for (const { message } of batch) if (!full.has(message.partition)) this.#stalls.delete(message.partition)
     // Back to the front: what came later waits behind.
     for (const pending of refused.reverse()) this.#queueOf(pending.message.partition).unshift(pending)
@@ -190,7 +194,7 @@ export class AppendLane {
     if (kept.length > 0) this.#extendedTo = performance.now() + this.#limits.publishTimeoutMs
     for (const { message } of kept) {
       const stall = this.#stalls.get(message.partition)
-      if (stall !== undefined) this.#stalls.set(message.partition, { ...stall, extendedTo: this.#extendedTo })
+      if (stall !== undefined) this.#stalls.set(message.partition, { ...stall, count: 0, extendedTo: this.#extendedTo })
     }
   }
 

@@ -239,6 +239,24 @@ describe('many publishers at once', () => {
     expect(ends).toContain('queue-full')
   })
 
+  it('get no new time for a full partition when they leave the line', async () => {
+    const { ends, publish } = producerOn(({ partition }) => (partition === 1 ? 'full' : 'kept'), {
+      appendMessagesMax: 10,
+      publishTimeoutMs: 300_000,
+    })
+    for (let each = 0; each < 30; each++) for (const partition of [1, 0]) publish(1, partition)
+    await vi.advanceTimersByTimeAsync(550_000)
+    expect(ends).toHaveLength(60)
+  })
+
+  it('pause no longer each time for a full partition that takes some', async () => {
+    const limits = { retryMaxMs: 600_000, publishTimeoutMs: 3_600_000 }
+    const { ends, publish } = producerOn((_, index) => (index === 0 ? 'kept' : 'full'), limits)
+    publish(40)
+    await vi.advanceTimersByTimeAsync(410_000)
+    expect(ends).toHaveLength(40)
+  })
+
   it('give each partition its turn', async () => {
     const sent: number[] = []
     const { publish } = producerOn(

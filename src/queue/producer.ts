@@ -146,7 +146,7 @@ export class TopicProducer {
       this.#line.shift()
       if (first.isOver) continue
       this.#countWaiting(first, -1)
-      first.deadline = this.#deadlineInLine(first)
+      if (!this.#laneOf(first).isFull(first.message.partition)) first.deadline = this.#deadlineInLine(first)
       this.#admit(first)
     }
     // Publishers may come and leave without end behind one that stays.
