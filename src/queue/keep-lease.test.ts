@@ -68,6 +68,17 @@ describe('a lease that is kept', () => {
     expect(kept.isSure).toBe(true)
   })
 
+  it('leaves the engine time to answer after a pause of the process that ends just before a beat', async () => {
+    keep(0)
+    await new Promise(setImmediate)
+    answer = () => new Promise(() => {})
+    await beatAfter(993)
+    await beatAfter(7)
+    expect(told).not.toContain('lost')
+    await beatAfter(100)
+    expect(told).toContain('lost')
+  })
+
   for (const [held, expected] of [
     [true, 'held'],
     [false, 'lost'],

@@ -79,14 +79,15 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
   /** A clock that was set looks the same, so the engine is asked, and nothing is lost by this alone. */
   const mayHaveSlept = (): boolean => isOrdered && Date.now() - heldAtWall > ttlMs
   let beatAt = heldAt
+  let wokeAt = Number.NEGATIVE_INFINITY
   const beat = (): void => {
     life.after(untilBeatMs(everyMs), 'busy', beat)
     const now = performance.now()
-    // After a pause of the process, answers may have come that are not read yet.
-    const stoodStill = now - beatAt > everyMs * 1.5
+    // After a pause of the process, answers may have come that are not read yet. The next beat may follow at once.
+    if (now - beatAt > everyMs * 1.5) wokeAt = now
     beatAt = now
     if (mayHaveSlept()) isConfirmed = false
-    if (!stoodStill && isSilent()) lose()
+    if (now - wokeAt >= everyMs && isSilent()) lose()
     else ask()
   }
   life.after(untilBeatMs(everyMs), 'busy', beat)
