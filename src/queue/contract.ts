@@ -300,8 +300,8 @@ export interface QueueTopic {
   /**
    * Keeps how a message stands, as a text, instead of what was kept before. For
    * `retentionMs`; where the engine counts no time (RabbitMQ), the newest of a
-   * topic are kept. Durable before an acknowledgement that follows. An engine
-   * that holds several jobs of an id at once keeps a status for each `job`.
+   * topic are kept. Durable before an acknowledgement that follows. With `job`
+   * ('' for a message that is none), a handler that outlives its message changes no newer status.
    */
   keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void>
   /** A small write that no consumer sees. Where an engine may answer reads while it refuses writes. */

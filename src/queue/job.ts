@@ -10,8 +10,8 @@ import type { MessageHeaders, NewMessage, Queued, QueueMessage, Standing } from 
 import { trackHeader } from './partition.ts'
 
 export const jobHeader = 'headrace:job'
-/** With scope and id it must fit the key of an inbox in MySQL. */
-const jobPattern = /^[\x21-\x7e]{1,48}$/
+/** JSON escapes none of these characters. With scope and id it must fit the key of an inbox in MySQL. */
+const jobPattern = /^[\w-]{1,48}$/
 
 export const asJob = (message: NewMessage, job: string): NewMessage => ({
   ...message,

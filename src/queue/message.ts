@@ -119,9 +119,9 @@ export function newMessage(value: unknown, options: PublishOptions, topic: Parti
   }
 }
 
-/** A message as one call of a publisher appends it: a new job where the topic reuses ids. */
-export const publication = (message: NewMessage, { reusesIds }: Pick<QueueTopic, 'reusesIds'>): NewMessage =>
-  reusesIds === true ? asJob(message, newId(message.publishedAt)) : message
+/** A message as its topic gets it: a job where ids are reused, by default a new one. */
+export const publication = (message: NewMessage, { reusesIds }: Pick<QueueTopic, 'reusesIds'>, job?: string): NewMessage =>
+  reusesIds === true ? asJob(message, job ?? newId(message.publishedAt)) : message
 
 /** The message of the user, or why its body is none. */
 export function readMessage(message: QueueMessage): { readonly value: unknown } | { readonly malformed: string } {

@@ -19,7 +19,7 @@ import {
   topicFull,
 } from './contract.ts'
 import type { FeedItem, Refused } from './feed-contract.ts'
-import { asJob } from './job.ts'
+import { publication } from './message.ts'
 import { queueLimitTable } from './options.ts'
 import { placeOf } from './partition.ts'
 
@@ -134,7 +134,7 @@ function lettersOf<Item extends FeedItem>(items: readonly Item[], topic: OpenTop
       const message = { partition: placeOf(key, topic, headers), key, id, headers, body, publishedAt: at, availableAt: null }
       letters.push({
         item,
-        message: topic.reusesIds === true ? asJob(message, `${at}-${serial}`) : message,
+        message: publication(message, topic, `${at}-${serial}`),
         bytes: Buffer.byteLength(body),
       })
     } catch (error) {

@@ -289,7 +289,8 @@ class MessageQueue implements Queue {
   ): Promise<void> {
     const { topic: known } = await this.#known(topic)
     const options = { ...publishing, id: `${name}@${at.toISOString()}` }
-    await known.appendDue(name, at.getTime(), newMessage(message, options, known, this.#limits.messageBytesMax, Date.now()), rule)
+    const due = newMessage(message, options, known, this.#limits.messageBytesMax, Date.now())
+    await known.appendDue(name, at.getTime(), publication(due, known, 'due'), rule)
   }
 
   async #run(name: string, handler: BatchHandler, given: RunOptions): Promise<Consumption> {

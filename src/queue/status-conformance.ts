@@ -61,7 +61,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
         const other = await member()
         const there = await other.queue.topic(topic)
         assert.deepEqual(await there.status('a'), unknown)
-        if (queue.engine.capabilities.remembersTopics) await assert.rejects(there.status('a', { group: 'typo' }), { code: 'topic-unknown' })
+        await assert.rejects(there.status('a', { group: 'typo' }), { code: 'topic-unknown' })
         const ended = there.status('a', { waitMs })
         await queue.producer.publish(topic, 1, { id: 'a', track: true })
         assert.deepEqual(await there.status('a'), open)
@@ -78,7 +78,9 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
         const publish = (): Promise<unknown> => queue.producer.publish(topic, 1, { id: 'a', track: true, delay: hourMs })
         await publish()
         const ended = there.status('a', { waitMs })
+        assert.deepEqual(await here.status('a'), open)
         assert.equal(await here.cancel(['a']), 1)
+        assert.equal((await here.status('a')).state, 'cancelled')
         assert.deepEqual([(await ended).state, (await there.status('a', { group: 'mail' })).state], ['cancelled', 'cancelled'])
         await publish()
         assert.deepEqual(await there.status('a'), open)
@@ -189,6 +191,75 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
         isRepeated.resolve()
         assert.equal((await ended).result, 1)
         assert.deepEqual(await admin.status('ann'), open)
+      }),
+    )
+
+    it(
+      'is free for a group whose job has ended, while another group lags',
+      staged(async ({ topic, queue, member, depth }) => {
+        const admin = await queue.declare(topic, { ...reusing, groups: ['default', 'audit'] })
+        await (await member()).run(({ value }) => value)
+        for (const job of [1, 2]) {
+          await Promise.all(['ann', `guest-${job}`].map((id) => queue.producer.publish(topic, job, { id })))
+          assert.equal((await admin.status('ann', { waitMs })).result, job)
+        }
+        await until('nothing is left', async () => (await depth()) === 0)
+        assert.equal(
+          (await admin.counts('audit')).reduce((sum, each) => sum + each.depth, 0),
+          queue.engine.capabilities.dedupes ? 3 : 4,
+        )
+      }),
+    )
+
+    it(
+      'keeps the status of its new job when a purged one ends later',
+      staged(async ({ topic, queue, member }) => {
+        const admin = await queue.declare(topic, reusing)
+        const gate = deferred<void>()
+        let begun = 0
+        const work = async ({ value, progress }: Delivery<number>): Promise<number> => {
+          begun += 1
+          if (value !== 2) await gate.promise
+          progress('late')
+          if (value < 0) throw new Error('late')
+          return value
+        }
+        const consumption = await (await member()).run(work, { retries: 0, drainTimeoutMs: waitMs })
+        for (const [id, value] of Object.entries({ ann: 1, bob: 1, eve: -1 })) await queue.producer.publish(topic, value, { id })
+        await until('all run', () => begun === 3)
+        const purged = await admin.purge()
+        await queue.producer.publish(topic, 2, { id: 'ann' })
+        await admin.status('ann', { waitMs })
+        gate.resolve()
+        await consumption.close()
+        const [ann, bob, eve] = [await admin.status('ann'), await admin.status('bob'), await admin.status('eve')]
+        assert.deepEqual([ann.result, bob.result, eve.state], [2, 1, purged === 3 ? 'cancelled' : 'dead'])
+      }),
+    )
+
+    it(
+      'keeps the result of a job that is purged before its acknowledgement',
+      staged(async ({ topic, queue }) => {
+        const admin = await queue.declare(topic, reusing)
+        await queue.producer.publish(topic, 1, { id: 'ann' })
+        const stored = await queue.engine.open(topic)
+        const queued = (await stored.standing?.('default', 'ann'))?.queued
+        assert.ok(typeof queued === 'object')
+        const { job } = queued
+        await stored.keepStatus('default', 'ann', JSON.stringify({ state: 'done', result: '\0', job }), hourMs, job)
+        assert.equal(await admin.purge(), 1)
+        assert.equal((await admin.status('ann')).state, 'done')
+      }),
+    )
+
+    it(
+      'has the messages of schedules tracked, too',
+      staged(async ({ topic, queue, member }) => {
+        const admin = await queue.declare(topic, reusing)
+        const first = deferred<string>()
+        await (await member()).run(({ id }) => first.resolve(id))
+        await queue.schedule(topic, { topic, cron: '* * * * * *', message: 1 })
+        assert.equal((await admin.status(await first.promise, { waitMs })).state, 'done')
       }),
     )
 

@@ -18,6 +18,7 @@ export interface MessageStatus {
 
 /** As the engine keeps it. */
 export interface KeptStatus extends Partial<MessageStatus> {
+  /** Last in the text, where SQL looks for it. */
   readonly job?: string
   /** Of a dead letter: the stay that has ended so. */
   readonly death?: string
@@ -26,7 +27,9 @@ export interface KeptStatus extends Partial<MessageStatus> {
 export const unknown: MessageStatus = Object.freeze({ state: 'unknown', progress: null, result: null, reason: null })
 
 /** What an engine keeps of a tracked message that it gives up. */
-export const cancelledText = '{"state":"cancelled"}'
+export const cancelledText = (job: string): string => `{"state":"cancelled","job":"${job}"}`
+/** The same in SQL, of an expression. */
+export const cancelledSql = (job: string): string => `'${cancelledText(`' || ${job} || '`)}'`
 /** For how long, in milliseconds: who cancels has no options of a consumer. */
 export const cancelledRetentionMs = 3_600_000
 /** How the text of a result begins. */

@@ -46,7 +46,7 @@ export async function queueEngineFromUrl(given: string | undefined, options: Que
   if (!make && (await import('../../queue/sqlite/file.ts')).needsUpgrade(file))
     throw new HeadraceError(
       'tables-outdated',
-      `The queue in ${file} was made by an earlier release, whose processes could not go on after an upgrade. Stop them, and open it once with your program.`,
+      `The queue in ${file} was made by an earlier release, which could not open it after an upgrade. Open it once with your program: see docs/upgrading.md.`,
     )
   const { sqliteQueue } = await import('../../queue/sqlite/engine.ts')
   return sqliteQueue({ file, ...bounds })

@@ -52,7 +52,7 @@ export function queueCalls(schema: string) {
     delayed: call('read_delayed', 3),
     reschedule: `select ${s}.headrace_queue_reschedule($1, $2, $3) as moved`,
     cancel: `select ${s}.headrace_queue_cancel($1, $2) as cancelled`,
-    keepStatus: `select ${s}.headrace_queue_keep_status($1, $2, $3, $4, $5)`,
+    keepStatus: call('report', 6),
     standing: call('standing', 3),
     counts: call('counts', 2),
     dead: call('read_dead', 4),

@@ -86,7 +86,8 @@ async function open() {
     await call('redrive', group, [letters[0].n, 0], 2)
     await call('drop', group, [letters[1].n, 0])
     await call('redrive', group, null, 1)
-    await call('keepStatus', group, moved.i, '', 0)
+    await call('keepStatus', group, moved.i, '', 0, null)
+    await call('keepStatus', group, moved.i, '{"state":"done"}', 0, 'job')
     await call('standing', group, moved.i)
     await call('purge', partition, group, Number(last.position) + 2)
   }
@@ -150,7 +151,7 @@ describe.skipIf(missing !== null)(`calls of a queue on PostgreSQL${missing === n
     const { run } = await open()
     expect(await run("select proname from pg_proc where proname like 'headrace_queue%' and proconfig is null")).toEqual([])
     await run('begin; set local synchronous_commit = on')
-    await run(calls.keepStatus, small, group, 'a', '', 1)
+    await run(calls.keepStatus, small, group, 'a', '', 1, null)
     const settings = "select current_setting('enable_seqscan') as scans, current_setting('synchronous_commit') as waits"
     expect(await run(settings)).toEqual([{ scans: 'on', waits: 'off' }])
   })

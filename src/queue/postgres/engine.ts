@@ -313,14 +313,18 @@ class PostgresTopic implements QueueTopic {
   }
 
   async purge(group: string): Promise<number> {
+    // Then a transaction that commits meanwhile comes behind them. Of more than can be placed in time, the steps delete the rest.
+    await this.#appends.placing.placeDue(null).catch((error: unknown) => {
+      if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
+    })
     return purgeInSteps(await this.counts(group), async (partition, last) => {
       const { rows } = await this.#client.query(this.#client.calls.purge, [this.#n, partition, group, last])
       return Number(rows[0]?.['purged'])
     })
   }
 
-  async keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void> {
-    await this.#client.query(this.#client.calls.keepStatus, [this.#n, group, id, status, retentionMs])
+  async keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void> {
+    await this.#client.query(this.#client.calls.keepStatus, [this.#n, group, id, status, retentionMs, job ?? null])
   }
 
   tryWrite(group: string): Promise<void> {

@@ -105,7 +105,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL that is set up badly${m
     await admin.query('update headrace_queue_meta set version = 0')
     const older = await refused(postgresQueue({ url: server.url, setUp: false }))
     expect(older.code).toBe('tables-outdated')
-    expect(older.text).toMatch(/version 0; this Headrace needs version 1.*postgresQueueSql/)
+    expect(older.text).toMatch(/version 0; this Headrace needs version 3.*postgresQueueSql/)
     await admin.query(postgresQueueSql())
     expect((await refused(postgresQueue({ url: server.url }))).code).toBe('none')
     await admin.query('update headrace_queue_meta set version = 9')

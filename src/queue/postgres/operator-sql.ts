@@ -2,7 +2,7 @@
 import { purgedMax } from '../purge.ts'
 import { isRedrivable } from '../repeated-id.ts'
 import { countGone, headOf, here, lettersAmong, nowMs, onePlan, unplaced, withId } from './plans.ts'
-import { trackedAmong } from './status-sql.ts'
+import { dropOldStatuses, trackedAmong } from './status-sql.ts'
 import { messageColumns as names, outside } from './tables.ts'
 
 export function operatorFunctions(s: string): string {
@@ -21,6 +21,7 @@ declare
   at bigint;
   ids text[];
   jobs text[];
+  statuses integer := 0;
   cancelled text[] := '{}';
 begin
   for p_partition, p_group, p_id in select m.* from unnest(p_ids) i, lateral (
@@ -32,7 +33,7 @@ begin
       and m.holder is null and (p_partition < 0 or m.position < 0 or m.position > l.taken or not l.held) returning m.position, m.id, m.headers)
     select max(position), ${trackedAmong} into at, ids, jobs from gone;
     continue when at is null;
-    perform ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
+    statuses := statuses + ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
     cancelled := cancelled || p_id;
     if at > 0 then
       ${countGone(s, '1')};
@@ -40,6 +41,7 @@ begin
       update ${s}.headrace_queue_part q set delayed = delayed - 1 where ${here('q')};
     end if;
   end loop;
+  if statuses > 0 then ${dropOldStatuses(s, 'statuses')}; end if;
   return (select count(distinct c) from unnest(cancelled) c);
 end $$;
 
@@ -104,20 +106,22 @@ declare
   counted bigint;
   ids text[];
   jobs text[];
+  statuses integer := 0;
 begin
   select greatest(p_last - (q.next - 1), 0) into ahead from ${s}.headrace_queue_part q where ${here('q')} for update;
   perform 1 from ${s}.headrace_queue_place q where ${here('q')} for update;
   with gone as (delete from ${s}.headrace_queue_message where ctid = any (array(select ctid from ${s}.headrace_queue_message m
     where ${here('m')} and m.position between ${headOf(s)} and p_last order by m.position limit ${purgedMax})) returning id, headers)
   select count(*), ${trackedAmong} into placed, ids, jobs from gone;
-  perform ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
+  statuses := statuses + ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
   with gone as (
     delete from ${s}.headrace_queue_message where ctid = any (array(select ctid from ${s}.headrace_queue_message m
       where ${unplaced('m')} and m.due <= ${nowMs} order by m.due, m.position desc limit least(ahead, ${purgedMax} - placed))) returning position, id, headers)
   select count(*), count(*) filter (where position >= ${outside}), ${trackedAmong} into ready, counted, ids, jobs from gone;
-  perform ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
+  statuses := statuses + ${s}.headrace_queue_keep_cancelled(p_topic, p_group, ids, jobs);
   update ${s}.headrace_queue_part q set next = q.next + ready, delayed = q.delayed - counted where ${here('q')};
   ${countGone(s, 'placed + ready')};
+  if statuses > 0 then ${dropOldStatuses(s, 'statuses')}; end if;
   return placed + ready;
 end $$;
 

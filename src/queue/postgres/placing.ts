@@ -28,12 +28,12 @@ export class Placing {
       if (rows.length > 0) return rows
       // Neither does it give one when the partition is hidden.
       if (tries === 2) await this.#client.refuseHidden()
-      await this.#placeDue(partitions, deadline)
+      await this.placeDue(partitions, deadline)
     }
   }
 
   /** Null for all partitions. Throws 'engine-timeout' at the deadline. */
-  async #placeDue(partitions: readonly number[] | null, deadline = performance.now() + this.#client.timeoutMs): Promise<void> {
+  async placeDue(partitions: readonly number[] | null, deadline = performance.now() + this.#client.timeoutMs): Promise<void> {
     while (performance.now() < deadline) {
       const { rows } = await this.#client.query(this.#client.calls.promote, [this.#topic, partitions])
       if (!rows.some((row) => row['more'] === true)) return
@@ -55,6 +55,6 @@ export class Placing {
       this.#asideFrom = performance.now() + asidePauseMs
     }
     // The next publish, append or take makes up for one that fails.
-    detach(this.#placeDue(null).then(ended, ended))
+    detach(this.placeDue(null).then(ended, ended))
   }
 }

@@ -20,6 +20,7 @@ import { postgresScript, stepLocks } from '../../connections/postgres/steps.ts'
 import { guardedScript, type SharedTables } from '../../connections/postgres/shared-tables.ts'
 import type { Tables } from '../../connections/steps.ts'
 import { sharedPartition } from '../contract.ts'
+import { hasHeaderSql, jobHeader } from '../job.ts'
 import { lowestPartition as lowest } from '../partition.ts'
 import { operatorFunctions } from './operator-sql.ts'
 import { countGone, headOf, here, nowMs, onePlan, unplaced, withId } from './plans.ts'
@@ -89,7 +90,10 @@ export const sharedQueue: SharedTables = {
 }
 
 function functions(s: string): string {
-  const waits = `(select 1 from ${s}.headrace_queue_message m where ${withId('m', 'i', { partition: 'p' })} limit 1) is not null`
+  const isJob = hasHeaderSql('h', jobHeader)
+  // A job goes to each group that is through with the last one.
+  const waits = `(select 1 from ${s}.headrace_queue_message m where ${withId('m', 'i', { partition: 'p' })} limit 1
+      offset case when ${isJob} then (select count(*) - 1 from ${s}.headrace_queue_group where topic = p_topic) else 0 end) is not null`
   const gone = `(select l.gone from ${s}.headrace_queue_place l where ${here('l', 'q.partition', 'q.name')})`
   const partsOf = (partition: string): string => `${s}.headrace_queue_part q where q.topic = p_topic and q.partition = ${partition}`
   const nextDue = `(select min(d.due) from unnest(p_partitions) p, lateral (
@@ -168,18 +172,19 @@ begin
     select *, fresh and count(*) filter (where fresh) over (partition by p order by first.ord) <= room as keeps from first
   ), placed as (
     -- Windows, and no join of the messages with themselves: the planner, which cannot know how many there are, would loop over them.
-    select *, count(*) filter (where keeps) over (partition by p, late order by fitting.ord) as nth, bool_or(keeps) over (partition by p, i) as kept
-    from fitting
+    select fitting.ord, keeps, waits, bool_or(keeps) over (partition by p, i) as kept from fitting
+  ), copies as (
+    select fitting.*, q.name, q.first, q.next, row_number() over (partition by p, q.name, late order by fitting.ord) as nth
+    from fitting join part q on q.partition = p
+    where keeps and (not ${isJob} or (select 1 from ${s}.headrace_queue_message m where ${withId('m', 'i', { partition: 'p', group: 'q.name' })} limit 1) is null)
   ), put as (
     insert into ${s}.headrace_queue_message (topic, partition, name, position, ${names}, due, origin)
-    select p_topic, p, q.name, at, i, k, h, b, t, a, case when late then a end, at
-    from placed join part q on q.partition = p,
-      lateral (select case when late then q.first - nth else q.next - 1 + nth end as at) o
-    where keeps
+    select p_topic, p, name, at, i, k, h, b, t, a, case when late then a end, at
+    from copies, lateral (select case when late then copies.first - nth else copies.next - 1 + nth end as at) o
   ), moved as (
     update ${s}.headrace_queue_part q set next = q.next + c.now, delayed = q.delayed + c.later, first = q.first - c.later, waiting = false
-    from (select p, count(*) filter (where not late) as now, count(*) filter (where late) as later from placed where keeps group by p) c
-    where q.topic = p_topic and q.partition = c.p
+    from (select p, name, count(*) filter (where not late) as now, count(*) filter (where late) as later from copies group by p, name) c
+    where ${here('q', 'c.p', 'c.name')}
   )
   select placed.ord, case when keeps then 0 when waits or kept then 1 else 2 end from placed order by placed.ord;
 end $$;

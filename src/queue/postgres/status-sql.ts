@@ -1,26 +1,27 @@
 /** The functions that keep and read how messages stand (`../status.ts`). */
 import { hasHeaderSql, jobHeader } from '../job.ts'
 import { trackHeader } from '../partition.ts'
-import { cancelledRetentionMs, cancelledText, doneStart } from '../status-contract.ts'
+import { cancelledRetentionMs, cancelledSql, doneStart } from '../status-contract.ts'
 import { nowMs, onePlan, withId } from './plans.ts'
 
 /** Old statuses that are dropped beyond the number of new ones. */
 const droppedMore = 9
 
+const job = `coalesce(substring(headers from '"${jobHeader}":"([^"]*)"'), '')`
+const tracked = `filter (where ${hasHeaderSql('headers', trackHeader)})`
+
 /** Over rows of messages that were given up: the last two arguments of `headrace_queue_keep_cancelled`. */
-export const trackedAmong = `array_agg(id) filter (where ${hasHeaderSql('headers', trackHeader)} and not ${hasHeaderSql('headers', jobHeader)}),
-    array_agg(id) filter (where ${hasHeaderSql('headers', jobHeader)})`
+export const trackedAmong = `array_agg(id) ${tracked}, array_agg(${job}) ${tracked}`
+
+/** A statement for after `count` statuses were kept. Last in its transaction: who has locked old rows must not wait for another row. */
+export const dropOldStatuses = (s: string, count: string): string => `delete from ${s}.headrace_queue_status where ctid = any (array(
+    select ctid from ${s}.headrace_queue_status where until < ${nowMs} order by until limit ${count} + ${droppedMore} for update skip locked))`
 
 export function statusFunctions(s: string, channel: string): string {
   const statuses = `${s}.headrace_queue_status`
   const kept = `select k.status from ${statuses} k where k.topic = p_topic and k.name = p_group and k.id = p_id`
   const keep = (rows: string): string => `insert into ${statuses} as k (topic, name, id, status, until) ${rows}
     on conflict (topic, name, id) do update set status = excluded.status, until = excluded.until`
-  const cancelled = (ids: string): string =>
-    `select p_topic, p_group, i, '${cancelledText}', ${nowMs} + ${cancelledRetentionMs} from unnest(${ids}) i`
-  // Last in its function: who has locked old rows must not wait for another row.
-  const dropOld = (count: string): string => `delete from ${statuses} where ctid = any (array(
-    select ctid from ${statuses} where until < ${nowMs} order by until limit ${count} + ${droppedMore} for update skip locked))`
   return `
 create or replace function ${s}.headrace_queue_keep_status(p_topic integer, p_group text, p_id text, p_status text, p_retention_ms bigint)
 returns void language plpgsql ${onePlan} as $$
@@ -28,18 +29,28 @@ begin
   perform set_config('synchronous_commit', 'off', true);
   ${keep(`values (p_topic, p_group, p_id, p_status, ${nowMs} + p_retention_ms)`)};
   perform pg_notify('${channel}', p_topic || ' ' || p_group || ' ' || p_id);
-  ${dropOld('1')};
+  ${dropOldStatuses(s, '1')};
 end $$;
 
--- A result stays when only a repetition of its message is given up. That of an earlier job does not.
-create or replace function ${s}.headrace_queue_keep_cancelled(p_topic integer, p_group text, p_ids text[], p_ids_of_jobs text[])
+-- Of a job that was purged, only the result counts, and only while no newer job has a status. With null for the job, every status counts.
+create or replace function ${s}.headrace_queue_report(p_topic integer, p_group text, p_id text, p_status text, p_retention_ms bigint, p_job text)
 returns void language plpgsql ${onePlan} as $$
 begin
-  if p_ids is null and p_ids_of_jobs is null then return; end if;
-  ${keep(cancelled('p_ids'))} where k.status not like '${doneStart}%';
-  ${keep(cancelled('p_ids_of_jobs'))};
-  perform pg_notify('${channel}', p_topic || ' ' || p_group || ' ' || case cardinality(p_ids || p_ids_of_jobs) when 1 then (p_ids || p_ids_of_jobs)[1] else '*' end);
-  ${dropOld('cardinality(p_ids || p_ids_of_jobs)')};
+  perform 1 from ${s}.headrace_queue_message m where ${withId('m', 'p_id', { group: 'p_group' })} and ${job} = p_job for key share;
+  if found or p_job is null or p_status like '${doneStart}%' and (${kept} for update) = ${cancelledSql('p_job')} then
+    perform ${s}.headrace_queue_keep_status(p_topic, p_group, p_id, p_status, p_retention_ms);
+  end if;
+end $$;
+
+-- A result stays, unless it is that of another job. Returns the number of ids.
+create or replace function ${s}.headrace_queue_keep_cancelled(p_topic integer, p_group text, p_ids text[], p_jobs text[])
+returns integer language plpgsql ${onePlan} as $$
+begin
+  if p_ids is null then return 0; end if;
+  ${keep(`select p_topic, p_group, i, ${cancelledSql('j')}, ${nowMs} + ${cancelledRetentionMs} from unnest(p_ids, p_jobs) u (i, j)`)}
+    where not (k.status like '${doneStart}%' and excluded.status = ${cancelledSql(`coalesce(substring(k.status from '"job":"([^"]*)"}$'), '')`)});
+  perform pg_notify('${channel}', p_topic || ' ' || p_group || ' ' || case cardinality(p_ids) when 1 then p_ids[1] else '*' end);
+  return cardinality(p_ids);
 end $$;
 
 -- No row when there is no such group.

@@ -110,9 +110,9 @@ create index if not exists headrace_queue_dead_group on ${s}.headrace_queue_dead
 
 /** Step 3. `plans.ts` tells why the indexes spell their columns so. */
 export const tablesOfVersion3 = (s: string): string => `
-alter table ${s}.headrace_queue_topic add column reuses_ids boolean not null default false;
+alter table ${s}.headrace_queue_topic add column if not exists reuses_ids boolean not null default false;
 -- No message stands between 0 and 'head'. No member holds one above both 'taken' and 'reached'.
-alter table ${s}.headrace_queue_place add column head bigint not null default 1, add column reached bigint not null default 0;
+alter table ${s}.headrace_queue_place add column if not exists head bigint not null default 1, add column if not exists reached bigint not null default 0;
 update ${s}.headrace_queue_place l set reached = q.next - 1 from ${s}.headrace_queue_part q
   where (q.topic, q.partition, q.name) = (l.topic, l.partition, l.name) and l.partition < 0;
 drop index ${s}.headrace_queue_message_id, ${s}.headrace_queue_message_due, ${s}.headrace_queue_dead_group;
@@ -121,8 +121,8 @@ create unique index headrace_queue_message_id on ${s}.headrace_queue_message ((t
 create index headrace_queue_message_due on ${s}.headrace_queue_message ((topic * 1), (partition * 1), ('' || name), due, position desc)
   include (topic, partition, name) where due is not null;
 create index headrace_queue_dead_group on ${s}.headrace_queue_dead (topic, name, partition, origin);
-create index headrace_queue_dead_id on ${s}.headrace_queue_dead ((topic + 0), id, (partition + 0), (name || ''));
-create index headrace_queue_dead_order on ${s}.headrace_queue_dead ((topic * 1), ('' || name), (n * 1));
+create index if not exists headrace_queue_dead_id on ${s}.headrace_queue_dead ((topic + 0), id, (partition + 0), (name || ''));
+create index if not exists headrace_queue_dead_order on ${s}.headrace_queue_dead ((topic * 1), ('' || name), (n * 1));
 -- Dead rows gather where scans begin. By default a vacuum leaves them in the indexes while they are few beside a backlog.
 alter table ${s}.headrace_queue_message set (vacuum_index_cleanup = on);
 alter table ${s}.headrace_queue_status set (vacuum_index_cleanup = on, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000);

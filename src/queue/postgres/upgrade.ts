@@ -46,15 +46,21 @@ exception when query_canceled or lock_not_available then
 end $locks$;`
 
 const lockTriesMax = 5
+/** A deadlock ends whoever has waited longest. After this pause that is a call of a node, and not the upgrade. */
+const lockPauseSeconds = 0.2
 
 /**
- * Locks the tables before an upgrade has done any work. Running nodes use them in every order, so a
- * deadlock can happen, and its loser tries again. Messages come first, as in the transactions of
- * users, which nobody would repeat.
+ * Locks the tables before an upgrade has done any work. Running nodes use them in every order.
+ *
+ * Writers are stopped first, in their own order of locks. Transactions of users, which nobody would
+ * repeat, only read part and place, and can end. A take that has read messages by then is in a
+ * deadlock with the next lock, loses it, and is repeated by its node.
  */
 export const lockTablesInUse = (s: string): string => `
 for headrace_try in 1..${lockTriesMax} loop
   begin
+    lock table ${tablesIn(s, ['part', 'place'])} in exclusive mode;
+    perform pg_sleep(${lockPauseSeconds});
     lock table ${tablesIn(s, ['message', 'place', 'dead', 'status', 'topic', 'meta'])};
     exit;
   exception when deadlock_detected then if headrace_try = ${lockTriesMax} then raise; end if;

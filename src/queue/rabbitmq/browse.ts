@@ -53,6 +53,8 @@ export interface Holding {
   readonly held: number
   /** The look begins with fewer messages than were counted when none has come for this long, in milliseconds: the rest has expired. */
   readonly quietMs: number
+  /** The channel of `withLookTurn`, when the caller has the turn already. */
+  readonly turn?: Channel
 }
 
 export const wholeQueue: Holding = { held: heldMax, quietMs: 1_000 }
@@ -65,7 +67,7 @@ export async function browse<T>(host: LookHost, queue: string, look: Look<T>, ho
     const { ready, consumers } = await withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
     if (ready + consumers === 0) return atNothing()
   }
-  return withLookTurn(host, async (channel) => {
+  const run = async (channel: Channel): Promise<T> => {
     const isIntake = queue === intakeName(name)
     // A look that was killed, or one of an earlier release, holds messages without the turn.
     if (!isIntake) await unconsumed(channel, options, queue)
@@ -82,7 +84,8 @@ export async function browse<T>(host: LookHost, queue: string, look: Look<T>, ho
       // What was done is done, also when the broker is away now.
     }
     return answer
-  })
+  }
+  return holding.turn === undefined ? withLookTurn(host, run) : run(holding.turn)
 }
 
 const consumed = (queue: string, depth: number, consumers: number): HeadraceError =>

@@ -149,8 +149,11 @@ export class DeadLetters {
 
   drop(names: readonly string[]): Promise<number> {
     return this.#look(async (letters, forget) => {
-      const chosen = letters.filter(({ letter }) => names.includes(letter)).map(({ raw }) => raw)
-      await forget(chosen)
+      const chosen = letters.filter(({ letter }) => names.includes(letter))
+      await forget(chosen.map(({ raw }) => raw))
+      // No consumer has ended the status of these.
+      const evicted = chosen.filter(({ raw }) => headerText(raw, letterHeader) === undefined).map((letter) => this.#read(letter).message)
+      await this.#host.note(this.#group, 'cancelled', evicted)
       return chosen.length
     })
   }

@@ -3,10 +3,10 @@ import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors.ts'
 import { Mutex } from '../../std/mutex.ts'
 import type { QueueMessage } from '../contract.ts'
-import { browse, browseMax, type Forget, heldMax, type Holding, inTurn, wholeQueue } from './browse.ts'
+import { browse, browseMax, type Forget, type Holding, inTurn, wholeQueue } from './browse.ts'
 import { stateOf, withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
-import { countIntake, CountsBesideLooks } from './look-turn.ts'
+import { countIntake, CountsBesideLooks, withLookTurn } from './look-turn.ts'
 import { allGroups, type Change } from './standings.ts'
 import { intakeName, intakePrefetch, queuePrefix, waitName, waitSteps } from './topology.ts'
 import { delayed, dueOf, targetOf } from './waiting.ts'
@@ -95,13 +95,18 @@ export class DelayedMessages {
       gone.push(...chosen)
       for (const raw of chosen) missing.delete(idOf(raw) ?? '')
     }
-    await inTurn(this.#turn, async () => {
-      await this.#lookAtWaits(take, wholeQueue)
+    // In one turn: else another process could move a message to a queue that was looked at already.
+    const everywhere = async (turn: Channel): Promise<void> => {
+      const holding = { ...wholeQueue, turn }
+      await this.#lookAtWaits(take, holding)
       // Also when all are found: what was published twice under its id is there twice.
-      await this.#lookAtIntake(intakePrefetch, take)
+      await this.#lookAtIntake({ ...holding, held: intakePrefetch }, take)
+      if (missing.size === 0) return
       // One that is missed would come: that is worse than an order that turns.
-      if (missing.size > 0 && (await this.#countIntake()) > intakePrefetch) await this.#lookAtIntake(heldMax, take)
-    })
+      const { ready } = await stateOf(turn, this.#host.options, intakeName(this.#host.name))
+      if (ready > intakePrefetch) await this.#lookAtIntake(holding, take)
+    }
+    await inTurn(this.#turn, () => withLookTurn(this.#host, everywhere))
     return gone
   }
 
@@ -122,13 +127,13 @@ export class DelayedMessages {
   }
 
   /** Without a consumer of the topic, messages stay there between two waits. To hold more than `intakePrefetch` of them is for a second look. */
-  async #lookAtIntake(held: number, look: Look): Promise<void> {
+  async #lookAtIntake(holding: Holding, look: Look): Promise<void> {
     const waiting: Look = (messages, forget) =>
       look(
         messages.filter((raw) => dueOf(raw) > 0),
         forget,
       )
-    await browse(this.#host, intakeName(this.#host.name), waiting, { ...wholeQueue, held })
+    await browse(this.#host, intakeName(this.#host.name), waiting, holding)
   }
 }
 

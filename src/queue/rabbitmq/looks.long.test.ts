@@ -6,6 +6,7 @@ import { deferred } from '../../std/deferred.ts'
 import { within } from '../../std/within.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../testing/servers/index.ts'
 import { type QueueTopic, sharedPartition } from '../contract.ts'
+import { trackHeader } from '../partition.ts'
 import { meddled } from '../processes/meddler.ts'
 import {
   closeClients,
@@ -20,11 +21,12 @@ import {
   takenUpTo,
   upTo,
 } from '../processes/rabbitmq-fixture.ts'
+import { statusOf } from '../status.ts'
 import { browse, browseMax } from './browse.ts'
 import { stateOf, withChannel } from './calls.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
 import type { RabbitTopic } from './topic.ts'
-import { againName, deadName, intakeName, messagesName } from './topology.ts'
+import { againName, deadName, intakeName, messagesName, statusesName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
 const keyless = { key: '', partition: sharedPartition }
@@ -67,6 +69,45 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
       const first = await new Promise((resolve) => void raw.consume(queue, resolve))
       expect.soft(first, queue).toMatchObject({ fields: { redelivered: false }, properties: { messageId: 'm-0' } })
     }
+  })
+
+  const tracked = (id: string, availableAt: number | null = null) => ({
+    ...keyless,
+    id,
+    headers: { [trackHeader]: 'true' },
+    body: '1',
+    publishedAt: Date.now(),
+    availableAt,
+  })
+
+  it('finds a delayed message that another process moves at that moment', async () => {
+    const one = await opened()
+    const other = await opened(one.name)
+    for (const id of upTo(10).map(String)) {
+      await one.append([tracked(id, Date.now() + 50_000)])
+      expect((await Promise.all([one.reschedule(id, Date.now() + 86_400_000), other.cancel([id])]))[1]).toBe(1)
+    }
+  })
+
+  it('keeps a tracked message once, whatever has become of the stream of statuses', async () => {
+    const [topic, raw] = [await opened(), await rawChannel()]
+    await raw.assertQueue(statusesName(topic.name))
+    expect(await topic.append([tracked('a')])).toEqual(['kept'])
+    for (const id of ['b', 'c']) {
+      await raw.deleteQueue(statusesName(topic.name))
+      expect(await topic.append([tracked(id)])).toEqual(['kept'])
+    }
+    expect(await statusOf(topic, group, 'c', {})).toMatchObject({ state: 'open' })
+    expect(await topic.purge(group)).toBe(3)
+  })
+
+  it('ends the status of a message that the broker has made a dead letter when that is dropped', async () => {
+    const [topic, raw] = [await opened(), await rawChannel()]
+    await topic.append([tracked('a')])
+    await raw.consume(messagesName(topic.name, group, sharedPartition), (message) => message && raw.reject(message, false))
+    await expect.poll(() => total(topic, 'dead')).toBe(1)
+    await topic.drop({ group, letters: (await topic.deadLetters({ group, limit: 1 })).map(({ letter }) => letter) })
+    expect(await statusOf(topic, group, 'a', {})).toMatchObject({ state: 'cancelled' })
   })
 
   it('tells how many wait where it cannot show them', async () => {

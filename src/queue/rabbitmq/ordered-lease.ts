@@ -12,7 +12,7 @@ import { detach } from '../../std/detach.ts'
 import { Wakeup } from '../../std/wakeup.ts'
 import { late, within } from '../../std/within.ts'
 import type { LeaseOptions, MessagePosition, QueueMessage, Tried, Tries } from '../contract.ts'
-import { jobHeader, jobOf, workName } from '../job.ts'
+import { jobOf, workName } from '../job.ts'
 import { areBack } from './browse.ts'
 import { closeChannel, openChannel, settled } from './calls.ts'
 import type { Delivered } from './deliveries.ts'
@@ -20,14 +20,14 @@ import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
 import { copyOf, returningAfter } from './returning.ts'
 import type { LeaseToken } from './token.ts'
 import { messagesName } from './topology.ts'
-import { headerNumber, headerText, idOf, redrivenHeader } from './wire.ts'
+import { headerNumber, idOf, redrivenHeader, workOf } from './wire.ts'
 
 /** The share of the consumer timeout after which messages are fetched anew. Late, since a policy may limit their deliveries. */
 const ageShareMax = 2 / 3
 
 /** Under which name a token has the tries of a message. Those from before a redrive stay on record when their holder is killed. */
-const triedName = (message: Pick<QueueMessage, 'id' | 'headers' | 'redriven'>): string =>
-  workName(message.id, jobOf(message)) + (message.redriven === 0 ? '' : ` ${message.redriven}`)
+const triedName = (work: string, redriven = 0): string => (redriven === 0 ? work : `${work} ${redriven}`)
+const triedNameOf = (message: QueueMessage): string => triedName(workName(message.id, jobOf(message)), message.redriven)
 
 export class OrderedLease extends RabbitLease {
   readonly #token: LeaseToken
@@ -58,7 +58,7 @@ export class OrderedLease extends RabbitLease {
   async record(tried: readonly Tried[]): Promise<boolean> {
     this.life.check()
     if (tried.length === 0) await this.#token.confirm()
-    else await this.#token.note(tried.map(({ message, attempts, crashes }) => [triedName(message), { attempts, crashes }]))
+    else await this.#token.note(tried.map(({ message, attempts, crashes }) => [triedNameOf(message), { attempts, crashes }]))
     return true
   }
 
@@ -73,19 +73,12 @@ export class OrderedLease extends RabbitLease {
 
   protected remove(held: Delivered): void {
     this.deliveries.remove(held, Number.POSITIVE_INFINITY)
-    if (this.#token.hasTries)
-      this.#token.forget(
-        triedName({
-          id: idOf(held.raw) ?? '',
-          headers: { [jobHeader]: headerText(held.raw, jobHeader) ?? '' },
-          redriven: headerNumber(held.raw, redrivenHeader) ?? 0,
-        }),
-      )
+    if (this.#token.hasTries) this.#token.forget(triedName(workOf(held.raw), headerNumber(held.raw, redrivenHeader)))
   }
 
   protected override read(delivered: Delivered): QueueMessage {
     const message = super.read(delivered)
-    return { ...message, ...this.#token.triesOf(triedName(message)), interrupted: message.interrupted && this.#token.previousDied }
+    return { ...message, ...this.#token.triesOf(triedNameOf(message)), interrupted: message.interrupted && this.#token.previousDied }
   }
 
   protected override deliver(raw: ConsumeMessage, partition: number): void {

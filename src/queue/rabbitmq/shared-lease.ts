@@ -24,7 +24,7 @@ import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
 import { checkKept } from './publisher.ts'
 import { copyOf, headersOf, type Returning, returning, returningAfter } from './returning.ts'
 import { againName, messagesName } from './topology.ts'
-import { idOf } from './wire.ts'
+import { workOf } from './wire.ts'
 
 /** The share of the consumer timeout that a message may wait for its handler. */
 const waitShareMax = 1 / 6
@@ -92,7 +92,7 @@ export class SharedLease extends RabbitLease {
   }
 
   protected override deliver(raw: ConsumeMessage, partition: number): void {
-    const id = this.#requeued.size > 0 && raw.fields.redelivered ? idOf(raw) : null
+    const id = this.#requeued.size > 0 && raw.fields.redelivered ? workOf(raw) : null
     const known = id === null ? undefined : this.#requeued.get(id)
     super.deliver(raw, partition)
     if (id === null || known === undefined) return
@@ -192,7 +192,7 @@ export class SharedLease extends RabbitLease {
 
   #requeue({ held, ...known }: Returning): void {
     if (this.#requeued.size >= requeuedMax) this.#requeued.clear()
-    this.#requeued.set(idOf(held.raw) ?? '', { ...known, isInterrupted: held.raw.fields.redelivered })
+    this.#requeued.set(workOf(held.raw), { ...known, isInterrupted: held.raw.fields.redelivered })
     this.remove(held)
     try {
       this.channel.nack(held.raw)

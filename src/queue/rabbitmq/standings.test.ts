@@ -11,7 +11,7 @@ const report =
   (state: string, job = ''): Step =>
   (standings) =>
     standings.report('g', 'a', job, JSON.stringify({ state, job, death: '1 0' }))
-const purge: Step = (standings) => standings.note('g', { purgedAt: 10 })
+const purge: Step = (standings) => standings.note('g', { beganAt: 5, purgedAt: 10 })
 const flood: Step = (standings) => standings.report('g', 'b', '', 'x'.repeat(statusLogBytes))
 
 it.each<[string, Step[], string]>([
@@ -22,7 +22,15 @@ it.each<[string, Step[], string]>([
   ['an earlier job is rescheduled', [note('queued', 'x'), note('queued', 'y'), report('done', 'y'), note('moved', 'x')], 'gone done'],
   ['the stream has dropped the note of a job', [report('done', 'x')], 'gone done'],
   ['the topic no longer reuses ids', [note('queued', 'x'), report('done', 'x'), note('queued')], 'queued nothing'],
-  ['a purge finds a delayed message due', [note('queued', '', '1 0', 9), purge], 'gone nothing'],
+  ['a purge finds a delayed message due', [note('queued', '', '1 0', 9), purge], 'unseen nothing'],
+  ['a purge finds it waiting', [note('queued'), purge], 'gone nothing'],
+  ['it is published during a purge', [note('queued', '', '7 0'), purge], 'unseen nothing'],
+  ['it runs during a purge', [note('queued'), report('open'), purge], 'unseen nothing'],
+  [
+    'a death of 65c8e7d is undone',
+    [(standings) => standings.report('g', 'a', '', '{"state":"dead"}'), note('queued', '', '1 1')],
+    'queued dead',
+  ],
   ['a purge finds it rescheduled', [note('queued', '', '1 0', 9), note('moved', '', '1 0', 11), purge], 'queued nothing'],
   ['a purge has missed it', [note('queued'), purge, report('open')], 'queued open'],
   ['newer entries have taken its place', [note('queued'), flood], 'unseen nothing'],

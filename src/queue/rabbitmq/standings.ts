@@ -18,9 +18,15 @@ export const allGroups = '*'
 /** `dueAt`: in milliseconds since 1970; 0 when it is not delayed. */
 type Noted = readonly [id: string, job: string, stay: string, dueAt: number]
 
+/** When it began and ended, in milliseconds since 1970. */
+interface Purge {
+  readonly beganAt: number
+  readonly purgedAt: number
+}
+
 /** 'moved' is 'queued' for a job that need not be the newest of its id. */
 export type Change = 'queued' | 'moved' | 'cancelled'
-export type Note = { readonly change: Change; readonly messages: readonly Noted[] } | { readonly purgedAt: number }
+export type Note = { readonly change: Change; readonly messages: readonly Noted[] } | Purge
 
 export type NotedMessage = Pick<QueueMessage, 'id' | 'headers' | 'publishedAt' | 'availableAt'> & { readonly redriven?: number }
 
@@ -44,7 +50,7 @@ const droppedCharacters = statusLogBytes / 64
 
 export class Standings {
   readonly #entries = new Map<string, Entry>()
-  readonly #purges = new Map<string, { readonly order: number; readonly at: number }>()
+  readonly #purges = new Map<string, Purge & { readonly order: number }>()
   #characters = 0
   #order = 0
 
@@ -54,7 +60,7 @@ export class Standings {
   }
 
   note(group: string, note: Note): void {
-    if ('purgedAt' in note) this.#purges.set(group, { order: ++this.#order, at: note.purgedAt })
+    if ('purgedAt' in note) this.#purges.set(group, { ...note, order: ++this.#order })
     else
       for (const [id, job, stay, dueAt] of note.messages) {
         const namesJob = job !== '' || this.#jobOf(group, id) !== ''
@@ -74,13 +80,17 @@ export class Standings {
     if (newest === undefined) return { status: null, queued: 'unseen' }
     const status = report?.text ?? null
     const { state, death } = keptIn(status)
-    const isDead = state === 'dead' && (newest === report || (death ?? stay?.text) === stay?.text)
+    const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
+    // Consumers of 65c8e7d name no stay.
+    const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)
     if (state === 'done' || isDead) return { status, queued: 'gone' }
-    if (newest === stay && stay.text === '') return { status: cancelledText, queued: 'gone' }
+    if (newest === stay && stay.text === '') return { status: cancelledText(job), queued: 'gone' }
     const purge = this.#purges.get(group)
-    // Not 'cancelled': a purge misses what another process holds, and what waits for its retry.
-    if (purge !== undefined && purge.order > newest.order && newest.dueAt <= purge.at) return { status: null, queued: 'gone' }
-    return { status, queued: { job, stay: stay?.text ?? '' } }
+    if (purge === undefined || purge.order < newest.order || newest.dueAt > purge.purgedAt)
+      return { status, queued: { job, stay: stay?.text ?? '' } }
+    // Never 'cancelled': a purge misses what another process holds, what is in the intake, and what waits for its retry.
+    const hasWaited = newest === stay && stay.dueAt === 0 && publishedAt <= purge.beganAt
+    return { status: null, queued: hasWaited ? 'gone' : 'unseen' }
   }
 
   #jobOf(group: string, id: string): string {

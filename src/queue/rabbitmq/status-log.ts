@@ -15,13 +15,15 @@ import { deferred } from '../../std/deferred.ts'
 import { detach } from '../../std/detach.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Rounds } from '../../std/rounds.ts'
+import { shown } from '../../std/shown.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import { late, within } from '../../std/within.ts'
 import { jobHeader } from '../job.ts'
 import { isTracked } from '../partition.ts'
 import { answered, closeChannel, openChannel, withChannel } from './calls.ts'
 import type { DeadLettersHost } from './dead-letters.ts'
 import { hasQueue } from './find-topic.ts'
-import { type Change, type Note, noted, type NotedMessage, Standings } from './standings.ts'
+import { allGroups, type Change, type Note, noted, type NotedMessage, Standings } from './standings.ts'
 import { declareStatuses, statusesName, statusLogBytes } from './topology.ts'
 import { headerText } from './wire.ts'
 
@@ -46,6 +48,7 @@ export class StatusLog {
   /** Null from the moment in which its reader ends. */
   #standings: Promise<Standings> | null = null
   #wasAsked = false
+  #hasWarned = false
   readonly #catchUps = new Rounds(() => this.#catchUp())
 
   constructor(host: DeadLettersHost) {
@@ -53,21 +56,13 @@ export class StatusLog {
     this.#queue = statusesName(host.name)
   }
 
-  /** Makes the stream. */
-  async declare(): Promise<void> {
-    const { consuming, options, name } = this.#host
-    this.#declared ??= withChannel(consuming, options, (channel) => declareStatuses(channel, options, name)).catch((error: unknown) => {
-      this.#declared = null
-      throw error
-    })
-    await this.#declared
-  }
-
   async keep(group: string, id: string, status: string, job = ''): Promise<void> {
-    await this.declare()
+    const { consuming, options, name } = this.#host
+    this.#declared ??= withChannel(consuming, options, (channel) => declareStatuses(channel, options, name))
     const declared = this.#declared
     const properties = { messageId: id, headers: { [groupHeader]: group, ...(job === '' ? {} : { [jobHeader]: job }) } }
     try {
+      await declared
       await this.#host.keep([{ exchange: '', routingKey: this.#queue, content: Buffer.from(status), properties }])
     } catch (error) {
       // Somebody may have deleted it: the next call makes it again.
@@ -76,17 +71,24 @@ export class StatusLog {
     }
   }
 
-  /** Tells followers what was done with these messages, as far as they are tracked. */
-  async note(group: string, change: Change, all: readonly NotedMessage[]): Promise<void> {
-    const messages = all.filter(isTracked).map(noted)
-    const notes: Note[] = []
-    while (messages.length > 0) notes.push({ change, messages: messages.splice(0, notedMax) })
-    await Promise.all(notes.map((note) => this.keep(group, noteId, JSON.stringify(note))))
+  /** Of tracked messages that were appended. Like the next two, it never rejects: what it tells of is done. */
+  noteAppend(messages: readonly NotedMessage[]): Promise<void> {
+    return this.#noting(this.#keepNotes(allGroups, notesOf('queued', messages)))
   }
 
-  async notePurge(group: string): Promise<void> {
-    const note: Note = { purgedAt: Date.now() }
-    if (await hasQueue(this.#host.consuming, this.#host.options, this.#queue)) await this.keep(group, noteId, JSON.stringify(note))
+  /** Of what an operator has done with messages, as far as they are tracked. This process sees it at once. */
+  async note(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void> {
+    const notes = notesOf(change, messages)
+    if (notes.length > 0) await this.#noting(this.#keepNotes(group, notes).then(() => this.catchUp()))
+  }
+
+  notePurge(group: string, beganAt: number): Promise<void> {
+    const note = async (): Promise<void> => {
+      if (!(await hasQueue(this.#host.consuming, this.#host.options, this.#queue))) return
+      await this.#keepNotes(group, [{ beganAt, purgedAt: Date.now() }])
+      await this.catchUp()
+    }
+    return this.#noting(note())
   }
 
   /** What has been read of the stream. */
@@ -107,6 +109,24 @@ export class StatusLog {
     return () => {
       watching.delete(wake)
       if (watching.size === 0 && this.#watching.get(id) === watching) this.#watching.delete(id)
+    }
+  }
+
+  async #keepNotes(group: string, notes: readonly Note[]): Promise<void> {
+    const keep = (): Promise<unknown> => Promise.all(notes.map((note) => this.keep(group, noteId, JSON.stringify(note))))
+    // The second try makes a stream again that was deleted.
+    await keep().catch((error: unknown) => (HeadraceError.is(error) && error.code === 'topic-unknown' ? keep() : Promise.reject(error)))
+  }
+
+  /** Warns once of failures in a row. */
+  async #noting(work: Promise<void>): Promise<void> {
+    try {
+      await work
+      this.#hasWarned = false
+    } catch (error) {
+      const message = `Statuses of '${this.#host.name}' may be outdated until their handlers report: ${errorMessage(error)}`
+      if (!this.#hasWarned) process.emitWarning(shown(message), { code: 'HEADRACE_QUEUE_STATUS' })
+      this.#hasWarned = true
     }
   }
 
@@ -218,4 +238,11 @@ export class StatusLog {
     }
     await answered(options, `consuming '${this.#queue}'`, channel.consume(this.#queue, deliver, fromStart))
   }
+}
+
+function notesOf(change: Change, all: readonly NotedMessage[]): Note[] {
+  const messages = all.filter(isTracked).map(noted)
+  const notes: Note[] = []
+  while (messages.length > 0) notes.push({ change, messages: messages.splice(0, notedMax) })
+  return notes
 }

@@ -34,6 +34,7 @@ import type { RabbitConnection } from './connection.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { DelayedMessages } from './delayed-messages.ts'
 import { Depths } from './depths.ts'
+import { hasQueue } from './find-topic.ts'
 import { Intake } from './intake.ts'
 import { LeaseQueues } from './lease-queues.ts'
 import { lookAt } from './looks.ts'
@@ -43,10 +44,10 @@ import { OrderedLease } from './ordered-lease.ts'
 import { peek } from './peek.ts'
 import { checkKept, type Outgoing, type Publisher } from './publisher.ts'
 import { SharedLease } from './shared-lease.ts'
-import { allGroups, type Change, type NotedMessage } from './standings.ts'
+import type { Change, NotedMessage } from './standings.ts'
 import { StatusLog } from './status-log.ts'
 import type { TokenHost } from './token.ts'
-import { againName, leaseName, messagesName, scheduleName } from './topology.ts'
+import { againName, deadName, leaseName, messagesName, scheduleName } from './topology.ts'
 import { delayed } from './waiting.ts'
 import { propertiesOf } from './wire.ts'
 
@@ -110,12 +111,9 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       asked.set(partition, (asked.get(partition) ?? 0) + 1)
     }
     const reserved = this.#depths.reserve(asked, this.#messagesMax)
-    const hasTracked = messages.some(isTracked)
     // Calls are sent in the order in which they were made, however long one of them waits for the depth.
     const sent = this.#order.then(async () => {
       const { taken, outgoing } = this.#withRoom(messages, await reserved)
-      // A stream that cannot be made refuses the messages before they are kept.
-      if (hasTracked) await this.#statuses.declare()
       return { taken, confirmed: this.publisher.send(outgoing) }
     })
     this.#order = sent.catch(() => {})
@@ -126,12 +124,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       if (confirmations[order] === 'returned') throw this.#unroutable(messages[index]?.partition ?? 0)
       if (confirmations[order] === 'confirmed') answers[index] = 'kept'
     }
-    if (hasTracked)
-      await this.#statuses.note(
-        allGroups,
-        'queued',
-        messages.filter((_, index) => answers[index] === 'kept'),
-      )
+    const tracked = messages.filter((message, index) => isTracked(message) && answers[index] === 'kept')
+    if (tracked.length > 0) await this.#statuses.noteAppend(tracked)
     return answers
   }
 
@@ -255,6 +249,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async purge(group: string): Promise<number> {
     this.#deadLetters(group)
+    const beganAt = Date.now()
     const purged = await withChannel(this.consuming, this.options, async (channel) => {
       let count = 0
       const queues = allPartitions(this.partitions).map((partition) => messagesName(this.name, group, partition))
@@ -264,8 +259,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       for (const lease of this.#leases) if (lease.group === group) count += await lease.giveUp()
       return count
     })
-    // They are gone, whatever becomes of the note.
-    if (purged > 0) await this.#statuses.notePurge(group).catch(() => {})
+    if (purged > 0) await this.#statuses.notePurge(group, beganAt)
     return purged
   }
 
@@ -279,11 +273,15 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   async standing(group: string, id: string, job?: string): Promise<Standing> {
+    checkQueueName('group', group)
+    // Another process may have declared it.
+    if (!this.#groups.has(group) && !(await hasQueue(this.consuming, this.options, deadName(this.name, group))))
+      throw groupUnknown(this.name, group)
     return (await this.#statuses.read()).standing(group, id, job)
   }
 
   note(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void> {
-    return this.#statuses.note(group, change, messages).catch(() => {})
+    return this.#statuses.note(group, change, messages)
   }
 
   catchUpStatuses(): Promise<void> {

@@ -24,7 +24,7 @@ import { utf8Of } from '../../std/encoding.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { checkUtf8, parseJson } from '../../std/json-input.ts'
 import { isStorable } from '../../std/text.ts'
-import { jobHeader } from '../job.ts'
+import { jobHeader, jobOf, workName } from '../job.ts'
 import { type Partitioning, partitionIn, placeOf, priorityHeader, trackHeader } from '../partition.ts'
 
 export type Properties = Options.Publish & { readonly messageId: string }
@@ -174,6 +174,10 @@ export function idOf(raw: Message, body?: string): string | null {
     typeof messageId === 'string' && messageId !== '' ? messageId : (headerText(raw, 'id') ?? idIn(body ?? utf8Of(raw.content).toString()))
   return id !== undefined && id.length <= messageIdCharactersMax && idPattern.test(id) ? id : null
 }
+
+/** Its id and its job. */
+export const workOf = (raw: Message): string =>
+  workName(idOf(raw) ?? '', jobOf({ headers: { [jobHeader]: headerText(raw, jobHeader) ?? '' } }))
 
 function idIn(body: string): string | undefined {
   try {

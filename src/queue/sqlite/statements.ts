@@ -8,13 +8,14 @@ import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { hasHeaderSql, jobHeader } from '../job.ts'
 import { trackHeader } from '../partition.ts'
 import { isRedrivable } from '../repeated-id.ts'
-import { cancelledText, doneStart } from '../status-contract.ts'
+import { cancelledSql, doneStart } from '../status-contract.ts'
 
 const fields = 'id, key, headers, body, published_at, available_at'
 const read = `partition, position, ${fields}, attempts, crashes, interrupted, redriven`
 const here = 'topic = ?1 and partition = ?2 and name = ?3'
 const live = 'from_us <= ?3 and from_us + ttl_us > ?3'
 const unplaced = `message indexed by message_due where ${here} and due is not null`
+const job = `coalesce(headers ->> '$."${jobHeader}"', '')`
 const inTurn = 'order by due, position desc'
 const redrivable = isRedrivable(
   (table) => `${table} o indexed by ${table}_id where o.topic = d.topic and o.id = d.id and o.partition = d.partition and o.name = d.name`,
@@ -50,7 +51,8 @@ export const queueStatements = {
   giveBack: `update message set holder = null, interrupted = max(interrupted, ?5) where ${here} and holder = ?4 and position between 1 and (
     select iif(is_bounded, reached, next) from place join member using (topic, name) where ${here} and member.epoch = ?4)`,
 
-  isThere: 'select 1 from message indexed by message_id where topic = ?1 and id = ?2 and partition = ?3 limit 1',
+  /** A row when more than ?4 groups have the id. */
+  isThere: 'select 1 from message indexed by message_id where topic = ?1 and id = ?2 and partition = ?3 limit 1 offset ?4',
   lowest: `select min(position) as position from message where ${here}`,
   put: `insert into message (topic, partition, name, position, ${fields}, due, redriven, origin)
     values (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13) on conflict do nothing`,
@@ -86,11 +88,12 @@ export const queueStatements = {
   standing: `select (select status from status where topic = ?1 and name = ?2 and id = ?3) as status, m.* from topic_group g, (
     select headers, max(published_at) as published_at, redriven from message indexed by message_id where topic = ?1 and name = ?2 and id = ?3) m
     where g.topic = ?1 and g.name = ?2`,
-  /** Of the messages from position ?4 to ?5, until ?6. A result stays when only a repetition of its message is given up. */
-  keepCancelled: `insert into status (topic, name, id, status, until) select topic, name, id, '${cancelledText}', ?6 from message m
-    where ${here} and position between ?4 and ?5 and ${hasHeaderSql('headers', trackHeader)} and (${hasHeaderSql('headers', jobHeader)} or not exists (
-      select 1 from status s where s.topic = ?1 and s.name = ?3 and s.id = m.id and s.status like '${doneStart}%'))
-    on conflict do update set status = excluded.status, until = excluded.until`,
+  /** Of the messages from position ?4 to ?5, until ?6. A result stays, unless it is that of another job. */
+  keepCancelled: `insert into status (topic, name, id, status, until) select topic, name, id, ${cancelledSql(job)}, ?6 from message
+    where ${here} and position between ?4 and ?5 and ${hasHeaderSql('headers', trackHeader)}
+    on conflict do update set status = excluded.status, until = excluded.until
+    where not (status like '${doneStart}%' and excluded.status = ${cancelledSql("coalesce(status ->> 'job', '')")})`,
+  hasJob: `select 1 from message indexed by message_id where topic = ?1 and name = ?2 and id = ?3 and ${job} = ?4`,
   dropStatus: `delete from status where (topic, name, id) in (select topic, name, id from status indexed by status_until where until < ?1 order by until limit ?2)`,
 
   bury: `insert into dead (topic, partition, name, position, ${fields}, redriven, origin, code, reason, attempts, died_at)

@@ -22,12 +22,12 @@ import {
   type TopicOptions,
   type Tries,
 } from '../contract.ts'
-import { standingIn } from '../job.ts'
+import { jobOf, standingIn } from '../job.ts'
 import { allPartitions } from '../partition.ts'
 import { purgedMax } from '../purge.ts'
 import { rangesOf } from '../ranges.ts'
 import type { ScheduleRule } from '../schedule-contract.ts'
-import { cancelledRetentionMs } from '../status-contract.ts'
+import { cancelledRetentionMs, cancelledText, doneStart } from '../status-contract.ts'
 import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow } from './rows.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { isHeld, type LeasedPartition, placeOf, StoredLeases } from './stored-leases.ts'
@@ -115,7 +115,8 @@ export class QueueStore {
         end = { ends: places, room: topic.messages_max - Math.max(...places.map(({ held }) => held)) }
         ends.set(partition, end)
       }
-      if (this.#sql.isThere.get(topic.n, id, partition) !== undefined) return 'duplicate'
+      // A job goes to each group that is through with the last one.
+      if (this.#sql.isThere.get(topic.n, id, partition, jobOf(message) === '' ? 0 : groups.length - 1) !== undefined) return 'duplicate'
       if (end.room <= 0) return 'full'
       end.room -= 1
       for (const each of end.ends) this.#put(each, message, availableAt !== null && availableAt > now ? availableAt : null)
@@ -254,6 +255,12 @@ export class QueueStore {
     const row = this.#sql.standing.get(topic.n, group, id) as Record<string, unknown> | undefined
     if (row === undefined) throw groupUnknown(topic.name, group)
     return standingIn(row)
+  }
+
+  /** Of a job that was purged, only the result counts, and only while no newer job has a status. */
+  mayReport(topic: TopicRow, group: string, id: string, job: string, status: string): boolean {
+    if (this.#sql.hasJob.get(topic.n, group, id, job) !== undefined) return true
+    return status.startsWith(doneStart) && this.status(topic, group, id) === cancelledText(job)
   }
 
   keepStatus(topic: TopicRow, group: string, id: string, status: string, now: number, retentionMs: number): void {

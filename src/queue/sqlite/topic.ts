@@ -106,8 +106,12 @@ export class SqliteTopic implements QueueTopic {
     )
   }
 
-  keepStatus(group: string, id: string, status: string, retentionMs: number): Promise<void> {
-    const keep = (): void => this.#engine.store.keepStatus(this.#row, group, id, status, Date.now(), retentionMs)
+  keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void> {
+    const { store } = this.#engine
+    const keep = (): void => {
+      if (job === undefined || store.mayReport(this.#row, group, id, job, status))
+        store.keepStatus(this.#row, group, id, status, Date.now(), retentionMs)
+    }
     return this.#engine.step(false, keep, new Set([this.#following(group, id)]))
   }
 
