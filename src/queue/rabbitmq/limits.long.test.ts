@@ -330,6 +330,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await next()
       proxy.drop()
       await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
+      const alarmAt = performance.now()
       try {
         await expect.poll(() => (topic as RabbitTopic).publisher.alarm()).not.toBeNull()
         lease = await shared(topic)
@@ -344,7 +345,11 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       } finally {
         await server.ctl('set_vm_memory_high_watermark', 'absolute', '1GB')
       }
-      expect(await next()).toMatchObject({ id: 'm-0', crashes: 1, interrupted: false })
+      // On a busy machine the alarm may last for two requeues, which the delivery-limit does not allow.
+      const wasLong = performance.now() - alarmAt > consumerTimeoutMs * 1.25
+      const back = await next()
+      if (back !== undefined || !wasLong) expect(back).toMatchObject({ id: 'm-0', crashes: 1, interrupted: false })
+      else expect((await topic.deadLetters({ group, limit: 3 })).map(({ message }) => message.id)).toContain('m-0')
     })
 
     it('keeps a message without a key whose inbox is away for longer', async () => {

@@ -53,7 +53,7 @@ export class SharedLease extends RabbitLease {
   #overdue = 0
   /** With what ends the timer of each. */
   readonly #resting = new Map<Returning, (() => void) | null>()
-  /** By id. */
+  /** By id and job. */
   readonly #requeued = new Map<string, Omit<Returning, 'held'> & { readonly isInterrupted: boolean }>()
 
   /** Of the queues of the priorities it consumes only when it is asked for messages. */
