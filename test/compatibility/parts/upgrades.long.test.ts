@@ -138,9 +138,8 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     await older.connect()
     onTestFinished(() => older.end())
     const [{ n }] = (await older.query("select n from headrace_queue_declare('busy', 1, 10, '{default}')")).rows
-    const append = (i: string) =>
-      older.query("select headrace_queue_append($1, '{-1}', $2)", [n, JSON.stringify([{ p: -1, i, k: '', h: '{}', b: '1', t: 1 }])])
-    await append('held')
+    const one = (i: string) => [n, JSON.stringify([{ p: -1, i, k: '', h: '{}', b: '1', t: 1 }])]
+    await older.query("select headrace_queue_append($1, '{-1}', $2)", one('held'))
     const [{ epoch }] = (await older.query("select epoch from headrace_queue_lease($1, -1, 'default', 600000)", [n])).rows
     const take = async (turn: number) =>
       (await older.query("select id from headrace_queue_take($1, '{-1}', 'default', $2, 0, 10, 1000, $3)", [n, epoch, turn])).rows
@@ -150,8 +149,10 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     await older.query('begin; select from headrace_queue_message')
     await expect(queueOn(postgresQueue({ url, timeoutMs: 1_000 })).topics()).rejects.toMatchObject({ code: 'engine-timeout' })
     const upgraded = queueOn(postgresQueue({ url, timeoutMs: 30_000 })).topics()
-    await expect.poll(() => waiting(url)).toBe(1)
-    await append('meanwhile')
+    await expect
+      .poll(() => runSql(url, "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"))
+      .toHaveLength(1)
+    await older.query('select headrace_queue_publish($1, $2)', one('meanwhile'))
     await older.query('commit')
     expect(await upgraded).toContain('busy')
     await older.query("select headrace_queue_leave($1, -1, 'default', $2, 0, false)", [n, epoch])
