@@ -22,6 +22,7 @@ import { acknowledge, answered, settled, stateOf, withChannel } from './calls.ts
 import { channelError } from './errors.ts'
 import { bringBack } from './evicted.ts'
 import { type LookHost, withLookTurn } from './look-turn.ts'
+import { lookAt } from './looks.ts'
 import type { KnownOptions } from './options.ts'
 import { hasEvicted, intakeName } from './topology.ts'
 
@@ -64,7 +65,7 @@ export async function browse<T>(host: LookHost, queue: string, look: Look<T>, ho
   const { name, consuming, options } = host
   const atNothing = (): Promise<T> => look([], async () => {})
   if (!hasEvicted(queue)) {
-    const { ready, consumers } = await withChannel(consuming, options, (channel) => stateOf(channel, options, queue))
+    const { ready, consumers } = await lookAt(consuming, options, queue)
     if (ready + consumers === 0) return atNothing()
   }
   const run = async (channel: Channel): Promise<T> => {

@@ -10,7 +10,7 @@ import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
 import { type DeadMessage, type DeathReason, type QueueMessage, type RedriveOptions, reasonCharactersMax } from '../contract.ts'
 import { Mutex } from '../../std/mutex.ts'
-import type { Partitioning } from '../partition.ts'
+import { type Partitioning, trackHeader } from '../partition.ts'
 import { browse, type Forget, inTurn } from './browse.ts'
 import { withChannel } from './calls.ts'
 import { countEvicted, type Eviction, evictionsOf } from './evicted.ts'
@@ -136,7 +136,7 @@ export class DeadLetters {
       const back = chosen.filter((_, index) => answers[index] === 'confirmed')
       // Only now that they are in their queue: a crash in between gives them twice, under their ids.
       await forget(back.map(({ raw }) => raw))
-      const messages = back.map((letter) => this.#read(letter).message)
+      const messages = back.filter(({ raw }) => headerText(raw, trackHeader) !== undefined).map((letter) => this.#read(letter).message)
       await this.#host.note(
         this.#group,
         'queued',

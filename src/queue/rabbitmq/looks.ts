@@ -1,5 +1,5 @@
 /**
- * Looks at queues that consumers repeat while nothing happens. A channel costs the broker more
+ * Looks at queues that come often, as those of idle consumers. A channel costs the broker more
  * than a look, so each connection keeps one for the next look.
  *
  * What must hold: a channel serves one look at a time, so a queue that is slow or missing fails no other look.

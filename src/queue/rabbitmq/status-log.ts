@@ -1,9 +1,8 @@
 /**
  * How messages stand that somebody follows, on a stream of the topic: consumers
- * append statuses, others notes (`standings.ts`),
- * and a process that follows messages reads it, first what is
- * there, then what comes. The broker keeps the newest `statusLogBytes`, so every
- * process can look, also when the one that published is gone.
+ * append statuses, others notes (`standings.ts`), and a process that follows messages
+ * reads it, first what is there, then what comes. The broker keeps the newest
+ * `statusLogBytes`, so every process can look, also when the one that published is gone.
  *
  * One reader is enough for all that a process follows; it ends when nobody has
  * asked for a while. A topic whose messages nobody tracks has no stream.
