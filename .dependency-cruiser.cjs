@@ -16,7 +16,7 @@ const mayImport = {
   transaction: ['connections', 'models', 'deprecated/transaction'],
   app: ['queue', 'deprecated/app'],
   home: ['connections', 'databases', 'transaction'],
-  owner: ['app', 'cache', 'queue'],
+  owner: ['app', 'cache', 'models', 'queue'],
   observe: ['deprecated/observe'],
   link: ['app'],
   nodes: ['app', 'home', 'link', 'owner'],

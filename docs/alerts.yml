@@ -216,6 +216,17 @@ groups:
           summary: "Events of {{ $labels.app_name }} pile up in home."
           action: "Look at the queue that they go to; none is lost, and they go out when it takes them."
 
+      # The owner judges, by the share and by its forecast. A new owner needs half an hour for a forecast.
+      - alert: HeadraceLimitNear
+        expr: |
+          max by (job, app_name, limit) ((headrace_limit_near == 1) * on (job, instance) group_left (app_name) headrace:owner)
+        for: 60s
+        keep_firing_for: 35m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.app_name }} is running out of {{ $labels.limit }}."
+          action: "See with headrace doctor --url how much is left and what to change, before commands are refused."
+
       - alert: HeadraceTransactionsInDoubt
         expr: |
           max by (job, app_name) (headrace_oldest_doubt_age_seconds * on (job, instance) group_left (app_name) headrace:node) > 60

@@ -36,7 +36,7 @@ export const limitTable = Object.freeze({
   jsonDepthMax: number(32, 2, 1_000, 'Levels of nesting in one input.'),
   keyParkedMax: number(10_000, 1, 10_000_000, 'Commands that wait behind one blocked key; past it 503 key-blocked.'),
   outcomeRetentionMs: number(86_400_000, 1_000, 2 ** 53 - 1, 'How long an outcome is kept at least, and a repeated id recognised.'),
-  outcomesMax: number(50_000_000, 1_000, 2 ** 53 - 1, 'How many outcomes are kept; past it new commands are refused with 503 queue-full.'),
+  outcomesMax: number(200_000_000, 1_000, 2 ** 53 - 1, 'How many outcomes are kept; past it new commands are refused with 503 queue-full.'),
   databaseWaitMs: number(30_000, 0, 3_600_000, 'Longest wait at the start for databases on servers that are away.'),
   statementTimeoutMs: number(5_000, 1, 3_600_000, 'Longest time of one statement in a database on a server.'),
   eventsMax: number(1_000_000, 1, 1_000_000_000, 'Events that wait to be published; past it 503 queue-full.'),

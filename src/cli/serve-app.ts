@@ -62,7 +62,7 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
   const opened = await unless(opening, end.first)
   const door = opened === aborted ? { close: () => node.stop() } : opened
   if (opened !== aborted)
-    await unless(announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : shownUrl(queue)), end.first)
+    await unless(announce(terminal, node, opened, queue === undefined || queue === 'none' ? null : shownUrl(queue), log), end.first)
 
   const reason = await unless(failure.promise, end.first, () => String(end.first.reason))
   terminal.document({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
@@ -131,9 +131,15 @@ async function openEdges(
   }
 }
 
-async function announce(terminal: Terminal, { link }: Node, { url, operationsUrl }: Door, queue: string | null): Promise<void> {
+async function announce(
+  terminal: Terminal,
+  { link }: Node,
+  { url, operationsUrl }: Door,
+  queue: string | null,
+  log: FastifyBaseLogger,
+): Promise<void> {
   const description = await link.describe()
-  const { name, commands, queries, dataDir, recovered } = description
+  const { name, commands, queries, dataDir, recovered, room } = description
   // The monotonic clock starts with the process.
   const readyMs = performance.now()
   terminal.document({
@@ -175,6 +181,11 @@ async function announce(terminal: Terminal, { link }: Node, { url, operationsUrl
   ]
   for (const line of table(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
   terminal.print()
+  // A log that tells more than warnings has it already.
+  if (room !== undefined && log.level === 'warn') {
+    terminal.print(dim(room))
+    terminal.print()
+  }
   // The owner may be on its way back from the first command: that is no reason to end.
   const openapi = await link.operations.openapi('').catch(() => null)
   if (openapi !== null) {

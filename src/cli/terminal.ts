@@ -10,6 +10,7 @@
  * think of it. Until it is written, a colour is a mark that only this process knows.
  */
 import { randomUUID } from 'node:crypto'
+import { byteText } from '../std/byte-text.ts'
 import { shown, shownLines } from '../std/shown.ts'
 import { exitCodes } from './exit.ts'
 
@@ -171,16 +172,7 @@ export function percent(share: number): string {
   return Number.isFinite(share) ? `${(share * 100).toFixed(1)} %` : '–'
 }
 
-export function bytes(value: number): string {
-  const units = ['bytes', 'KiB', 'MiB', 'GiB', 'TiB']
-  let unit = 0
-  let rest = value
-  while (rest >= 1024 && unit < units.length - 1) {
-    rest /= 1024
-    unit += 1
-  }
-  return `${unit === 0 ? rest : rest.toFixed(rest >= 100 ? 0 : 1)} ${units[unit]}`
-}
+export const bytes = byteText
 
 /** Cents as an amount: 123456 → 1,234.56 */
 export function amount(cents: number): string {

@@ -225,6 +225,17 @@ export const noCounts: HomeCounts = Object.freeze({
   oldestAcceptedAt: null,
 })
 
+/** The disk of a home in a file, in bytes. Free pages of the file count as left, not as used. */
+export interface HomeSpace {
+  /** What the file holds, the rows of the app included. */
+  readonly homeBytes: number
+  /** Of the whole disk. */
+  readonly usedBytes: number
+  readonly leftBytes: number
+  /** The free pages. */
+  readonly reusableBytes: number
+}
+
 export interface Home {
   /** The next position. */
   readonly firstPosition: number
@@ -289,6 +300,9 @@ export interface Home {
 
   /** Batches that are decided, and that their databases on servers have not all confirmed, since so many milliseconds. From memory. */
   inDoubt?(): readonly { readonly databases: readonly string[]; readonly ms: number }[]
+
+  /** Of a home in a file; null when it cannot be told now. */
+  space?(): HomeSpace | null
 
   /** Commits a small write of its own, to see whether home takes writes again after a failure that passes. */
   probe(): Promise<void>

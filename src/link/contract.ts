@@ -113,6 +113,8 @@ export interface AppDescription {
   readonly dataDir: string
   /** What the start found of an earlier life: commands that wait, and batches that a crash had left half-way. */
   readonly recovered: { readonly waiting: number; readonly redone: number }
+  /** What rate this machine carries, in words; absent when its disk and memory are large enough. */
+  readonly room?: string
 }
 
 export interface OwnerStatus {

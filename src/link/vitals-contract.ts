@@ -4,6 +4,18 @@
 export const storageTroubles = ['full', 'crowded', 'away', 'locked'] as const
 export type StorageTrouble = (typeof storageTroubles)[number]
 
+/** How near the owner is to a limit of the app, or to the end of its disk or memory. */
+export interface LimitVitals {
+  /** The option, 'disk' or 'memory'. */
+  readonly limit: string
+  /** Of the limit that is used, from 0 to about 1. */
+  readonly share: number
+  /** When outcomes will have used it up at the recent rate, in milliseconds; null when they will not. */
+  readonly reachedInMs: number | null
+  /** The owner warns of it. */
+  readonly isNear: boolean
+}
+
 export interface OwnerVitals {
   /** For how long the work in hand has not come to a commit, all tries counted, in milliseconds; 0 while there is none. */
   readonly batchMs: number
@@ -19,6 +31,8 @@ export interface OwnerVitals {
   readonly limitedPerSecond: number
   /** The tenants that have lately sent most. */
   readonly greediest: readonly { readonly tenant: string; readonly takenPerSecond: number; readonly refusedPerSecond: number }[]
+  /** An owner of an earlier release does not tell them. */
+  readonly limits?: readonly LimitVitals[]
 }
 
 /** Of a node among those that share a home. */

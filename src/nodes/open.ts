@@ -42,17 +42,24 @@ export interface RunningApp extends Link {
   flush?(): void
 }
 
+/** An `outcomesMax` from here on is always heeded. It was a default, which homes have noted for apps that had set nothing. */
+const heededOutcomesMin = 50_000_000
+
 /** Throws what home refuses with. */
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   const { definition } = options
   const { outcomesMax } = definition.options
   const given = homeOptions(options)
   const home = await findHome(given, { named: definition.namesHome ?? true, commands: [...definition.commands.keys()], outcomesMax })
-  const isFirst = outcomesMax < limitTable.outcomesMax.default && firstOutcomesMax({ ...given, home }) === outcomesMax
-  return openOnHome({
+  const isFirst = outcomesMax < heededOutcomesMin && firstOutcomesMax({ ...given, home }) === outcomesMax
+  const app = await openOnHome({
     ...options,
     definition: { ...definition, home, options: isFirst ? withRoomForOutcomes(definition) : definition.options },
   })
+  const { room } = await app.describe()
+  if (room !== undefined && options.past === null)
+    tell('headrace:notice', () => ({ app: definition.name, level: 'info', message: room, details: { check: 'room' } }))
+  return app
 }
 
 /** In the first release `outcomesMax` made room for new commands, and today it refuses them. An app that still has its value of then must not stop for it. */

@@ -32,6 +32,19 @@ test('a tenant is named only while commands are refused, shortened and as text',
   expect(ofTenants(await scrape(owning({ greediest })))).toEqual([])
 })
 
+test('limits are told by an owner that knows them, and by no standby', async () => {
+  const scrape = scraper()
+  const ofLimits = async (vitals: Vitals) => (await scrape(vitals)).filter((line) => line.startsWith('headrace_limit_'))
+
+  expect(await ofLimits(owning({ limits: [{ limit: 'disk', share: 0.5, reachedInMs: 7_000, isNear: true }] }))).toEqual([
+    'headrace_limit_used_ratio{limit="disk"} 0.5',
+    'headrace_limit_reached_in_seconds{limit="disk"} 7',
+    'headrace_limit_near{limit="disk"} 1',
+  ])
+  expect(await ofLimits({ ...owning({}), owner: null })).toEqual([])
+  expect(await ofLimits(owning({}))).toEqual([])
+})
+
 test('a node that has left home tells nothing more of its batches, and an app that does not run nothing at all', async () => {
   const scrape = scraper()
 

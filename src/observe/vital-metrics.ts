@@ -6,7 +6,7 @@
  * `node` for its targets. Names of tenants are shown only while commands are refused.
  */
 import { Gauge, type Registry } from 'prom-client'
-import { storageTroubles, type Vitals } from '../link/vitals-contract.ts'
+import { type LimitVitals, storageTroubles, type Vitals } from '../link/vitals-contract.ts'
 import { listen } from '../std/diagnostics.ts'
 import { shown } from '../std/shown.ts'
 
@@ -116,6 +116,23 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
           [refusedPerSecond, { tenant: label(tenant), answer: 'refused' }],
         ],
       ),
+  )
+  const limitGauge = (name: string, help: string, read: (limit: LimitVitals) => number | null): void =>
+    gauge({ name, help, labelNames: ['limit'] }, ({ owner }) =>
+      (owner?.limits ?? []).flatMap((each) => one(read(each)).map(([value]): Series => [value, { limit: each.limit }])),
+    )
+  limitGauge(
+    'headrace_limit_used_ratio',
+    'The used share of each limit that refuses commands, of the disk and of memory.',
+    ({ share }) => share,
+  )
+  limitGauge(
+    'headrace_limit_reached_in_seconds',
+    'When outcomes will have used up the limit at the recent rate; absent when they will not.',
+    ({ reachedInMs }) => reachedInMs && reachedInMs / 1_000,
+  )
+  limitGauge('headrace_limit_near', '1 while the owner warns of the limit, for its used share or its forecast.', ({ isNear }) =>
+    Number(isNear),
   )
   return {
     show: (vitals) => {

@@ -24,6 +24,8 @@ export class Load {
   inQueue = 0
   /** Outcomes that home remembers. */
   outcomes: number
+  /** Outcomes that this owner has made. */
+  decided = 0
   /** Events that wait to be published. */
   events: number
 
@@ -48,6 +50,7 @@ export class Load {
   }
 
   served(commands: number, ms: number): void {
+    this.decided += commands
     if (commands > 0) this.#pace.served(commands, ms)
   }
 

@@ -49,6 +49,8 @@ import { Lines } from './queue/lines.ts'
 import type { Queues } from './queue/open.ts'
 import type { QueueWatch } from './queue/watch.ts'
 import { RateCounts } from './rates.ts'
+import { carriedByStandby } from './room/carried.ts'
+import { RoomWatch } from './room/watch.ts'
 import { Stalls } from './stalls.ts'
 import { TenantCounts } from './tenant-counts.ts'
 import { Redrives } from './redrives.ts'
@@ -96,6 +98,7 @@ export class Owner implements Link {
   readonly #waiting: Waiting
   readonly #loop: Loop
   readonly #impairment: Impairment
+  readonly #room: RoomWatch
   readonly #life = new Lifetime(stoppingError)
   readonly #recovered: AppDescription['recovered']
   readonly #rates: RateCounts
@@ -153,12 +156,15 @@ export class Owner implements Link {
     })
     this.#recovered = { waiting: waiting.load.inHome, redone: home.redone }
     const { stalls, tenants } = this
+    const room = new RoomWatch({ limits: definition.options, load: waiting.load, home })
+    this.#room = room
     const troubles = new Troubles({
       databases: definition.databases,
       home,
       waiting,
       stalls,
       tenants,
+      room,
       impairment: this.#impairment,
       relay: parts.queues.relay,
     })
@@ -179,12 +185,15 @@ export class Owner implements Link {
     }
     this.#life.every(tickMs, 'idle', () => this.#tick())
     // By itself, since the other waits for home.
-    this.#life.every(tickMs, 'idle', () => this.tenants.tick())
+    this.#life.every(tickMs, 'idle', () => {
+      tenants.tick()
+      room.tick()
+    })
   }
 
   async describe(): Promise<AppDescription> {
     const { definition, dataDir } = this.#parts
-    return describeOwned(definition, dataDir, this.#recovered)
+    return describeOwned(definition, dataDir, this.#recovered, this.#room.carried)
   }
 
   async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
@@ -296,7 +305,8 @@ export class Owner implements Link {
       this.#parts.queues.commands?.oldestPublishedAt ?? null,
       (this.#parts.now ?? Date.now)(),
     )
-    return { hasOwner, troubles, owner: hasOwner ? ownerVitals(this.stalls, this.tenants, unparkedMs) : null, shared: null }
+    const owner = hasOwner ? { ...ownerVitals(this.stalls, this.tenants, unparkedMs), limits: this.#room.vitals } : null
+    return { hasOwner, troubles, owner, shared: null }
   }
 
   /** Takes nothing more, brings what only this process knows to its end, and closes home, or leaves it to the node that is named. */
@@ -396,7 +406,12 @@ export class Owner implements Link {
 }
 
 /** An app as its edges have to know it. */
-export function describeOwned(definition: Definition, dataDir: string, recovered: AppDescription['recovered']): AppDescription {
+export function describeOwned(
+  definition: Definition,
+  dataDir: string,
+  recovered: AppDescription['recovered'],
+  room = carriedByStandby(definition.options),
+): AppDescription {
   const { dataDir: _data, nodeName: _node, linkHost: _host, ...limits } = definition.options
   return {
     name: definition.name,
@@ -406,6 +421,7 @@ export function describeOwned(definition: Definition, dataDir: string, recovered
     limits,
     dataDir,
     recovered,
+    ...(room.level !== 'ok' && { room: room.found }),
   }
 }
 

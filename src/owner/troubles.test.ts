@@ -13,7 +13,15 @@ async function found(happen: (stalls: Stalls, pass: (ms: number) => void) => voi
   happen(stalls, (ms) => {
     now += ms
   })
-  const sources = { databases: [], home: {}, waiting: { blocked: () => [] }, stalls, tenants: new TenantCounts(), impairment: { away: [] } }
+  const sources = {
+    databases: [],
+    home: {},
+    waiting: { blocked: () => [] },
+    stalls,
+    tenants: new TenantCounts(),
+    impairment: { away: [] },
+    room: { sight: () => [] },
+  }
   return (await new Troubles(sources as unknown as TroubleSources).sight()[0]?.explain())?.[0]
 }
 

@@ -12,6 +12,7 @@ import type { HeldTopic } from '../queue/relay.ts'
 import type { Impairment } from './impairment.ts'
 import { groupsOf, keyFindings, type Letters, letterFindings, namedKeys, readLetters } from './key-findings.ts'
 import type { EventRelay } from './queue/event-relay.ts'
+import type { RoomWatch } from './room/watch.ts'
 import type { HeldKey, Stalls, Step, WorkInHand } from './stalls.ts'
 import type { TenantCounts, TenantsLately } from './tenant-counts.ts'
 import type { Sighting } from './trouble-log.ts'
@@ -31,6 +32,7 @@ export interface TroubleSources {
   readonly waiting: Pick<Waiting, 'blocked'>
   readonly stalls: Stalls
   readonly tenants: TenantCounts
+  readonly room: Pick<RoomWatch, 'sight' | 'carried'>
   readonly impairment: Pick<Impairment, 'full' | 'away'>
   readonly relay: Pick<EventRelay, 'held'>
 }
@@ -59,6 +61,7 @@ export class Troubles {
     if (lacks('home', 'disk', 'in-doubt')) found.push(finding('home', 'ok', 'No batch waits for it.'))
     if (lacks('blocked-keys', 'held-row')) found.push(finding('blocked-keys', 'ok', 'None.'))
     if (lacks('tenants')) found.push(ofTenants(tenants.read(namedMax)))
+    found.push(this.#sources.room.carried)
     const read = await letters
     return [...found, ...ofEvents(relay.held, 'answer' in read ? read.answer.events : null), ...letterFindings(read)]
   }
@@ -95,7 +98,7 @@ export class Troubles {
 
     const lately = tenants.read(namedMax)
     if (lately.refused >= floodRefusalsMin) see('tenants', () => [ofTenants(lately)])
-    return sightings
+    return [...sightings, ...this.#sources.room.sight()]
   }
 
   async #ofWork({ step, stepMs, ms, commands, failure }: WorkInHand): Promise<Finding> {

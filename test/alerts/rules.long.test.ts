@@ -299,6 +299,7 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
     expect(failures).toBe('')
     expect(alerts.map(({ alert }) => alert).filter((alert) => !stories.some(({ rings }) => rings === alert))).toEqual([
       'HeadraceEventsWait',
+      'HeadraceLimitNear',
     ])
   })
 
@@ -367,6 +368,27 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
     const blip = (seconds: number): Nodes => ({ a: single({ headrace_http_failing_seconds: seconds < 23 ? Math.min(seconds + 1, 8) : 0 }) })
 
     expect(rung(every, { blip: [{ a: single() }, blip] })).toBe('')
+  })
+
+  test('ring for a limit that stays near, also while a new owner has no forecast, and not for a moment', () => {
+    const series = (name: string, labels: string, values: string) => ({ series: `${name}{job="apps",instance="a"${labels}}`, values })
+    const firing = (eval_time: string, isFiring: boolean) => ({
+      expr: 'sum by (alertname, app_name, limit) (ALERTS{alertstate="firing"})',
+      eval_time,
+      exp_samples: isFiring ? [{ labels: '{alertname="HeadraceLimitNear",app_name="shop",limit="outcomesMax"}', value: 1 }] : [],
+    })
+    const failures = played({
+      interval: '30s',
+      input_series: [
+        series('headrace_info', ',app_name="shop"', '1+0x90'),
+        ...['headrace_owner', 'headrace_has_owner'].map((name) => series(name, '', '1+0x90')),
+        series('headrace_limit_near', ',limit="outcomesMax"', '1+0x5 0+0x84'),
+        series('headrace_limit_near', ',limit="eventsMax"', '1 0+0x89'),
+      ],
+      promql_expr_test: [firing('90s', true), firing('34m', true), firing('40m', false)],
+    })
+
+    expect(failures).toBe('')
   })
 
   test('ring for events that have piled up for five minutes, and for a node that never gets through its start', () => {

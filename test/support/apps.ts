@@ -35,10 +35,14 @@ export async function started<T extends App>(app: T): Promise<T> {
   return app
 }
 
-/** Every event of a name from here on, until the end of the test. */
+/** A notice that says how small the machine of the tests is. */
+export const isOfMachine = (event: object): boolean =>
+  ['room', 'room-disk', 'room-memory'].includes((event as { details?: { check?: string } }).details?.check ?? '')
+
+/** Every event of a name from here on, until the end of the test; but for those of the machine. */
 export function heard<Name extends DiagnosticName>(name: Name): DiagnosticEvents[Name][] {
   const events: DiagnosticEvents[Name][] = []
-  afterTest(listen(name, (event) => events.push(event)))
+  afterTest(listen(name, (event) => isOfMachine(event) || events.push(event)))
   return events
 }
 

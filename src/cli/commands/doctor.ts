@@ -25,8 +25,8 @@ Measures real syncs of the disk under the data directory, and examines the
 databases there when no node runs. Changes nothing.
 
 With --url it asks a running node instead, and says what is wrong now, cause
-first: databases, nodes, held rows, blocked keys, dead letters, tenants. Any
-node answers, within seconds.
+first: databases, nodes, held rows, blocked keys, dead letters, tenants, limits
+that are near. Any node answers, within seconds.
 
 Examples:
   headrace doctor
@@ -85,7 +85,8 @@ async function examine(dataDir: string): Promise<Finding[]> {
   const disk = [folder, checkPrivacy(dataDir, contents), checkSpace(dataDir), checkFileSystem(dataDir), sync]
   if (sqlite.level === 'error') return [...machine, ...disk]
   const owner = await checkOwner(dataDir)
-  return [...machine, ...disk, owner, ...(await checkDatabases(dataDir, contents, owner.level !== 'ok'))]
+  const { checkRoom } = await import('../doctor/room.ts')
+  return [...machine, ...disk, await checkRoom(dataDir), owner, ...(await checkDatabases(dataDir, contents, owner.level !== 'ok'))]
 }
 
 const marks: Readonly<Record<Level, readonly ['green' | 'dim' | 'yellow' | 'red', string]>> = {

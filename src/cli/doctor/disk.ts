@@ -1,6 +1,7 @@
 /** Checks of the disk under a data directory: can it be written, is there room, what file system, how long is an fsync. */
 import { closeSync, constants, existsSync, fdatasyncSync, accessSync, rmSync, statfsSync, statSync, writeSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import { diskOf } from '../../std/machine.ts'
 import { createFile } from '../../std/private-files.ts'
 import { bytes, count, duration } from '../terminal.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
@@ -37,16 +38,11 @@ export function checkFolder(dataDir: string): Finding {
 const spaceMin = 64 * 1024 ** 2
 const spaceWanted = 1024 ** 3
 
-export function checkSpace(dataDir: string, free: number = freeBytes(existingFolder(dataDir))): Finding {
+export function checkSpace(dataDir: string, free: number = diskOf(existingFolder(dataDir)).freeBytes): Finding {
   const found = `${bytes(free)} free`
   if (free < spaceMin) return finding('space', 'error', found, 'Free some space: below this the node cannot take commands for long.')
   if (free < spaceWanted) return finding('space', 'warn', found, 'Free some space, or lower waitingBytesMax: a backlog may take 4 GiB.')
   return finding('space', 'ok', found)
-}
-
-function freeBytes(folder: string): number {
-  const { bavail, bsize } = statfsSync(folder)
-  return bavail * bsize
 }
 
 /** Magic numbers of statfs(2) on Linux. */

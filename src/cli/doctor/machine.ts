@@ -1,7 +1,8 @@
 /** Checks of the machine: Node, SQLite, open files, memory, clock. */
 import { readFileSync } from 'node:fs'
-import { availableParallelism, totalmem } from 'node:os'
+import { availableParallelism } from 'node:os'
 import { bytes, count } from '../terminal.ts'
+import { memoryBytes } from '../../std/machine.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
@@ -77,18 +78,10 @@ export function checkOpenFiles(limits: string | null = readOrNull('/proc/self/li
 const memoryMin = 512 * 1024 ** 2
 
 /** Memory is bounded by the limits of the node; a control group may allow less than the machine has. */
-export function checkMemory(
-  total: number = Math.min(totalmem(), controlGroupMemory() ?? Number.POSITIVE_INFINITY),
-  cores: number = availableParallelism(),
-): Finding {
+export function checkMemory(total: number = memoryBytes(), cores: number = availableParallelism()): Finding {
   const found = `${bytes(total)} of memory, ${count(cores)} ${cores === 1 ? 'core' : 'cores'}`
   if (total < memoryMin) return finding('memory', 'warn', found, 'Lower memoryBytesMax, inFlightMax and outcomesMax, or give it 512 MiB.')
   return finding('memory', 'ok', found)
-}
-
-function controlGroupMemory(): number | null {
-  const text = readOrNull('/sys/fs/cgroup/memory.max')?.trim()
-  return text === undefined || text === 'max' || !/^\d+$/.test(text) ? null : Number(text)
 }
 
 /** Both clocks at one moment, in milliseconds. */

@@ -9,6 +9,7 @@ import type {
   DecidingHome,
   Entry,
   HomeCounts,
+  HomeSpace,
   KnownId,
   LetterPage,
   QueuedEvent,
@@ -19,6 +20,7 @@ import { unlessClosed } from '../failures.ts'
 import { Commits, type HomeFiles } from './commits.ts'
 import type { Mark } from './mark.ts'
 import type { Records } from './records.ts'
+import { spaceOf } from './space.ts'
 
 /** What the start found (start.ts). */
 export interface Found extends HomeFiles {
@@ -36,6 +38,7 @@ export class SqliteHome implements DecidingHome {
   readonly identity: string
   readonly epoch: number
   readonly decisions: DecisionLog
+  readonly space: () => HomeSpace | null
   readonly #commits: Commits
   readonly #records: Records
   readonly #retentionMs: number
@@ -50,6 +53,7 @@ export class SqliteHome implements DecidingHome {
     this.identity = home
     this.epoch = epoch
     this.decisions = this.#decisionLog(records, logName)
+    this.space = () => spaceOf(file)
     this.#commits = new Commits(found)
     this.#records = records
     this.#retentionMs = outcomeRetentionMs

@@ -5,12 +5,14 @@ import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToRead } from '../../connections/sqlite/file.ts'
 import { DecisionTable } from '../../databases/sqlite/decision-table.ts'
 import { claimPrefix } from '../../databases/sql/claims.ts'
+import type { HomeSpace } from '../contract.ts'
 import { claimsMax, outcomesMaxNote } from '../take-over.ts'
 import { examine } from './examine.ts'
 import { AppFile } from './file.ts'
 import { journalMarks, readMark } from './mark.ts'
 import { readPlaces } from './places.ts'
 import { Records } from './records.ts'
+import { spaceOf } from './space.ts'
 
 /** How long a program that holds a whole file is waited for, in milliseconds. */
 const busyMs = 250
@@ -18,6 +20,7 @@ const busyMs = 250
 export interface SeenHome {
   readonly identity: string
   readonly records: Records
+  space(): HomeSpace | null
   close(): void
 }
 
@@ -26,7 +29,13 @@ export function lookAtHome(path: string): SeenHome | null {
   const options = { name: 'home', path, schema: null }
   const examined = examine(options, true)
   const file = new AppFile(options, examined)
-  if (examined.mark !== null) return { identity: examined.mark.home, records: new Records(file, examined.mark), close: () => file.close() }
+  if (examined.mark !== null)
+    return {
+      identity: examined.mark.home,
+      records: new Records(file, examined.mark),
+      space: () => spaceOf(file),
+      close: () => file.close(),
+    }
   file.close()
   return null
 }

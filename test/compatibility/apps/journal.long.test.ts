@@ -14,6 +14,7 @@ import { listen } from '../../../src/std/diagnostics.ts'
 import type { Layout } from './layouts.ts'
 import { inputs } from './orders.ts'
 import { shop } from './shop.ts'
+import { isOfMachine } from '../../support/apps.ts'
 import { mustBeWhole, type Stored, started, stored } from './stored.ts'
 
 const files = (): Promise<Stored> => stored('81a1c7f', 'files')
@@ -22,7 +23,7 @@ const formatOf = ({ dataDir }: Stored): unknown => rowsIn(dataDir, 'journal', "s
 
 function notices(): string[] {
   const heard: string[] = []
-  onTestFinished(listen('headrace:notice', ({ message }) => void heard.push(message)))
+  onTestFinished(listen('headrace:notice', (notice) => isOfMachine(notice) || heard.push(notice.message)))
   return heard
 }
 

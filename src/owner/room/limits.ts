@@ -1,0 +1,105 @@
+/**
+ * What an owner can run out of. A row of `roomLimits` is all that a limit needs to get
+ * its gauges, its alert, its line in the log and its finding in the doctor.
+ */
+import type { Limits } from '../../app/options.ts'
+import type { HomeSpace } from '../../home/contract.ts'
+import { idBytes, idBytesAtStart, outcomesWarnShare } from '../../models/room.ts'
+import { byteText } from '../../std/byte-text.ts'
+import type { Load } from '../admission.ts'
+
+/** How things stand. */
+export interface Standing {
+  readonly limits: Limits
+  readonly load: Load
+  /** Null for a home on a server. */
+  readonly space: HomeSpace | null
+  /** What one more outcome takes of the disk, in bytes. */
+  readonly outcomeBytes: number
+  readonly memory: { readonly usedBytes: number; readonly bytes: number }
+}
+
+export interface Use {
+  readonly used: number
+  readonly max: number
+  /** From this much on it is a trouble. */
+  readonly warnsFrom: number
+  /** The remembered outcomes at which it is used up, where they use it. */
+  readonly outcomesAtMax?: number
+}
+
+export interface RoomLimit {
+  /** The option, or the part of the machine: the label of its gauges. */
+  readonly name: string
+  /** Of its finding. */
+  readonly check: string
+  /** Default: a plain number. */
+  readonly shown?: (amount: number) => string
+  /** What happens when it is used up. Default: commands are refused. */
+  readonly atMax?: string
+  readonly remedy: string
+  /** Null where it does not apply. */
+  use(standing: Standing): Use | null
+}
+
+/** What waits has no forecast, and is near 0 while all is well. */
+const backlog = (used: number, max: number): Use => ({ used, max, warnsFrom: max / 2 })
+
+const memoryWarnShare = 0.8
+/** A large disk that is nearly full of other things may have plenty for a small home. */
+const diskWarnShare = 0.9
+const plentyBytes = (homeBytes: number): number => Math.max(2 * 1024 ** 3, homeBytes / 4)
+
+export const roomLimits: readonly RoomLimit[] = [
+  {
+    name: 'outcomesMax',
+    check: 'room-outcomes',
+    remedy: 'Raise outcomesMax, or lower outcomeRetentionMs. `headrace plan --rate N` gives the disk and memory for it.',
+    use: ({ load, limits: { outcomesMax: max } }) => ({ used: load.outcomes, max, warnsFrom: max * outcomesWarnShare, outcomesAtMax: max }),
+  },
+  {
+    name: 'waitingCommandsMax',
+    check: 'room-commands',
+    remedy: 'Look for blocked keys, or for what holds up the writes. If the backlog is wanted, raise waitingCommandsMax.',
+    use: ({ load, limits }) => backlog(load.inHome + load.inQueue, limits.waitingCommandsMax),
+  },
+  {
+    name: 'waitingBytesMax',
+    check: 'room-bytes',
+    shown: byteText,
+    remedy: 'Look for blocked keys, or for what holds up the writes. If the backlog is wanted, raise waitingBytesMax.',
+    use: ({ load, limits }) => backlog(load.bytesInHome, limits.waitingBytesMax),
+  },
+  {
+    name: 'eventsMax',
+    check: 'room-events',
+    remedy: 'Look after the queue that the events go to, and its consumers; or raise eventsMax.',
+    use: ({ load, limits }) => backlog(load.events, limits.eventsMax),
+  },
+  {
+    name: 'disk',
+    check: 'room-disk',
+    shown: byteText,
+    remedy: 'Make room on the disk of home, or lower outcomeRetentionMs. Delete no file of a database.',
+    use({ space, load, outcomeBytes }) {
+      if (space === null) return null
+      const max = space.usedBytes + space.leftBytes
+      const warnsFrom = Math.max(max * diskWarnShare, max - plentyBytes(space.homeBytes))
+      return { used: space.usedBytes, max, warnsFrom, outcomesAtMax: load.outcomes + space.leftBytes / outcomeBytes }
+    },
+  },
+  {
+    name: 'memory',
+    check: 'room-memory',
+    shown: byteText,
+    atMax: 'the owner may be killed, or fail to start again',
+    remedy: 'Give the node more memory, or lower outcomeRetentionMs.',
+    use: ({ memory: { usedBytes, bytes }, load }) => ({
+      used: usedBytes,
+      max: bytes,
+      warnsFrom: bytes * memoryWarnShare,
+      // The next start must fit, too.
+      outcomesAtMax: (bytes - usedBytes + load.outcomes * idBytes) / idBytesAtStart,
+    }),
+  },
+]

@@ -1,0 +1,56 @@
+/** Room, as the operator of a real app hears of it. */
+import { expect, test, vi } from 'vitest'
+import { call } from '../../../test/http/fixture.ts'
+import { afterTest, next, notes, started } from '../../../test/support/apps.ts'
+import { serve } from '../../edge/index.ts'
+import { listen } from '../../std/diagnostics.ts'
+
+test('a limit that is near is in the metrics, the doctor and the log, while commands are still taken', async () => {
+  const n = notes({ outcomesMax: 1_000 })
+  const server = await serve(n.app, { port: 0, logLevel: 'silent' })
+  afterTest(() => server.close())
+  const logged = next('headrace:notice', ({ details }) => details?.['check'] === 'room-outcomes')
+  await Promise.all(Array.from({ length: 850 }, (_, value) => n.app.submit(n.batch, { key: 'k', value })))
+
+  const { text } = await call(`${server.url}/metrics`)
+  expect(text).toContain('headrace_limit_used_ratio{limit="outcomesMax"} 0.85\n')
+  expect(text).toContain('headrace_limit_near{limit="outcomesMax"} 1\n')
+  expect(text).not.toContain('headrace_limit_reached_in_seconds{')
+  for (const limit of ['disk', 'memory']) expect(text).toMatch(new RegExp(`headrace_limit_used_ratio{limit="${limit}"} 0\\.\\d`))
+  expect(await n.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room-outcomes', level: 'warn' }))
+  expect((await logged).message).toMatch(/^Trouble began \(room-outcomes\): 85% of outcomesMax .* Raise outcomesMax/)
+  expect(await n.app.submit(n.batch, { key: 'k', value: 1 })).toMatchObject({ status: 'committed' })
+})
+
+test('the start says once what a machine carries that is too small, as the doctor does; and nothing of another', async () => {
+  const said: unknown[] = []
+  afterTest(listen('headrace:notice', (notice) => notice.details?.['check'] === 'room' && said.push(notice)))
+  await started(notes({ outcomeRetentionMs: 1_000 }).app)
+  expect(said).toEqual([])
+
+  const { app } = notes({ outcomeRetentionMs: 1e12, outcomesMax: 1e15 })
+  await started(app)
+  const words = expect.stringMatching(/^This machine carries .* of disk .* of memory/)
+  expect(said).toMatchObject([{ level: 'info', message: words }])
+  expect(await app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room', level: 'info', found: words }))
+})
+
+test('the memory of a control group counts', async () => {
+  const constrained = vi.spyOn(process, 'constrainedMemory').mockReturnValue(512 * 1024 ** 2)
+  afterTest(() => constrained.mockRestore())
+  expect((await (await started(notes().app)).link.describe()).room).toContain('of memory (it has 512 MiB)')
+})
+
+test('an owner foresees a limit from the commands that it applies', async () => {
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
+  afterTest(() => vi.useRealTimers())
+  const n = notes({ outcomesMax: 1_000 })
+  await started(n.app)
+  for (let minute = 0; minute < 30; minute++) {
+    await Promise.all(Array.from({ length: 10 }, (_, value) => n.app.submit(n.batch, { key: 'k', value })))
+    vi.advanceTimersByTime(60_000)
+  }
+  expect(await n.app.link.operations.troubles?.()).toContainEqual(
+    expect.objectContaining({ check: 'room-outcomes', found: expect.stringMatching(/^30% .* used up in 70 min/) }),
+  )
+})
