@@ -52,11 +52,11 @@ export function share(text: string): number {
   return value
 }
 
-const units: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, min: 60_000, h: 3_600_000 }
+const units: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 }
 
-/** A length of time: 500ms, 10s, 2m; a plain number is seconds. Gives milliseconds. */
+/** A length of time: 500ms, 10s, 2m, 1d; a plain number is seconds. Gives milliseconds. */
 export function lengthOfTime(text: string): number {
-  const match = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h)?$/.exec(text.trim())
+  const match = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/.exec(text.trim())
   const value = match === null ? Number.NaN : Math.round(Number(match[1]) * (units[match[2] ?? 's'] ?? 1000))
   if (!Number.isSafeInteger(value)) throw new InvalidArgumentError('It must be a length of time, such as 500ms, 10s or 2m.')
   return value

@@ -1,17 +1,23 @@
-/** `headrace plan`: how many nodes a load needs, from what a load run has measured. */
-import type { Command } from 'commander'
+/** `headrace plan`: the disk and memory that a rate needs, and from what a load run has measured, the nodes. */
+import { type Command, InvalidArgumentError } from 'commander'
+import { limitTable } from '../../app/options.ts'
+import { smallResultBytes } from '../../models/room.ts'
 import { act } from '../action.ts'
 import { exitCodesHelp } from '../exit.ts'
-import { share, wholeNumber } from '../flags.ts'
+import { lengthOfTime, share, wholeNumber } from '../flags.ts'
 import type { PlanFlags } from '../plan/run.ts'
 
 const help = `
-Says how many nodes are needed, from what load on waiting times climb, and what
-each further database costs in availability.
+Says what a rate needs on either home: disk, memory, the log of PostgreSQL, the
+time of a start, and the options to set. --rate is enough for that.
 
-HTTP and queries grow with the nodes. Commands do not: one owner applies them all.
+With a load run it also says how many nodes are needed, from what load on
+waiting times climb, and what each further database costs in availability.
+
+HTTP and queries grow with the nodes. Commands do not: one owner applies all.
 
 Examples:
+  headrace plan --rate 10000 --retention 1d
   headrace load order.buy --duration 30s --input '…' --json > run.json
   headrace plan run.json --rate 5000
   headrace load order.buy --input '…' --json | headrace plan -
@@ -23,9 +29,15 @@ ${exitCodesHelp}`
 export function addPlan(program: Command): void {
   program
     .command('plan')
-    .description('say how many nodes a load needs, from what a load run has measured')
+    .description('say what disk, memory and nodes a rate of commands needs')
     .argument('[run]', 'what headrace load --json wrote; - is standard input')
     .option('-r, --rate <n>', 'commands a second to plan for (as many as go before waiting times climb)', wholeNumber(1))
+    .option('--retention <time>', 'how long outcomes are kept, such as 6h or 7d (1d)', retention)
+    .option(
+      '--result-bytes <n>',
+      `size of the result of a command, as JSON (${smallResultBytes})`,
+      wholeNumber(0, limitTable.resultBytesMax.max),
+    )
     .option('--node-rate <n>', 'commands a second that the HTTP of one node takes, instead of what was measured', wholeNumber(1))
     .option('--owner-rate <n>', 'commands a second that the owner applies, instead of what was measured', wholeNumber(1))
     .option('--available <share>', 'how much of the time each database is there', share, 0.999)
@@ -34,4 +46,11 @@ export function addPlan(program: Command): void {
     .action(
       act<PlanFlags>(async ({ terminal, options, words: [run] }) => (await import('../plan/run.ts')).plan(terminal, options, run ?? null)),
     )
+}
+
+function retention(text: string): number {
+  const ms = lengthOfTime(text)
+  const { min } = limitTable.outcomeRetentionMs
+  if (ms < min) throw new InvalidArgumentError(`It must be at least ${min / 1_000}s.`)
+  return ms
 }

@@ -1,7 +1,9 @@
 /** Reads what was measured, and says what follows from it: what `headrace plan` does. */
 import { readFileSync } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
+import { limitTable } from '../../app/options.ts'
 import { predictLanes } from '../../models/batches.ts'
+import { smallResultBytes } from '../../models/room.ts'
 import { utf8Of } from '../../std/encoding.ts'
 import { decoded, parseJson } from '../../std/json-input.ts'
 import { CliError, exitCodes } from '../exit.ts'
@@ -9,9 +11,13 @@ import type { NodesFigures } from '../load/nodes.ts'
 import { count, counted, duration, percent, table, type Terminal } from '../terminal.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { nodeBusy, type Plan, planOf, type Rates } from './plan.ts'
+import { printRoom, type RoomPlan, roomPlanOf } from './room.ts'
 
 export interface PlanFlags {
   readonly rate?: number
+  /** In milliseconds. */
+  readonly retention?: number
+  readonly resultBytes?: number
   readonly nodeRate?: number
   readonly ownerRate?: number
   readonly available: number
@@ -21,12 +27,14 @@ const monthMs = 30 * 86_400_000
 
 /** Resolves with the exit code. */
 export async function plan(terminal: Terminal, flags: PlanFlags, file: string | null): Promise<number> {
-  const { nodeRate, ownerRate } = flags
+  const { rate, nodeRate, ownerRate, retention = limitTable.outcomeRetentionMs.default, resultBytes = smallResultBytes } = flags
+  if (rate !== undefined && file === null && nodeRate === undefined && ownerRate === undefined)
+    return planRoom(terminal, rate, roomPlanOf(rate, retention, resultBytes))
   if (file === null && (nodeRate === undefined || ownerRate === undefined))
     throw new CliError(
       exitCodes.usage,
       'usage',
-      'From what? Name the document of a load run, or give --node-rate and --owner-rate.',
+      'From what? Name the document of a load run, or give --node-rate and --owner-rate. For disk and memory, --rate alone is enough.',
       'headrace load order.buy … --json > run.json, then headrace plan run.json',
     )
   const measured = file === null ? null : ratesOf(await documentIn(file), file)
@@ -36,10 +44,32 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
     // A rate that is given says nothing of batches.
     batches: ownerRate === undefined ? (measured as Rates).batches : null,
   }
-  const found = planOf(rates, flags.rate ?? null, flags.available)
-  terminal.document(found)
+  const found = planOf(rates, rate ?? null, flags.available)
+  // Queries leave no outcomes.
+  const room = found.owner === null ? null : roomPlanOf(found.rate, retention, resultBytes)
+  terminal.document({ ...found, room })
   print(terminal, found, flags)
+  if (room !== null) {
+    printTitle(terminal, 'Disk and memory')
+    printRoom(terminal, room)
+  }
   return found.ok ? exitCodes.ok : exitCodes.failed
+}
+
+function planRoom(terminal: Terminal, rate: number, room: RoomPlan): number {
+  terminal.document({ ok: true, rate, room })
+  terminal.print(`For ${counted(rate, 'command')} a second`)
+  printTitle(terminal, 'Disk and memory')
+  printRoom(terminal, room)
+  printTitle(terminal, 'Nodes')
+  terminal.print('  A load run tells whether your app reaches this rate, and on how many nodes:')
+  terminal.print(`  headrace load … --json | headrace plan - --rate ${rate}`)
+  return exitCodes.ok
+}
+
+function printTitle(terminal: Terminal, name: string): void {
+  terminal.print()
+  terminal.print(terminal.style('bold', name))
 }
 
 /** What is taken from the document of a load run. */
@@ -94,15 +124,11 @@ function ratesOf({ commands, reads, queue, nodes }: LoadDocument, file: string):
 }
 
 function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }: Plan, { rate: wanted, available }: PlanFlags): void {
-  const title = (name: string): void => {
-    terminal.print()
-    terminal.print(terminal.style('bold', name))
-  }
   const what = owner === null ? 'queries' : 'commands'
   const most = wanted === undefined ? ', as much as can be done before waiting times climb' : ''
   terminal.print(`For ${count(rate)} ${what} a second${owner === null ? '' : most}`)
 
-  title('Nodes')
+  printTitle(terminal, 'Nodes')
   if (owner !== null && !ok) {
     terminal.print(`  ${terminal.style('red', 'No number of nodes is enough.')} One owner applies all commands of an app,`)
     terminal.print(`  ${count(owner.mostPerSecond)} a second at most. Faster load and save raise that; past it, split the app.`)
@@ -112,7 +138,7 @@ function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }:
   }
 
   if (owner !== null) {
-    title('Waiting')
+    printTitle(terminal, 'Waiting')
     terminal.print(
       `  Times climb from ${terminal.style('bold', count(owner.waitsClimbFrom))} commands a second on, however many nodes there are:`,
     )
@@ -121,8 +147,9 @@ function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }:
     for (const line of table(rows, ['right', 'right'])) terminal.print(line)
   }
 
-  title('Databases')
-  terminal.print(`  A command needs all of its databases. Where each is there ${share(available)} of the time, so is an app on`)
+  printTitle(terminal, 'Databases')
+  terminal.print('  A command needs all of its databases.')
+  terminal.print(`  Where each is there ${share(available)} of the time, so is an app on`)
   const rows = databases.map(({ databases: number, available: left }) => [
     counted(number, 'database'),
     share(left),
