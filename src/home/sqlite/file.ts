@@ -10,6 +10,7 @@
  *   would hold the event loop.
  * - What the tables of Headrace keep in memory changes only after the commit.
  */
+import { statSync } from 'node:fs'
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { retryWhileBusy } from '../../connections/sqlite/busy.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
@@ -30,8 +31,16 @@ const lockWaitMsMax = 1_000
  * fail a commit that is on disk already.
  */
 const logPagesMax = 3_000
+/**
+ * A try to move a log sorts all of it, also when a reader lets nothing be moved. So a log that
+ * is held up at this length is left alone for a time that grows with it: a millisecond for so many pages.
+ */
+const heldPagesMin = 2 * logPagesMax
+const heldPagesPerMs = 100
 /** A log that a reader has held up is cut to this again, in bytes. */
 const logBytesKept = 64 * 1024 ** 2
+/** … by so much each time that it begins anew: the commit waits until the file system has freed it. */
+const logCutBytesMax = 16 * 1024 ** 2
 /** Rows of one insert; what is left goes by the next smaller size. */
 const insertSizes = [32, 8, 1]
 
@@ -45,6 +54,8 @@ export class AppFile {
   #identity: FileIdentity | null = null
   /** What is to be done in memory when the open transaction commits. */
   #after: (() => void)[] = []
+  /** Until when a log that is held up is left alone, on `performance.now()`. */
+  #heldUntil = 0
   mark: Mark | null
 
   /** Until `open` the file is only read: a start that is refused then has changed nothing. */
@@ -190,7 +201,7 @@ export class AppFile {
 
   /** Moves the log into the file, as far as readers let it, and never waits for them. True when the file has everything. */
   checkpoint(): boolean {
-    return this.#log('passive') === 0
+    return this.#move(this.#log('noop')) === 0
   }
 
   /** Moves the log into the file and empties it, unless somebody reads. */
@@ -213,13 +224,27 @@ export class AppFile {
    * the log anew (mark.ts).
    */
   #tidy(): void {
-    const isLong = this.#log('noop') >= logPagesMax
+    const pages = this.#log('noop')
     try {
-      if (isLong) this.#log('passive')
+      if (pages >= logPagesMax) this.#move(pages)
     } catch (error) {
       // A full disk: everything stays in the log for now.
       if (!isFull(error)) throw error
     }
+  }
+
+  /** Takes and returns the pages of the log that the file does not have. The pause also lets a backup move the log that it has held up. */
+  #move(pages: number): number {
+    if (pages >= heldPagesMin && performance.now() < this.#heldUntil) return pages
+    this.#boundCut()
+    const left = this.#log('passive')
+    if (left >= heldPagesMin && Number.isFinite(left)) this.#heldUntil = performance.now() + left / heldPagesPerMs
+    return left
+  }
+
+  #boundCut(): void {
+    const bytes = statSync(`${this.database.location()}-wal`, { throwIfNoEntry: false })?.size ?? 0
+    if (bytes > logBytesKept) this.database.exec(`pragma journal_size_limit = ${Math.max(logBytesKept, bytes - logCutBytesMax)}`)
   }
 
   /** Returns the pages of the log that the file does not have. */

@@ -1,7 +1,7 @@
 /** Home while it runs: beside other programs, over files that are taken away, on a full disk, and through all the time it remembers. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, rmSync } from 'node:fs'
+import { cpSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
@@ -112,6 +112,33 @@ describe('another program', () => {
     program.exec('commit')
     program.close()
     expect((await home.outcomes(['id-2001'])).size).toBe(1)
+  })
+
+  test('that has held up a long log is not asked before each commit, and the log is cut in steps afterwards', async () => {
+    const dataDir = newFolder()
+    const home = await openOn(dataDir, one)
+    const mibOf = (name: string): number => Math.round(statSync(join(dataDir, name)).size / 1024 ** 2)
+    const write = async (mib: number): Promise<void> => {
+      const batch = await home.begin(one, [])
+      await batch.database('left').sql`replace into item values (${mib}, 0, randomblob(${mib * 1024 ** 2}))`
+      await batch.commit(recordOf({}))
+    }
+    vi.useFakeTimers({ toFake: ['performance'] })
+    const program = other(dataDir)
+    program.exec('begin; select * from item')
+    await write(90)
+    await write(0)
+    program.exec('commit')
+    program.close()
+    await write(0)
+    expect(mibOf('left.sqlite')).toBe(0)
+    const long = mibOf('left.sqlite-wal')
+    vi.advanceTimersByTime(1_000)
+    await write(13)
+    expect(mibOf('left.sqlite')).toBeGreaterThanOrEqual(90)
+    expect(mibOf('left.sqlite-wal')).toBe(long - 16)
+    await write(0)
+    expect(mibOf('left.sqlite-wal')).toBe(64)
   })
 })
 
