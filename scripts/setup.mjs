@@ -40,7 +40,8 @@ function build() {
   if (!fs.existsSync('dist')) console.error('Building …')
   run(process.execPath, compiler, '-p', 'tsconfig.build.json')
   // The compiler leaves JavaScript where it is.
-  if (changedAt('src/node/here.cjs') > changedAt('dist/node/here.cjs')) fs.copyFileSync('src/node/here.cjs', 'dist/node/here.cjs')
+  for (const file of ['node/here.cjs', 'home/sqlite/page-check.cjs'])
+    if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
   if (changedAt('dist/.tsbuildinfo') > changedAt('dist/commonjs/package.json')) copyTypesForCommonJs()
 }
 

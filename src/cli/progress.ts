@@ -1,6 +1,7 @@
 /** A line that shows how far a run is: drawn in place on a terminal, now and then a new one elsewhere. Always on standard error. */
+import type { CopyProgress, OnProgress } from '../home/sqlite/progress.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import { count, duration, rendered, type Terminal, widthOf } from './terminal.ts'
+import { bytes, count, duration, rendered, type Terminal, widthOf } from './terminal.ts'
 
 export interface ProgressState {
   readonly done: number
@@ -21,6 +22,8 @@ const drawMs = 100
 const lineMs = 5_000
 /** The shown rate is that of the last seconds, so that a stall can be seen. */
 const rateWindowMs = 2_000
+/** Before this, a phase has said too little for a guess at the time that is left. */
+const guessAfterMs = 1_000
 /** Columns of the bar; a narrower terminal gets a shorter one, or none. */
 const barColumnsMax = 30
 const barColumnsMin = 5
@@ -38,17 +41,59 @@ export function showProgress(terminal: Terminal, label: string, total: number | 
   const line = ({ done, p99Ms, remark }: ProgressState): string => {
     const counted = total === null ? count(done) : `${count(done)}/${count(total)}`
     const parts = [counted, `${count(rate(done))}/s`, `p99 ${duration(p99Ms)}`, remark].filter((part) => part !== '')
-    const text = `  ${terminal.style('dim', label.padEnd(7))}  ${parts.join('  ')}`
-    const room = Math.min(barColumnsMax, terminal.columns - widthOf(text) - 3)
-    if (!terminal.live || total === null || room < barColumnsMin) return text
-    const full = Math.round(room * Math.min(1, done / total))
-    return `${text}  ${'━'.repeat(full)}${'─'.repeat(room - full)}`
+    return withBar(terminal, `  ${terminal.style('dim', label.padEnd(7))}  ${parts.join('  ')}`, total === null ? null : done / total)
   }
-  const draw = (): void => {
+  return show(terminal, () => {
     const state = read()
-    if (!terminal.live) return terminal.note(line(state))
-    const { lines = [] } = state
-    process.stderr.write(`${[line(state), ...lines].map((each) => again + rendered(each)).join('\n')}${wrapped}${up(lines.length)}`)
+    return [line(state), ...(state.lines ?? [])]
+  })
+}
+
+/** Shows how far a backup or a restore is, as long as `work` runs. */
+export async function withCopyProgress<T>(terminal: Terminal, work: (onProgress: OnProgress) => Promise<T>): Promise<T> {
+  let last: CopyProgress | null = null
+  let phaseAt = 0
+  const progress = show(terminal, () => (last === null ? [] : [copyLine(terminal, last, performance.now() - phaseAt)]))
+  try {
+    return await work((next) => {
+      if (next.phase !== last?.phase) phaseAt = performance.now()
+      last = next
+    })
+  } finally {
+    progress.stop()
+  }
+}
+
+/** `phaseMs`: how long the phase has lasted. Columns keep their width, so that the line stands still. */
+export function copyLine(terminal: Terminal, { phase, bytes: counts }: CopyProgress, phaseMs: number): string {
+  const label = `  ${terminal.style('dim', phase.padEnd(7))}`
+  if (counts === null) return `${label}  for ${seconds(phaseMs)}`
+  const { done, total } = counts
+  const share = total === 0 ? 1 : done / total
+  const left = share === 0 || phaseMs < guessAfterMs ? '' : `${seconds((phaseMs * (1 - share)) / share)} left`
+  const parts = [`${bytes(done).padStart(10)} of ${bytes(total)}`, `${Math.floor(share * 100)} %`.padStart(5), left.padEnd(16)]
+  return withBar(terminal, `${label}${parts.join('  ')}`, share).trimEnd()
+}
+
+function seconds(ms: number): string {
+  const whole = Math.ceil(ms / 1000)
+  return whole < 120 ? `${whole} s` : duration(whole * 1000)
+}
+
+function withBar(terminal: Terminal, text: string, share: number | null): string {
+  const room = Math.min(barColumnsMax, terminal.columns - widthOf(text) - 3)
+  if (!terminal.live || share === null || room < barColumnsMin) return text
+  const full = Math.round(room * Math.min(1, share))
+  return `${text}  ${'━'.repeat(full)}${'─'.repeat(room - full)}`
+}
+
+/** Only a terminal shows more than the first line. */
+function show(terminal: Terminal, read: () => readonly string[]): Progress {
+  const draw = (): void => {
+    const lines = read()
+    if (lines[0] === undefined) return
+    if (!terminal.live) return terminal.note(lines[0])
+    process.stderr.write(`${lines.map((each) => again + rendered(each)).join('\n')}${wrapped}${up(lines.length - 1)}`)
   }
   const life = new Lifetime()
   life.every(terminal.live ? drawMs : lineMs, 'busy', draw)

@@ -15,8 +15,6 @@ import {
   chownSync,
   closeSync,
   constants,
-  createReadStream,
-  createWriteStream,
   existsSync,
   fchmodSync,
   fchownSync,
@@ -38,7 +36,6 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { pipeline } from 'node:stream/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 const hasModes = process.platform !== 'win32'
@@ -48,7 +45,6 @@ const [setgid, sticky] = [0o2000, 0o1000]
 const linksMax = 40
 /** O_PATH of Linux: names a file without opening it, so that closing it drops no lock. */
 const pathOnly = 0o10000000
-const copyChunkBytes = 1024 ** 2
 
 /** With the folders above it that are missing. A folder that exists keeps its mode. */
 export function makeFolder(path: string): void {
@@ -110,12 +106,6 @@ export function createFile(path: string, ownerOf?: string): number {
 export function writeFile(path: string, text: string, ownerOf?: string): void {
   rmSync(path, { force: true })
   fill(createFile(path, ownerOf), text)
-}
-
-/** Not by copyFile of Node, which gives the copy the mode of the original. */
-export async function copyFile(from: string, to: string, ownerOf?: string): Promise<void> {
-  const copy = createWriteStream(to, { fd: createFile(to, ownerOf) })
-  await pipeline(createReadStream(from, { highWaterMark: copyChunkBytes }), copy)
 }
 
 /** Replaces at once a file without secrets that another program reads. It keeps its mode and owner; a new one is 0644. */

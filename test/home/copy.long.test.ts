@@ -1,10 +1,12 @@
-/** A backup that was made, and a restore that was done, are still there when the power goes at once. */
-import { cpSync } from 'node:fs'
+/** How a backup and a restore reach the disk: in small pieces beside an app, and before they say that they are done. */
+import { execFile } from 'node:child_process'
+import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { describe, expect, test } from 'vitest'
-import { newFolder, openOn, put, rowsIn } from '../../src/home/sqlite/files-harness.ts'
-import { headrace } from '../cli/headrace.ts'
-import { because, Disk, whyNoPowerCut } from '../crash/disk.ts'
+import { newFolder, openOn, put, rowsIn, tamper } from '../../src/home/sqlite/files-harness.ts'
+import { headrace, main } from '../cli/headrace.ts'
+import { because, Disk, whyNoPowerCut, whyNoStrace } from '../crash/disk.ts'
 
 const names = ['left', 'right'] as const
 const why = whyNoPowerCut()
@@ -19,7 +21,7 @@ describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
       const { code, stderr } = await headrace(command)
       await powerOff()
       disk.powerOn()
-      expect([code, stderr]).toEqual([0, ''])
+      expect(code, stderr).toBe(0)
     }
     const dataDir = newFolder()
     const home = await openOn(dataDir, names)
@@ -34,5 +36,26 @@ describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
     cpSync(restored, found, { recursive: true })
     await openOn(found, names)
     for (const name of names) expect(rowsIn(found, name)).toEqual(['id-1'])
+  })
+})
+
+const whyNoTrace = whyNoStrace()
+
+describe.skipIf(whyNoTrace !== null)(`a backup beside an app${because(whyNoTrace)}`, () => {
+  test('gives way to it, leaves the disk a megabyte to write at most, and has sums that sha256sum accepts', async () => {
+    const run = promisify(execFile)
+    const [dataDir, copy, record] = [newFolder(), join(newFolder(), 'backup'), join(newFolder(), 'calls')]
+    await openOn(dataDir, ['left'])
+    tamper(dataDir, 'left', "insert into item values ('big', 0, randomblob(8000000)); pragma wal_checkpoint(truncate)")
+    const traced = ['-f', '-qq', '-y', '-s0', '-o', record, '-e', 'trace=pwrite64,fsync,fdatasync,setpriority']
+    await run('strace', [...traced, process.execPath, main, 'backup', copy, '--data', dataDir])
+    const calls = readFileSync(record, 'utf8').split('\n')
+    const ofCopy = calls.filter((call) => /unfinished-\w+\/left\.sqlite>/.test(call)).join('\n')
+    const unsynced = ofCopy
+      .split(/sync\(/)
+      .map((part) => [...part.matchAll(/""(?:\.\.\.)?, (\d+)/g)].reduce((sum, [, bytes]) => sum + Number(bytes), 0))
+    expect(Math.max(...unsynced)).toBe(1024 ** 2)
+    expect(calls).toContainEqual(expect.stringMatching(/setpriority\(PRIO_PROCESS, 0, 1\d/))
+    expect((await run('sha256sum', ['-c', 'SHA256SUMS'], { cwd: copy })).stdout).toBe('left.sqlite: OK\n')
   })
 })

@@ -33,7 +33,7 @@ describe('files, folders and sockets', () => {
 
   test('are opened by SQLite to write in one place, which makes them first', () => {
     expect(having(/new DatabaseSync\((?!':memory:'|[^\n]*\{ readOnly: true \})/)).toEqual(['src/connections/sqlite/file.ts'])
-    expect(having(/\bawait backup\(/)).toEqual(having(/\bmakeDatabaseFile\(copy\)/))
+    expect(having(/\bawait backup\(/)).toEqual([])
   })
 
   test('are made by jiti and by listening only where their modes are seen to', () => {

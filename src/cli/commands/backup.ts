@@ -1,17 +1,20 @@
 /** `headrace backup`: copies an app whose databases are SQLite files, whole, while it runs. */
 import { existsSync, readdirSync } from 'node:fs'
+import { constants, getPriority, setPriority } from 'node:os'
 import type { Command } from 'commander'
 import { act } from '../action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { dataOption } from '../flags.ts'
 import { homeFile } from '../home-reader.ts'
+import { withCopyProgress } from '../progress.ts'
 import { bytes, counted, table, type Terminal } from '../terminal.ts'
 import { shellOperand } from '../../std/shell.ts'
 
 const help = `
 Copies all SQLite files of the app as they fit together, home among them, into a
 new folder, and checks the copy. The app may run: no command waits for it, but
-its disk has more to do, and its logs grow until the copy is made.
+its disk has more to do, and its logs grow until the copy is made. Standard
+error tells how far the backup is.
 
 Run it as the user that the app runs as; only that user can read the copy. A
 backup that was killed leaves a folder FOLDER.unfinished-…, which you can delete.
@@ -45,7 +48,8 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
       `The app has databases on servers (${servers.join(', ')}), which would not fit to a copy of its files.`,
       'Stop the app, copy its files and back up its servers, then start it again.',
     )
-  const { files, counts, queue } = await copyApp(home, folder)
+  giveWay()
+  const { files, counts, queue } = await withCopyProgress(terminal, (onProgress) => copyApp(home, folder, onProgress))
   const { outcomes, waiting, dead } = counts
   terminal.document({ folder, files, outcomes, waiting, dead, queue })
   for (const line of table(files.map(({ name, bytes: size }) => [name, bytes(size)]))) terminal.print(line)
@@ -56,4 +60,13 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
   if (queue !== null) terminal.note(`Commands that wait in the queue (${queue}) are not in it.`)
   terminal.print(`Put it back with: headrace restore ${shellOperand(folder)}`)
   return exitCodes.ok
+}
+
+/** The app gets the processor first. Not the lowest priority: the logs of a busy app grow for as long as the backup takes. */
+function giveWay(): void {
+  try {
+    setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
+  } catch {
+    // A sandbox may forbid it, and the backup is as good.
+  }
 }

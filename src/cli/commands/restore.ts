@@ -4,6 +4,7 @@ import type { Command } from 'commander'
 import { act } from '../action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../exit.ts'
 import { dataOption } from '../flags.ts'
+import { withCopyProgress } from '../progress.ts'
 import { requireReadable, requireReadableData } from '../rights.ts'
 import { counted, table, type Terminal } from '../terminal.ts'
 
@@ -51,7 +52,7 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
       `There are files already: ${taken.join(', ')}. Nothing was changed.`,
       'Give --replace to delete them, or --data with another folder.',
     )
-  const { outcomes, waiting, dead } = await restoreApp(files)
+  const { outcomes, waiting, dead } = await withCopyProgress(terminal, (onProgress) => restoreApp(files, onProgress))
   terminal.document({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead })
   for (const line of table(files.map(({ name, path }) => [name, path]))) terminal.print(line)
   terminal.print()

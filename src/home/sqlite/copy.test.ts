@@ -10,6 +10,7 @@ import { codeOf, commitOf, entryOf } from '../harness.ts'
 import { copyApp } from './copy.ts'
 import { bytesIn, killed, newFolder, openOn, put, rowsIn } from './files-harness.ts'
 import { lockHome, shareLock } from './lock.ts'
+import type { CopyProgress } from './progress.ts'
 import { filesOfCopy, restoreApp } from './restore.ts'
 
 const three = ['left', 'middle', 'right'] as const
@@ -56,6 +57,20 @@ describe('a backup', () => {
     }
     goesOn = false
     await load
+  })
+
+  test('and a restore tell their phases, and count the bytes of each up to all', async () => {
+    const [dataDir, copy] = [newFolder(), join(newFolder(), 'backup')]
+    await put(await openOn(dataDir, three), three, 1)
+    const phasesOf = async (work: (onProgress: (progress: CopyProgress) => void) => Promise<unknown>): Promise<unknown[]> => {
+      const last = new Map<string, number | null>()
+      await work(({ phase, bytes }) => last.set(phase, bytes && bytes.done / bytes.total))
+      return [...last].flat()
+    }
+    const made = await phasesOf((onProgress) => copyApp(join(dataDir, 'left.sqlite'), copy, onProgress))
+    expect(made).toEqual(['copying', 1, 'completing', null, 'summing', 1, 'checking', null])
+    const putBack = await phasesOf((onProgress) => restoreApp(filesOfCopy(copy, newFolder()), onProgress))
+    expect(putBack).toEqual(['copying', 1, 'completing', null])
   })
 
   test('gives a file the batches that it lacked when its home was seen', async () => {

@@ -2,45 +2,45 @@
  * Copies the SQLite files of an app into a folder, whether it runs or not.
  *
  *   1 a reader on each file sees it as it is at one moment; that of home begins last
- *   2 each file is copied as its reader sees it, while the app goes on
+ *   2 each file is copied as its reader sees it, while the app goes on (snapshot.ts)
  *   3 home is opened on the copies, as a start does, and gives each what it lacks
- *   4 the folder gets its name: before that there is no copy
+ *   4 the copies are summed, while another thread checks their pages
+ *   5 the folder gets its name: before that there is no copy
  *
  * The readers begin one after the other, so the other files may lack the last
  * batches of home. Home has their redo: what it sees is what the copy becomes.
  * No batch waits. A start waits while the logs of an app that does not run are examined.
  */
 import { createHash } from 'node:crypto'
-import { createReadStream, renameSync, rmSync, statSync } from 'node:fs'
+import { once } from 'node:events'
+import { renameSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { pipeline } from 'node:stream/promises'
-import { backup, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { Worker } from 'node:worker_threads'
 import { openToRead } from '../../connections/sqlite/file.ts'
-import { openToWrite } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { makeDatabaseFile, makeFolder, makeTemporaryFolder, writeFile } from '../../std/private-files.ts'
+import { makeFolder, makeTemporaryFolder, writeFile } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { HomeCounts } from '../contract.ts'
 import { examine, type FileOptions } from './examine.ts'
 import { lockHome, shareLock } from './lock.ts'
-import { type Mark, openAsItIs, readMark } from './mark.ts'
+import { type Mark, readMark, urlAsItIs } from './mark.ts'
+import { pageCheckFile } from './page-check.cjs'
+import { readPieces, unsyncedBytesMax, writePieces } from './pieces.ts'
 import { type Place, readPlaces } from './places.ts'
+import { countBytes, type OnProgress } from './progress.ts'
 import { finishReplacement, isBeingReplaced, sync } from './replacement.ts'
+import { Snapshot } from './snapshot.ts'
 import { openSqliteHome } from './start.ts'
 
 /** Checksums of the files of a copy, as `sha256sum -c` reads them. Without it, it is no copy. */
 export const sumsFile = 'SHA256SUMS'
 
-/** Pages of one step of the copy. */
-const pagesPerStep = 1_024
 /** How long a start that goes on is waited for, in milliseconds. */
 const startWaitMsMax = 10_000
 const startPauseMs = 20
-/** How long another program that holds a whole file is waited for, in milliseconds. */
-const busyMs = 1_000
 
 export interface Copied {
   readonly files: readonly { readonly name: string; readonly bytes: number }[]
@@ -51,7 +51,7 @@ export interface Copied {
 
 /** A file as it was at one moment. */
 interface Seen extends FileOptions {
-  readonly reader: DatabaseSyncInstance
+  readonly snapshot: Snapshot
   readonly mark: Mark | null
 }
 
@@ -65,8 +65,11 @@ export function placesOf(home: string): Place[] {
   }
 }
 
-/** Copies the app whose home this file is. `folder` is new, or empty. Throws what a start would refuse the files with. */
-export async function copyApp(home: string, folder: string): Promise<Copied> {
+/**
+ * Copies the app whose home this file is, and which runs in another process if it runs. `folder` is
+ * new, or empty. Throws what a start would refuse the files with.
+ */
+export async function copyApp(home: string, folder: string, onProgress: OnProgress = () => {}): Promise<Copied> {
   const parent = dirname(resolve(folder))
   makeFolder(parent)
   const unfinished = makeTemporaryFolder(join(parent, `${basename(folder)}.unfinished-`))
@@ -74,21 +77,26 @@ export async function copyApp(home: string, folder: string): Promise<Copied> {
     const { seen, runs } = await look(resolve(home))
     const copies = seen.map(({ name }) => ({ name, path: join(unfinished, `${name}.sqlite`), schema: null }))
     try {
+      const count = countBytes(
+        onProgress,
+        'copying',
+        seen.map(({ snapshot }) => snapshot.bytes),
+      )
       // Home first: all that the app does is in its log, which grows as long as somebody reads.
-      for (const [index, { path, reader }] of [...seen.entries()].reverse()) {
-        const copy = (copies[index] as FileOptions).path
-        makeDatabaseFile(copy)
-        await backup(reader, copy, { rate: pagesPerStep })
-        leave(path, reader, runs)
+      for (const [index, { snapshot }] of [...seen.entries()].reverse()) {
+        await writePieces(snapshot.pieces(), (copies[index] as FileOptions).path, {
+          unsyncedBytesMax: runs ? unsyncedBytesMax.besideApp : unsyncedBytesMax.alone,
+          onPiece: ({ length }) => count(length),
+        })
+        if (runs) snapshot.moveLog()
+        snapshot.close()
         crashPoint('backup.between-files')
       }
     } finally {
-      for (const { reader } of seen) end(reader)
+      for (const { snapshot } of seen) snapshot.close()
     }
-    const counts = await complete(copies)
-    for (const copy of copies) checkPages(copy)
-    const sums = await Promise.all(copies.map(async ({ path }) => `${await sumOf(path)}  ${basename(path)}\n`))
-    writeFile(join(unfinished, sumsFile), sums.join(''))
+    const counts = await complete(copies, onProgress)
+    writeFile(join(unfinished, sumsFile), await checkAndSum(copies, onProgress))
     sync(join(unfinished, sumsFile))
     sync(unfinished)
     crashPoint('backup.before-end')
@@ -111,7 +119,8 @@ export function copyError(error: unknown): unknown {
 }
 
 /** Opens home, the last of these files, on copies that nobody uses yet: what they lack is redone, and each is one file again. */
-export async function complete(copies: readonly FileOptions[]): Promise<HomeCounts> {
+export async function complete(copies: readonly FileOptions[], onProgress: OnProgress): Promise<HomeCounts> {
+  onProgress({ phase: 'completing', bytes: null })
   const home = copies.at(-1) as FileOptions
   const opened = await openSqliteHome({ home, others: copies.slice(0, -1), servers: null, queue: null, outcomeRetentionMs: 0 })
   try {
@@ -131,26 +140,6 @@ function dropLog(path: string): void {
   if (log !== undefined && log.size > 0) throw new HeadraceError('disk-full', `There is no room to complete ${path}. Nothing was changed.`)
   for (const end of ['-wal', '-shm']) rmSync(path + end, { force: true })
   sync(path)
-}
-
-export async function sumOf(path: string): Promise<string> {
-  const hash = createHash('sha256')
-  await pipeline(createReadStream(path), hash)
-  return hash.digest('hex')
-}
-
-/** Reads no more. The log has grown meanwhile: this process moves it into the file, where the app would hold its commands for it. */
-function leave(path: string, reader: DatabaseSyncInstance, runs: boolean): void {
-  const mover = runs ? openToWrite(path) : null
-  end(reader)
-  mover?.prepare('pragma wal_checkpoint(passive)').get()
-  mover?.close()
-}
-
-/** The driver keeps a connection that is closed while there are statements of it: what it sees must be given up before. */
-function end(reader: DatabaseSyncInstance): void {
-  if (reader.isOpen && reader.isTransaction) reader.exec('rollback')
-  if (reader.isOpen) reader.close()
 }
 
 /** Home comes last. */
@@ -182,27 +171,25 @@ function lookOnce(home: string, runs: boolean): Seen[] | null {
       if (!runs) examine(file, file.path === home).reader?.close()
       seen.push(see(file))
     }
-    const { epoch, reader } = { ...(seen.at(-1)?.mark as Mark), reader: seen.at(-1)?.reader as DatabaseSyncInstance }
-    const relies = reader.prepare('select has from headrace_member where name = ?')
+    const { mark: homeMark, snapshot } = seen.at(-1) as Seen
+    const relies = snapshot.reader.prepare('select has from headrace_member where name = ?')
     const isReached = ({ name, mark }: Seen): boolean =>
-      mark?.epoch === epoch && mark.batch >= ((relies.get(name) as { has: number } | undefined)?.has ?? 0)
+      mark !== null && mark.epoch === homeMark?.epoch && mark.batch >= ((relies.get(name) as { has: number } | undefined)?.has ?? 0)
     fits = !runs || seen.every(isReached)
     return fits ? seen : null
   } finally {
-    if (!fits) for (const { reader } of seen) end(reader)
+    if (!fits) for (const { snapshot } of seen) snapshot.close()
   }
 }
 
 function see(file: FileOptions): Seen {
   const { name, path } = file
-  let reader: DatabaseSyncInstance | null = null
+  let snapshot: Snapshot | null = null
   try {
-    reader = openToRead(path)
-    reader.exec(`pragma busy_timeout = ${busyMs}; begin`)
-    // What it sees from now on is settled by the first read.
-    return { ...file, reader, mark: readMark(reader, path) }
+    snapshot = new Snapshot(path)
+    return { ...file, snapshot, mark: readMark(snapshot.reader, path) }
   } catch (error) {
-    if (reader !== null) end(reader)
+    snapshot?.close()
     throw sqliteError(`${name}' (${path})`, error)
   }
 }
@@ -220,18 +207,41 @@ function finishRestore(home: string): void {
   }
 }
 
-/** A page that was damaged long ago is copied as it is: better to hear of it now. */
-function checkPages({ name, path }: FileOptions): void {
-  const reader = openAsItIs(path)
-  try {
-    const [first] = reader.prepare('pragma quick_check(1)').all() as { quick_check: string }[]
-    if (first?.quick_check === 'ok') return
-    throw new HeadraceError(
-      'data-corrupt',
-      `SQLite '${name}' is damaged: ${first?.quick_check}. No backup was made; keep the last one, and look after the disk.`,
-      { details: { database: name } },
-    )
-  } finally {
-    reader.close()
+/** Returns the text of `sumsFile`. Both read every byte; side by side, a file that does not fit in memory may come from the disk only once. */
+async function checkAndSum(copies: readonly FileOptions[], onProgress: OnProgress): Promise<string> {
+  const both = [checkPages(copies), sumsOf(copies, onProgress)] as const
+  await Promise.allSettled(both)
+  return (await Promise.all(both))[1]
+}
+
+async function sumsOf(copies: readonly FileOptions[], onProgress: OnProgress): Promise<string> {
+  const count = countBytes(
+    onProgress,
+    'summing',
+    copies.map(({ path }) => statSync(path).size),
+  )
+  let text = ''
+  for (const { path } of copies) {
+    const hash = createHash('sha256')
+    await readPieces(path, (bytes) => {
+      hash.update(bytes)
+      count(bytes.length)
+    })
+    text += `${hash.digest('hex')}  ${basename(path)}\n`
   }
+  onProgress({ phase: 'checking', bytes: null })
+  return text
+}
+
+/** A page that was damaged long ago is copied as it is: better to hear of it now. */
+async function checkPages(copies: readonly FileOptions[]): Promise<void> {
+  const thread = new Worker(pageCheckFile, { workerData: copies.map(({ path }) => urlAsItIs(path).href), execArgv: [] })
+  const [damages] = (await once(thread, 'message')) as [(string | null)[]]
+  for (const [index, { name }] of copies.entries())
+    if (damages[index] !== null)
+      throw new HeadraceError(
+        'data-corrupt',
+        `SQLite '${name}' is damaged: ${damages[index]}. No backup was made; keep the last one, and look after the disk.`,
+        { details: { database: name } },
+      )
 }

@@ -85,9 +85,13 @@ export function journalMarks(database: DatabaseSyncInstance): Map<string, number
  * that closes a file by itself loses all locks that SQLite holds for it there.
  */
 export function openAsItIs(path: string): DatabaseSyncInstance {
+  return new DatabaseSync(urlAsItIs(path), { readOnly: true })
+}
+
+export function urlAsItIs(path: string): URL {
   const url = pathToFileURL(path)
   url.search = 'immutable=1'
-  return new DatabaseSync(url, { readOnly: true })
+  return url
 }
 
 /** The batch that the file itself has, without its log; null when that cannot be read, as in the middle of a checkpoint. */

@@ -2,18 +2,21 @@
  * Puts a copy that copy.ts made in the place of an app: all of its files, or none.
  * The app must not run; home's lock is held meanwhile.
  */
-import { existsSync, readFileSync, rmSync } from 'node:fs'
+import { createHash } from 'node:crypto'
+import { existsSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToWrite } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { copyFile, followFile, makeFolderForOwner } from '../../std/private-files.ts'
+import { followFile, makeFolderForOwner } from '../../std/private-files.ts'
 import type { HomeCounts } from '../contract.ts'
-import { complete, copyError, sumOf, sumsFile } from './copy.ts'
+import { complete, copyError, sumsFile } from './copy.ts'
 import { lockHomeSoon } from './lock.ts'
 import { openAsItIs, readMark } from './mark.ts'
+import { piecesOf, unsyncedBytesMax, writePieces } from './pieces.ts'
 import { readPlaces } from './places.ts'
+import { countBytes, type OnProgress } from './progress.ts'
 import { finishReplacement, replaceFiles } from './replacement.ts'
 
 export interface RestoredFile {
@@ -45,7 +48,7 @@ export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
 }
 
 /** Throws 'data-in-use' while a node runs on the files that are there, and what a start would refuse the copy with. */
-export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCounts> {
+export async function restoreApp(files: readonly RestoredFile[], onProgress: OnProgress = () => {}): Promise<HomeCounts> {
   const home = files.at(-1) as RestoredFile
   for (const { path } of files) makeFolderForOwner(dirname(path))
   const release = await lockHomeSoon(home.path)
@@ -56,13 +59,24 @@ export async function restoreApp(files: readonly RestoredFile[]): Promise<HomeCo
   const copied = async (): Promise<HomeCounts> => {
     try {
       clear()
+      const count = countBytes(
+        onProgress,
+        'copying',
+        files.map(({ copy }) => statSync(copy).size),
+      )
       for (const [index, { copy, sum, path: place }] of files.entries()) {
         const path = fresh[index]?.path as string
+        const hash = createHash('sha256')
+        const onPiece = (bytes: Uint8Array): void => {
+          hash.update(bytes)
+          count(bytes.length)
+        }
         // Root restores for the user of the app.
-        await copyFile(copy, path, existsSync(place) ? place : dirname(place))
-        if ((await sumOf(path)) !== sum) throw damaged(dirname(copy), `${copy} is not what was written`)
+        const ownerOf = existsSync(place) ? place : dirname(place)
+        await writePieces(piecesOf(copy), path, { unsyncedBytesMax: unsyncedBytesMax.alone, onPiece, ownerOf })
+        if (hash.digest('hex') !== sum) throw damaged(dirname(copy), `${copy} is not what was written`)
       }
-      const counts = await complete(fresh)
+      const counts = await complete(fresh, onProgress)
       // Those in the folder of home are under its lock.
       for (const { path } of files) if (dirname(path) !== dirname(home.path)) refuseOpen(path)
       return counts

@@ -29,8 +29,8 @@ export function isDamaged(report: WalReport | null): report is WalReport & { rea
   return report.commitsBehind > (report.badFrame < 0 ? 0 : 1)
 }
 
-const headerBytes = 32
-const frameHeaderBytes = 24
+export const headerBytes = 32
+export const frameHeaderBytes = 24
 /** The page size that SQLite gives a new file. */
 const pageBytesDefault = 4096
 

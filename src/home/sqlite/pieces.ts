@@ -1,0 +1,72 @@
+/**
+ * Reads and writes files of any size in pieces, with one buffer, beside an app that uses the same disk.
+ *
+ * What must hold: little is written that is not on disk yet. The system would gather
+ * gigabytes and write them at once, and each commit of the app would wait behind them.
+ */
+import { closeSync, fdatasync, openSync, readSync, writeSync } from 'node:fs'
+import { setImmediate } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import { createFile } from '../../std/private-files.ts'
+
+/** What is read at once. */
+export const pieceBytes = 1024 ** 2
+/** What is written before it is brought to disk. A commit of an app waits for so much; without an app, fewer waits for the disk are faster. */
+export const unsyncedBytesMax = { besideApp: pieceBytes, alone: 16 * pieceBytes } as const
+
+const syncData = promisify(fdatasync)
+
+export interface Piece {
+  /** Its place in the file, in bytes. */
+  readonly at: number
+  readonly bytes: Uint8Array
+}
+
+/** Hears of each piece when it is done. */
+export type OnPiece = (bytes: Uint8Array) => void
+
+/** Each is valid until the next one is taken. Not for a file that SQLite has open in this process: its locks would be lost. */
+export function* piecesOf(path: string): Generator<Piece> {
+  const buffer = Buffer.allocUnsafe(pieceBytes)
+  const file = openSync(path, 'r')
+  try {
+    for (let at = 0, read = readSync(file, buffer); read > 0; at += read, read = readSync(file, buffer))
+      yield { at, bytes: buffer.subarray(0, read) }
+  } finally {
+    closeSync(file)
+  }
+}
+
+/** Lets the event loop turn after each piece. */
+export async function readPieces(path: string, onPiece: OnPiece): Promise<void> {
+  for (const { bytes } of piecesOf(path)) {
+    onPiece(bytes)
+    await setImmediate()
+  }
+}
+
+export interface WriteOptions {
+  readonly unsyncedBytesMax: number
+  readonly onPiece: OnPiece
+  /** As for `createFile`. */
+  readonly ownerOf?: string
+}
+
+/** Makes a private file, and resolves when it is on disk. */
+export async function writePieces(pieces: Iterable<Piece>, path: string, options: WriteOptions): Promise<void> {
+  const file = createFile(path, options.ownerOf)
+  let unsynced = 0
+  try {
+    for (const { at, bytes } of pieces) {
+      for (let done = 0; done < bytes.length; ) done += writeSync(file, bytes, done, bytes.length - done, at + done)
+      options.onPiece(bytes)
+      unsynced += bytes.length
+      if (unsynced < options.unsyncedBytesMax) continue
+      await syncData(file)
+      unsynced = 0
+    }
+    await syncData(file)
+  } finally {
+    closeSync(file)
+  }
+}
