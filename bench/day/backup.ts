@@ -1,0 +1,130 @@
+/** `headrace backup` of a large home, beside a node that takes 1,000 orders a second. Linux only. */
+import { execFile } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { rm, stat } from 'node:fs/promises'
+import path from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath, pathToFileURL } from 'node:url'
+import { promisify } from 'node:util'
+import { Pool } from 'undici'
+import { endChild, startNode } from '../embedded/child.ts'
+import { buyerOf } from '../embedded/shop.ts'
+import { type Comparison, comparison, type Opening, recordLatencies, type Sample, shared, type Workplace } from '../harness.ts'
+
+export interface BackupOptions {
+  /** A data directory of `embedded/app.ts` after `shop.fill`, on which no node runs, and the file of that app. It gets more orders. */
+  home(workplace: Workplace): Promise<{ readonly dataDir: string; readonly appFile: string }>
+}
+
+const ordersPerSecond = 1_000
+const connections = 256
+/** Load before each measurement, and after a copy: what the copy leaves for the node to do counts. In milliseconds. */
+const marginMs = 1_000
+const aloneMs = 10_000
+
+const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+/** Has a process of Node.js say, as its last line, how much memory it has had at most, in KiB. */
+const tellsMemory = `data:text/javascript,process.on('exit', () => console.error(process.resourceUsage().maxRSS))`
+const run = promisify(execFile)
+
+/** Copies the file `home` to `to`, which is not there. Returns what it has measured beside the time. */
+type Copy = (home: string, to: string, signal: AbortSignal) => Promise<Readonly<Record<string, number>>>
+
+const byBackup: Copy = async (home, to, signal) => {
+  const { stderr } = await run(process.execPath, ['--import', tellsMemory, main, 'backup', to, '--data', home], { signal })
+  return { memoryMiB: Number(stderr.trimEnd().split('\n').at(-1)) / 1024 }
+}
+
+const byCp: Copy = async (home, to, signal) => {
+  await run('cp', ['--reflink=never', home, to], { signal })
+  await run('sync', [to], { signal })
+  return {}
+}
+
+export function backupComparison({ home }: BackupOptions): Comparison {
+  const node = shared(async (workplace) => {
+    const { dataDir, appFile } = await home(workplace)
+    const { child, url } = await startNode(dataDir, {}, pathToFileURL(appFile))
+    return { url, file: path.join(dataDir, 'shop.sqlite'), close: () => endChild(child) }
+  })
+  const alone: Opening = async (workplace) => {
+    const { url } = await node.enter(workplace)
+    return {
+      run: ({ quick }) => underLoad(url, () => sleep(quick ? 0 : aloneMs, { value: 0 })),
+      close: () => node.leave(),
+    }
+  }
+  const copying =
+    (copy: Copy): Opening =>
+    async (workplace) => {
+      const { url, file } = await node.enter(workplace)
+      const to = path.join(workplace.directory, 'copy')
+      return {
+        async run({ index, signal }) {
+          // A copy takes long, and has nothing to warm up.
+          if (index < 0) return 0
+          const sample = await underLoad(url, async () => {
+            const [{ size }, started] = [await stat(file), performance.now()]
+            const measured = await copy(file, to, signal)
+            return { ...measured, value: size / 1_000 / (performance.now() - started) }
+          })
+          await rm(to, { recursive: true })
+          // The disk frees the room in no time of the next contender.
+          await run('sync', ['--file-system', workplace.directory])
+          return sample
+        },
+        close: () => node.leave(),
+      }
+    }
+  return comparison({
+    unit: 'MB/s',
+    rounds: 3,
+    contenders: { alone, backup: copying(byBackup), cp: copying(byCp) },
+    figures: [
+      { name: 'a backup beside 1,000 writes a second, checked and summed', of: 'backup' },
+      { name: '… over cp and sync of the same file', ratio: ['backup', 'cp'] },
+      { name: '… p99 of callers, over that without a backup', ratio: ['backup', 'alone'], take: 'p99Ms', goal: { atMost: 2 } },
+      { name: '… the same for cp and sync', ratio: ['cp', 'alone'], take: 'p99Ms' },
+      { name: '… the longest wait of a caller', of: 'backup', take: 'longestMs', unit: 'ms' },
+      { name: '… memory of its process, at most', of: 'backup', take: 'memoryMiB', unit: 'MiB' },
+    ],
+  })
+}
+
+/** What `work` has measured, and how long orders took meanwhile. They are sent by the clock, whether earlier ones are answered or not. */
+async function underLoad(url: string, work: () => Promise<Sample>): Promise<Sample> {
+  const pool = new Pool(url, { connections })
+  const latencies = recordLatencies()
+  const started = performance.now()
+  const failures: unknown[] = []
+  let [sent, longestMs] = [0, 0]
+  const order = async (number: number): Promise<void> => {
+    const sentAt = performance.now()
+    const { statusCode, body } = await pool.request({
+      path: '/commands/order.buy',
+      method: 'POST',
+      headers: { 'content-type': 'application/json', 'idempotency-key': randomUUID() },
+      body: JSON.stringify({ sku: 'hot', buyer: buyerOf(number), quantity: 1 }),
+    })
+    const answer = await body.text()
+    if (statusCode !== 200) throw new Error(`an order was answered with ${statusCode}: ${answer}`)
+    if (sentAt < started + marginMs) return
+    const ms = performance.now() - sentAt
+    latencies.record(ms)
+    longestMs = Math.max(longestMs, ms)
+  }
+  const timer = setInterval(() => {
+    while (sent < ((performance.now() - started) * ordersPerSecond) / 1_000) order(sent++).catch((error) => failures.push(error))
+  }, 1)
+  let sample: Sample
+  try {
+    await sleep(marginMs)
+    sample = await work()
+    await sleep(marginMs)
+  } finally {
+    clearInterval(timer)
+    await pool.close()
+  }
+  if (failures.length > 0) throw failures[0]
+  return { ...sample, ...latencies.percentiles(), longestMs }
+}
