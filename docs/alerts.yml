@@ -220,6 +220,7 @@ groups:
       - alert: HeadraceLimitNear
         expr: |
           max by (job, app_name, limit) ((headrace_limit_near == 1) * on (job, instance) group_left (app_name) headrace:owner)
+          unless on (job, app_name, limit) label_replace(ALERTS{alertname="HeadraceDiskFull"}, "limit", "disk", "", "")
         for: 60s
         keep_firing_for: 35m
         labels: { severity: warning }

@@ -373,7 +373,7 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
   test('ring for a limit that stays near, also while a new owner has no forecast, and not for a moment', () => {
     const series = (name: string, labels: string, values: string) => ({ series: `${name}{job="apps",instance="a"${labels}}`, values })
     const firing = (eval_time: string, isFiring: boolean) => ({
-      expr: 'sum by (alertname, app_name, limit) (ALERTS{alertstate="firing"})',
+      expr: 'sum by (alertname, app_name, limit) (ALERTS{alertstate="firing",limit!=""})',
       eval_time,
       exp_samples: isFiring ? [{ labels: '{alertname="HeadraceLimitNear",app_name="shop",limit="outcomesMax"}', value: 1 }] : [],
     })
@@ -383,6 +383,9 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
         series('headrace_info', ',app_name="shop"', '1+0x90'),
         ...['headrace_owner', 'headrace_has_owner'].map((name) => series(name, '', '1+0x90')),
         series('headrace_limit_near', ',limit="outcomesMax"', '1+0x5 0+0x84'),
+        // A disk that is full has its own alert.
+        series('headrace_storage_trouble', ',trouble="full"', '1+0x5 0+0x84'),
+        series('headrace_limit_near', ',limit="disk"', '1+0x5 0+0x84'),
         series('headrace_limit_near', ',limit="eventsMax"', '1 0+0x89'),
       ],
       promql_expr_test: [firing('90s', true), firing('34m', true), firing('40m', false)],
