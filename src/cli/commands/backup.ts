@@ -48,8 +48,12 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
       `The app has databases on servers (${servers.join(', ')}), which would not fit to a copy of its files.`,
       'Stop the app, copy its files and back up its servers, then start it again.',
     )
-  giveWay()
-  const { files, counts, queue } = await withCopyProgress(terminal, (onProgress) => copyApp(home, folder, onProgress))
+  const { files, counts, queue } = await withCopyProgress(terminal, (onProgress) =>
+    copyApp(home, folder, (progress) => {
+      if (progress.phase === 'completing') giveWay()
+      onProgress(progress)
+    }),
+  )
   const { outcomes, waiting, dead } = counts
   terminal.document({ folder, files, outcomes, waiting, dead, queue })
   for (const line of table(files.map(({ name, bytes: size }) => [name, bytes(size)]))) terminal.print(line)
@@ -62,7 +66,7 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
   return exitCodes.ok
 }
 
-/** The app gets the processor first. Not the lowest priority: the logs of a busy app grow for as long as the backup takes. */
+/** Sums and checks would take two processors from the app. Not before: copying mostly waits for the disk, and the logs grow until it is done. */
 function giveWay(): void {
   try {
     setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))

@@ -4,17 +4,14 @@
  * What must hold: little is written that is not on disk yet. The system would gather
  * gigabytes and write them at once, and each commit of the app would wait behind them.
  */
-import { closeSync, fdatasync, openSync, readSync, writeSync } from 'node:fs'
+import { closeSync, fdatasyncSync, openSync, readSync, writeSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
-import { promisify } from 'node:util'
 import { createFile } from '../../std/private-files.ts'
 
 /** What is read at once. */
 export const pieceBytes = 1024 ** 2
 /** What is written before it is brought to disk. A commit of an app waits for so much; without an app, fewer waits for the disk are faster. */
 export const unsyncedBytesMax = { besideApp: pieceBytes, alone: 16 * pieceBytes } as const
-
-const syncData = promisify(fdatasync)
 
 export interface Piece {
   /** Its place in the file, in bytes. */
@@ -62,10 +59,12 @@ export async function writePieces(pieces: Iterable<Piece>, path: string, options
       options.onPiece(bytes)
       unsynced += bytes.length
       if (unsynced < options.unsyncedBytesMax) continue
-      await syncData(file)
+      // Not in another thread: on a busy machine, each change of threads waits for a processor.
+      fdatasyncSync(file)
       unsynced = 0
+      await setImmediate()
     }
-    await syncData(file)
+    fdatasyncSync(file)
   } finally {
     closeSync(file)
   }
