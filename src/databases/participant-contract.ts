@@ -120,6 +120,8 @@ export interface Held {
   readonly table: string | null
   /** As `lockedRow` among the details of its error. */
   readonly row: string | null
+  /** The table is wanted alone, so that a reader is in the way, too. Only PostgreSQL is asked this. */
+  readonly byReaders?: boolean
 }
 
 /** A transaction that has locks. What the engine does not tell, or not to this account, is null. */

@@ -236,6 +236,14 @@ export interface HomeSpace {
   readonly reusableBytes: number
 }
 
+/** A table of expired outcomes that cannot be emptied since so many milliseconds: somebody reads it. */
+export interface HeldCleanUp {
+  readonly database: string
+  /** With its schema. */
+  readonly table: string
+  readonly ms: number
+}
+
 export interface Home {
   /** The next position. */
   readonly firstPosition: number
@@ -322,6 +330,8 @@ export interface Home {
    * ('storage-failed'), and throws what home has failed with before.
    */
   prune(): Promise<number>
+  /** What keeps `prune` from giving disk space back. From memory. */
+  heldCleanUp?(): HeldCleanUp | null
   /**
    * Brings everything to the files, so that the next start has nothing to redo. A batch
    * that is open, or begins, is given up; other writes that were asked for come first.

@@ -73,6 +73,16 @@ export async function codeOf(running: Promise<unknown>): Promise<string> {
   }
 }
 
+/** In a home of this identity, the ids of these two positions have one fingerprint. */
+export const twins = { identity: '00000000-0000-4000-8000-000000000000', positions: [1_100_630, 1_129_294] } as const
+
+/** Outcomes of these positions, in batches. */
+export async function fill(home: Home, first: number, count: number, status?: StoredOutcome['status']): Promise<string[]> {
+  const outcomes = Array.from({ length: count }, (_, at) => outcomeOf(entryOf(first + at), status))
+  for (let at = 0; at < count; at += 500) await commitOf(home, { position: first + count, outcomes: outcomes.slice(at, at + 500) })
+  return outcomes.map(({ id }) => id)
+}
+
 export const positionsOf = (entries: readonly { readonly position: number }[]): number[] => entries.map(({ position }) => position)
 
 export const everything = { after: 0, limit: 1_000_000, bytesMax: 1_000_000_000 }

@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)('owner and standby', () => {
     const grant = 'grant all on all tables in schema public, headrace to refused'
     await client.query(`create role refused login; grant usage on schema headrace to refused; ${grant}`)
     const [a, b] = await two(Object.assign(new URL(url), { username: 'refused' }).href)
-    await client.query(`revoke insert on ${[0, 1, 2].map((n) => `headrace.headrace_outcome_${n}`).join()} from refused`)
+    await client.query(`revoke insert on ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()} from refused`)
     const outcome = b.app.submit(b.add, { id: 'one' })
     await say(/fails again and again: .*headrace_outcome/, a, b)
     await client.query(grant)

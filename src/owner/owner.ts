@@ -38,6 +38,7 @@ import { errorMessage } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { check, type Checked } from './accept.ts'
 import { Arrivals } from './arrivals.ts'
+import { cleanUp } from './clean-up.ts'
 import { isFatal, isOutage } from './judgement.ts'
 import type { Identifier } from './identifier.ts'
 import { Impairment } from './impairment.ts'
@@ -183,8 +184,9 @@ export class Owner implements Link {
         troubles,
       }),
     }
-    this.#life.every(tickMs, 'idle', () => this.#tick())
-    // By itself, since the other waits for home.
+    // Each by itself, since the first two wait for home.
+    this.#life.every(tickMs, 'idle', () => this.#tick(() => this.#probe()))
+    this.#life.every(tickMs, 'idle', () => this.#tick(() => this.#cleanUp()))
     this.#life.every(tickMs, 'idle', () => {
       tenants.tick()
       room.tick()
@@ -354,18 +356,21 @@ export class Owner implements Link {
     return stoppingError()
   }
 
-  async #tick(): Promise<void> {
+  async #probe(): Promise<void> {
+    await this.#impairment.probe()
+    this.#openGates()
+  }
+
+  #cleanUp(): Promise<void> {
+    const { queues, definition } = this.#parts
+    const mayForget = (): boolean => this.#state === 'ready' && (queues.commands?.mayForget(definition.options.outcomeRetentionMs) ?? true)
+    return cleanUp({ home: this.#home, load: this.#waiting.load, mayForget, signal: this.#life.signal })
+  }
+
+  async #tick(work: () => Promise<void>): Promise<void> {
     if (this.#state !== 'ready') return
     try {
-      await this.#impairment.probe()
-      this.#openGates()
-      const { commands } = this.#parts.queues
-      const mayForget = (): boolean => commands?.mayForget(this.#parts.definition.options.outcomeRetentionMs) ?? true
-      for (let dropped = 1; dropped > 0 && this.#state === 'ready' && mayForget(); ) {
-        dropped = await this.#home.prune()
-        this.#waiting.load.outcomes -= dropped
-        await new Promise(setImmediate)
-      }
+      await work()
     } catch (error) {
       // A stop may have closed home under it: that is no failure of the app.
       if (!isOutage(error) && (isFatal(error) || !this.#life.isOver)) this.#fail(headraceErrorOf(error, 'internal'))

@@ -45,6 +45,15 @@ function cause(app: App, found: RegExp): Promise<Finding> {
 }
 
 describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : skipped(missing)}`, () => {
+  test('a long reader that keeps expired outcomes on the disk is named, and commands go on', async () => {
+    const url = await database()
+    const reader = await holding(url, "set application_name = 'pg_dump'; select from headrace.headrace_outcome_3")
+    const { app } = await started(countingApp(url, { outcomeRetentionMs: 1_000 }))
+    const named = await cause(app, new RegExp(`headrace_outcome_3 .* It is held by session ${reader} .*application 'pg_dump'`))
+    expect(named).toMatchObject({ check: 'clean-up', level: 'warn', remedy: expect.stringContaining(`pg_terminate_backend(${reader})`) })
+    await add(app).outcome
+  })
+
   test('sessions that share a lock are named as those that may hold it', async () => {
     const url = await database()
     const app = await running(url)

@@ -5,7 +5,7 @@
  * Only its explanation may ask a database, within a bound.
  */
 import type { DatabaseHandle } from '../databases/contract.ts'
-import type { Home } from '../home/contract.ts'
+import type { HeldCleanUp, Home } from '../home/contract.ts'
 import { type Asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
 import { whoHolds } from './database-looks.ts'
 import type { HeldTopic } from '../queue/relay.ts'
@@ -88,6 +88,9 @@ export class Troubles {
     const doubts = (home.inDoubt?.() ?? []).filter(({ ms }) => ms >= troubleMsMin)
     if (doubts.length > 0) see('in-doubt', () => [ofDoubts(doubts)])
 
+    const cleanUp = home.heldCleanUp?.() ?? null
+    if (cleanUp !== null) see('clean-up', async () => [await this.#ofCleanUp(cleanUp)])
+
     const explained = new Set(gaveWay.map(({ key }) => key))
     const blocked = () => [...waiting.blocked()].filter(({ key, retryAt }) => retryAt === null || !explained.has(key))
     for (const { key, retryAt } of waiting.blocked()) {
@@ -142,6 +145,13 @@ export class Troubles {
       'Look after the database: whether it runs, its disk, its synchronous standbys, and the network to it.',
       details,
     )
+  }
+
+  async #ofCleanUp({ database, table, ms }: HeldCleanUp): Promise<Finding> {
+    const { found, remedy, holders } = await whoHolds(this.#sources.databases[0], { table, row: null, byReaders: true })
+    const held = `Expired outcomes keep their disk space: ${table} in '${database}' could not be emptied for ${span(ms)}. ${found}`
+    const next = `Commands go on, and the table is emptied when it is free. If the disk runs short: ${remedy}`
+    return finding('clean-up', 'warn', held, next, { database, table, ms: Math.round(ms), holders })
   }
 
   /** The first key has waited longest. The others may wait for other rows, and other sessions. */

@@ -63,7 +63,10 @@ export interface OutcomeRow {
 export async function outcomesIn(dataDir: string, places: Places = {}): Promise<OutcomeRow[]> {
   const url = serverHome(places)
   if (url !== null)
-    return readServer(url, [0, 1, 2].map((table) => `select id, status, body from headrace.headrace_outcome_${table}`).join(' union all '))
+    return readServer(
+      url,
+      [3, 4, 5, 6, 7].map((table) => `select id, status, body from headrace.headrace_outcome_${table}`).join(' union all '),
+    )
   const home = homeOf(places)
   if (!hasTable(dataDir, home, 'headrace_outcome')) return []
   const found = new Map<string, OutcomeRow[]>()

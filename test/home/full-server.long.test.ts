@@ -52,7 +52,7 @@ describe.skipIf(why !== null)(`a server with a small disk${because(why)}`, () =>
     expect([...codes].filter((code) => !['disk-full', 'engine-unavailable', 'engine-failed'].includes(code))).toEqual([])
     const idsOf = async (table: string, order: string) => (await at.sql(`select id from ${table} order by ${order}`)).map(({ id }) => id)
     expect(await idsOf('item', 'n')).toEqual(done)
-    expect(await idsOf('headrace.headrace_outcome_0', 'position')).toEqual(done)
+    expect(await idsOf('headrace.headrace_outcome_3', 'position')).toEqual(done)
     await home.close()
     await at.remove()
   })

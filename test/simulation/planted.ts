@@ -18,15 +18,8 @@ type Edit = readonly [file: string, from: string, to: string]
 export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // A commit whose answer was lost counts as done.
   'durable': [['home/postgres/hold.js', 'return committed;', 'return true;']],
-  // Ids are not looked up before a batch is applied, and the same outcome is no error.
-  'once': [
-    ['home/postgres/home.js', 'outcomes: sql.outcomesIn(decided?.rows ?? [])', 'outcomes: new Map()'],
-    [
-      'home/postgres/statements.js',
-      '$5::bigint[], $6::bigint[])`, listOf(outcomes',
-      '$5::bigint[], $6::bigint[]) on conflict do nothing`, listOf(outcomes',
-    ],
-  ],
+  // Ids are not looked up before a batch is applied.
+  'once': [['home/postgres/home.js', 'await this.#outcomes.find(ids, ask)', 'new Map()']],
   // What a command wrote before it failed stays.
   'all-or-none': [
     [
@@ -38,7 +31,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // Home keeps another result than the one that is told.
   'same-answer': [
     [
-      'home/postgres/statements.js',
+      'home/postgres/outcome-statements.js',
       'listOf(outcomes, ({ body }) => body)',
       `listOf(outcomes, ({ body }) => body.replace('"result":', '"result":1'))`,
     ],

@@ -5,9 +5,9 @@ import { defaultSchema, inSchema, rowSecurityWords, type Where } from '../../con
 import { versionRefusal } from '../../connections/steps.ts'
 import type { Finding } from '../participant-contract.ts'
 import { tableRights } from '../sql/own-tables.ts'
-import { homeTableRights } from './home-tables.ts'
+import { firstHomeTableRights, homeTableRights } from './home-tables.ts'
 import { missingWords, type OwnSchema, usageProblem } from './own-schema.ts'
-import { allRights, ownTables } from './tables.ts'
+import { allRights, homeStepsProblem, homeStepsRemedy, ownTablesFor } from './tables.ts'
 import { upgradeProblem, upgradeRemedy } from './upgrade.ts'
 
 export interface Checking {
@@ -23,6 +23,11 @@ const rightsQuery = `select wanted.name, format('%I.%I', $3::text, wanted.name) 
   coalesce(has_table_privilege(c.oid, wanted.rights), true) as allowed, has_schema_privilege($3::text, 'create') as may_create
 from unnest($1::text[], $2::text[]) with ordinality as wanted (name, rights, place)
 left join pg_class c on c.relname = wanted.name and c.relnamespace = (select oid from pg_namespace where nspname = $3::text) order by place`
+
+/** A row when home lacks step 2. */
+const stepsQuery = `select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'create') as may_take from pg_class c
+where relname = 'headrace_home' and relnamespace = (select oid from pg_namespace where nspname = $1::text)
+  and not exists (select from pg_attribute where attrelid = c.oid and attname = 'newer_owner')`
 
 /** Reading counts, too: home has the secret of its nodes. Default privileges reach the tables that an upgrade adds. */
 const exposureQuery = `select ${defaultSchema} as apart, quote_ident($2::text) as schema,
@@ -51,8 +56,13 @@ export async function checkTables(checking: Checking, asHome: boolean): Promise<
   await checkExposure(checking, where)
   if (!where.byPath.includes(schema)) for (const other of where.byPath) await checkLeftBehind(checking, schema, other)
 
+  const [steps] = asHome && !isFirstLayout ? await query(stepsQuery, [schema]) : []
+  if (steps?.['may_take'] === false) return say('tables', 'error', homeStepsProblem, homeStepsRemedy)
+  if (steps !== undefined) say('upgrade', 'ok', 'has the tables of an earlier Headrace. The next start upgrades them, or headrace migrate.')
+
   const { headrace_epoch: headrace_partition, ...others } = tableRights
-  const rightsOf = isFirstLayout ? { ...others, headrace_partition } : { ...tableRights, ...(asHome ? homeTableRights : {}) }
+  const ofHome = steps === undefined ? homeTableRights : firstHomeTableRights
+  const rightsOf = isFirstLayout ? { ...others, headrace_partition } : { ...tableRights, ...(asHome ? ofHome : {}) }
   const wanted = Object.entries(rightsOf).flatMap(([table, rights]) => rights.map((right) => [table, right] as const))
   const rows = await query(rightsQuery, [wanted.map(([table]) => table), wanted.map(([, right]) => right), schema])
   if (isFirstLayout && rows[0]?.['may_create'] !== true) return say('tables', 'error', upgradeProblem, upgradeRemedy)
@@ -72,7 +82,7 @@ export async function checkTables(checking: Checking, asHome: boolean): Promise<
   if (usage !== null || hidden !== null || closed.includes('headrace_meta')) return
   const [meta] = await query(`select value from ${inSchema(schema, 'headrace_meta')} where name = 'tables'`)
   const found = Number(meta?.['value'] ?? 0)
-  const refusal = versionRefusal(ownTables, 'this database', found)
+  const refusal = versionRefusal(ownTablesFor(found), 'this database', found)
   if (refusal !== null) say('tables', 'error', `cannot be used as it is. ${refusal.message}`)
   else if (closed.length === 0)
     say('tables', 'ok', `has Headrace's tables, version ${found}, in the schema ${schema}, and its user may use them.`)

@@ -15,6 +15,7 @@ const lookedAtMax = 200
 /**
  * $1 is the table, and $2 its schema where the statement names one. Errors of the server name none. So of several tables
  * with that name, the one that the search path finds is meant, and transactions with locks on the others are only suspects.
+ * With $3, every lock on the table is in the way.
  * Without a table, a lock is sure to be in the way if it is on a whole table of home, or a writer of this database waits for it.
  *
  * A prepared transaction has no pid. Without pg_read_all_stats, the age and the state of another role's session are null.
@@ -29,12 +30,12 @@ named as materialized (
   where c.relname = $1 and c.relkind in ('r', 'p') and coalesce(n.nspname = $2, true)),
 lockers as (
   select l.virtualtransaction, l.pid, max(l.relation::regclass::text) filter (where named.meant) as relation,
-    bool_or(l.mode in ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')
+    bool_or(($3::boolean or l.mode in ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))
       and case when $1 is null then c.relnamespace = to_regnamespace('headrace') else named.meant end) as whole,
     bool_or(l.mode = 'AccessExclusiveLock' and named.meant) as unreadable
   from locks l join pg_class c on c.oid = l.relation left join named on named.oid = c.oid
   where l.database = (select oid from pg_database where datname = current_database()) and l.pid is distinct from pg_backend_pid()
-    and l.mode not in ('AccessShareLock', 'ShareUpdateExclusiveLock') and c.relkind in ('r', 'p')
+    and ($3 and named.meant or l.mode not in ('AccessShareLock', 'ShareUpdateExclusiveLock')) and c.relkind in ('r', 'p')
     and (named.oid is not null or $1 is null or l.pid in (select pid from blockers))
   group by 1, 2)
 select l.pid::text, l.relation, l.unreadable::text,
@@ -53,11 +54,15 @@ type Locker = Readonly<
   Record<'pid' | 'relation' | 'unreadable' | 'sure' | 'user' | 'application' | 'address' | 'state' | 'gid' | 'age' | 'xids', string | null>
 >
 
-export async function holdersIn(connection: PostgresConnection, { table, row }: Held, deadlineMs: number): Promise<Holder[]> {
+export async function holdersIn(
+  connection: PostgresConnection,
+  { table, row, byReaders = false }: Held,
+  deadlineMs: number,
+): Promise<Holder[]> {
   const ask = async (text: string, ...values: (string | null)[]): Promise<readonly Row[]> =>
     (await connection.query(text, values, 'call', deadlineMs)).rows
   const [name = null, schema = null] = table?.split('.').reverse() ?? []
-  const all = (await ask(lockers, name, schema)) as readonly Locker[]
+  const all = (await ask(lockers, name, schema, String(byReaders))) as readonly Locker[]
   // The server has quoted the name.
   const relation = all.find((locker) => locker.relation !== null)?.relation
   const mayRead = row !== null && relation != null && all.every(({ unreadable }) => unreadable !== 'true')

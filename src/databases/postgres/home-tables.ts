@@ -3,7 +3,8 @@
  * in every database: one that is not home leaves them empty.
  *
  * - headrace_home: one row, which says who owns home. Every commit of home changes it.
- * - headrace_outcome_0 to 2: ids and outcomes, in three tables that are used in turn.
+ * - headrace_outcome_3 to 7: ids and outcomes, in five tables that are used in turn.
+ *   Tables 0 to 2 are those of version 1: they are read until their outcomes have expired.
  * - headrace_command, headrace_blocked_key, headrace_dead_letter, headrace_event:
  *   what waits.
  * - headrace_node: the nodes that share home, and their signs of life.
@@ -11,20 +12,30 @@
  */
 
 /** The tables of outcomes, which are emptied whole. */
-export const outcomeTables = ['headrace_outcome_0', 'headrace_outcome_1', 'headrace_outcome_2'] as const
+export const outcomeTables = Array.from({ length: 8 }, (_, table) => `headrace_outcome_${table}`)
+/** The tables before it are those of version 1, which have their index by id. */
+export const firstLocatedTable = 3
 
+const tablesOfVersion1 = outcomeTables.slice(0, firstLocatedTable)
+const locatedTables = outcomeTables.slice(firstLocatedTable)
+const outcomeRights = ['select', 'insert', 'delete', 'truncate'] as const
 const all = ['select', 'insert', 'update', 'delete'] as const
 
-/** What the account of the app needs on each. */
-export const homeTableRights: Readonly<Record<string, readonly string[]>> = {
+/** What the account of the app needs on each table of version 1. */
+export const firstHomeTableRights: Readonly<Record<string, readonly string[]>> = {
   headrace_home: ['select', 'insert', 'update'],
-  ...Object.fromEntries(outcomeTables.map((table) => [table, ['select', 'insert', 'delete', 'truncate']])),
+  ...Object.fromEntries(tablesOfVersion1.map((table) => [table, outcomeRights])),
   headrace_command: all,
   headrace_blocked_key: all,
   headrace_dead_letter: ['select', 'insert', 'delete'],
   headrace_event: ['select', 'insert', 'delete'],
   headrace_node: all,
   headrace_stale: ['select', 'insert', 'update'],
+}
+
+export const homeTableRights: Readonly<Record<string, readonly string[]>> = {
+  ...firstHomeTableRights,
+  ...Object.fromEntries(locatedTables.map((table) => [table, outcomeRights])),
 }
 
 const outcomeTable = (name: string): string => `create table if not exists ${name} (
@@ -36,7 +47,7 @@ const outcomeTable = (name: string): string => `create table if not exists ${nam
   at bigint not null
 );`
 
-/** A part of step 1: changes are further steps in `tables.ts`. */
+/** A part of step 1. */
 export const homeTablesSql = `
 -- Who owns a home in this database, and how far it is.
 create table if not exists headrace_home (
@@ -58,7 +69,7 @@ create table if not exists headrace_home (
 ) with (fillfactor = 50);
 
 -- Ids and outcomes, in tables that are used in turn and emptied whole.
-${outcomeTables.map(outcomeTable).join('\n')}
+${tablesOfVersion1.map(outcomeTable).join('\n')}
 
 -- Commands that wait.
 create table if not exists headrace_command (
@@ -108,4 +119,47 @@ create table if not exists headrace_stale (
   batch bigint not null,
   keys text not null
 ) with (fillfactor = 50);
+`
+
+const locatedTable = (name: string): string => `create table ${name} (
+  locator bigint not null,
+  position bigint not null,
+  at bigint not null,
+  id text not null,
+  status text not null,
+  digest text not null,
+  body text not null,
+  primary key (locator, position)
+);`
+
+/** Step 2. */
+export const locatedOutcomesSql = `
+-- Outcomes, by a number made of when they were written and a fingerprint of their id.
+${locatedTables.map(locatedTable).join('\n')}
+
+-- They get the owner and the rights of the older tables of outcomes.
+declare
+  model oid := 'headrace_outcome_0'::regclass;
+  tables text := '${locatedTables.join(', ')}';
+  given record;
+begin
+  for given in
+    select privilege_type, case grantee when 0 then 'public' else grantee::regrole::text end as account
+    from pg_class, aclexplode(relacl) where oid = model and grantee <> relowner
+  loop
+    execute format('grant %s on %s to %s', given.privilege_type, tables, given.account);
+  end loop;
+  for given in
+    select name, relowner::regrole::text as account from pg_class, unnest(string_to_array(tables, ', ')) as name
+    where oid = model and relowner <> (select oid from pg_roles where rolname = current_user)
+  loop
+    begin
+      execute format('alter table %I owner to %s', given.name, given.account);
+    exception when insufficient_privilege then execute format('grant all on %I to %s', given.name, given.account);
+    end;
+  end loop;
+end;
+
+-- A running node of version 1 would miss these outcomes, and apply their ids again: it cannot follow an owner that writes them.
+alter table headrace_home add column newer_owner text, add constraint headrace_home_needs_newer_headrace check (newer_owner = owner);
 `

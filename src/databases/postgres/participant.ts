@@ -43,8 +43,18 @@ import { PreparedBranches } from './prepared-branches.ts'
 import { postgresReader } from './reader.ts'
 import { namesAddedTable, upgradeProblem, upgradeRemedy } from './upgrade.ts'
 import { Verbs } from './verbs.ts'
-import { inTurn, type MigrationOf, migrationSql, ownTables, upgradeScript } from './tables.ts'
-import { versionRefusal } from '../../connections/steps.ts'
+import {
+  homeStepsProblem,
+  homeStepsRemedy,
+  inTurn,
+  type MigrationOf,
+  migrationSql,
+  ownTables,
+  ownTablesFor,
+  stepsScript,
+  upgradeScript,
+} from './tables.ts'
+import { lastVersion, versionRefusal } from '../../connections/steps.ts'
 
 const timeoutMsMax = 3_600_000
 /** A shorter time for statements is set for one transaction, and not for its session, in milliseconds. */
@@ -279,6 +289,23 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     this.own.changed()
   }
 
+  async lacksSteps(): Promise<boolean> {
+    const [row] = await this.#rows(selectVersion, [])
+    return Number(row?.['value']) < lastVersion(ownTables)
+  }
+
+  /** Upgrades the tables of Headrace alone, as a home needs them. Throws 'tables-outdated' when the account may not. */
+  async takeSteps(patienceMs: number): Promise<void> {
+    const script = stepsScript(this.own.schema, migrationLockWaitMs)
+    try {
+      await this.#change((connection) => connection.script(script, 'call', migrationMsMax), patienceMs)
+    } catch (error) {
+      if (!HeadraceError.is(error) || error.details?.['sqlState'] !== '42501') throw error
+      throw new HeadraceError('tables-outdated', `PostgreSQL '${this.name}' ${homeStepsProblem} ${homeStepsRemedy}`, { cause: error })
+    }
+    this.own.changed()
+  }
+
   /** `beside`: tables of other subjects, which go along in the same transaction. */
   async move(to: string, beside: readonly SharedTables[] = []): Promise<string[]> {
     checkSchemaName('--schema', to)
@@ -297,7 +324,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
   }
 
   /** A transaction that changes tables, again while others have them. */
-  async #change(change: (connection: PostgresConnection) => Promise<unknown>): Promise<void> {
+  async #change(change: (connection: PostgresConnection) => Promise<unknown>, patienceMs = migrationMsMax): Promise<void> {
     const attempt = async (): Promise<void> => {
       const connection = await this.#branches.take()
       this.#preparedMax = connection.greeting.preparedMax
@@ -315,7 +342,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
         connection.release()
       }
     }
-    const tries = { lockWaitMs: migrationLockWaitMs, patienceMs: migrationMsMax }
+    const tries = { lockWaitMs: migrationLockWaitMs, patienceMs }
     await whenUnlocked(attempt, { database: `PostgreSQL '${this.name}'`, life: this.#branches.pool.life, ...tries })
     this.#isVerified = false
   }
@@ -369,7 +396,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
   async #verify(connection: PostgresConnection): Promise<void> {
     if (!this.own.isKnown) await this.own.find(connection)
     const { rows } = await connection.query(this.own.text(selectVersion), [], 'call', this.#callDeadlineMs)
-    const refusal = versionRefusal(ownTables, `PostgreSQL '${this.name}'`, Number(rows[0]?.['value'] ?? 0))
+    const found = Number(rows[0]?.['value'] ?? 0)
+    const refusal = versionRefusal(ownTablesFor(found), `PostgreSQL '${this.name}'`, found)
     if (refusal !== null) throw refusal
     this.#isVerified = true
   }

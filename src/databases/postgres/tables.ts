@@ -4,7 +4,7 @@ import { postgresScript, raise, stepLocks } from '../../connections/postgres/ste
 import { sqlText, type Tables } from '../../connections/steps.ts'
 import { claimOf, claimPrefix } from '../sql/claims.ts'
 import { ownTablesSql, tableRights, versionInMeta, withSchema } from '../sql/own-tables.ts'
-import { homeTableRights, homeTablesSql } from './home-tables.ts'
+import { homeTableRights, homeTablesSql, locatedOutcomesSql } from './home-tables.ts'
 import { forTransaction } from './settings.ts'
 import { isFirstLayout, upgradeSql } from './upgrade.ts'
 
@@ -21,9 +21,15 @@ const participantTablesSql = ownTablesSql({
 export const ownTables: Tables = {
   name: 'the tables of Headrace',
   fromFirstRelease: { found: isFirstLayout, sql: upgradeSql },
-  steps: [{ version: 1, sql: homeTablesSql + participantTablesSql }],
+  steps: [
+    { version: 1, sql: homeTablesSql + participantTablesSql },
+    { version: 2, sql: locatedOutcomesSql },
+  ],
   record: versionInMeta,
 }
+
+/** Step 2 changes only the tables of home: a database that is none works without it. */
+export const ownTablesFor = (found: number): Tables => (found === 1 ? { ...ownTables, steps: ownTables.steps.slice(0, 1) } : ownTables)
 
 export const ownPlace: Placed = { name: ownTables.name, table: 'headrace_meta', column: 'name', option: 'headraceSchema' }
 
@@ -106,3 +112,12 @@ export function migrationSql({ schema, headraceSchema, app }: MigrationOf, lockW
 /** The step from the first layout alone, which the account of the app can take: it needs no more than the right to create tables. */
 export const upgradeScript = (schema: string): string =>
   `${inTurn} set local search_path = ${quoted(schema)}; do $steps$ begin if ${isFirstLayout} then ${upgradeSql} end if; end $steps$`
+
+/** All missing steps, without the schema of the app. The account must own the tables. */
+export const stepsScript = (schema: string, lockWaitMs: number): string =>
+  `begin; ${inTurn} set local lock_timeout = ${lockWaitMs}; set local search_path = ${quoted(schema)};
+${postgresScript(ownTables, stepLocks.database)}commit;`
+
+export const homeStepsProblem = 'has the tables of an earlier Headrace, and its user may not upgrade them for a home.'
+export const homeStepsRemedy =
+  'Run headrace migrate with the account that owns them. It gives the new tables the rights of headrace_outcome_0.'

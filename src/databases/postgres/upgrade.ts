@@ -7,7 +7,7 @@
  * - a process of the earlier Headrace reads that table, so a copy would not refuse it.
  */
 import { tableRights } from '../sql/own-tables.ts'
-import { homeTableRights, homeTablesSql } from './home-tables.ts'
+import { firstHomeTableRights, homeTablesSql } from './home-tables.ts'
 
 const hasTable = (name: string): string => `exists (select from pg_class where relname = '${name}' and pg_table_is_visible(oid))`
 
@@ -15,7 +15,7 @@ const hasTable = (name: string): string => `exists (select from pg_class where r
 export const isFirstLayout = `(${hasTable('headrace_partition')} and not ${hasTable('headrace_epoch')})`
 
 /** What the account of the app needs on the tables that the upgrade adds. */
-const addedRights: Readonly<Record<string, readonly string[]>> = { headrace_epoch: tableRights.headrace_epoch, ...homeTableRights }
+const addedRights: Readonly<Record<string, readonly string[]>> = { headrace_epoch: tableRights.headrace_epoch, ...firstHomeTableRights }
 
 /** Whether the message of an error names one of them. */
 export const namesAddedTable = (message: string): boolean => message.split(/\W+/).some((word) => Object.hasOwn(addedRights, word))

@@ -11,9 +11,11 @@ import { decisionPart, raisedEpochs } from '../../databases/postgres/own-tables.
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { homeServerOf } from '../files.ts'
+import { fingerprinter } from '../fingerprints.ts'
+import { insertOutcomes, locatorOf } from '../postgres/outcome-statements.ts'
 import { mustBeHome, refuseOtherHome } from '../postgres/start.ts'
 import * as sql from '../postgres/statements.ts'
-import { firstTurns, withMore } from '../postgres/turns.ts'
+import { firstTurns, lastSegment, withMore } from '../postgres/turns.ts'
 import { refuseOtherQueue } from '../queue-kept.ts'
 import { closeSoon, deploymentOf, untilItAnswers } from '../take-over.ts'
 import type { Handover, Into } from './handover-contract.ts'
@@ -68,7 +70,8 @@ function refuseIfFull({ journal, outcomesMax }: Handover): void {
 async function write(handover: Handover, participant: PostgresParticipant, decisions: readonly Decision[]): Promise<void> {
   const { journal, options } = handover
   const { identity, position, queue } = journal
-  const turns = withMore(firstTurns, journal.counts.outcomes, 0)
+  const fingerprintOf = fingerprinter(identity)
+  let turns = firstTurns
   const held = { owner: identity, epoch: 1, batch: 0, position, openMs: 0, turns, tried: null, closed: true }
   // After a power cut the server keeps the session of the last try for hours. The lock of the journal proves that it is dead.
   const lock = lockOf(identity)
@@ -91,7 +94,11 @@ async function write(handover: Handover, participant: PostgresParticipant, decis
       holdEpoch(lock, held.epoch - 1),
       sql.insertHome(options.app, identity, randomBytes(32).toString('base64url'), '', held, queue),
     ])
-    await each(journal.outcomes(), (page) => sql.insertOutcomes(turns.current, page))
+    await each(journal.outcomes(), (page) => {
+      turns = withMore(turns, page.length, 0)
+      const locators = page.map(({ id }) => locatorOf(lastSegment(turns), fingerprintOf(id)))
+      return insertOutcomes(turns.current, page, locators)
+    })
     for (const parked of [false, true]) await each(journal.commands(parked), (page) => sql.insertCommands(page, parked))
     await each(journal.deadLetters(), sql.insertLetters)
     let events = 0
@@ -100,6 +107,7 @@ async function write(handover: Handover, participant: PostgresParticipant, decis
       return sql.insertEvents(events - page.length + 1, page)
     })
     await branch.ask([
+      sql.moveHome(held, { ...held, turns }),
       sql.block(journal.blockedKeys()),
       ...decisions.map(decisionPart),
       raisedEpochs([{ deployment: deploymentOf(identity), partition: 0, epoch: lastEpoch }]),

@@ -118,6 +118,7 @@ async function merge(handover: Handover, home: AppFile, others: readonly AppFile
     diedAt: Date.now(),
   })
   await inTransaction(handover, home, async () => {
+    takeSqliteSteps(home.database, homeTables, home.path)
     const each = pagesIn(handover, home)
     // Before the outcomes, among which a dead letter has its own.
     await each(journal.deadLetters(), bury)

@@ -88,10 +88,6 @@ export class Changes {
     })
   }
 
-  forgetOutcomes(ids: readonly string[]): void {
-    if (ids.length > 0) this.add(...sql.forgetOutcomes(ids))
-  }
-
   forgetEvents(numbers: readonly number[]): void {
     this.#add(sql.forgetEvents(numbers), ({ rows }) => {
       this.#counts.events -= rows.length

@@ -10,7 +10,7 @@ import type { Home, HomeOptions } from '../contract.ts'
 import { rowWaitMs } from '../failures.ts'
 import { codeOf, commitOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
 import { type DatabaseStore, opened, store } from './database-harness.ts'
-import { outcomesOf } from './statements.ts'
+import { outcomesById } from './outcome-statements.ts'
 
 const missing = serverMissing('postgres')
 
@@ -41,7 +41,7 @@ async function put(home: Home, number: number): Promise<void> {
 
 const idsIn = async (of: DatabaseStore): Promise<unknown[]> => (await of.sql('select id from item order by n')).map(({ id }) => id)
 const outcomesIn = async (of: DatabaseStore): Promise<unknown[]> =>
-  (await of.sql('select id from headrace.headrace_outcome_0 order by position')).map(({ id }) => id)
+  (await of.sql('select id from headrace.headrace_outcome_3 order by position')).map(({ id }) => id)
 
 describe.skipIf(missing !== null)(`an owner that another one has followed${because(missing)}`, () => {
   it('holds no rows any more, and can write nothing', async () => {
@@ -87,7 +87,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${becau
     const home = await opened(at.open())
     const batch = await home.begin(['left'], [])
     await batch.database('left').insertMany('item', [{ id: 'late', n: 1, note: null }])
-    await at.sql(`update headrace.headrace_home set owner = 'another', epoch = epoch + 1`)
+    await at.sql(`update headrace.headrace_home set owner = 'another', newer_owner = 'another', epoch = epoch + 1`)
     expect(await codeOf(batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] })))).toBe('fenced')
     expect([await idsIn(at), await outcomesIn(at)]).toEqual([[], []])
   })
@@ -222,7 +222,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     for (const number of [1, 2, 3]) await put(home, number)
     // As a standby that was two batches behind.
     await at.sql(
-      `update headrace.headrace_home set batch = batch - 2; delete from item where n > 1; delete from headrace.headrace_outcome_0 where position > 1`,
+      `update headrace.headrace_home set batch = batch - 2; delete from item where n > 1; delete from headrace.headrace_outcome_3 where position > 1`,
     )
     await expect(put(home, 4)).rejects.toMatchObject({ code: 'fenced', message: expect.stringContaining('ends at batch 1, but batch 3') })
     expect(await idsIn(at)).toEqual(['id-1'])
@@ -264,7 +264,10 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
       select 'id-' || n, 'committed', 'digest', repeat('x', 200), n, 0 from generate_series(1, 50000) as n`)
     await client.query(`analyze headrace.headrace_outcome_0`)
     await client.query('set parallel_setup_cost = 0; set parallel_tuple_cost = 0; set min_parallel_table_scan_size = 0')
-    const { text, values } = outcomesOf(Array.from({ length: 512 }, (_, n) => `id-${n * 97}`))
+    const { text, values } = outcomesById(
+      0,
+      Array.from({ length: 512 }, (_, n) => `id-${n * 97}`),
+    )
     const { rows } = await client.query(`explain ${text}`, values as string[])
     const plan = rows.map((row) => row['QUERY PLAN']).join('\n')
     expect(plan).toContain('Index Scan using headrace_outcome_0_pkey')
@@ -317,11 +320,12 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
   it('whose own table is locked is busy for a batch, and is waited for by who reads', async () => {
     const at = await store()
     const home = await opened(at.open())
+    await put(home, 1)
     const person = new pg.Client(at.url)
     await person.connect()
     onTestFinished(() => person.end())
-    await person.query('begin; lock table headrace.headrace_outcome_0')
-    const begun = await codeOf(home.begin([], ['id-1']))
+    await person.query('begin; lock table headrace.headrace_outcome_3')
+    const begun = await codeOf(home.begin([], ['id-2']))
     const reading = codeOf(home.outcomes(['id-1']))
     await pause(4 * rowWaitMs)
     await person.query('commit')
@@ -356,51 +360,5 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
       expect(await home.prune()).toBe(0)
     }
     expect((await home.outcomes(['id-1'])).size).toBe(1)
-  })
-
-  it('keeps the table that is written to, after a quiet time in which none could be emptied', async () => {
-    const at = await store()
-    await (await at.open()).close()
-    const full = { count: 1, since: 0, until: 1 }
-    await at.sql(
-      `update headrace.headrace_home set open_ms = 1000000, turns = '${JSON.stringify({ current: 0, tables: [full, full, full] })}'`,
-    )
-    const home = await opened(at.open({ outcomeRetentionMs: 60_000 }))
-    const batch = await home.begin([], [])
-    const forgetting = home.prune()
-    await batch.commit(recordOf({ position: 1, outcomes: [outcomeOf(entryOf(1))] }))
-    await forgetting
-    while ((await home.prune()) > 0);
-    expect((await home.outcomes(['id-1'])).size).toBe(1)
-    expect((await home.counts()).outcomes).toBe(2)
-  })
-
-  it('forgets outcomes beside many dead letters, and writes go on while these are read', async () => {
-    const at = await store()
-    await (await at.open()).close()
-    const count = 1_200
-    await at.sql(`
-      insert into headrace.headrace_outcome_1 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(1, ${count + 5}) n;
-      insert into headrace.headrace_dead_letter
-        select n, '"k"', false, '{"key":"k","id":"id-' || n || '"}' from generate_series(1, ${count}) n`)
-    const turns = { current: 0, tables: [0, count + 5, 0].map((each) => ({ count: each, since: 0, until: each === 0 ? 0 : 1 })) }
-    await at.sql(`update headrace.headrace_home set open_ms = 1000000, position = 5000, turns = '${JSON.stringify(turns)}'`)
-    const home = await opened(at.open({ outcomeRetentionMs: 60_000 }))
-    const reader = new pg.Client(at.url)
-    await reader.connect()
-    onTestFinished(() => reader.end())
-    await reader.query('begin; lock table headrace.headrace_dead_letter in access exclusive mode')
-    const forgetting = home.prune()
-    await expect
-      .poll(() => at.sql(`select 1 from pg_locks where relation = 'headrace.headrace_dead_letter'::regclass and not granted`))
-      .toHaveLength(1)
-    await put(home, 6_000)
-    await reader.query('commit')
-    expect(await forgetting).toBe(5)
-    expect(await home.prune()).toBe(0)
-    const known = await home.outcomes(['id-1', `id-${count}`, `id-${count + 1}`, 'id-6000'])
-    expect([...known.keys()].sort()).toEqual(['id-1', `id-${count}`, 'id-6000'])
-    expect((await home.counts()).outcomes).toBe(count + 1)
-    expect(await at.sql('select count(*)::int as n from headrace.headrace_outcome_1')).toEqual([{ n: 0 }])
   })
 })

@@ -108,6 +108,10 @@ export class Hold {
     return this.#failure
   }
 
+  get hasFailed(): boolean {
+    return this.#failure !== null
+  }
+
   mustWork(): void {
     if (this.#failure !== null) throw this.#failure
   }

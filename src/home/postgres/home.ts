@@ -2,7 +2,7 @@
  * Home in the PostgreSQL database of the app: Headrace's tables stand beside the
  * user's, so that one transaction makes a batch true, and the node keeps nothing.
  *
- *   begin    BEGIN, the lock that names the epoch, and the ids of the batch: one message
+ *   begin    BEGIN, the lock that names the epoch, and those ids of the batch that may be known (outcomes.ts): one message
  *   commit   outcomes, commands, events, the fence (hold.ts) and COMMIT: one message
  */
 import type { Row } from '../../databases/contract.ts'
@@ -10,6 +10,7 @@ import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { crashPoint } from '../../std/crash-point.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Mutex } from '../../std/mutex.ts'
@@ -20,6 +21,7 @@ import {
   type BlockedKey,
   type DeadLetter,
   type Entry,
+  type HeldCleanUp,
   type Home,
   type HomeCounts,
   type HomeOptions,
@@ -35,16 +37,18 @@ import { answers, homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessCl
 import { closeSoon } from '../take-over.ts'
 import { PostgresBatch } from './batch.ts'
 import { Changes } from './changes.ts'
+import { Expiry } from './expiry.ts'
 import type { Hold } from './hold.ts'
+import { holdTable } from './outcome-statements.ts'
+import { type Ask, outcomesOf, PostgresOutcomes } from './outcomes.ts'
+import { locatorReader } from './read-locators.ts'
 import * as sql from './statements.ts'
-import { countOf, emptied, expired, turned, type Turns, withMore, withMoved } from './turns.ts'
-
-/** Dead letters that are looked at in one read, and whose outcomes move in one commit. */
-const lettersPerMove = 500
+import { countOf } from './turns.ts'
 
 /** What the start found (start.ts). */
 export interface Found {
   readonly participant: PostgresParticipant
+  readonly identity: string
   readonly lock: number
   readonly hold: Hold
   readonly interrupted: boolean
@@ -59,26 +63,53 @@ export class PostgresHome implements Home {
   readonly tried: Entry | null
   readonly #participant: PostgresParticipant
   readonly #names: ReadonlySet<string>
-  readonly #retentionMs: number
   readonly #statementTimeoutMs: number
   readonly #lock: number
   readonly #hold: Hold
   readonly #turn = new Mutex()
   readonly #life = new Lifetime(homeClosed)
-  /** Up to which dead letter the outcomes in the table that is due have moved to the current one. */
-  #moved = { table: -1, letter: 0 }
+  readonly #outcomes: PostgresOutcomes
+  readonly #expiry: Expiry
+  readonly #ask: Ask = (parts) => this.#read(...parts)
+  readonly #loading: Promise<void>
   #batch: Batch | null = null
 
-  constructor({ participant, lock, hold, interrupted, tried }: Found, { databases, outcomeRetentionMs, statementTimeoutMs }: HomeOptions) {
+  constructor({ participant, identity, lock, hold, interrupted, tried }: Found, options: HomeOptions) {
+    const { app, databases, outcomeRetentionMs: retentionMs, statementTimeoutMs } = options
     this.firstPosition = hold.now.position + 1
     this.interrupted = interrupted
     this.tried = tried
     this.#participant = participant
     this.#names = new Set(databases.map(({ name }) => name))
-    this.#retentionMs = outcomeRetentionMs
     this.#statementTimeoutMs = statementTimeoutMs
     this.#lock = lock
     this.#hold = hold
+    this.#outcomes = new PostgresOutcomes(identity, hold.now.turns)
+    this.#expiry = new Expiry({
+      participant,
+      hold,
+      outcomes: this.#outcomes,
+      retentionMs,
+      read: this.#ask,
+      write: (make) => this.#write(async (changes) => ({ result: undefined, turns: await make(changes) })),
+    })
+    this.#loading = this.#load(app)
+    detach(this.#loading)
+  }
+
+  /** Resolves when new ids are known as new without a search in the database, or home has ended before. */
+  loaded(): Promise<void> {
+    return this.#loading
+  }
+
+  async #load(app: string): Promise<void> {
+    const life = this.#life
+    const read = locatorReader({ app, participant: this.#participant, hold: this.#hold, life })
+    try {
+      await this.#outcomes.load(read, () => life.during(new Promise(setImmediate)))
+    } catch (error) {
+      if (!life.isOver && !this.#hold.hasFailed) throw error
+    }
   }
 
   /** The last one that is known to be committed. */
@@ -95,8 +126,8 @@ export class PostgresHome implements Home {
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), 0)
     const known = await this.#write(async (changes) => {
       const ids = entries.map(({ id }) => id)
-      const [decided, waiting] = await this.#read(sql.outcomesOf(ids), sql.knownAmong(ids))
-      const outcomes = sql.outcomesIn(decided)
+      const outcomes = await this.#outcomes.find(ids, this.#ask)
+      const [waiting] = await this.#read(sql.knownAmong(ids))
       const known = sql.knownIn(waiting)
       const sorted = sortOut(entries, { decided: (id) => outcomes.get(id), waiting: (id) => known.get(id) })
       changes.keep(sorted.fresh.filter(({ suspect }) => !suspect))
@@ -140,31 +171,21 @@ export class PostgresHome implements Home {
       this.#hold.mustWork()
       branch = await this.#hold.begin(rowWaitMs)
       const mine = branch
-      const anyWaits = this.#hold.counts.waiting > 0
-      const [, decided, waiting] = await branch.ask([
-        holdEpoch(this.#lock, this.#hold.now.epoch),
-        sql.outcomesOf(ids),
-        ...(anyWaits ? [sql.knownAmong(ids)] : []),
-      ])
+      const known = await this.#lookUp(branch, ids)
       this.#life.check()
       this.#batch = new PostgresBatch({
         participant: this.#participant,
         names: this.#names,
         branch,
-        outcomes: sql.outcomesIn(decided?.rows ?? []),
-        waiting: new Map([...sql.knownIn(waiting?.rows ?? [])].map(([id, { position: _, ...known }]) => [id, known])),
+        ...known,
         commit: async (record) => {
           const changes = new Changes(this.#hold.counts)
-          const { outcomes } = record
-          if (outcomes.length > 0) changes.add(sql.insertOutcomes(this.#hold.now.turns.current, outcomes))
+          const { parts, turns } = this.#outcomes.insert(this.#hold.now.turns, record.outcomes, this.#hold.openMs)
+          changes.add(...parts)
           changes.record(record)
           if (record.stale.length > 0) changes.add(sql.insertStale(this.#hold.now.batch + 1, record.stale))
           crashPoint('commit.before-decision')
-          await this.#hold.commit(mine, changes, {
-            position: record.position,
-            tried: null,
-            turns: withMore(this.#hold.now.turns, outcomes.length, this.#hold.openMs),
-          })
+          await this.#hold.commit(mine, changes, { position: record.position, tried: null, turns })
           crashPoint('commit.after-decision')
           return { version: this.#hold.now.batch, shown: null }
         },
@@ -181,9 +202,25 @@ export class PostgresHome implements Home {
     }
   }
 
+  /** The first message of a batch, and further ones where that cannot ask for all outcomes. */
+  async #lookUp(branch: PostgresBranch, ids: readonly string[]): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
+    const { now, counts } = this.#hold
+    const ahead = [holdEpoch(this.#lock, now.epoch), holdTable(now.turns.current), ...(counts.waiting > 0 ? [sql.knownAmong(ids)] : [])]
+    let waiting: readonly Row[] = []
+    const ask: Ask = async (parts) => {
+      const first = ahead.splice(0)
+      const answers = (await branch.ask([...first, ...parts])).map(({ rows }) => rows)
+      if (first.length > 2) waiting = answers[2] ?? []
+      return answers.slice(first.length)
+    }
+    const outcomes = await this.#outcomes.find(ids, ask)
+    if (ahead.length > 0) await ask([])
+    return { outcomes, waiting: new Map([...sql.knownIn(waiting)].map(([id, { position: _, ...known }]) => [id, known])) }
+  }
+
   async outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>> {
-    const [rows] = await this.#read(sql.outcomesOf(ids))
-    return sql.outcomesIn(rows)
+    this.#hold.mustWork()
+    return this.#outcomes.find(ids, this.#ask)
   }
 
   async waiting(id: string): Promise<KnownId | null> {
@@ -231,14 +268,16 @@ export class PostgresHome implements Home {
       if (letters.length === 0) return { result: [] }
       const ids = letters.map(({ id }) => id)
       const keys = letters.map(({ key }) => key)
-      const [decided, waiting, blocking] = await this.#read(sql.outcomesOf(ids), sql.knownAmong(ids), sql.blockingLetters(keys))
+      const hits = await this.#outcomes.hits(ids, this.#ask)
+      const [waiting, blocking] = await this.#read(sql.knownAmong(ids), sql.blockingLetters(keys))
       const known = sql.knownIn(waiting)
       const { ends, parked, goOn } = planRedrive(letters, {
-        outcomes: sql.outcomesIn(decided),
+        outcomes: outcomesOf(hits),
         waits: (id) => known.has(id),
         blocking: sql.blockingIn(blocking),
       })
-      changes.forgetOutcomes(parked.map(({ id }) => id))
+      const again = new Set(parked.map(({ id }) => id))
+      changes.add(...this.#outcomes.forget(hits.filter(({ outcome }) => again.has(outcome.id))))
       changes.raise(letters.map(({ position }) => position))
       changes.park(parked)
       changes.goOn(goOn)
@@ -315,54 +354,11 @@ export class PostgresHome implements Home {
   }
 
   prune(): Promise<number> {
-    return unlessClosed(this.#prune())
+    return unlessClosed(this.#expiry.step())
   }
 
-  async #prune(): Promise<number> {
-    this.#hold.mustWork()
-    // Asked again in the turn to write: the batch that is waited for writes outcomes too.
-    const next = (): Turns | null => turned(this.#hold.now.turns, this.#hold.openMs, this.#retentionMs)
-    const old = (): number | null => expired(this.#hold.now.turns, this.#hold.openMs, this.#retentionMs)
-    if (next() !== null) await this.#write(async () => ({ result: undefined, turns: next() ?? this.#hold.now.turns }))
-    const table = old()
-    if (table === null) return 0
-    await this.#moveOutcomesOfDead(table)
-    try {
-      return await this.#write(async (changes) => {
-        const { turns } = this.#hold.now
-        // With its last outcomes moved, it is as good as empty.
-        if (old() !== table) return { result: 0 }
-        changes.add(...sql.emptyOutcomes(table))
-        const left = emptied(turns, table)
-        return { result: countOf(turns) - countOf(left), turns: left }
-      })
-    } catch (error) {
-      // Somebody reads the table, such as a backup: it is emptied another time.
-      if (HeadraceError.is(error) && error.code === 'sql-busy') return 0
-      throw error
-    }
-  }
-
-  /**
-   * The outcomes of dead letters stay when their table is emptied. There may be very
-   * many letters, so they are read beside the batches, and not again while somebody
-   * keeps the table from being emptied: a letter that comes later has its outcome in
-   * the current table.
-   */
-  async #moveOutcomesOfDead(table: number): Promise<void> {
-    if (this.#moved.table !== table) this.#moved = { table, letter: Number.MIN_SAFE_INTEGER }
-    while (this.#hold.counts.dead > 0) {
-      const [letters] = await this.#read(sql.deadIn(table, this.#moved.letter, lettersPerMove))
-      if (letters.length === 0) return
-      const ids = letters.flatMap(({ id }) => (id === null ? [] : [String(id)]))
-      if (ids.length > 0)
-        await this.#write(async (changes) => {
-          const { turns } = this.#hold.now
-          changes.add(sql.moveOutcomes(table, turns.current, ids))
-          return { result: undefined, turns: withMoved(turns, table, ids.length, this.#hold.openMs) }
-        })
-      this.#moved.letter = Number(letters.at(-1)?.['position'])
-    }
+  heldCleanUp(): HeldCleanUp | null {
+    return this.#expiry.held
   }
 
   close(successor?: string): Promise<void> {

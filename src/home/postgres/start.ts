@@ -20,7 +20,7 @@ import { countWaiting, Hold, type HoldParts } from './hold.ts'
 import { type Found, PostgresHome } from './home.ts'
 import { holdSigns } from './node-statements.ts'
 import * as sql from './statements.ts'
-import { firstTurns, type Turns } from './turns.ts'
+import { firstTurns, turnsIn } from './turns.ts'
 
 /** One for the batch, the others for what is asked beside it. */
 const connectionsMax = 4
@@ -65,9 +65,15 @@ export async function openPostgresHome(options: HomeOptions, handle: Participant
   }
 }
 
-/** Throws 'database-unfit' where home cannot be in this database. */
-export function mustBeHome(participant: PostgresParticipant, { app }: Pick<HomeOptions, 'app'>): Promise<void> {
-  return mustBeFit(participant, app, async () => void (await participant.ask([sql.oldest()])), true)
+/** Throws 'database-unfit' where home cannot be in this database. Upgrades older tables, unless they are those of another app. */
+export async function mustBeHome(
+  participant: PostgresParticipant,
+  options: Pick<HomeOptions, 'app' | 'queue' | 'databaseWaitMs'>,
+): Promise<void> {
+  await mustBeFit(participant, options.app, async () => void (await participant.ask([sql.oldest()])), true)
+  if (!(await participant.lacksSteps())) return
+  refuseOtherHome(participant.name, (await participant.ask([sql.seeHome()]))[0]?.rows[0], options)
+  await participant.takeSteps(options.databaseWaitMs)
 }
 
 /** Throws 'database-claimed' and 'queue-differs': home is that of another app, or takes its commands from elsewhere. */
@@ -139,7 +145,7 @@ async function take(participant: PostgresParticipant, options: HomeOptions, { no
       batch: Number(row?.['batch'] ?? 0),
       position: Number(row?.['position'] ?? 0),
       openMs: Number(row?.['open_ms'] ?? 0),
-      turns: row === undefined ? firstTurns : (JSON.parse(String(row['turns'])) as Turns),
+      turns: row === undefined ? firstTurns : turnsIn(String(row['turns'])),
       tried: (row?.['tried'] ?? null) as number | null,
       closed: false,
     }
@@ -157,7 +163,7 @@ async function take(participant: PostgresParticipant, options: HomeOptions, { no
     crashPoint('take.after-commit')
     await participant.endOlder(lock, held.epoch)
     const counts = await countWaiting(participant)
-    return { lock, hold: new Hold({ participant, held, lock, statementTimeoutMs, committed }, counts), tried: tried[0] ?? null }
+    return { identity, lock, hold: new Hold({ participant, held, lock, statementTimeoutMs, committed }, counts), tried: tried[0] ?? null }
   } catch (error) {
     await branch.abort()
     if (!HeadraceError.is(error) || error.code !== 'gid-taken') throw error

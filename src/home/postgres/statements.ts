@@ -4,14 +4,11 @@
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
-import { outcomeTables as outcomeNames } from '../../databases/postgres/home-tables.ts'
 import { arrayOf } from '../../databases/postgres/values.ts'
 import type { DeadItem } from '../../queue/feed-contract.ts'
-import type { BlockedKey, DeadLetter, Entry, KnownId, QueuedEvent, StoredEvent, StoredOutcome } from '../contract.ts'
+import type { BlockedKey, DeadLetter, Entry, KnownId, QueuedEvent, StoredEvent } from '../contract.ts'
 import { type DeadEvent, deadItemOf, isDeadIn, keptEvent } from '../dead-events.ts'
-import type { Turns } from './turns.ts'
-
-const outcomeTables = outcomeNames.map((name) => `headrace.${name}`)
+import { textOf, type Turns } from './turns.ts'
 
 type Value = string | number | boolean | null
 
@@ -21,10 +18,10 @@ const part = (rows: boolean, text: string, values: readonly Value[]): Part => ({
   keep: true,
   rows,
 })
-const ask = (text: string, ...values: readonly Value[]): Part => part(true, text, values)
-const write = (text: string, ...values: readonly Value[]): Part => part(false, text, values)
-const list = (values: Iterable<SqlValue>): string => arrayOf(values, 'headrace')
-const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string => list(items.map(value))
+export const ask = (text: string, ...values: readonly Value[]): Part => part(true, text, values)
+export const write = (text: string, ...values: readonly Value[]): Part => part(false, text, values)
+export const list = (values: Iterable<SqlValue>): string => arrayOf(values, 'headrace')
+export const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string => list(items.map(value))
 
 // The row that says who owns home.
 
@@ -56,7 +53,7 @@ export function moveHome({ owner, epoch, batch }: HomeRow, { position, openMs, t
     batch,
     position,
     openMs,
-    JSON.stringify(turns),
+    textOf(turns),
     tried,
     closed,
   )
@@ -79,14 +76,14 @@ export const insertHome = (
   queue: string | null,
 ): Part =>
   write(
-    `insert into headrace.headrace_home (app, identity, secret, node, owner, epoch, batch, position, open_ms, turns, closed, queue)
-values ($1, $2, $3, $4, $5, 1, 0, $8, 0, $6, $9, $7)`,
+    `insert into headrace.headrace_home (app, identity, secret, node, owner, newer_owner, epoch, batch, position, open_ms, turns, closed, queue)
+values ($1, $2, $3, $4, $5, $5, 1, 0, $8, 0, $6, $9, $7)`,
     app,
     identity,
     secret,
     node,
     owner,
-    JSON.stringify(turns),
+    textOf(turns),
     queue,
     position,
     closed,
@@ -94,7 +91,7 @@ values ($1, $2, $3, $4, $5, 1, 0, $8, 0, $6, $9, $7)`,
 
 export const takeHome = (node: string, { owner, epoch }: HomeRow, queue: string | null): Part =>
   write(
-    'update headrace.headrace_home set node = $1, owner = $2, epoch = $3, closed = false, successor = null, queue = $4',
+    'update headrace.headrace_home set node = $1, owner = $2, newer_owner = $2, epoch = $3, closed = false, successor = null, queue = $4',
     node,
     owner,
     epoch,
@@ -111,78 +108,24 @@ export const nameSuccessor = (node: string | null): Part => write('update headra
 export const raiseEpoch = (owner: string, epoch: number): Part =>
   ask('update headrace.headrace_home set epoch = $2 where owner = $1 and epoch < $2 returning batch', owner, epoch)
 
-// Outcomes.
+// Commands that wait.
 
 /**
  * What tables have for each of these ids, by their index. For `id = any(…)` over
- * many ids a server may start parallel workers, which takes ten times as long: with
- * a million outcomes that was two thirds of the time of a batch. Planned each time:
- * these tables grow from nothing to millions of rows under one connection, and a
- * plan for a small one reads it whole.
+ * many ids a server may start parallel workers, which takes ten times as long. Planned
+ * each time: these tables grow from nothing to millions of rows under one connection,
+ * and a plan for a small one reads it whole.
  */
-const foundIn = (tables: readonly string[], columns: string, ids: readonly string[]): Part => ({
+export const foundIn = (table: string, columns: string, ids: readonly string[]): Part => ({
   ...ask(
     `select known.* from unnest($1::text[]) as wanted (id) cross join lateral (
-${tables.map((table) => `select ${columns} from ${table} where id = wanted.id`).join(' union all ')} limit 1) as known`,
+select ${columns} from ${table} where id = wanted.id limit 1) as known`,
     list(ids),
   ),
   keep: false,
 })
 
-export const outcomesOf = (ids: readonly string[]): Part => foundIn(outcomeTables, 'id, status, digest, body, position, at', ids)
-
-export function outcomesIn(rows: readonly Row[]): Map<string, StoredOutcome> {
-  return new Map((rows as unknown as StoredOutcome[]).map((outcome) => [outcome.id, { ...outcome }]))
-}
-
-export const insertOutcomes = (table: number, outcomes: readonly StoredOutcome[]): Part =>
-  write(
-    `insert into ${outcomeTables[table]} (id, status, digest, body, position, at)
-select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::bigint[], $6::bigint[])`,
-    listOf(outcomes, ({ id }) => id),
-    listOf(outcomes, ({ status }) => status),
-    listOf(outcomes, ({ digest }) => digest),
-    listOf(outcomes, ({ body }) => body),
-    listOf(outcomes, ({ position }) => position),
-    listOf(outcomes, ({ at }) => at),
-  )
-
-/** Planned each time, like `foundIn`. */
-export const forgetOutcomes = (ids: readonly string[]): Part[] =>
-  outcomeTables.map((table) => ({ ...write(`delete from ${table} where id = any($1::text[])`, list(ids)), keep: false }))
-
-/**
- * The next dead letters by position, and the ids of those whose outcome is in this
- * table. It has no index by position, so the id is read from the letter.
- */
-export const deadIn = (table: number, after: number, limit: number): Part => ({
-  ...ask(
-    `select dead.position, known.id from (select * from headrace.headrace_dead_letter where position > $1 order by position limit $2) as dead
-left join lateral (select id from ${outcomeTables[table]}
-  where id = substring(dead.letter from E'"id":("(?:[^"\\\\\\\\]|\\\\\\\\.)*")')::json #>> '{}' and position = dead.position limit 1) as known on true
-order by dead.position`,
-    after,
-    limit,
-  ),
-  keep: false,
-})
-
-export const moveOutcomes = (from: number, to: number, ids: readonly string[]): Part =>
-  write(
-    `with moved as (delete from ${outcomeTables[from]} where id = any($1::text[]) returning id, status, digest, body, position, at)
-insert into ${outcomeTables[to]} (id, status, digest, body, position, at) select * from moved`,
-    list(ids),
-  )
-
-/** Whoever reads the table keeps this from happening now: it is not waited for. */
-export const emptyOutcomes = (table: number): Part[] => [
-  write(`set local lock_timeout = '50ms'`),
-  write(`truncate ${outcomeTables[table]}`),
-]
-
-// Commands that wait.
-
-export const knownAmong = (ids: readonly string[]): Part => foundIn(['headrace.headrace_command'], 'id, position, digest', ids)
+export const knownAmong = (ids: readonly string[]): Part => foundIn('headrace.headrace_command', 'id, position, digest', ids)
 
 export function knownIn(rows: readonly Row[]): Map<string, KnownId & { readonly position: number }> {
   return new Map(

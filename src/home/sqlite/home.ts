@@ -168,24 +168,18 @@ export class SqliteHome implements DecidingHome {
 
   async #prune(): Promise<number> {
     for (const file of this.#commits.files) this.#commits.read(() => file.mustBeThere())
-    const { outcomes } = this.#records
-    if (outcomes.isLate(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => outcomes.endPage(this.#commits.openMs))
-    if (!outcomes.isDue(this.#commits.openMs, this.#retentionMs)) return 0
-    while (await this.#keepSomeOfDead()) await new Promise(setImmediate)
-    return this.#commits.write(() => outcomes.dropPage(this.#commits.openMs, this.#retentionMs))
-  }
-
-  /** The outcomes of dead letters outlive their page. There may be many, so they are written anew some at a time. False when none is left. */
-  #keepSomeOfDead(): Promise<boolean> {
-    const { dead, outcomes } = this.#records
-    return this.#commits.inTurn(async () => {
-      const next = dead.size === 0 ? null : this.#commits.read(() => outcomes.nextFailed(this.#commits.openMs, this.#retentionMs))
-      if (next === null) return false
-      const kept = next.failed.filter(({ position }) => dead.has(position))
-      if (kept.length > 0) await this.#commits.writeInTurn(() => outcomes.insert(kept, this.#commits.openMs))
-      outcomes.passed(next.last, kept.length)
-      return true
-    })
+    const { pages } = this.#records.outcomes
+    pages.tidy()
+    if (pages.isLate(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.endPage(this.#commits.openMs))
+    const due = () => pages.oldest(this.#commits.openMs - this.#retentionMs)
+    const page = this.#commits.read(due)
+    // Rows that have only outcomes of dead letters give no room, and 0 would say that nothing is due.
+    while (page !== null && this.#commits.read(due)?.last === page.last) {
+      const dropped = await this.#commits.write(() => this.#records.dropSome(due(), this.#commits.openMs))
+      if (dropped > 0) return dropped
+      await new Promise(setImmediate)
+    }
+    return 0
   }
 
   close(): Promise<void> {

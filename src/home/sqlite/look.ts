@@ -29,15 +29,22 @@ export function lookAtHome(path: string): SeenHome | null {
   const options = { name: 'home', path, schema: null }
   const examined = examine(options, true)
   const file = new AppFile(options, examined)
-  if (examined.mark !== null)
-    return {
-      identity: examined.mark.home,
-      records: new Records(file, examined.mark),
-      space: () => spaceOf(file),
-      close: () => file.close(),
-    }
-  file.close()
-  return null
+  if (examined.mark === null) {
+    file.close()
+    return null
+  }
+  // As it is at one moment: a node may drop outcomes meanwhile.
+  file.database.exec('begin')
+  const close = (): void => {
+    file.database.exec('rollback')
+    file.close()
+  }
+  try {
+    return { identity: examined.mark.home, records: new Records(file, examined.mark), space: () => spaceOf(file), close }
+  } catch (error) {
+    close()
+    throw error
+  }
 }
 
 /** The files in a folder that are homes, one for each app that has its data there; or the file that is named itself. */

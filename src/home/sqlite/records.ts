@@ -23,10 +23,10 @@ export class Records {
   readonly redo: RedoLog
   readonly decisions: DecisionTable
 
-  /** Reads what it keeps in memory. Throws 'data-corrupt'. */
-  constructor(file: AppFile, { home, openMs }: Mark) {
+  /** Reads what it keeps in memory. Without `findsOutcomes` that is little, as for a copy. Throws 'data-corrupt'. */
+  constructor(file: AppFile, { home, openMs }: Mark, findsOutcomes = true) {
     this.commands = new Commands(file, home)
-    this.outcomes = new Outcomes(file, home, openMs ?? 0)
+    this.outcomes = new Outcomes(file, home, openMs ?? 0, findsOutcomes)
     this.dead = new DeadLetters(file)
     this.events = new Events(file)
     this.redo = new RedoLog(file)
@@ -96,6 +96,11 @@ export class Records {
     this.commands.block(key, 0)
     this.commands.freeIfEmpty(key)
     return true
+  }
+
+  /** Drops some outcomes of the oldest page, if that is due, and returns how many. Those of dead letters stay. */
+  dropSome(due: { readonly first: number; readonly last: number } | null, openMs: number): number {
+    return due === null ? 0 : this.outcomes.dropSome(due, this.dead.size === 0 ? null : (position) => this.dead.has(position), openMs)
   }
 
   /** Whoever inserts first decides: recovery may have been here. */

@@ -7,7 +7,7 @@ import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { because, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
 import { sqlite } from '../../databases/sqlite/database.ts'
-import { commitOf, deadOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
+import { commitOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
 import { SqliteBatch } from './batch.ts'
 import { AppFile } from './file.ts'
 import { bytesIn, killed, newFolder, openOn, put, rowsIn } from './files-harness.ts'
@@ -233,27 +233,6 @@ describe('outcomes expire', () => {
     await home.close()
     expect((await (await openOn(dataDir, one, retention)).outcomes(['id-1', 'id-2', 'id-3'])).size).toBe(1)
   })
-})
-
-test('outcomes expire beside many dead letters without holding up the event loop', async () => {
-  const home = await openOn(newFolder(), one, { outcomeRetentionMs: 0 })
-  const entries = Array.from({ length: 4_100 }, (_, index) => entryOf(index + 1))
-  const outcomes = entries.map((entry) => outcomeOf(entry, entry.position % 10 === 0 ? 'committed' : 'failed'))
-  await commitOf(home, {
-    position: 4_100,
-    outcomes,
-    dead: entries.filter((_, at) => outcomes[at]?.status === 'failed').map((entry) => deadOf(entry, false)),
-  })
-  let turns = 0
-  let dropped: number | null = null
-  void home.prune().then((count) => {
-    dropped = count
-  })
-  for (; dropped === null; turns++) await new Promise(setImmediate)
-  expect(dropped).toBe(410)
-  expect(turns).toBeGreaterThan(10)
-  expect((await home.counts()).outcomes).toBe(3_690)
-  expect((await home.outcomes(entries.map(({ id }) => id))).size).toBe(3_690)
 })
 
 const why = whyNoSmallDisk()

@@ -46,8 +46,8 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
   readonly others: readonly FileOptions[]
   /**
    * The app's databases on servers. Null for a copy that is only brought to its
-   * end (copy.ts): it keeps what home says of the databases, and begins a history
-   * of its own.
+   * end (copy.ts): it keeps what home says of the databases, begins a history
+   * of its own, and looks no id up.
    */
   readonly servers: readonly string[] | null
 }
@@ -94,7 +94,7 @@ interface Other extends Pick<FileOptions, 'schema'> {
 async function start(options: SqliteHomeOptions, home: AppFile, others: readonly Other[]): Promise<Omit<Found, 'release'>> {
   const before = home.mark
   refuseOtherQueue(options.home.path, before?.queue ?? null, options.queue)
-  const { kept, redo } = before === null ? { kept: null, redo: null } : keptIn(home, before)
+  const { kept, redo } = before === null ? { kept: null, redo: null } : keptIn(home, before, options)
   for (const { file } of others) refuseStranger(file, before, redo)
   if (before === null) for (const file of [home, ...others.map((other) => other.file)]) refuseWithoutJournal(file, options.dataDir)
 
@@ -123,9 +123,9 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
 }
 
 /** The records of older tables are read after their steps. */
-function keptIn(home: AppFile, mark: Mark): { readonly kept: Records | null; readonly redo: RedoLog } {
+function keptIn(home: AppFile, mark: Mark, { servers }: SqliteHomeOptions): { readonly kept: Records | null; readonly redo: RedoLog } {
   try {
-    const kept = lacksSteps(home.database, homeTables, home.path) ? null : new Records(home, mark)
+    const kept = lacksSteps(home.database, homeTables, home.path) ? null : new Records(home, mark, servers !== null)
     return { kept, redo: kept?.redo ?? new RedoLog(home) }
   } catch (error) {
     throw ownError(home.name, error)
@@ -148,7 +148,7 @@ async function take(home: AppFile, { app, queue, others, servers }: SqliteHomeOp
     if (servers !== null) writePlaces(home, others, servers)
     if (app !== undefined) writeClaim(home, app)
   })
-  return kept ?? new Records(home, home.mark as Mark)
+  return kept ?? new Records(home, home.mark as Mark, servers !== null)
 }
 
 /**

@@ -63,7 +63,11 @@ const inMark: VersionRecord = {
 
 export const homeTables: Tables = {
   name: 'the tables of home',
-  steps: [{ version: 1, sql: markOfVersion1 + recordsOfVersion1 }],
+  steps: [
+    { version: 1, sql: markOfVersion1 + recordsOfVersion1 },
+    // New pages have longer fingerprints (id-pages.ts).
+    { version: 2, sql: 'alter table headrace_id_page add column bits integer;' },
+  ],
   record: inMark,
   newerCode: 'data-version',
 }

@@ -28,6 +28,7 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
     () => rowsOf('is_named:bool for_new:text base:text schemas:text', [{ is_named: false, base: 'public', schemas: '["headrace"]' }]),
   ],
   [/^select case when not has_schema_privilege/, () => rowsOf('usage:text isFirstLayout:bool hidden:text', [{ isFirstLayout: false }])],
+  [/^select pg_has_role\(relowner/, () => rowsOf('may_take:bool', [])],
   [/^select \(case when current_schema\(\)/, () => rowsOf('strangers:text', [{}])],
   [
     /^select wanted.name, format/,

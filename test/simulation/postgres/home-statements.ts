@@ -1,5 +1,6 @@
-/** The statements of src/home/postgres/statements.ts: who owns home, outcomes, and commands that wait. */
+/** The statements of src/home/postgres/statements.ts: who owns home, and commands that wait. */
 import * as home from '../../../dist/home/postgres/statements.js'
+import { firstTurns } from '../../../dist/home/postgres/turns.js'
 import type { Session } from './contract.ts'
 import { atOnce, done, know, rowsOf, whole } from './statement.ts'
 import { SqlError } from './transaction.ts'
@@ -14,7 +15,7 @@ const held: HomeRow = {
   batch: 0,
   position: 0,
   openMs: 0,
-  turns: {} as HomeRow['turns'],
+  turns: firstTurns,
   tried: null,
   closed: false,
 }
@@ -99,47 +100,6 @@ know(home.raiseEpoch('', 0), function* (session, [owner, given]) {
   )
   return rowsOf('batch:int', before === null ? [] : [before], `UPDATE ${before === null ? 0 : 1}`)
 })
-// Outcomes.
-
-const outcomeTables = [0, 1, 2].map((n) => `headrace_outcome_${n}`)
-
-know(
-  home.outcomesOf([]),
-  atOnce((session, [ids]) =>
-    rowsOf(
-      'id:text status:text digest:text body:text position:int at:int',
-      list(ids).flatMap((id) => {
-        const row = outcomeTables.map((table) => session.get(table, id)).find((found) => found !== undefined)
-        return row === undefined ? [] : [row]
-      }),
-    ),
-  ),
-)
-for (const [n, table] of outcomeTables.entries()) {
-  const insert = home.insertOutcomes(n, [])
-  // Read from the statement, as the fence is.
-  const otherwise = insert.text.includes('on conflict do nothing') ? () => null : undefined
-  know(insert, function* (session, values) {
-    const [ids = [], statuses = [], digests = [], bodies = [], positions = [], times = []] = listed(values)
-    for (const [i, id] of ids.entries()) {
-      const texts = { id, status: statuses[i], digest: digests[i], body: bodies[i] } as Row
-      yield* session.insert(table, id, { ...texts, position: Number(positions[i]), at: Number(times[i]) }, `${table}_pkey`, otherwise)
-    }
-    return done('INSERT 0', ids.length)
-  })
-  know(
-    home.emptyOutcomes(n)[1] ?? '',
-    atOnce((session) => {
-      for (const { id } of session.all(table)) session.transaction?.write(table, String(id), null)
-      return { tag: 'TRUNCATE TABLE' }
-    }),
-  )
-  know(home.forgetOutcomes([])[n] ?? '', function* (session, [ids]) {
-    let deleted = 0
-    for (const id of list(ids)) if ((yield* session.change(table, id, () => null)) !== null) deleted += 1
-    return done('DELETE', deleted)
-  })
-}
 
 // Commands that wait.
 

@@ -1,0 +1,167 @@
+/**
+ * A 1,024th of the fingerprints of a home (fingerprints.ts): the *rest* of each, 30 bits, with its place.
+ *
+ * The first bits of a rest choose a bucket of 8 to 16 entries. An entry is 32 bits: the other
+ * bits of the rest, and the place. When the part has grown to twice the buckets, each entry
+ * needs a bit less for the rest, and has one more for the place: 4 bytes at every size.
+ *
+ * Buckets have no gaps. So new entries wait in a small hash table behind them until the part
+ * is rebuilt, which also drops the places that are forgotten. All is in one array:
+ *
+ *   where each bucket begins, and the last one ends | entries | slots: rest + 1, place
+ */
+export const restBits = 30
+const spareBits = 32 - restBits
+const bucketEntriesMax = 16
+/** New entries that always fit, and their share of a large part at most. */
+const freshMin = 48
+const freshShareMax = 1 / 12
+const slotsLoadMax = 3 / 4
+/** From this size on an array grows and shrinks in place, by whole pages: new ones would leave a hundred megabytes of holes in the heap. */
+const inPlaceBytesMin = 2 * 1024
+/** The addresses that such an array reserves, as a multiple of its first size. */
+const inPlaceGrowthMax = 16
+
+const nowhere: readonly number[] = []
+const bitsFor = (count: number): number => (count <= 1 ? 0 : 32 - Math.clz32(Math.ceil(count) - 1))
+
+export class Part {
+  readonly #haste: number
+  #words = new Uint32Array(0)
+  #bucketBits = 0
+  #count = 0
+  /** Entries have their place less the lowest. */
+  #lowest = 0
+  #highest = 0
+  #slotsAt = 0
+  #slots = 0
+  #fresh = 0
+
+  /** `haste`, from 1 on: it is full so many times sooner. It takes entries after its first `fill`. */
+  constructor(haste: number) {
+    this.#haste = haste
+  }
+
+  get size(): number {
+    return this.#count + this.#fresh
+  }
+
+  get bytes(): number {
+    return this.#words.byteLength
+  }
+
+  get isFull(): boolean {
+    return this.#fresh >= this.#slots * slotsLoadMax
+  }
+
+  /** Whether so many of its places are forgotten that a rebuild pays. */
+  isStale(floor: number): boolean {
+    return this.#count > freshMin && floor - this.#lowest > (this.#highest + 1 - this.#lowest) * freshShareMax
+  }
+
+  add(rest: number, place: number): void {
+    let at = this.#firstSlot(rest)
+    while (this.#words[at] !== 0) at = this.#nextSlot(at)
+    this.#words[at] = rest + 1
+    this.#words[at + 1] = place
+    this.#fresh += 1
+  }
+
+  find(rest: number, floor: number): readonly number[] {
+    let found = nowhere
+    const words = this.#words
+    const placeBits = this.#bucketBits + spareBits
+    const bucket = rest >>> (restBits - this.#bucketBits)
+    const wanted = (rest << placeBits) >>> placeBits
+    for (let at = words[bucket] as number, end = words[bucket + 1] as number; at < end; at++) {
+      const entry = words[at] as number
+      if (entry >>> placeBits === wanted) found = withPlace(found, this.#lowest + (entry & ((1 << placeBits) - 1)), floor)
+    }
+    for (let at = this.#firstSlot(rest); words[at] !== 0; at = this.#nextSlot(at))
+      if (words[at] === rest + 1) found = withPlace(found, words[at + 1] as number, floor)
+    return found
+  }
+
+  /** Writes rest and place of each entry that is not forgotten, and returns how many words these are. */
+  copyTo(pairs: Uint32Array, floor: number): number {
+    const [words, lowest, slotsAt] = [this.#words, this.#lowest, this.#slotsAt]
+    const placeBits = this.#bucketBits + spareBits
+    const placeMask = (1 << placeBits) - 1
+    let next = 0
+    for (let bucket = 0, at = slotsAt - this.#count; at < slotsAt; bucket++) {
+      const head = bucket << (32 - placeBits)
+      for (const end = words[bucket + 1] as number; at < end; at++) {
+        const entry = words[at] as number
+        const place = lowest + (entry & placeMask)
+        if (place < floor) continue
+        pairs[next++] = head | (entry >>> placeBits)
+        pairs[next++] = place
+      }
+    }
+    for (let at = slotsAt; at < slotsAt + this.#slots * 2; at += 2) {
+      if (words[at] === 0 || (words[at + 1] as number) < floor) continue
+      pairs[next++] = (words[at] as number) - 1
+      pairs[next++] = words[at + 1] as number
+    }
+    return next
+  }
+
+  /** Has the entries in the first `length` words from now on, and no others: a counting sort by bucket. */
+  fill(pairs: Uint32Array, length: number): void {
+    let lowest = length === 0 ? 0 : (pairs[1] as number)
+    let highest = lowest
+    for (let at = 1; at < length; at += 2) {
+      const place = pairs[at] as number
+      if (place < lowest) lowest = place
+      if (place > highest) highest = place
+    }
+    const count = length / 2
+    const bucketBits = Math.max(bitsFor(count / bucketEntriesMax), bitsFor(highest + 1 - lowest) - spareBits)
+    const entriesAt = 2 ** bucketBits + 1
+    const slots = Math.ceil(Math.max(freshMin, (count * freshShareMax) / this.#haste) / slotsLoadMax)
+    const words = this.#emptied(entriesAt + count + slots * 2)
+    const shift = restBits - bucketBits
+    for (let at = 0; at < length; at += 2) (words[(pairs[at] as number) >>> shift] as number) += 1
+    // Each is the end of its bucket first, and goes back to the beginning as that is filled.
+    for (let bucket = 0, end = entriesAt; bucket < entriesAt; bucket++) {
+      end += words[bucket] as number
+      words[bucket] = end
+    }
+    for (let at = 0; at < length; at += 2) {
+      const rest = pairs[at] as number
+      words[--(words[rest >>> shift] as number)] = (rest << (32 - shift)) | ((pairs[at + 1] as number) - lowest)
+    }
+    this.#bucketBits = bucketBits
+    this.#count = count
+    this.#lowest = lowest
+    this.#highest = highest
+    this.#slotsAt = entriesAt + count
+    this.#slots = slots
+    this.#fresh = 0
+  }
+
+  #emptied(length: number): Uint32Array {
+    const bytes = length * 4
+    let { buffer } = this.#words
+    if (buffer.resizable && bytes <= buffer.maxByteLength) buffer.resize(bytes)
+    else {
+      // Its pages go back now, and not with the next garbage collection.
+      if (buffer.resizable) buffer.resize(0)
+      buffer = bytes < inPlaceBytesMin ? new ArrayBuffer(bytes) : new ArrayBuffer(bytes, { maxByteLength: bytes * inPlaceGrowthMax })
+    }
+    this.#words = new Uint32Array(buffer, 0, length).fill(0)
+    return this.#words
+  }
+
+  #firstSlot(rest: number): number {
+    return this.#slotsAt + Math.floor((rest / 2 ** restBits) * this.#slots) * 2
+  }
+
+  #nextSlot(at: number): number {
+    return at + 2 === this.#slotsAt + this.#slots * 2 ? this.#slotsAt : at + 2
+  }
+}
+
+function withPlace(found: readonly number[], place: number, floor: number): readonly number[] {
+  return place < floor || found.includes(place) ? found : [...found, place]
+}

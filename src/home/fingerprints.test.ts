@@ -1,0 +1,83 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { fingerprintEnd, fingerprinter, Fingerprints } from './fingerprints.ts'
+
+const of = fingerprinter('a home')
+const sorted = (places: Iterable<number>): number[] => [...places].sort((a, b) => a - b)
+
+test('a fingerprint never changes, since homes have stored it', () => {
+  expect([of(''), of('order.buy/default/1'), fingerprinter('another')('order.buy/default/1')]).toMatchInlineSnapshot(`
+    [
+      386765147688,
+      465331224767,
+      640741581675,
+    ]
+  `)
+})
+
+test('finds exactly the places that a fingerprint was added with and that are not forgotten, over rebuilds and growth', () => {
+  // Few parts, so that each is rebuilt often; and the fingerprints at both ends.
+  const fingerprint = fc
+    .tuple(fc.constantFrom(0, 1_023), fc.oneof(fc.nat(2 ** 30 - 1), fc.nat(3), fc.constant(2 ** 30 - 1)))
+    .map(([part, rest]) => rest * 1_024 + part)
+  const added = fc.record({ add: fc.array(fingerprint, { maxLength: 80, size: 'max' }), ahead: fc.nat(3_000), isLoad: fc.boolean() })
+  const step = fc.oneof({ weight: 8, arbitrary: added }, fc.record({ forget: fc.nat(1_000) }), fc.constant({ tidy: true }))
+  const property = fc.property(fc.constantFrom(0, 2 ** 31 - 100_000), fc.array(step, { maxLength: 50, size: 'max' }), (first, steps) => {
+    const index = new Fingerprints()
+    // Too small for what comes.
+    const load = index.load(10, 1)
+    const model = new Map<number, number[]>()
+    let floor = first
+    for (const next of steps) {
+      if ('add' in next)
+        for (const each of next.add) {
+          const place = floor + next.ahead
+          if (next.isLoad) load.add(each, place)
+          else index.add(each, place)
+          if (!next.isLoad && !index.find(each).includes(place)) return false
+          model.set(each, [...(model.get(each) ?? []), place])
+        }
+      else if ('forget' in next) {
+        floor += next.forget
+        index.forgetBelow(floor)
+      } else while (index.tidy());
+    }
+    while (load.finish());
+    const asked = [...model.keys()].flatMap((each) => [each, (each + 1_024) % fingerprintEnd, (each + 2 ** 32) % fingerprintEnd])
+    const known = (each: number): number[] => sorted(new Set(model.get(each))).filter((place) => place >= floor)
+    return asked.every((each) => sorted(index.find(each)).join() === known(each).join())
+  })
+  fc.assert(property, { seed: 32, numRuns: 60 })
+})
+
+test('takes at most 6 bytes an id while ids come and go, and gives the memory back when they have gone', () => {
+  const [kept, perPlace] = [1_000_000, 4_096]
+  const index = new Fingerprints()
+  let [most, mistakes] = [0, 0]
+  for (let n = 0; n < kept * 1.6; n++) {
+    const fingerprint = of(String(n))
+    mistakes += index.find(fingerprint).length
+    index.add(fingerprint, Math.floor(n / perPlace))
+    if (n < kept || n % perPlace !== 0) continue
+    index.forgetBelow(Math.floor((n - kept) / perPlace))
+    most = Math.max(most, index.bytes)
+  }
+  expect(most / kept).toBeLessThan(6)
+  // One is to be expected with 40 bits, and 250 with 32.
+  expect(mistakes).toBeLessThan(10)
+  index.forgetBelow(kept)
+  let calls = 0
+  while (index.tidy()) calls += 1
+  expect(calls).toBeGreaterThan(10)
+  expect(index.bytes).toBeLessThan(1_000_000)
+})
+
+test('takes as little after a load', () => {
+  const count = 1_000_000
+  const index = new Fingerprints()
+  const load = index.load(count, count >> 12)
+  for (let n = 0; n < count; n++) load.add(of(String(n)), n >> 12)
+  while (load.finish());
+  expect(index.bytes / count).toBeLessThan(5.4)
+  expect(index.find(of('999999'))).toEqual([999_999 >> 12])
+})

@@ -1,0 +1,146 @@
+/**
+ * Says in memory that an id is new, or in which places on disk it may be.
+ *
+ * Nearly every id that comes is new, and a home may remember a billion. So memory has
+ * only a fingerprint of each, 40 bits of a hash, with the number of its *place*: some
+ * thousand ids or more that are stored together. Whoever gets a place compares the id
+ * there. A new id gets a place by mistake once in 2^40 / n times.
+ *
+ * A lookup reads one bucket and one slot, whatever the size:
+ *
+ *   10 bits of the fingerprint choose one of 1,024 parts, so that no rebuild takes long;
+ *   a part keeps the other 30 bits and the place in about 5 bytes (fingerprint-part.ts).
+ */
+import { crc32 } from 'node:zlib'
+import { hash53 } from '../std/hash.ts'
+import { Part, restBits } from './fingerprint-part.ts'
+
+/** Fingerprints are whole numbers below this. */
+export const fingerprintEnd = 2 ** 40
+
+/** Makes the fingerprints of one home. They are stored, so this never changes. Callers do not know the identity, and cannot aim at a collision. */
+export function fingerprinter(identity: string): (id: string) => number {
+  const seed = crc32(identity)
+  return (id) => {
+    const hash = hash53(id, seed)
+    return hash - Math.floor(hash / fingerprintEnd) * fingerprintEnd
+  }
+}
+
+const partBits = 40 - restBits
+const partCount = 2 ** partBits
+/** Entries that one call of `tidy` goes through, about: half a millisecond. */
+const tidyEntriesMax = 50_000
+/** In a stripe: the other bits of this word are the place of the words behind it. */
+const placeFlag = 2 ** 31
+
+const none = new Uint32Array(0)
+const nowhere: readonly number[] = []
+
+const partOf = (fingerprint: number): number => fingerprint & (partCount - 1)
+/** The 8 highest bits come last: pages of version 1 of a home in a file lack them. */
+const restOf = (fingerprint: number): number => ((fingerprint >>> partBits) << 8) | (fingerprint / 2 ** 32)
+
+/** Takes in what a home remembers, much faster than `add`. It holds as much memory as the index itself. */
+export interface Load {
+  add(fingerprint: number, place: number): void
+  /** After the last `add`, until it returns false: only then is everything found. One call is short. */
+  finish(): boolean
+}
+
+export class Fingerprints {
+  readonly #parts = new Array<Part | null>(partCount).fill(null)
+  /** Places below it are forgotten. */
+  #floor = 0
+  #tidyAt = 0
+  /** Rest and place of each entry of the part that is being rebuilt. */
+  #pairs = none
+
+  /** Of memory. */
+  get bytes(): number {
+    return this.#parts.reduce((sum, part) => sum + (part?.bytes ?? 0), this.#pairs.byteLength)
+  }
+
+  /** Places are below 2^31, and nearly without gaps: memory grows with the distance from the lowest to the highest. */
+  add(fingerprint: number, place: number): void {
+    const at = partOf(fingerprint)
+    const part = this.#parts[at]
+    const roomy = part == null || part.isFull ? this.#rebuild(at) : part
+    roomy.add(restOf(fingerprint), place)
+  }
+
+  /** The places that have an id with this fingerprint, each once; nearly always none. */
+  find(fingerprint: number): readonly number[] {
+    return this.#parts[partOf(fingerprint)]?.find(restOf(fingerprint), this.#floor) ?? nowhere
+  }
+
+  forgetBelow(place: number): void {
+    this.#floor = Math.max(this.#floor, place)
+  }
+
+  /** Gives back some memory of what is forgotten, where no new entries have seen to that. False when none is left. */
+  tidy(): boolean {
+    for (let [looked, entries] = [0, 0]; looked < partCount; looked++) {
+      if (entries >= tidyEntriesMax) return true
+      const at = this.#tidyAt
+      this.#tidyAt = (at + 1) % partCount
+      const part = this.#parts[at]
+      if (part?.isStale(this.#floor) !== true) continue
+      entries += part.size
+      this.#rebuild(at)
+    }
+    return false
+  }
+
+  /** For about so many ids, in so many places that come one after the other. Each part collects them in a stripe, and is rebuilt once. */
+  load(ids: number, places: number): Load {
+    // A part gets a little more or less than its share.
+    const width = Math.ceil((ids / partCount) * 1.02) + Math.min(places, Math.ceil(ids / partCount)) + 16
+    const stripes = new Uint32Array(width * partCount)
+    const used = new Int32Array(partCount)
+    const lastPlaces = new Int32Array(partCount).fill(-1)
+    const empty = (at: number): number => {
+      const words = used[at] as number
+      if (words > 0) this.#rebuild(at, stripes.subarray(at * width, at * width + words))
+      used[at] = 0
+      lastPlaces[at] = -1
+      return words
+    }
+    let finished = 0
+    return {
+      add: (fingerprint, place) => {
+        const at = partOf(fingerprint)
+        if ((used[at] as number) + 2 > width) empty(at)
+        let next = used[at] as number
+        if (lastPlaces[at] !== place) stripes[at * width + next++] = placeFlag + place
+        lastPlaces[at] = place
+        stripes[at * width + next] = restOf(fingerprint)
+        used[at] = next + 1
+      },
+      finish: () => {
+        for (let words = 0; finished < partCount && words < tidyEntriesMax; ) words += empty(finished++)
+        return finished < partCount
+      },
+    }
+  }
+
+  #rebuild(at: number, stripe = none): Part {
+    // Parts fill alike, and must not all be due at once.
+    const part = this.#parts[at] ?? new Part(1 + at / partCount / 3)
+    this.#parts[at] = part
+    const needed = (part.size + stripe.length) * 2
+    if (this.#pairs.length < needed || this.#pairs.length > 1_024 + needed * 4) this.#pairs = new Uint32Array(Math.ceil(needed * 1.25))
+    const [pairs, floor] = [this.#pairs, this.#floor]
+    let next = part.copyTo(pairs, floor)
+    for (let [word, place] = [0, 0]; word < stripe.length; word++) {
+      const value = (stripe[word] as number) | 0
+      if (value < 0) place = value & (placeFlag - 1)
+      else if (place >= floor) {
+        pairs[next++] = value
+        pairs[next++] = place
+      }
+    }
+    part.fill(pairs, next)
+    return part
+  }
+}

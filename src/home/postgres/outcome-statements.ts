@@ -1,0 +1,96 @@
+/**
+ * The statements on the tables of outcomes. A row is found by its *locator*: the number of
+ * its segment (turns.ts), then the fingerprint of its id. Two ids may share one.
+ */
+import type { Part } from '../../connections/postgres/flight.ts'
+import type { Row } from '../../databases/contract.ts'
+import { outcomeTables } from '../../databases/postgres/home-tables.ts'
+import type { StoredOutcome } from '../contract.ts'
+import { fingerprintEnd } from '../fingerprints.ts'
+import { ask, foundIn, list, listOf, write } from './statements.ts'
+
+const named = (table: number): string => `headrace.${outcomeTables[table]}`
+const columns = 'id, status, digest, body, position, at'
+
+/** Below 2^53 for 8,192 segments; a table has some hundred. */
+export const locatorOf = (segment: number, fingerprint: number): number => segment * fingerprintEnd + fingerprint
+
+/** Where an id may be in a table. */
+export interface Probe {
+  readonly locator: number
+  readonly id: string
+}
+
+/** Planned each time, as `foundIn` is. */
+const planned = (part: Part): Part => ({ ...part, keep: false })
+
+/**
+ * Without statistics, as after a restore, the server expects thousands of rows for a locator: it
+ * reads the table whole, or compiles the statement first. The order, the limit and the `case`,
+ * which it takes to be true for every second row, leave it the index and a low cost.
+ */
+const located = (table: number, what: string): string => `select known.* from unnest($1::bigint[], $2::text[]) as wanted (locator, id)
+cross join lateral (select ${what} from ${named(table)}
+  where locator between wanted.locator and wanted.locator and case when id = wanted.id then true end order by locator limit 1) as known`
+
+const valuesOf = (probes: readonly Probe[]): string[] => [listOf(probes, ({ locator }) => locator), listOf(probes, ({ id }) => id)]
+
+export const outcomesAt = (table: number, probes: readonly Probe[]): Part =>
+  planned(ask(located(table, `locator, ${columns}`), ...valuesOf(probes)))
+
+export const forgetAt = (table: number, probes: readonly Probe[]): Part =>
+  planned(write(`delete from ${named(table)} where ctid = any(array(${located(table, 'ctid')}))`, ...valuesOf(probes)))
+
+/** For a table of version 1. */
+export const outcomesById = (table: number, ids: readonly string[]): Part => foundIn(named(table), columns, ids)
+
+export const forgetById = (table: number, ids: readonly string[]): Part =>
+  planned(write(`delete from ${named(table)} where id = any($1::text[])`, list(ids)))
+
+export function outcomeIn({ locator: _, ...outcome }: Row): StoredOutcome {
+  return outcome as unknown as StoredOutcome
+}
+
+export const insertOutcomes = (table: number, outcomes: readonly StoredOutcome[], locators: readonly number[]): Part =>
+  write(
+    `insert into ${named(table)} (${columns}, locator)
+select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::bigint[], $6::bigint[], $7::bigint[])`,
+    listOf(outcomes, ({ id }) => id),
+    listOf(outcomes, ({ status }) => status),
+    listOf(outcomes, ({ digest }) => digest),
+    listOf(outcomes, ({ body }) => body),
+    listOf(outcomes, ({ position }) => position),
+    listOf(outcomes, ({ at }) => at),
+    list(locators),
+  )
+
+/** The next locators, from the index alone: 8 bytes each, in hex. With the owner of home, as the same server has it. */
+export const locatorsAfter = (table: number, after: number, limit: number): Part =>
+  planned(
+    ask(
+      `select (select owner from headrace.headrace_home) as owner, max(locator) as last, encode(string_agg(int8send(locator), ''), 'hex') as locators
+from (select locator from ${named(table)} where locator > $1 order by locator limit $2) as page`,
+      after,
+      limit,
+    ),
+  )
+
+/** At the begin of a batch: a table that somebody has locked is found before the handlers run, and is nobody's fault. */
+export const holdTable = (table: number): Part => write(`lock table ${named(table)} in row exclusive mode`)
+
+export const truncate = (table: number): Part => write(`truncate ${named(table)}`)
+
+/** Divides by zero unless home says that the table is spent. */
+export const mustBeSpent = (table: number): Part =>
+  ask(`select 1 / count(*) from headrace.headrace_home where turns::jsonb -> 'spent' @> to_jsonb($1::int)`, table)
+
+/** Position and id, as JSON, of the next dead letters: without their inputs, which may be large. */
+export const letterIds = (after: number, limit: number): Part =>
+  planned(
+    ask(
+      `select position, substring(letter from E'"id":("(?:[^"\\\\\\\\]|\\\\\\\\.)*")') as id
+from headrace.headrace_dead_letter where position > $1 order by position limit $2`,
+      after,
+      limit,
+    ),
+  )

@@ -1,0 +1,231 @@
+/** Where a home in PostgreSQL keeps its outcomes, how it finds them, and how it forgets them. */
+import pg from 'pg'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { because } from '../../../test/crash/disk.ts'
+import { postgres } from '../../databases/postgres/database.ts'
+import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import type { Home } from '../contract.ts'
+import { codeOf, commitOf, deadOf, entryOf, fill, outcomeOf, recordOf, twins } from '../harness.ts'
+import { type DatabaseStore, opened, store } from './database-harness.ts'
+import type { Hold } from './hold.ts'
+import type { PostgresHome } from './home.ts'
+import { outcomesAt } from './outcome-statements.ts'
+import { type Ask, PostgresOutcomes } from './outcomes.ts'
+import { locatorReader } from './read-locators.ts'
+import { textOf, type Turns, turnsIn } from './turns.ts'
+
+const missing = serverMissing('postgres')
+const minute = { outcomeRetentionMs: 60_000 }
+
+const turnsOf = async (at: DatabaseStore): Promise<Turns> =>
+  turnsIn(String((await at.sql('select turns from headrace.headrace_home'))[0]?.['turns']))
+
+/** While no home is open. */
+async function changeTurns(at: DatabaseStore, change: (turns: Turns) => Turns): Promise<void> {
+  await at.sql(`update headrace.headrace_home set turns = '${textOf(change(await turnsOf(at)))}'`)
+}
+
+const later = (at: DatabaseStore, ms: number) => at.sql(`update headrace.headrace_home set open_ms = open_ms + ${ms}`)
+const rowsIn = async (at: DatabaseStore, table: number) => (await at.sql(`select from headrace.headrace_outcome_${table}`)).length
+
+async function once<T>(at: DatabaseStore, use: (home: Home) => Promise<T>): Promise<T> {
+  const home = await at.open(minute)
+  const result = await use(home)
+  await home.close()
+  return result
+}
+
+/** 600 outcomes in each of three segments: two of the first table, one of the second. */
+async function inThreeSegments(at: DatabaseStore): Promise<string[]> {
+  const ids = await once(at, (home) => fill(home, 1, 600))
+  await changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn) => ({ ...turn, inLast: 2 ** 18 })) }))
+  ids.push(...(await once(at, (home) => fill(home, 601, 600))))
+  await later(at, 20_000)
+  ids.push(...(await once(at, (home) => home.prune().then(() => fill(home, 1_201, 600)))))
+  return ids
+}
+
+async function connected(at: DatabaseStore, text: string): Promise<pg.Client> {
+  const client = new pg.Client(at.url)
+  await client.connect()
+  onTestFinished(() => client.end())
+  await client.query(text)
+  return client
+}
+
+/** The outcomes as a new owner has them before it has read any, and the messages that it sends. */
+async function unread(at: DatabaseStore) {
+  const participant = (await postgres('left', { url: at.url }).connect()) as PostgresParticipant
+  onTestFinished(() => participant.close())
+  const [row] = await at.sql('select identity, owner from headrace.headrace_home')
+  const outcomes = new PostgresOutcomes(String(row?.['identity']), await turnsOf(at))
+  const sent = { messages: 0 }
+  const ask: Ask = async (parts) => {
+    sent.messages += 1
+    return (await participant.ask(parts)).map(({ rows }) => rows)
+  }
+  const load = (owner = row?.['owner'], life = new Lifetime()) =>
+    outcomes.load(locatorReader({ app: 'unit', participant, hold: { now: { owner } } as Hold, life }), async () => {})
+  return { outcomes, ask, sent, load }
+}
+
+describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, () => {
+  it('are written to one segment of the index at a time', async () => {
+    const at = await store()
+    await inThreeSegments(at)
+    const segments = await at.sql(
+      'select (locator >> 40)::int as segment, min(position)::int, max(position)::int from headrace.headrace_outcome_3 group by 1 order by 1',
+    )
+    expect(segments).toEqual([
+      { segment: 0, min: 1, max: 600 },
+      { segment: 1, min: 601, max: 1_200 },
+    ])
+    expect(await rowsIn(at, 4)).toBe(600)
+  })
+
+  it('are asked for in every segment until the owner has read them; then a new id costs no question', async () => {
+    const at = await store()
+    const ids = await inThreeSegments(at)
+    const { outcomes, ask, sent, load } = await unread(at)
+    const fresh = ids.map((id) => `new ${id}`)
+    expect([...(await outcomes.find([...fresh, ...ids], ask)).keys()].sort()).toEqual(ids.toSorted())
+    await load()
+    sent.messages = 0
+    expect([(await outcomes.find(fresh, ask)).size, sent.messages]).toEqual([0, 0])
+    expect([(await outcomes.find(ids, ask)).size, sent.messages]).toEqual([1_800, 1])
+  })
+
+  it('are read by a home that opens, beside its batches', async () => {
+    const at = await store()
+    const ids = await inThreeSegments(at)
+    const home = (await opened(at.open())) as PostgresHome
+    ids.push(...(await fill(home, 1_801, 10)))
+    await home.loaded()
+    const locker = await connected(at, 'begin; lock table headrace.headrace_outcome_3')
+    await (await home.begin(['left'], ['new'])).abort()
+    await locker.query('commit')
+    expect((await home.outcomes(ids)).size).toBe(1_810)
+  })
+
+  it('are not read from a server that does not know this owner, which may lack the last of them', async () => {
+    const at = await store()
+    await inThreeSegments(at)
+    const { outcomes, ask, sent, load } = await unread(at)
+    const life = new Lifetime()
+    const loading = codeOf(load('one that it has not heard of', life))
+    await expect
+      .poll(() =>
+        at.sql(
+          "select from pg_stat_activity where datname = current_database() and query like '%int8send(locator)%' and pid <> pg_backend_pid()",
+        ),
+      )
+      .not.toEqual([])
+    life.end()
+    expect(await loading).toBe('engine-unavailable')
+    await outcomes.find(['new'], ask)
+    expect(sent.messages).toBe(1)
+  })
+
+  it('of two ids with one fingerprint are told apart', async () => {
+    const at = await store()
+    await (await at.open()).close()
+    await at.sql(`update headrace.headrace_home set identity = '${twins.identity}'`)
+    const [a, b] = twins.positions.map((position) => entryOf(position)) as [ReturnType<typeof entryOf>, ReturnType<typeof entryOf>]
+    const home = await opened(at.open())
+    await commitOf(home, { outcomes: [outcomeOf(a, 'failed')], dead: [deadOf(a, false)] })
+    expect((await home.outcomes([b.id])).size).toBe(0)
+    await commitOf(home, { outcomes: [outcomeOf(b)] })
+    expect(await at.sql('select distinct locator from headrace.headrace_outcome_3')).toHaveLength(1)
+    expect((await home.outcomes([a.id, b.id])).size).toBe(2)
+    await home.redrive([a.position])
+    expect([...(await home.outcomes([a.id, b.id])).keys()]).toEqual([b.id])
+  })
+
+  it('are looked up by the index, without workers or a compiler, in a table that has no statistics', async () => {
+    const at = await store()
+    await at.sql(`alter table headrace.headrace_outcome_3 set (autovacuum_enabled = false);
+      insert into headrace.headrace_outcome_3 select n, n, 0, n, '', '', '' from generate_series(1, 100000) n`)
+    const probes = Array.from({ length: 2_048 }, (_, locator) => ({ locator, id: String(locator) }))
+    const { text, values } = outcomesAt(3, probes)
+    const client = await connected(at, 'set jit = on')
+    const { rows } = await client.query(`explain ${text}`, [...values])
+    const plan = rows.map((row) => row['QUERY PLAN']).join('\n')
+    expect(plan).toContain('Index Scan')
+    expect(plan).not.toMatch(/Seq Scan|Bitmap|Gather|JIT/)
+  })
+
+  it('stay in the table that is written to, after a quiet time in which none could be emptied', async () => {
+    const at = await store()
+    await (await at.open()).close()
+    const full = { count: 1, since: 0, until: 1, segments: 1, inLast: 1 }
+    await changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn, table) => (table < 3 ? turn : full)) }))
+    await later(at, 1_000_000)
+    const home = await opened(at.open(minute))
+    const batch = await home.begin([], [])
+    const forgetting = home.prune()
+    await batch.commit(recordOf({ position: 1, outcomes: [outcomeOf(entryOf(1))] }))
+    await forgetting
+    while ((await home.prune()) > 0);
+    expect((await home.outcomes(['id-1'])).size).toBe(1)
+    expect((await home.counts()).outcomes).toBe(2)
+  })
+
+  it('are forgotten beside many dead letters, and writes go on while these are read', async () => {
+    const at = await store()
+    const count = 1_200
+    await once(at, async (home) => {
+      await fill(home, 1, count + 5, 'failed')
+      await commitOf(home, { dead: Array.from({ length: count }, (_, n) => deadOf(entryOf(n + 1), false)) })
+    })
+    await later(at, 1_000_000)
+    const home = await opened(at.open(minute))
+    const locker = await connected(at, 'begin; lock table headrace.headrace_dead_letter')
+    const forgetting = home.prune()
+    await expect
+      .poll(() => at.sql(`select 1 from pg_locks where relation = 'headrace.headrace_dead_letter'::regclass and not granted`))
+      .toHaveLength(1)
+    await fill(home, 6_000, 1)
+    await locker.query('commit')
+    expect([await forgetting, await home.prune()]).toEqual([5, 0])
+    const known = await home.outcomes(['id-1', `id-${count}`, `id-${count + 1}`, 'id-6000'])
+    expect([...known.keys()].sort()).toEqual(['id-1', `id-${count}`, 'id-6000'])
+    expect([(await home.counts()).outcomes, await rowsIn(at, 3)]).toEqual([count + 1, 0])
+  })
+
+  it('expire while a reader holds their table, which is named, and emptied when it is free, also by the next owner', async () => {
+    const at = await store()
+    await once(at, (home) => fill(home, 1, 10))
+    await later(at, 1_000_000)
+    const home = await opened(at.open(minute))
+    const reader = await connected(at, 'begin; select from headrace.headrace_outcome_3')
+    expect(await home.prune()).toBe(10)
+    const emptying = home.prune()
+    await expect
+      .poll(() => at.sql(`select from pg_locks where relation = 'headrace.headrace_outcome_3'::regclass and not granted`))
+      .toHaveLength(1)
+    // Neither waits behind the lock that is asked for.
+    await fill(home, 11, 1)
+    expect([...(await home.outcomes(['id-1', 'id-11'])).keys()]).toEqual(['id-11'])
+    await emptying
+    expect(home.heldCleanUp?.()).toMatchObject({ database: 'left', table: 'headrace.headrace_outcome_3' })
+    await reader.query('commit')
+    await home.close()
+    await once(at, (next) => next.prune())
+    expect([await rowsIn(at, 3), (await turnsOf(at)).spent]).toEqual([0, []])
+  })
+
+  it('are not emptied by an owner that was followed, whose spent table is in use again', async () => {
+    const at = await store()
+    await once(at, (home) => fill(home, 1, 10))
+    await later(at, 1_000_000)
+    const older = await opened(at.open(minute))
+    expect(await older.prune()).toBe(10)
+    await once(at, (home) => home.prune())
+    await changeTurns(at, (turns) => ({ ...turns, current: 3 }))
+    await once(at, (home) => fill(home, 11, 5))
+    expect(await codeOf(older.prune())).toBe('fenced')
+    expect(await rowsIn(at, 3)).toBe(5)
+  })
+})

@@ -1,0 +1,182 @@
+/**
+ * Finds and writes the outcomes of a home in PostgreSQL.
+ *
+ * Fingerprints in memory (`../fingerprints.ts`) say in which segment an id may be; for a new id
+ * the server is not asked. A new owner reads them beside its work (read-locators.ts), and
+ * until it has them all it asks every segment that was there before it.
+ *
+ * What must hold: memory knows every id that this owner may have committed. So an id is added
+ * before its commit is sent. What another owner has written, the fence keeps from mattering.
+ */
+import type { Part } from '../../connections/postgres/flight.ts'
+import type { Row } from '../../databases/contract.ts'
+import { firstLocatedTable } from '../../databases/postgres/home-tables.ts'
+import type { StoredOutcome } from '../contract.ts'
+import { fingerprinter, Fingerprints } from '../fingerprints.ts'
+import * as sql from './outcome-statements.ts'
+import { inUse, lastSegment, type Turns, withMore } from './turns.ts'
+
+/** In one message: from a disk that is cold, each is a read of its own. */
+const probesMax = 2_048
+
+/** One message to the server; the rows of each statement. */
+export type Ask = (parts: readonly Part[]) => Promise<readonly (readonly Row[])[]>
+
+/** Where an outcome is. A table of version 1 has no locators. */
+export interface Hit {
+  readonly outcome: StoredOutcome
+  readonly table: number
+  readonly locator: number
+}
+
+/** Gives each locator of a table to `take`, as its two words, while `isWanted`. */
+export type ReadLocators = (table: number, isWanted: () => boolean, take: (high: number, low: number) => void) => Promise<void>
+
+interface Segment {
+  readonly table: number
+  readonly segment: number
+}
+
+export class PostgresOutcomes {
+  readonly #fingerprintOf: (id: string) => number
+  readonly #index = new Fingerprints()
+  readonly #found: ReturnType<typeof inUse>
+  /** The oldest first. In the index the first of them is the place `#dropped`. */
+  readonly #segments: Segment[]
+  #dropped = 0
+  /** Places below it may have ids that the index lacks. */
+  #unreadUntil: number
+  /** Tables of version 1 that have outcomes: they are always asked. */
+  #byId: number[]
+  /** Counts the tables that were dropped. */
+  #drops = 0
+
+  /** `turns`: as this owner has found them. */
+  constructor(identity: string, turns: Turns) {
+    this.#fingerprintOf = fingerprinter(identity)
+    this.#found = inUse(turns)
+    this.#segments = this.#found.flatMap(({ table, segments }) => Array.from({ length: segments }, (_, segment) => ({ table, segment })))
+    this.#unreadUntil = this.#segments.length
+    this.#byId = this.#found.flatMap(({ table }) => (table < firstLocatedTable ? [table] : []))
+  }
+
+  /** Reads the fingerprints of what was found. `between` lets other work pass. */
+  async load(read: ReadLocators, between: () => Promise<void>): Promise<void> {
+    const tables = this.#found.filter(({ segments }) => segments > 0)
+    if (tables.length === 0) return
+    const ids = tables.reduce((sum, { count }) => sum + count, 0)
+    const load = this.#index.load(ids, this.#unreadUntil)
+    let next = 0
+    for (const { table, segments } of tables) {
+      const first = next
+      next += segments
+      await read(
+        table,
+        () => first >= this.#dropped,
+        (high, low) => {
+          // Later segments are this owner's own.
+          if (high >>> 8 < segments) load.add((high & 0xff) * 2 ** 32 + low, first + (high >>> 8))
+        },
+      )
+    }
+    while (load.finish()) await between()
+    this.#unreadUntil = 0
+  }
+
+  /** Each outcome of these ids, the oldest first. Where nothing may be, `ask` is not called. */
+  async hits(ids: readonly string[], ask: Ask): Promise<Hit[]> {
+    const drops = this.#drops
+    const hits: Hit[] = []
+    for (const message of this.#messages(ids)) {
+      const answers = await ask(message.map(({ part }) => part))
+      for (const [at, { table }] of message.entries())
+        for (const row of answers[at] ?? []) hits.push({ outcome: sql.outcomeIn(row), table, locator: Number(row['locator']) })
+    }
+    // The outcome of a dead letter may have gone from that table to one that was not asked.
+    if (drops !== this.#drops) return this.hits(ids, ask)
+    const age = (table: number): number => this.#segments.findIndex((each) => each.table === table)
+    return hits.length < 2 ? hits : [...groupBy(hits)].sort(([a], [b]) => age(a) - age(b)).flatMap(([, each]) => each)
+  }
+
+  async find(ids: readonly string[], ask: Ask): Promise<Map<string, StoredOutcome>> {
+    return outcomesOf(await this.hits(ids, ask))
+  }
+
+  /** The statement that adds outcomes, and the turns after it. */
+  insert(before: Turns, outcomes: readonly StoredOutcome[], openMs: number): { readonly parts: Part[]; readonly turns: Turns } {
+    if (outcomes.length === 0) return { parts: [], turns: before }
+    const turns = withMore(before, outcomes.length, openMs)
+    const [table, segment] = [turns.current, lastSegment(turns)]
+    const last = this.#segments.at(-1)
+    if (last?.table !== table || last.segment !== segment) this.#segments.push({ table, segment })
+    const place = this.#dropped + this.#segments.length - 1
+    const locators = outcomes.map(({ id }) => {
+      const fingerprint = this.#fingerprintOf(id)
+      // It is there when a commit has failed, and is tried again.
+      if (!this.#index.find(fingerprint).includes(place)) this.#index.add(fingerprint, place)
+      return sql.locatorOf(segment, fingerprint)
+    })
+    return { parts: [sql.insertOutcomes(table, outcomes, locators)], turns }
+  }
+
+  /** The statements that delete outcomes. */
+  forget(hits: readonly Hit[]): Part[] {
+    return [...groupBy(hits)].map(([table, each]) => {
+      const probes = each.map(({ outcome: { id }, locator }) => ({ id, locator }))
+      return table < firstLocatedTable
+        ? sql.forgetById(
+            table,
+            probes.map(({ id }) => id),
+          )
+        : sql.forgetAt(table, probes)
+    })
+  }
+
+  /** The oldest table is spent: it is not asked any more. */
+  drop(table: number): void {
+    this.#drops += 1
+    this.#byId = this.#byId.filter((each) => each !== table)
+    for (; this.#segments[0]?.table === table; this.#dropped++) this.#segments.shift()
+    this.#index.forgetBelow(this.#dropped)
+  }
+
+  /** Gives back some memory of ids that were dropped. */
+  tidy(): void {
+    this.#index.tidy()
+  }
+
+  /** Made one by one: once the fingerprints are read, the later ids need fewer probes. */
+  *#messages(ids: readonly string[]): Generator<{ readonly table: number; readonly part: Part }[]> {
+    let message = ids.length === 0 ? [] : this.#byId.map((table) => ({ table, part: sql.outcomesById(table, ids) }))
+    for (let next = 0; next < ids.length; message = []) {
+      const probes: (sql.Probe & { readonly table: number })[] = []
+      while (next < ids.length && probes.length < probesMax) this.#probe(ids[next++] as string, probes)
+      for (const [table, each] of groupBy(probes)) message.push({ table, part: sql.outcomesAt(table, each) })
+      if (message.length > 0) yield message
+    }
+  }
+
+  #probe(id: string, probes: (sql.Probe & { readonly table: number })[]): void {
+    const fingerprint = this.#fingerprintOf(id)
+    for (let place = this.#dropped; place < this.#unreadUntil; place++) probes.push(this.#probeOf(id, fingerprint, place))
+    for (const place of this.#index.find(fingerprint)) if (place >= this.#unreadUntil) probes.push(this.#probeOf(id, fingerprint, place))
+  }
+
+  #probeOf(id: string, fingerprint: number, place: number): sql.Probe & { readonly table: number } {
+    const { table, segment } = this.#segments[place - this.#dropped] as Segment
+    return { table, id, locator: sql.locatorOf(segment, fingerprint) }
+  }
+}
+
+/** The newest for each id. */
+export const outcomesOf = (hits: readonly Hit[]): Map<string, StoredOutcome> => new Map(hits.map(({ outcome }) => [outcome.id, outcome]))
+
+function groupBy<T extends { readonly table: number }>(items: readonly T[]): Map<number, T[]> {
+  const groups = new Map<number, T[]>()
+  for (const item of items) {
+    const group = groups.get(item.table)
+    if (group === undefined) groups.set(item.table, [item])
+    else group.push(item)
+  }
+  return groups
+}

@@ -1,0 +1,91 @@
+/** A home in PostgreSQL with the tables of 65c8e7d. */
+import { randomUUID } from 'node:crypto'
+import { describe, expect, it } from 'vitest'
+import { because } from '../../../test/crash/disk.ts'
+import { postgres } from '../../databases/postgres/database.ts'
+import { firstHomeTableRights } from '../../databases/postgres/home-tables.ts'
+import { tableRights } from '../../databases/sql/own-tables.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import { codeOf, commitOf, deadOf, entryOf, fill } from '../harness.ts'
+import { type DatabaseStore, opened, store } from './database-harness.ts'
+
+const missing = serverMissing('postgres')
+const version = async (at: DatabaseStore) => Number((await at.sql('select value from headrace.headrace_meta'))[0]?.['value'])
+/** As a node of that release takes home. */
+const olderTakes = (at: DatabaseStore) => at.sql(`update headrace.headrace_home set owner = '${randomUUID()}', epoch = epoch + 1`)
+
+/** With the outcomes 1 to 3 in an older table, and 4 to 6 in the current one. 1 and 4 are dead letters. */
+async function ofVersion1(): Promise<DatabaseStore> {
+  const at = await store()
+  const home = await at.open()
+  await commitOf(home, { position: 6, dead: [1, 4].map((position) => deadOf(entryOf(position), false)) })
+  await home.close()
+  const tables = [100_000, 0, 10_000].map((until) => ({ count: until === 0 ? 0 : 3, since: 0, until }))
+  await at.sql(`
+    drop table ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()};
+    alter table headrace.headrace_home drop column newer_owner;
+    update headrace.headrace_meta set value = 1;
+    insert into headrace.headrace_outcome_2 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(1, 3) n;
+    insert into headrace.headrace_outcome_0 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(4, 6) n;
+    update headrace.headrace_home set open_ms = 100000, turns = '${JSON.stringify({ current: 0, tables })}'`)
+  return at
+}
+
+describe.skipIf(missing !== null)(`a home of version 1${because(missing)}`, () => {
+  it('is upgraded by a start, and its outcomes are found, redriven and forgotten as new ones are', async () => {
+    const at = await ofVersion1()
+    const home = await opened(at.open({ outcomeRetentionMs: 60_000 }))
+    const known = async () =>
+      [...(await home.outcomes([1, 2, 3, 4, 5, 6, 7].map((n) => `id-${n}`))).keys()]
+        .map((id) => id.at(-1))
+        .sort()
+        .join('')
+    await fill(home, 7, 1)
+    expect([await version(at), await known()]).toEqual([2, '1234567'])
+    expect([await home.prune(), await home.prune(), await known()]).toEqual([2, 0, '14567'])
+    expect(await at.sql('select from headrace.headrace_outcome_2')).toEqual([])
+    await home.redrive([1, 4])
+    expect(await known()).toBe('567')
+  })
+
+  it('may be taken by running older nodes after the migration, until a newer node has owned it', async () => {
+    const at = await ofVersion1()
+    const participant = await postgres('left', { url: at.url }).connect()
+    await participant.migrate()
+    await participant.close()
+    await olderTakes(at)
+    await (await at.open()).close()
+    await expect(olderTakes(at)).rejects.toThrow('headrace_home_needs_newer_headrace')
+  })
+
+  it('is not upgraded by another app', async () => {
+    const at = await ofVersion1()
+    expect([await codeOf(at.openWith({ app: 'other' })), await version(at)]).toEqual(['database-claimed', 1])
+  })
+
+  it('is refused for an account that does not own it, which has its rights on the new tables after headrace migrate', async () => {
+    const at = await ofVersion1()
+    const account = `app_${randomUUID().slice(0, 8)}`
+    const grants = Object.entries({ ...tableRights, ...firstHomeTableRights }).map(
+      ([table, rights]) => `grant ${rights} on headrace.${table} to ${account}`,
+    )
+    await at.sql([`create role ${account} login`, `grant usage on schema headrace to ${account}`, ...grants].join(';'))
+    const url = new URL(at.url)
+    url.username = account
+    await expect(at.openWith({}, { url: url.href })).rejects.toThrow('Run headrace migrate with the account that owns them')
+
+    // Beside a home elsewhere, the database needs no upgrade.
+    const beside = await postgres('left', { url: url.href }).connect()
+    await (await beside.begin({ gid: 'one', statementTimeoutMs: 10_000 })).abort()
+    expect((await beside.check()).filter(({ level }) => level === 'error')).toEqual([])
+    await beside.close()
+
+    const admin = await postgres('left', { url: at.url }).connect()
+    await admin.migrate()
+    await admin.close()
+    const home = await opened(at.openWith({ outcomeRetentionMs: 0 }, { url: url.href }))
+    await fill(home, 7, 1)
+    for (let round = 0; round < 5; round++) await home.prune()
+    expect([(await home.counts()).outcomes, await at.sql('select from headrace.headrace_outcome_3')]).toEqual([2, []])
+  })
+})
