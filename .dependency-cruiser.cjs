@@ -143,9 +143,9 @@ module.exports = {
     {
       name: 'benches-measure-the-package',
       comment:
-        'Benches import headrace and its subpaths, so that figures are of what users run. The servers that they start and the streams that they draw may come from src.',
+        'Benches import headrace and its subpaths, so that figures are of what users run. The servers that they start, the streams that they draw and what fills a home may come from src.',
       severity: 'error',
-      from: { path: '^bench/', pathNot: test },
+      from: { path: '^bench/', pathNot: `${test}|^bench/day/(fill|waiting)\\.ts$` },
       to: { path: '^src/', pathNot: '^src/testing/' },
     },
     {

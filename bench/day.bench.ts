@@ -1,0 +1,20 @@
+/** Homes that remember a day of writes, against empty ones. `npm run bench -- day`: about 40 minutes, and 50 GB of disk. */
+import { fileURLToPath } from 'node:url'
+import { backupComparison } from './day/backup.ts'
+import { fileWith, idsOf } from './day/homes.ts'
+import { indexAlone } from './day/fingerprints.ts'
+import { cleanUp, onPostgres, onSqlite } from './day/nodes.ts'
+import { bench } from './harness.ts'
+
+const appFile = fileURLToPath(new URL('./embedded/app.ts', import.meta.url))
+
+export default bench('day', {
+  libraries: ['@photostructure/sqlite', 'pg'],
+  comparisons: [
+    indexAlone(),
+    onSqlite(),
+    backupComparison({ home: async (workplace) => ({ ...(await fileWith(idsOf(50e6, workplace))), appFile }) }),
+    cleanUp(),
+    onPostgres(),
+  ],
+})

@@ -1,0 +1,63 @@
+/** The index of ids alone, as a command uses it: the id is hashed, looked up and added, and the oldest expires. */
+import { randomFillSync, randomUUID } from 'node:crypto'
+import { fingerprinter, Fingerprints } from '../../dist/home/fingerprints.js'
+import { type Comparison, comparison, type Opening } from '../harness.ts'
+import { idsOf } from './homes.ts'
+
+const perPlace = 4_096
+const perChunk = 1_000
+
+function ofSize(size: number): Opening {
+  return (workplace) => {
+    const ids = Math.max(perChunk, idsOf(size, workplace))
+    const index = new Fingerprints()
+    const load = index.load(ids, ids / perPlace)
+    const random = new Uint32Array(perChunk * 2)
+    let next = 0
+    while (next < ids) {
+      randomFillSync(random)
+      for (let at = 0; at < random.length; at += 2)
+        load.add((random[at] as number) + ((random[at + 1] as number) & 0xff) * 2 ** 32, Math.floor(next++ / perPlace))
+    }
+    while (load.finish());
+    const fingerprintOf = fingerprinter(randomUUID())
+    // In all, long enough for every part to be rebuilt.
+    const count = Math.max(workplace.quick ? 10_000 : 1_000_000, ids / 60)
+    return {
+      async run() {
+        let [lookMs, addMs, longestMs, mistakes] = [0, 0, 0, 0]
+        for (let done = 0; done < count; done += perChunk) {
+          const fresh: string[] = JSON.parse(JSON.stringify(Array.from({ length: perChunk }, () => `order.buy/default/${randomUUID()}`)))
+          const started = performance.now()
+          const fingerprints = fresh.map(fingerprintOf)
+          for (const fingerprint of fingerprints) mistakes += index.find(fingerprint).length
+          const looked = performance.now()
+          for (const fingerprint of fingerprints) index.add(fingerprint, Math.floor(next++ / perPlace))
+          index.forgetBelow(Math.floor((next - ids) / perPlace))
+          const ms = performance.now() - looked
+          ;[lookMs, addMs, longestMs] = [lookMs + looked - started, addMs + ms, Math.max(longestMs, ms)]
+        }
+        const each = 1_000 / count
+        return { value: lookMs * each, addUs: addMs * each, longestMs, mistakes: (mistakes * 100) / count, bytes: index.bytes / ids }
+      },
+    }
+  }
+}
+
+export function indexAlone(): Comparison {
+  const sizes = { '1,000': 1e3, '1 million': 1e6, '30 million': 30e6, '200 million': 200e6 }
+  const largest = '200 million'
+  return comparison({
+    unit: 'µs',
+    contenders: Object.fromEntries(Object.entries(sizes).map(([name, size]) => [name, ofSize(size)])),
+    figures: [
+      ...Object.keys(sizes).flatMap((of) => [
+        { name: `index of ${of} ids, to look a new one up`, of },
+        { name: '… to add it', of, take: 'addUs' },
+      ]),
+      { name: '… to add 1,000, at worst', of: largest, take: 'longestMs', unit: 'ms' },
+      { name: '… new ids that cost a look at the disk', of: largest, take: 'mistakes', unit: '%' },
+      { name: '… memory for an id', of: largest, take: 'bytes', unit: 'bytes', goal: { atMost: 6 } },
+    ],
+  })
+}

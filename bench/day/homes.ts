@@ -1,0 +1,76 @@
+/** Homes of the shop that remember so many ids. To fill one takes minutes, so each is made once, and serves several comparisons. */
+import { randomUUID } from 'node:crypto'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import pg from 'pg'
+import type { Server } from '../../src/testing/servers/index.ts'
+import { defineShop } from '../embedded/shop.ts'
+import type { Workplace } from '../harness.ts'
+import { newPostgres } from '../servers/database.ts'
+import { closing, fill, homeAt, type Place } from './fill.ts'
+
+/** A sanity run has this share of the ids. */
+const quickShare = 1 / 500
+
+export const idsOf = (ids: number, { quick }: Pick<Workplace, 'quick'>): number => (quick ? ids * quickShare : ids)
+
+let folder: string | null = null
+
+function newDataDir(): string {
+  if (folder === null) {
+    const parent = fileURLToPath(new URL('../../.cache/bench', import.meta.url))
+    mkdirSync(parent, { recursive: true })
+    const made = mkdtempSync(join(parent, 'day-homes-'))
+    process.once('exit', () => rmSync(made, { recursive: true, force: true }))
+    folder = made
+  }
+  return mkdtempSync(join(folder, 'home-'))
+}
+
+async function filled(place: Place, ids: number, perBatch: number): Promise<void> {
+  if (ids > 0) console.error(`filling a home with ${ids.toLocaleString('en-US')} ids …`)
+  const home = await homeAt(place)
+  await closing(
+    fill(home, home.firstPosition - 1, ids, perBatch, () => randomUUID()),
+    () => home.close(),
+  )
+}
+
+function memoized<T>(make: (ids: number) => Promise<T>): (ids: number) => Promise<T> {
+  const made = new Map<number, Promise<T>>()
+  return (ids) => made.get(ids) ?? (made.set(ids, make(ids)).get(ids) as Promise<T>)
+}
+
+export const fileWith = memoized(async (ids): Promise<Place> => {
+  const place = { dataDir: newDataDir() }
+  const { app, fill: stock } = defineShop(place)
+  await app.start()
+  await closing(app.submit(stock, {}), () => app.stop())
+  // As many as a page of ids has when batches are small.
+  await filled(place, ids, 4_096)
+  return place
+})
+
+/** Whoever gets it stops the server. */
+export const serverWith = memoized(async (ids): Promise<Place & { readonly url: string; readonly server: Server }> => {
+  const server = await newPostgres()
+  const place = { dataDir: newDataDir(), url: server.url }
+  try {
+    await filled(place, ids, 8_192)
+    // What autovacuum has done in a day, and would do in the time of another contender.
+    await ask(server.url, 'vacuum (freeze, analyze)')
+    return { ...place, server }
+  } catch (error) {
+    await server.stop()
+    throw error
+  }
+})
+
+/** The first value of the answer. */
+export async function ask(url: string, text: string): Promise<unknown> {
+  const client = new pg.Client(url)
+  await client.connect()
+  const { rows } = await closing(client.query({ text, rowMode: 'array' }), () => client.end())
+  return rows[0]?.[0]
+}
