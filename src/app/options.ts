@@ -35,6 +35,12 @@ export const limitTable = Object.freeze({
   resultBytesMax: number(64 * 1024, 64, 16 * 1024 ** 2, 'Bytes of one result, as JSON.'),
   jsonDepthMax: number(32, 2, 1_000, 'Levels of nesting in one input.'),
   keyParkedMax: number(10_000, 1, 10_000_000, 'Commands that wait behind one blocked key; past it 503 key-blocked.'),
+  deadLettersMax: number(
+    1_000_000,
+    1,
+    1_000_000_000,
+    'Dead letters in home; past it a command that adds one more is refused from then on with 503 queue-full, and other commands go on.',
+  ),
   outcomeRetentionMs: number(86_400_000, 1_000, 2 ** 53 - 1, 'How long an outcome is kept at least, and a repeated id recognised.'),
   outcomesMax: number(200_000_000, 1_000, 2 ** 53 - 1, 'How many outcomes are kept; past it new commands are refused with 503 queue-full.'),
   databaseWaitMs: number(30_000, 0, 3_600_000, 'Longest wait at the start for databases on servers that are away.'),

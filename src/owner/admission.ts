@@ -1,6 +1,6 @@
 /** What waits, as numbers, and whether one more command may come in. Looks at what waits, not at how long answers take, since a batch makes answers slower on purpose. */
 import type { Limits } from '../app/options.ts'
-import type { HomeCounts } from '../home/contract.ts'
+import type { DeadLetter, HomeCounts } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isStop, type TimedBatch } from './catch-up.ts'
 
@@ -28,6 +28,10 @@ export class Load {
   decided = 0
   /** Events that wait to be published. */
   events: number
+  /** Dead letters in home. */
+  dead: number
+  /** The names of the commands that have added a dead letter since there are deadLettersMax. */
+  readonly #dying = new Set<string>()
 
   constructor(limits: Limits, counts: HomeCounts) {
     this.#limits = limits
@@ -37,6 +41,7 @@ export class Load {
     this.parked = counts.parked
     this.outcomes = counts.outcomes
     this.events = counts.events
+    this.dead = counts.dead
   }
 
   /** The wait that a new command would meet, in milliseconds. Parked commands delay nobody else. */
@@ -87,6 +92,26 @@ export class Load {
         `A new command would wait about ${Math.round(expectedWaitMs / 1000)} s; expectedWaitMsMax is ${expectedWaitMsMax} ms. Send the command again after the pause.`,
       )
     return null
+  }
+
+  /** Why commands of this name are refused now: 'queue-full'. What was accepted before may still become a dead letter: none is ever dropped for room. */
+  refusalOf(command: string): HeadraceError | null {
+    if (this.#dying.size === 0 || !this.#dying.has(command)) return null
+    return new HeadraceError(
+      'queue-full',
+      `There are ${this.dead} dead letters, and '${command}' has added to them; deadLettersMax is ${this.#limits.deadLettersMax}. Redrive or drop some (headrace dlq ls), and send the command again.`,
+      { retryAfterMs: retryAfterMaxMs },
+    )
+  }
+
+  buried(letters: readonly Pick<DeadLetter, 'command'>[]): void {
+    for (const { command } of letters) if (++this.dead >= this.#limits.deadLettersMax) this.#dying.add(command)
+  }
+
+  /** So many dead letters were redriven or dropped. */
+  raised(letters: number): void {
+    this.dead -= letters
+    if (this.dead < this.#limits.deadLettersMax) this.#dying.clear()
   }
 
   /** A command came into home, or left it. */

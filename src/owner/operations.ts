@@ -43,6 +43,7 @@ export function ownerOperations({ home, waiting, redrives, relay, troubles }: Op
     redriveMany: (letters) => redrives.step(letters),
     drop: async (position) => {
       const { key, blocked } = (await home.drop(position)) ?? unknown(position)
+      waiting.load.raised(1)
       if (blocked) waiting.dropped(key)
     },
     blockedKeys: () => home.blockedKeys(),

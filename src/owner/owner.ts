@@ -211,7 +211,7 @@ export class Owner implements Link {
       return { keep: () => {} }
     }
     try {
-      const refusal = this.#impairment.refusalOf(message.command)
+      const refusal = this.#impairment.refusalOf(message.command) ?? this.#waiting.load.refusalOf(message.command)
       if (refusal !== null) throw refusal
       const { commands, options } = this.#parts.definition
       const waits = this.#arrivals.isChecking(message.command)

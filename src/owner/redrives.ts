@@ -93,6 +93,7 @@ export class Redrives {
       bytes.set(letter.position, letter.input.length)
       return wanted(letter)
     })
+    this.#waiting.load.raised(redriven.length)
     for (const { position, key, known, blocked } of redriven) {
       if (known === undefined) this.#waiting.redriven(key, bytes.get(position) ?? 0)
       if (blocked) this.#waiting.dropped(key)

@@ -348,6 +348,7 @@ export class Waiting {
     const decided = result.outcomes.size - result.repeated.size
     this.load.outcomes += decided
     this.load.events += result.events
+    this.load.buried(result.dead)
     this.load.served(decided, ms)
     return answers
   }

@@ -77,6 +77,13 @@ export const roomLimits: readonly RoomLimit[] = [
     use: ({ load, limits }) => backlog(load.events, limits.eventsMax),
   },
   {
+    name: 'deadLettersMax',
+    check: 'room-letters',
+    atMax: 'commands of a name that adds a dead letter are refused',
+    remedy: 'Remove the cause (headrace dlq ls), then redrive or drop the dead letters; or raise deadLettersMax.',
+    use: ({ load, limits }) => backlog(load.dead, limits.deadLettersMax),
+  },
+  {
     name: 'disk',
     check: 'room-disk',
     shown: byteText,
