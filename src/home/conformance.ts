@@ -119,6 +119,16 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.equal((await open()).firstPosition, 41)
     })
 
+    onStore('are all counted and known after a restart, however many and large', async (open) => {
+      const first = await open()
+      await first.append(Array.from({ length: 1_001 }, (_, n) => entryOf(n + 1, { input: 'x'.repeat(n === 499 ? 20_000 : 1) })))
+      await first.close()
+      const again = await open()
+      const { waiting, waitingBytes } = await again.counts()
+      assert.deepEqual([waiting, waitingBytes], [1_001, 21_000])
+      for (const id of ['id-500', 'id-501', 'id-1001']) assert.equal((await again.waiting(id))?.id, id)
+    })
+
     onStore('keep their texts as they are', async (open) => {
       const home = await open()
       const odd = entryOf(1, {
@@ -303,6 +313,22 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       )
     })
 
+    onStore('passes events of some topics up to another event, or to the last one', async (open) => {
+      const home = await open()
+      const event = (topic: string) => ({ topic, key: 'a', id: topic, headers: '{}', body: '1', at: 1 })
+      await commitOf(home, { events: ['a', 'b', 'a', 'ab', 'a', 'a', 'a'].map(event) })
+      await home.markEvents([{ ...event('a'), n: 6, refusal: { code: 'topic-unknown', message: 'no', diedAt: 1 } }])
+      const passed = [
+        [0, 10],
+        [0, 2],
+        [3, 10],
+        [4, 10],
+        [6, 10],
+        [7, 10],
+      ] as const
+      assert.deepEqual(await Promise.all(passed.map(([after, spanMax]) => home.passEvents(['a', 'b'], after, spanMax))), [3, 2, 3, 5, 7, 7])
+    })
+
     onStore('keeps events that are set aside in their places, over a restart too, until they wait again or are dropped', async (open) => {
       const event = (id: string) => ({ topic: 'placed', key: ',"headers":', id, headers: '{}', body: '{"refusal":1}', at: 1 })
       const refusal = { code: 'message-too-large', message: 'It is "too" large.', diedAt: 2 }
@@ -332,6 +358,13 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
   })
 
   describe(`parked commands of home (${engine})`, () => {
+    onStore('are read up to a number for each key', async (open) => {
+      const home = await open()
+      await commitOf(home, { position: 7, parked: [...'aaabcbb'].map((key, index) => entryOf(index + 1, { key })) })
+      assert.deepEqual(positionsOf(await home.parked({ ...allOf('b', 'a'), keyLimit: 2 })), [1, 2, 4, 6])
+      assert.deepEqual(positionsOf(await home.parked({ ...allOf('b', 'a'), keyLimit: 2, limit: 3 })), [1, 2, 4])
+    })
+
     onStore('wait under their own positions until they are done; then their key is free', async (open) => {
       const home = await open()
       await home.append([entryOf(1), entryOf(2), entryOf(3, { key: 'other' })])

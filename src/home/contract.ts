@@ -126,6 +126,15 @@ export interface BlockedKey {
   readonly parked: number
 }
 
+/** The first parked commands of some keys, each of which is named once. */
+export interface ParkedPage {
+  readonly keys: readonly string[]
+  /** Of each key. Home looks at no more commands than this for a key, however many it has. */
+  readonly keyLimit: number
+  readonly limit: number
+  readonly bytesMax: number
+}
+
 /** Everything about a batch that becomes true together with the changes on its databases. */
 export interface BatchRecord {
   /** The highest position given out so far: a later owner starts above it. */
@@ -260,8 +269,8 @@ export interface Home {
   append(entries: readonly Entry[]): Promise<KnownId[]>
   /** Waiting commands past `after` that are not parked, in order of position; at least one if there is one. */
   read(options: { readonly after: number; readonly limit: number; readonly bytesMax: number }): Promise<Entry[]>
-  /** The first parked commands of these keys, in order of position. */
-  parked(options: { readonly keys: readonly string[]; readonly limit: number; readonly bytesMax: number }): Promise<Entry[]>
+  /** The first parked commands of these keys, in order of position; at least one if there is one. */
+  parked(page: ParkedPage): Promise<Entry[]>
   /** Makes suspects of commands that home keeps: parks them, and blocks their keys (retryAt 0). */
   suspect(positions: readonly number[]): Promise<void>
   /** Puts on record that a parked command is tried alone now: one attempt more. Resolves when that is on disk. */
@@ -275,7 +284,9 @@ export interface Home {
   outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>>
   /** The command that home keeps under this id. */
   waiting(id: string): Promise<KnownId | null>
+  /** Costs the same however much waits. */
   counts(): Promise<HomeCounts>
+  /** Reads every parked command: for the start. */
   blockedKeys(): Promise<BlockedKey[]>
 
   deadLetters(page: LetterPage): Promise<DeadLetter[]>
@@ -294,6 +305,11 @@ export interface Home {
 
   /** The first events, in order, also those that are set aside; those after a number, which no later one has again while home is open. */
   events(limit: number, after?: number): Promise<QueuedEvent[]>
+  /**
+   * A number up to which all events past `after` wait for one of these topics, and which no later event has:
+   * `after + spanMax` at most. It costs far less than to read them.
+   */
+  passEvents(topics: readonly string[], after: number, spanMax: number): Promise<number>
   /** Drops the waiting events with these numbers: their queue has them. */
   forgetEvents(numbers: readonly number[]): Promise<void>
   /**

@@ -10,6 +10,9 @@ const mark = '{"refusal":'
 /** SQL for whether the text in a column is that of an event that is set aside. */
 export const isDeadIn = (column: string): string => `substr(${column}, 1, ${mark.length}) = '${mark}'`
 
+/** The text before the first comma of an event that waits for this topic. */
+export const headOf = (topic: string): string => `{"topic":${JSON.stringify(topic)}`
+
 /** What an event is kept as. The fields before `headers` are those that operators see. */
 export const keptEvent = ({ refusal, topic, key, id, headers, body, at }: QueuedEvent): Omit<QueuedEvent, 'n'> => ({
   refusal,

@@ -88,7 +88,7 @@ export const positionsOf = (entries: readonly { readonly position: number }[]): 
 export const everything = { after: 0, limit: 1_000_000, bytesMax: 1_000_000_000 }
 
 /** The parked commands of these keys. */
-export const allOf = (...keys: string[]) => ({ keys, limit: 1_000_000, bytesMax: 1_000_000_000 })
+export const allOf = (...keys: string[]) => ({ keys, keyLimit: 1_000_000, limit: 1_000_000, bytesMax: 1_000_000_000 })
 
 /** A case on a store of its own; homes that it leaves open are closed. */
 export type OnStore = (name: string, run: (open: HomeStore['open'], store: HomeStore) => Promise<void>) => void

@@ -8,7 +8,7 @@
  *   free      nothing is parked any more: then the key is not in here.
  */
 import type { Limits } from '../app/options.ts'
-import type { BlockedKey, DeadLetter, Entry } from '../home/contract.ts'
+import type { BlockedKey, DeadLetter, Entry, ParkedPage } from '../home/contract.ts'
 import { quotedMax } from '../link/finding-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
@@ -28,6 +28,8 @@ export interface Blocked extends BlockedKey {
   /** Null when no command of the key has failed under this owner: it may only be put off. */
   readonly cause: Cause | null
 }
+
+export type Due = Pick<ParkedPage, 'keys' | 'keyLimit'>
 
 interface Block {
   cause: Cause | null
@@ -53,7 +55,16 @@ export class BlockedKeys {
     this.#limits = limits
     this.#onDue = onDue
     const returned = Date.now() + returnMs
-    for (const { key, retryAt, parked } of blocked) this.block(key, retryAt === null ? null : Math.max(retryAt, returned), parked)
+    // One timer for all whose time has come: they may be a million.
+    const returning = (): void => {}
+    for (const { key, retryAt, parked } of blocked) {
+      if (retryAt === null || retryAt > returned) this.block(key, retryAt, parked)
+      else this.#blocks.set(key, { retryAt, parked, cancel: returning, cause: null })
+    }
+    if (blocked.length > 0)
+      this.#life.after(Math.min(returnMs, limits.retryMaxMs), 'busy', () => {
+        for (const [key, block] of this.#blocks) if (block.cancel === returning) this.#timeCame(key, block)
+      })
   }
 
   get anyDue(): boolean {
@@ -97,10 +108,7 @@ export class BlockedKeys {
     // Wall clocks jump: no key waits longer than the longest pause.
     const ms = Math.min(retryAt - Date.now(), this.#limits.retryMaxMs)
     if (ms <= 0) return this.#becomeDue(key)
-    block.cancel = this.#life.after(ms, 'busy', () => {
-      block.cancel = null
-      this.#becomeDue(key)
-    })
+    block.cancel = this.#life.after(ms, 'busy', () => this.#timeCame(key, block))
   }
 
   /** Notes why a key is blocked, for operators. */
@@ -130,11 +138,26 @@ export class BlockedKeys {
     block.cause = null
   }
 
-  /** Keys whose parked commands are to be applied now; they are due no more. */
-  takeDue(): string[] {
-    const keys = [...this.#due]
-    this.#due.clear()
-    return keys
+  /**
+   * Keys whose parked commands are to be applied now, those that became due first; they are due no more.
+   * `keyLimit` shares a batch of `limit` commands among them: what a key with few commands leaves goes to the others.
+   */
+  takeDue(limit: number): Due {
+    const keys: string[] = []
+    for (const key of this.#due) {
+      if (keys.length === limit) break
+      this.#due.delete(key)
+      keys.push(key)
+    }
+    const sizes = keys.map((key) => this.#blocks.get(key)?.parked ?? 0).sort((a, b) => a - b)
+    let room = limit
+    let keyLimit = limit
+    for (const [index, size] of sizes.entries()) {
+      keyLimit = Math.ceil(room / (sizes.length - index))
+      if (size >= keyLimit) break
+      room -= size
+    }
+    return { keys, keyLimit }
   }
 
   /** After some of its commands were applied: the next of them are due, or the key is free, unless one has failed meanwhile. */
@@ -155,10 +178,22 @@ export class BlockedKeys {
     this.#life.end()
   }
 
+  #timeCame(key: string, block: Block): void {
+    block.cancel = null
+    this.#becomeDue(key)
+  }
+
   #becomeDue(key: string): void {
     this.#due.add(key)
     this.#onDue()
   }
+}
+
+/** As home has them, by key. A key that has nothing left behind a dropped letter is free there, and here only after its turn. */
+export function listOf(blocked: Iterable<Blocked>): BlockedKey[] {
+  const keys: BlockedKey[] = []
+  for (const { key, retryAt, parked } of blocked) if (retryAt === null || parked > 0) keys.push({ key, retryAt, parked })
+  return keys.sort((a, b) => (a.key < b.key ? -1 : 1))
 }
 
 /**

@@ -11,6 +11,8 @@ const lettersMax = 500
 const pageMax = 50
 const pageBytesMax = 1024 ** 2
 const pagesMax = 20
+/** Keys with a known error that are told apart by it: each costs a pattern, in the thread that applies commands. */
+const explainedMax = 2_000
 /** Characters of a pattern by which errors are told apart. */
 const patternMax = 200
 /** Errors that are told, and keys that are named with each. */
@@ -66,20 +68,27 @@ export function letterFindings(letters: Asked<Letters>): Finding[] {
 }
 
 /** Those that a dead letter blocks come first, and among equals the error with the most keys. */
-export function keyFindings(blocked: readonly Blocked[], letters: Asked<Letters>): Finding[] {
+export function keyFindings(blocked: Iterable<Blocked>, letters: Asked<Letters>): Finding[] {
   const blocking = new Map(('answer' in letters ? letters.answer.first : []).filter(({ blocks }) => blocks).map((each) => [each.key, each]))
-  // Memory knows no dead letter from before this owner, and home knows which ones were dropped since.
-  const keys = blocked.map((each) => (each.retryAt === null ? { ...each, cause: blocking.get(each.key) ?? each.cause } : each))
-  const groups = groupsOf(
-    keys,
-    ({ key, retryAt, cause }) => `${retryAt === null} ${cause?.command} ${cause?.code} ${cause && patternOf(key, cause)}`,
+  const keys: Blocked[] = []
+  const explained = { held: 0, others: 0 }
+  let unread = 0
+  for (const each of blocked) {
+    // Memory knows no dead letter from before this owner, and home knows which ones were dropped since.
+    const letter = each.retryAt === null ? blocking.get(each.key) : undefined
+    if (letter !== undefined) keys.push({ ...each, cause: letter })
+    else if (each.cause === null || explained[each.retryAt === null ? 'held' : 'others']++ < explainedMax) keys.push(each)
+    else unread += 1
+  }
+  const groups = groupsOf(keys, ({ key, retryAt, cause }) =>
+    cause === null ? String(retryAt === null) : `${retryAt === null} ${cause.command} ${cause.code} ${patternOf(key, cause)}`,
   )
   groups.sort(([a], [b]) => Number(b.retryAt === null) - Number(a.retryAt === null))
-  const rest = groups.slice(errorsMax).flat()
-  const more = `${some(rest.length, 'more key')}, with other errors.`
+  const count = groups.slice(errorsMax).reduce((sum, { length }) => sum + length, unread)
+  const more = `${some(count, 'more key')}, with ${unread === 0 ? 'other errors' : 'errors that were not compared'}.`
   return [
     ...groups.slice(0, errorsMax).map(ofKeys),
-    ...(rest.length === 0 ? [] : [finding('blocked-keys', 'warn', more, 'GET /admin/blocked-keys lists all.', { count: rest.length })]),
+    ...(count === 0 ? [] : [finding('blocked-keys', 'warn', more, 'GET /admin/blocked-keys lists all.', { count })]),
   ]
 }
 

@@ -176,11 +176,11 @@ export class Loop {
 
   async #applyParked(): Promise<void> {
     const { definition, home, waiting } = this.#parts
-    const keys = waiting.takeDue()
+    const { keys, keyLimit } = waiting.takeDue()
     if (keys.length === 0) return
     this.#parts.stalls.begins('read', 0)
     const { batchCommandsMax, batchBytesMax } = definition.options
-    const entries = await this.#patient(() => home.parked({ keys, limit: batchCommandsMax, bytesMax: batchBytesMax }))
+    const entries = await this.#patient(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
     const commands = waiting.takeParked(keys, entries)
     const [first] = commands
     if (first?.entry.suspect === true) await this.#patient(() => home.trying(first.entry.position))

@@ -3,6 +3,7 @@ import type { Home } from '../home/contract.ts'
 import type { Operations, OwnerOperationName } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { shared } from '../std/shared.ts'
+import { listOf } from './blocked-keys.ts'
 import type { EventRelay } from './queue/event-relay.ts'
 import type { Redrives } from './redrives.ts'
 import type { Troubles } from './troubles.ts'
@@ -46,7 +47,7 @@ export function ownerOperations({ home, waiting, redrives, relay, troubles }: Op
       waiting.load.raised(1)
       if (blocked) waiting.dropped(key)
     },
-    blockedKeys: () => home.blockedKeys(),
+    blockedKeys: async () => listOf(waiting.blocked()),
     troubles: shared(() => troubles.findings()),
     deadEvents: (options) => home.deadEvents(options),
     redriveEvent: async (position) => {

@@ -21,7 +21,7 @@ import type { HeadraceError } from '../std/errors.ts'
 import type { Accepted, Checked } from './accept.ts'
 import { Load } from './admission.ts'
 import { type BatchResult, decidedIn } from './batch.ts'
-import { type Blocked, BlockedKeys, chooseParked, type KeyState } from './blocked-keys.ts'
+import { type Blocked, BlockedKeys, chooseParked, type Due, type KeyState } from './blocked-keys.ts'
 import { type Answer, Callers } from './callers.ts'
 import { type Command, CommandState, entryOf } from './command.ts'
 import { Crowd, crowded } from './crowd.ts'
@@ -276,8 +276,8 @@ export class Waiting {
   }
 
   /** Keys whose parked commands are to be applied now. */
-  takeDue(): string[] {
-    return this.#keys.takeDue()
+  takeDue(): Due {
+    return this.#keys.takeDue(this.#limits.batchCommandsMax)
   }
 
   /** The parked commands that go into one batch, of those that home gave for due keys. */

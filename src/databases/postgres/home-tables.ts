@@ -132,7 +132,18 @@ const locatedTable = (name: string): string => `create table ${name} (
   primary key (locator, position)
 );`
 
-/** Step 2. */
+/**
+ * The first part of step 2: finds the few among the many that wait. With `+ 0` the planner cannot take
+ * the primary key instead. It locks tables in the order in which a batch writes them, headrace_home last.
+ */
+export const waitingIndexesSql = `
+-- Commands that are not parked, dead letters that block their key, and events that are set aside.
+create index headrace_command_ready on headrace_command ((position + 0)) where not parked;
+create index headrace_dead_letter_blocking on headrace_dead_letter (key, position) where blocks;
+create index headrace_event_dead on headrace_event ((n + 0)) where substr(event, 1, 11) = '{"refusal":';
+`
+
+/** The second part of step 2. */
 export const locatedOutcomesSql = `
 -- Outcomes, by a number made of when they were written and a fingerprint of their id.
 ${locatedTables.map(locatedTable).join('\n')}

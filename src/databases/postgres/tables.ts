@@ -4,7 +4,7 @@ import { postgresScript, raise, stepLocks } from '../../connections/postgres/ste
 import { sqlText, type Tables } from '../../connections/steps.ts'
 import { claimOf, claimPrefix } from '../sql/claims.ts'
 import { ownTablesSql, tableRights, versionInMeta, withSchema } from '../sql/own-tables.ts'
-import { homeTableRights, homeTablesSql, locatedOutcomesSql } from './home-tables.ts'
+import { homeTableRights, homeTablesSql, locatedOutcomesSql, waitingIndexesSql } from './home-tables.ts'
 import { forTransaction } from './settings.ts'
 import { isFirstLayout, upgradeSql } from './upgrade.ts'
 
@@ -23,7 +23,7 @@ export const ownTables: Tables = {
   fromFirstRelease: { found: isFirstLayout, sql: upgradeSql },
   steps: [
     { version: 1, sql: homeTablesSql + participantTablesSql },
-    { version: 2, sql: locatedOutcomesSql },
+    { version: 2, sql: waitingIndexesSql + locatedOutcomesSql },
   ],
   record: versionInMeta,
 }

@@ -4,7 +4,9 @@ import type { BatchRecord, DeadLetter, Entry, QueuedEvent } from '../contract.ts
 import * as sql from './statements.ts'
 
 /** Kept in memory, since they are asked for often. */
-export type Counts = { -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'dead' | 'events' | 'deadEvents']: number } & {
+export type Counts = {
+  -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'blockedKeys' | 'dead' | 'events' | 'deadEvents']: number
+} & {
   lastEvent: number
 }
 
@@ -24,12 +26,12 @@ export class Changes {
   }
 
   record({ done, parked, blocked, dead, events }: BatchRecord): void {
-    this.take([...done, ...parked.map(({ position }) => position)])
+    this.take(parked.map(({ position }) => position))
     this.park(parked)
-    if (blocked.length > 0) {
-      // Of several entries for one key the last counts.
-      this.#add(sql.block([...new Map(blocked.map((each) => [each.key, each])).values()]))
-    }
+    // Of several entries for one key the last counts.
+    this.#block([...new Map(blocked.map((each) => [each.key, each])).values()])
+    if (this.#counts.parked > 0) this.freeKeys([], done)
+    this.take(done)
     this.bury(dead)
     if (events.length > 0) {
       this.#add(sql.insertEvents(this.#counts.lastEvent + 1, events), () => {
@@ -37,7 +39,6 @@ export class Changes {
         this.#counts.events += events.length
       })
     }
-    if (this.#counts.parked > 0) this.freeKeys()
   }
 
   /** Commands that are new to home, or that were taken out by the same commit. */
@@ -53,7 +54,9 @@ export class Changes {
   park(entries: readonly Entry[]): void {
     if (entries.length === 0) return
     this.keep(entries, true)
-    this.#add(sql.blockFor(entries.map(({ key }) => key)))
+    this.#add(sql.blockFor(entries.map(({ key }) => key)), ({ rowCount }) => {
+      this.#counts.blockedKeys += rowCount ?? 0
+    })
   }
 
   take(positions: readonly number[]): void {
@@ -68,11 +71,22 @@ export class Changes {
   }
 
   goOn(keys: readonly string[]): void {
-    if (keys.length > 0) this.#add(sql.block(keys.map((key) => ({ key, retryAt: 0 }))))
+    this.#block(keys.map((key) => ({ key, retryAt: 0 })))
   }
 
-  freeKeys(): void {
-    this.#add(sql.freeEmpty())
+  #block(blocked: BatchRecord['blocked']): void {
+    if (blocked.length === 0) return
+    this.#add(sql.block(blocked), ({ rows }) => {
+      this.#counts.blockedKeys += rows.filter(({ added }) => added === true).length
+    })
+  }
+
+  /** As `freeEmpty`. */
+  freeKeys(keys: readonly string[], leaving: readonly number[] = []): void {
+    if (keys.length + leaving.length === 0) return
+    this.#add(sql.freeEmpty(keys, leaving), ({ rowCount }) => {
+      this.#counts.blockedKeys -= rowCount ?? 0
+    })
   }
 
   bury(letters: readonly DeadLetter[]): void {

@@ -14,6 +14,8 @@
  */
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { deadlineGraceMs } from '../../connections/postgres/connection.ts'
+import type { Part } from '../../connections/postgres/flight.ts'
+import type { Row } from '../../databases/contract.ts'
 import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
 import { plain } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
@@ -195,16 +197,21 @@ function unavailable(error: HeadraceError): HeadraceError {
 
 /** The numbers that are kept in memory. */
 export async function countWaiting(participant: PostgresParticipant): Promise<Counts> {
+  const [counted = {}] = await readWhole(participant, sql.counts())
+  return Object.fromEntries(Object.entries(counted).map(([name, value]) => [name, Number(value)])) as unknown as Counts
+}
+
+/** Runs a statement that reads all that waits, which may take longer than other statements may. */
+export async function readWhole(participant: PostgresParticipant, statement: Part): Promise<Row[]> {
   const connection = await participant.keep()
   try {
-    const parts = [plain('begin'), plain(`set local statement_timeout = ${countMsMax}`), sql.counts(), plain('commit')]
+    const parts = [plain('begin'), plain(`set local statement_timeout = ${countMsMax}`), statement, plain('commit')]
     const counting = connection.flight(participant.own.placed(parts), 'call', countMsMax + deadlineGraceMs)
     // Only a server that is there gets all that time.
     while ((await within(counting, countLookMs)) === late)
       if (!(await answers(participant)) && connection.pending > 0)
         throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' does not answer any more.`)
-    const counted = (await counting)[2]?.rows[0] ?? {}
-    return Object.fromEntries(Object.entries(counted).map(([name, value]) => [name, Number(value)])) as unknown as Counts
+    return (await counting)[2]?.rows ?? []
   } catch (error) {
     // Its transaction may be open still.
     connection.destroy()

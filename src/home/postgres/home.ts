@@ -28,6 +28,7 @@ import {
   type KnownId,
   type LetterPage,
   noCounts,
+  type ParkedPage,
   type QueuedEvent,
   type Redriven,
   type StoredOutcome,
@@ -38,7 +39,7 @@ import { closeSoon } from '../take-over.ts'
 import { PostgresBatch } from './batch.ts'
 import { Changes } from './changes.ts'
 import { Expiry } from './expiry.ts'
-import type { Hold } from './hold.ts'
+import { type Hold, readWhole } from './hold.ts'
 import { holdTable } from './outcome-statements.ts'
 import { type Ask, outcomesOf, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './read-locators.ts'
@@ -144,8 +145,8 @@ export class PostgresHome implements Home {
     return sql.entriesIn(rows)
   }
 
-  async parked({ keys, limit, bytesMax }: Parameters<Home['parked']>[0]): Promise<Entry[]> {
-    const [rows] = await this.#read(sql.parkedOf(keys, limit, bytesMax))
+  async parked(page: ParkedPage): Promise<Entry[]> {
+    const [rows] = await this.#read(sql.parkedOf(page))
     return sql.entriesIn(rows)
   }
 
@@ -235,16 +236,16 @@ export class PostgresHome implements Home {
     this.#hold.mustWork()
     const { lastEvent: _, ...kept } = this.#hold.counts
     const counts = { ...noCounts, ...kept, outcomes: countOf(this.#hold.now.turns) }
-    // A dead letter may block a key that has nothing behind it.
-    if (counts.waiting + counts.dead === 0) return counts
-    const [blocked, first] = await this.#read(sql.blockedKeys(), sql.oldest())
-    const [oldest] = sql.entriesIn(first)
-    return { ...counts, blockedKeys: blocked.length, oldestAcceptedAt: oldest?.acceptedAt ?? null }
+    if (counts.waiting === 0) return counts
+    const [first] = await this.#read(sql.oldest())
+    return { ...counts, oldestAcceptedAt: sql.entriesIn(first)[0]?.acceptedAt ?? null }
   }
 
-  async blockedKeys(): Promise<BlockedKey[]> {
-    const [rows] = await this.#read(sql.blockedKeys())
-    return sql.blockedIn(rows)
+  blockedKeys(): Promise<BlockedKey[]> {
+    return readPatiently(async () => {
+      this.#hold.mustWork()
+      return this.#hold.counts.blockedKeys === 0 ? [] : sql.blockedIn(await readWhole(this.#participant, sql.blockedKeys()))
+    })
   }
 
   async deadLetters({ after, limit, bytesMax }: LetterPage): Promise<DeadLetter[]> {
@@ -268,8 +269,9 @@ export class PostgresHome implements Home {
       if (letters.length === 0) return { result: [] }
       const ids = letters.map(({ id }) => id)
       const keys = letters.map(({ key }) => key)
+      const leaving = letters.map(({ position }) => position)
       const hits = await this.#outcomes.hits(ids, this.#ask)
-      const [waiting, blocking] = await this.#read(sql.knownAmong(ids), sql.blockingLetters(keys))
+      const [waiting, blocking] = await this.#read(sql.knownAmong(ids), sql.blockingLetters(keys, leaving))
       const known = sql.knownIn(waiting)
       const { ends, parked, goOn } = planRedrive(letters, {
         outcomes: outcomesOf(hits),
@@ -278,10 +280,10 @@ export class PostgresHome implements Home {
       })
       const again = new Set(parked.map(({ id }) => id))
       changes.add(...this.#outcomes.forget(hits.filter(({ outcome }) => again.has(outcome.id))))
-      changes.raise(letters.map(({ position }) => position))
+      changes.raise(leaving)
       changes.park(parked)
       changes.goOn(goOn)
-      if (parked.length < letters.length) changes.freeKeys()
+      if (parked.length < letters.length) changes.freeKeys(goOn)
       return { result: ends }
     })
   }
@@ -296,10 +298,9 @@ export class PostgresHome implements Home {
   /** Returns whether the key was blocked by the letter alone, and goes on. */
   async #drop(changes: Changes, { position, key, blocks }: DeadLetter): Promise<boolean> {
     changes.raise([position])
-    const [blocking] = await this.#read(sql.blockingLetters([key]))
-    if (!blocks || blocking.length > 1) return false
+    if (!blocks || (await this.#read(sql.blockingLetters([key], [position])))[0].length > 0) return false
     changes.goOn([key])
-    changes.freeKeys()
+    changes.freeKeys([key])
     return true
   }
 
@@ -308,6 +309,12 @@ export class PostgresHome implements Home {
     if (this.#hold.counts.events + this.#hold.counts.deadEvents === 0) return []
     const [rows] = await this.#read(sql.firstEvents(limit, after))
     return sql.eventsIn(rows)
+  }
+
+  async passEvents(topics: readonly string[], after: number, spanMax: number): Promise<number> {
+    const last = Math.min(after + spanMax, this.#hold.counts.lastEvent)
+    const [[other]] = await this.#read(sql.otherEvent(topics, after, last))
+    return Math.max(after, other === undefined ? last : Number(other['n']) - 1)
   }
 
   forgetEvents(numbers: readonly number[]): Promise<void> {

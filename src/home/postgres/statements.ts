@@ -1,13 +1,16 @@
 /**
  * The statements of a home in PostgreSQL, as parts of a message. Keys stand in the tables as JSON, since PostgreSQL
  * keeps no zero character. `databases/postgres/own-schema.ts` puts the schema that the tables have in place of `headrace`.
+ *
+ * What waits grows from nothing to millions of rows faster than its statistics change. So a statement that looks for
+ * commands, dead letters or events is planned each time, and only one index gives its order (`cost.long.test.ts`).
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
 import { arrayOf } from '../../databases/postgres/values.ts'
 import type { DeadItem } from '../../queue/feed-contract.ts'
-import type { BlockedKey, DeadLetter, Entry, KnownId, QueuedEvent, StoredEvent } from '../contract.ts'
-import { type DeadEvent, deadItemOf, isDeadIn, keptEvent } from '../dead-events.ts'
+import type { BlockedKey, DeadLetter, Entry, KnownId, ParkedPage, QueuedEvent, StoredEvent } from '../contract.ts'
+import { type DeadEvent, deadItemOf, headOf, isDeadIn, keptEvent } from '../dead-events.ts'
 import { textOf, type Turns } from './turns.ts'
 
 type Value = string | number | boolean | null
@@ -20,6 +23,8 @@ const part = (rows: boolean, text: string, values: readonly Value[]): Part => ({
 })
 export const ask = (text: string, ...values: readonly Value[]): Part => part(true, text, values)
 export const write = (text: string, ...values: readonly Value[]): Part => part(false, text, values)
+/** Planned each time: a plan that was kept from a small table reads a large one whole. */
+const seek = (text: string, ...values: readonly Value[]): Part => ({ ...ask(text, ...values), keep: false })
 export const list = (values: Iterable<SqlValue>): string => arrayOf(values, 'headrace')
 export const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string => list(items.map(value))
 
@@ -136,34 +141,47 @@ export function knownIn(rows: readonly Row[]): Map<string, KnownId & { readonly 
   )
 }
 
-/** The first of them, up to a number and a size, and at least one. */
-const upTo = (where: string): string => `select entry from (
+/** The first of these commands, up to a number and a size, and at least one. */
+const upTo = (commands: string): string => `select entry from (
   select entry, position, units, sum(units) over (order by position) as sum
-  from (select entry, position, units from headrace.headrace_command where ${where} order by position limit $2) as first
+  from (select entry, position, units from ${commands} limit $2) as first
 ) as summed where sum <= $3 or sum = units order by position`
 
+/** Rows of a key in the order of its index. With `=` the planner may walk the primary key instead, through the rows of all keys. */
+const ofKey = (key: string): string => `key between ${key} and ${key} order by key, position`
+
 export const waitingPast = (after: number, limit: number, bytesMax: number): Part =>
-  ask(upTo('position > $1 and not parked'), after, limit, bytesMax)
+  seek(upTo('headrace.headrace_command where position + 0 > $1::bigint and not parked order by position + 0'), after, limit, bytesMax)
 
-export const parkedOf = (keys: readonly string[], limit: number, bytesMax: number): Part =>
-  ask(upTo('key = any($1::text[]) and parked'), list(keys.map(keyText)), limit, bytesMax)
+/**
+ * The planner cannot see the inner limit, so it never sorts all commands of a key that it takes for few. It sees
+ * the outer one, so it never takes the statement for costly and compiles it, which takes longer than a batch.
+ */
+export const parkedOf = ({ keys, keyLimit, limit, bytesMax }: ParkedPage): Part =>
+  seek(
+    upTo(`unnest($1::text[]) as due (wanted) cross join lateral (select * from (
+  select * from headrace.headrace_command where parked and ${ofKey('wanted')} limit (select $4::bigint)
+) as hidden limit $4) as own order by position`),
+    list(keys.map(keyText)),
+    limit,
+    bytesMax,
+    keyLimit,
+  )
 
-export const oldest = (): Part => ask('select entry from headrace.headrace_command order by position limit 1')
+export const oldest = (): Part => seek('select entry from headrace.headrace_command order by position limit 1')
 
-/** By the names of `Counts`. */
+/** By the names of `Counts`. It reads each table once. */
 export const counts = (): Part =>
-  ask(`select
-  (select count(*) from headrace.headrace_command) as "waiting",
-  (select coalesce(sum(units), 0)::bigint from headrace.headrace_command) as "waitingBytes",
-  (select count(*) from headrace.headrace_command where parked) as "parked",
-  (select count(*) from headrace.headrace_dead_letter) as "dead",
-  count(*) filter (where not (${isDeadIn('event')})) as "events",
-  count(*) filter (where ${isDeadIn('event')}) as "deadEvents",
-  (select coalesce(max(n), 0) from headrace.headrace_event) as "lastEvent"
-from headrace.headrace_event`)
+  seek(`select * from
+  (select count(*) as "waiting", coalesce(sum(units), 0)::bigint as "waitingBytes", count(*) filter (where parked) as "parked"
+    from headrace.headrace_command) as commands,
+  (select count(*) as "blockedKeys" from headrace.headrace_blocked_key) as keys,
+  (select count(*) as "dead" from headrace.headrace_dead_letter) as letters,
+  (select count(*) filter (where not (${isDeadIn('event')})) as "events", count(*) filter (where ${isDeadIn('event')}) as "deadEvents",
+    coalesce(max(n), 0) as "lastEvent" from headrace.headrace_event) as events`)
 
 export const commandsAt = (positions: readonly number[]): Part =>
-  ask('select entry from headrace.headrace_command where position = any($1::bigint[]) order by position', list(positions))
+  seek('select entry from headrace.headrace_command where position = any($1::bigint[]) order by position', list(positions))
 
 export function entriesIn(rows: readonly Row[]): Entry[] {
   return rows.map(({ entry }) => JSON.parse(String(entry)) as Entry)
@@ -184,16 +202,17 @@ from unnest($1::bigint[], $2::text[], $3::text[], $5::text[], $6::bigint[], $7::
   )
 
 export const takeCommands = (positions: readonly number[]): Part =>
-  ask('delete from headrace.headrace_command where position = any($1::bigint[]) returning parked, units', list(positions))
+  seek('delete from headrace.headrace_command where position = any($1::bigint[]) returning parked, units', list(positions))
 
 // Blocked keys.
 
 const keyText = (key: string): string => JSON.stringify(key)
 
+/** Tells of each key whether it was free: only a row that was updated has an `xmax`. */
 export const block = (blocked: readonly { readonly key: string; readonly retryAt: number | null }[]): Part =>
-  write(
+  ask(
     `insert into headrace.headrace_blocked_key select * from unnest($1::text[], $2::bigint[])
-on conflict (key) do update set retry_at = excluded.retry_at`,
+on conflict (key) do update set retry_at = excluded.retry_at returning xmax = 0 as added`,
     listOf(blocked, ({ key }) => keyText(key)),
     listOf(blocked, ({ retryAt }) => retryAt),
   )
@@ -205,14 +224,28 @@ export const blockFor = (keys: Iterable<string>): Part =>
     list([...new Set(keys)].map(keyText)),
   )
 
-/** A key whose last parked command is gone is free, unless a dead letter blocks it. */
-export const freeEmpty = (): Part =>
-  write(`delete from headrace.headrace_blocked_key as blocked where retry_at is not null
-  and not exists (select 1 from headrace.headrace_command where key = blocked.key and parked)`)
+/**
+ * A key whose last parked command is gone is free, unless a dead letter blocks it. Looks at `keys`, and at the keys
+ * of the commands at the positions `leaving`, which the same commit takes out next. By `ctid`, since the planner
+ * reads the whole table for a list of keys when its statistics know one key or none.
+ */
+export const freeEmpty = (keys: readonly string[], leaving: readonly number[]): Part =>
+  seek(
+    `delete from headrace.headrace_blocked_key where retry_at is not null and ctid = any(array(
+  select (select ctid from headrace.headrace_blocked_key where key between wanted and wanted order by key limit 1)
+  from (select unnest($1::text[])
+    union select (select key from headrace.headrace_command where position = gone) from unnest($2::bigint[]) as gone) as own (wanted)
+  where (select position from headrace.headrace_command where parked and position <> all($2::bigint[]) and ${ofKey('wanted')} limit 1) is null))`,
+    list(keys.map(keyText)),
+    list(leaving),
+  )
 
+/** Reads each table once. A join might be planned as a loop over one table for each row of the other. */
 export const blockedKeys = (): Part =>
-  ask(`select key, retry_at, (select count(*) from headrace.headrace_command where key = blocked.key and parked) as parked
-from headrace.headrace_blocked_key as blocked order by key`)
+  seek(`select key, max(retry_at) as retry_at, sum(parked) as parked from (
+  select key, retry_at, 0 as parked from headrace.headrace_blocked_key
+  union all select key, null, count(*)::integer from headrace.headrace_command where parked group by key
+) as each group by key having min(parked) = 0 order by key`)
 
 export function blockedIn(rows: readonly Row[]): BlockedKey[] {
   return rows.map(({ key, retry_at: retryAt, parked }) => ({
@@ -234,7 +267,7 @@ export const insertLetters = (letters: readonly DeadLetter[]): Part =>
   )
 
 export const letters = (after: number, limit: number, bytesMax = Number.MAX_SAFE_INTEGER): Part =>
-  ask(
+  seek(
     `select letter from (
   select position, letter, sum(octet_length(letter)) over (order by position) - octet_length(letter) as before
   from (select position, letter from headrace.headrace_dead_letter where position > $1 order by position limit $2) page) summed
@@ -244,39 +277,32 @@ where before < $3 order by position`,
     bytesMax,
   )
 
-export const letterBytes = (positions: readonly number[]): Part => ({
-  ...ask(
+export const letterBytes = (positions: readonly number[]): Part =>
+  seek(
     'select position, octet_length(letter) as bytes from headrace.headrace_dead_letter where position = any($1::bigint[])',
     list(positions),
-  ),
-  keep: false,
-})
+  )
 
-export const letterAt = (position: number): Part => ask('select letter from headrace.headrace_dead_letter where position = $1', position)
+export const letterAt = (position: number): Part => seek('select letter from headrace.headrace_dead_letter where position = $1', position)
 
-export const lettersAt = (positions: readonly number[]): Part => ({
-  ...ask('select letter from headrace.headrace_dead_letter where position = any($1::bigint[]) order by position', list(positions)),
-  keep: false,
-})
+export const lettersAt = (positions: readonly number[]): Part =>
+  seek('select letter from headrace.headrace_dead_letter where position = any($1::bigint[]) order by position', list(positions))
 
-/** Dead letters have no index by key, and may be millions: they are read only if a dead letter blocks one of the keys. */
-export const blockingLetters = (keys: readonly string[]): Part => ({
-  ...ask(
-    `select position, key from headrace.headrace_dead_letter where blocks and key = any($1::text[])
-  and exists (select 1 from headrace.headrace_blocked_key where retry_at is null and key = any($1::text[]))`,
-    list(keys.map(keyText)),
-  ),
-  keep: false,
-})
+/** For each of these keys, one of the dead letters that still block it when those at the positions `leaving` are gone. */
+export const blockingLetters = (keys: readonly string[], leaving: readonly number[]): Part =>
+  seek(
+    `select position, key from unnest($1::text[]) as given (wanted) cross join lateral (
+  select position, key from headrace.headrace_dead_letter where blocks and position <> all($2::bigint[]) and ${ofKey('wanted')} limit 1) as own`,
+    list([...new Set(keys)].map(keyText)),
+    list(leaving),
+  )
 
 export function blockingIn(rows: readonly Row[]): Pick<DeadLetter, 'position' | 'key'>[] {
   return rows.map(({ position, key }) => ({ position: Number(position), key: JSON.parse(String(key)) as string }))
 }
 
-export const deleteLetters = (positions: readonly number[]): Part => ({
-  ...write('delete from headrace.headrace_dead_letter where position = any($1::bigint[])', list(positions)),
-  keep: false,
-})
+export const deleteLetters = (positions: readonly number[]): Part =>
+  seek('delete from headrace.headrace_dead_letter where position = any($1::bigint[])', list(positions))
 
 export function lettersIn(rows: readonly Row[]): DeadLetter[] {
   return rows.map(({ letter }) => JSON.parse(String(letter)) as DeadLetter)
@@ -290,17 +316,27 @@ export const insertEvents = (first: number, events: readonly StoredEvent[]): Par
   )
 
 export const firstEvents = (limit: number, after: number): Part =>
-  ask('select n, event from headrace.headrace_event where n > $2 order by n limit $1', limit, after)
+  seek('select n, event from headrace.headrace_event where n > $2 order by n limit $1', limit, after)
+
+/** The first event in a span of numbers that is not of these topics, or is set aside. */
+export const otherEvent = (topics: readonly string[], after: number, last: number): Part =>
+  seek(
+    `select n from (select n, event from headrace.headrace_event where n > $2 and n <= $3 order by n offset 0) as span
+where split_part(substr(event, 1, 300), ',', 1) <> all($1::text[]) order by n limit 1`,
+    list(topics.map(headOf)),
+    after,
+    last,
+  )
 
 export const forgetEvents = (numbers: readonly number[]): Part =>
-  ask('delete from headrace.headrace_event where n = any($1::bigint[]) returning 1', list(numbers))
+  seek('delete from headrace.headrace_event where n = any($1::bigint[]) returning 1', list(numbers))
 
 export function eventsIn(rows: readonly Row[]): QueuedEvent[] {
   return rows.map(({ n, event }) => ({ n: Number(n), ...(JSON.parse(String(event)) as StoredEvent) }))
 }
 
 export const eventsAt = (numbers: readonly number[]): Part =>
-  ask(`select n, ${isDeadIn('event')} as dead from headrace.headrace_event where n = any($1::bigint[])`, list(numbers))
+  seek(`select n, ${isDeadIn('event')} as dead from headrace.headrace_event where n = any($1::bigint[])`, list(numbers))
 
 /** Those of the events that home has on the other side than they are given on, by the rows of `eventsAt`. */
 export function markable(events: readonly QueuedEvent[], rows: readonly Row[]): QueuedEvent[] {
@@ -317,8 +353,9 @@ export const reinsertEvents = (events: readonly QueuedEvent[]): Part =>
 
 /** Without their bodies, which may be large. Within a text of JSON every quote is escaped. */
 export const deadEvents = (after: number, limit: number): Part =>
-  ask(
-    `select n, split_part(event, ',"headers":', 1) || '}' as head from headrace.headrace_event where n > $1 and ${isDeadIn('event')} order by n limit $2`,
+  seek(
+    `select n, split_part(event, ',"headers":', 1) || '}' as head from headrace.headrace_event
+where n + 0 > $1::bigint and ${isDeadIn('event')} order by n + 0 limit $2`,
     after,
     limit,
   )

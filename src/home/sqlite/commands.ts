@@ -5,7 +5,7 @@
  */
 import { crc32 } from 'node:zlib'
 import { hash53 } from '../../std/hash.ts'
-import type { BlockedKey, Entry, KnownId } from '../contract.ts'
+import type { BlockedKey, Entry, KnownId, ParkedPage } from '../contract.ts'
 import { damaged, sealed, unsealed } from './checked.ts'
 import type { AppFile } from './file.ts'
 import { IdIndex } from './id-index.ts'
@@ -18,10 +18,13 @@ interface CommandRow {
   readonly crc: number
 }
 
-interface Reading {
-  readonly limit: number
-  readonly bytesMax: number
-}
+/** Commands that a start reads at once, and the bytes of each: a larger one is read alone. */
+const pageRows = 500
+const pagedBytesMax = 16 * 1024
+
+/** The positions of the first parked commands of each key. */
+const firstOfKeys = `select own.position from json_each(?) as due cross join headrace_command as own
+  where own.position in (select position from headrace_command where parked = 1 and key = due.value order by position limit ?)`
 
 export class Commands {
   readonly #file: AppFile
@@ -30,13 +33,27 @@ export class Commands {
   waiting = 0
   waitingBytes = 0
   parked = 0
+  blockedCount: number
 
   /** Counts what waits, and checks every checksum. Throws 'data-corrupt'. */
   constructor(file: AppFile, identity: string) {
     this.#file = file
     this.#seed = crc32(identity)
-    const rows = file.run('select position, key, parked, entry, crc from headrace_command').iterate() as Iterable<CommandRow>
-    for (const row of rows) this.#count(this.#entryOf(row), row.parked)
+    // In pages of arrays, which take less than half the time of single rows as objects.
+    const page = file.run(
+      `select position, key, parked, iif(octet_length(entry) <= ${pagedBytesMax}, entry, null), crc
+       from headrace_command where position > ? order by position limit ${pageRows}`,
+    )
+    page.setReturnArrays(true)
+    for (let after = Number.MIN_SAFE_INTEGER, isFull = true; isFull; ) {
+      const rows = page.all(after) as unknown as [number, string, number, string | null, number][]
+      for (const [position, key, parked, entry, crc] of rows) {
+        this.#count(entry === null ? (this.at(position) as Entry) : this.#entryOf({ position, key, parked, entry, crc }), parked)
+        after = position
+      }
+      isFull = rows.length === pageRows
+    }
+    this.blockedCount = (file.run('select count(*) as n from headrace_blocked_key').get() as { n: number }).n
   }
 
   /** Puts commands that are new to home, or that were taken out in this transaction. */
@@ -70,16 +87,16 @@ export class Commands {
   }
 
   /** Waiting commands past `after` that are not parked. */
-  read({ after, limit, bytesMax }: Reading & { readonly after: number }): Entry[] {
-    return this.#listed('position > ? and parked = 0', after, limit, bytesMax)
+  read({ after, limit, bytesMax }: { readonly after: number; readonly limit: number; readonly bytesMax: number }): Entry[] {
+    return this.#listed('position > ? and parked = 0', [after], limit, bytesMax)
   }
 
-  readParked({ keys, limit, bytesMax }: Reading & { readonly keys: readonly string[] }): Entry[] {
-    return this.#listed('parked = 1 and key in (select value from json_each(?))', JSON.stringify(keys), limit, bytesMax)
+  readParked({ keys, keyLimit, limit, bytesMax }: ParkedPage): Entry[] {
+    return this.#listed(`position in (${firstOfKeys})`, [JSON.stringify(keys), keyLimit], limit, bytesMax)
   }
 
   at(position: number): Entry | null {
-    return this.#listed('position = ?', position, 1, 0)[0] ?? null
+    return this.#listed('position = ?', [position], 1, 0)[0] ?? null
   }
 
   find(id: string): Entry | null {
@@ -98,33 +115,26 @@ export class Commands {
   }
 
   oldestAcceptedAt(): number | null {
-    return this.#listed('position > ?', 0, 1, 0)[0]?.acceptedAt ?? null
+    return this.#listed('position > ?', [0], 1, 0)[0]?.acceptedAt ?? null
   }
 
   block(key: string, retryAt: number | null): void {
-    this.#file
-      .run('insert into headrace_blocked_key (key, retry_at) values (?, ?) on conflict (key) do update set retry_at = excluded.retry_at')
-      .run(key, retryAt)
+    this.blockFor(key)
+    this.#file.run('update headrace_blocked_key set retry_at = ? where key = ?').run(retryAt, key)
   }
 
   /** Blocks a key for the commands that were parked now, unless it waits already. */
   blockFor(key: string): void {
-    this.#file.run('insert into headrace_blocked_key (key, retry_at) values (?, 0) on conflict (key) do nothing').run(key)
+    const insert = this.#file.run('insert into headrace_blocked_key (key, retry_at) values (?, 0) on conflict (key) do nothing')
+    if (insert.run(key).changes > 0) this.#file.afterCommit(() => this.blockedCount++)
   }
 
   /** A key whose last parked command is gone is free, unless a dead letter blocks it. */
   freeIfEmpty(key: string): void {
-    this.#file
-      .run(
-        'delete from headrace_blocked_key where key = ? and retry_at is not null and not exists (select 1 from headrace_command where parked = 1 and key = headrace_blocked_key.key)',
-      )
-      .run(key)
-  }
-
-  /** Whether a dead letter blocks one of these keys. */
-  anyHeld(keys: readonly string[]): boolean {
-    const held = this.#file.run('select 1 from headrace_blocked_key where retry_at is null and key in (select value from json_each(?))')
-    return held.get(JSON.stringify(keys)) !== undefined
+    const free = this.#file.run(
+      'delete from headrace_blocked_key where key = ? and retry_at is not null and not exists (select 1 from headrace_command where parked = 1 and key = headrace_blocked_key.key)',
+    )
+    if (free.run(key).changes > 0) this.#file.afterCommit(() => this.blockedCount--)
   }
 
   blockedKeys(): BlockedKey[] {
@@ -137,10 +147,6 @@ export class Commands {
     return rows.map(({ key, retry_at: retryAt, parked }) => ({ key, retryAt, parked }))
   }
 
-  get blockedCount(): number {
-    return (this.#file.run('select count(*) as n from headrace_blocked_key').get() as { n: number }).n
-  }
-
   #count({ id, position, input }: Entry, parked: number): void {
     this.#ids.add(this.#hash(id), position)
     this.waiting += 1
@@ -148,10 +154,10 @@ export class Commands {
     this.parked += parked
   }
 
-  #listed(where: string, value: string | number, limit: number, bytesMax: number): Entry[] {
+  #listed(where: string, values: readonly (string | number)[], limit: number, bytesMax: number): Entry[] {
     const rows = this.#file
       .run(`select position, key, parked, entry, crc from headrace_command where ${where} order by position limit ?`)
-      .iterate(value, limit) as Iterable<CommandRow>
+      .iterate(...values, limit) as Iterable<CommandRow>
     const entries: Entry[] = []
     let bytes = 0
     for (const row of rows) {

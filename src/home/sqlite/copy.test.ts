@@ -151,7 +151,9 @@ describe('a backup', () => {
     await home.trying(1)
     const { home: again } = await restored(await backUp(dataDir), ['left'])
     expect(again.interrupted).toBe(false)
-    expect(await again.parked({ keys: [entryOf(1).key], limit: 9, bytesMax: 1e6 })).toMatchObject([{ position: 1, attempts: 0, kills: 1 }])
+    expect(await again.parked({ keyLimit: 10, keys: [entryOf(1).key], limit: 9, bytesMax: 1e6 })).toMatchObject([
+      { position: 1, attempts: 0, kills: 1 },
+    ])
     expect(await again.read({ after: 0, limit: 9, bytesMax: 1e6 })).toMatchObject([{ position: 2 }])
   })
 

@@ -1,7 +1,7 @@
 /** Events that commands emitted, until their queue has them; in the order of the commits. */
 import type { DeadItem } from '../../queue/feed-contract.ts'
 import type { QueuedEvent, StoredEvent } from '../contract.ts'
-import { type DeadEvent, deadItemOf, isDeadIn, keptEvent } from '../dead-events.ts'
+import { type DeadEvent, deadItemOf, headOf, isDeadIn, keptEvent } from '../dead-events.ts'
 import { sealed, unsealed } from './checked.ts'
 import type { AppFile } from './file.ts'
 
@@ -18,7 +18,10 @@ export class Events {
   constructor(file: AppFile) {
     this.#file = file
     const { size, dead, last } = file
-      .run(`select count(*) as size, count(*) filter (where ${isDead}) as dead, coalesce(max(n), 0) as last from headrace_event`)
+      .run(
+        `select (select count(*) from headrace_event) as size, (select count(*) from headrace_event where ${isDead}) as dead,
+         (select coalesce(max(n), 0) from headrace_event) as last`,
+      )
       .get() as { size: number; dead: number; last: number }
     this.size = size - dead
     this.deadSize = dead
@@ -44,6 +47,17 @@ export class Events {
       crc: number
     }[]
     return rows.map(({ n, event, crc }) => ({ n, ...unsealed<StoredEvent>(this.#file, `the event ${n}`, event, crc) }))
+  }
+
+  pass(topics: readonly string[], after: number, spanMax: number): number {
+    const last = Math.min(after + spanMax, this.#last)
+    const other = this.#file
+      .run(
+        `select n from headrace_event where n > ? and n <= ?
+         and substr(event, 1, instr(event, ',') - 1) not in (select value from json_each(?)) order by n limit 1`,
+      )
+      .get(after, last, JSON.stringify(topics.map(headOf))) as { n: number } | undefined
+    return Math.max(after, other === undefined ? last : other.n - 1)
   }
 
   forget(numbers: readonly number[]): void {

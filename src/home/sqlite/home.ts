@@ -142,6 +142,10 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.events.list(limit, after))
   }
 
+  async passEvents(topics: readonly string[], after: number, spanMax: number): Promise<number> {
+    return this.#commits.read(() => this.#records.events.pass(topics, after, spanMax))
+  }
+
   forgetEvents(numbers: readonly number[]): Promise<void> {
     return this.#commits.write(() => this.#records.events.forget(numbers))
   }

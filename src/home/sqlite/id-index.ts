@@ -1,35 +1,57 @@
 /**
- * Where ids are kept, by their hash: open addressing with linear probing.
+ * Where the ids of waiting commands are kept, by their hash: open addressing with linear probing.
  *
  * Ids come in random order, and a b-tree over them touches one page per id: with
- * a unique index on disk, outcomes are written at a tenth of the speed of a
+ * a unique index on disk, rows are written at a tenth of the speed of a
  * plain append. So ids are found through this table in memory. It takes 12 bytes
  * a slot, and is at most two thirds full. Two ids may share a hash: a lookup
  * gives every row whose hash is the same, and the caller compares ids.
+ *
+ * The table has parts that grow and shrink by themselves, since to build one anew holds the event loop.
  */
 const empty = 0
 const removed = -1
 const nothing: readonly number[] = []
 
+/** The high bits of a hash choose the part, and the low bits the slot. */
+const partBits = 8
+const slotsMin = 16
+
 export class IdIndex {
-  #hashes = new Uint32Array(1024)
+  readonly #parts = Array.from({ length: 2 ** partBits }, () => new Part())
+
+  /** `hash` has 32 bits. */
+  add(hash: number, row: number): void {
+    this.#partOf(hash).add(hash, row)
+  }
+
+  /** The rows of all ids with this hash; usually none or one. */
+  find(hash: number): readonly number[] {
+    return this.#partOf(hash).find(hash)
+  }
+
+  remove(hash: number, row: number): void {
+    this.#partOf(hash).remove(hash, row)
+  }
+
+  #partOf(hash: number): Part {
+    return this.#parts[hash >>> (32 - partBits)] as Part
+  }
+}
+
+class Part {
+  #hashes = new Uint32Array(slotsMin)
   /** Numbers of rows, from 1 on. */
-  #rows = new Float64Array(1024)
+  #rows = new Float64Array(slotsMin)
   #live = 0
   /** Slots that are not empty: the live and the removed ones. */
   #used = 0
 
-  get size(): number {
-    return this.#live
-  }
-
-  /** `hash` has 32 bits. */
   add(hash: number, row: number): void {
     if ((this.#used + 1) * 3 > this.#rows.length * 2) this.#rebuild()
     this.#put(hash, row)
   }
 
-  /** The rows of all ids with this hash; usually none or one. */
   find(hash: number): readonly number[] {
     const last = this.#rows.length - 1
     let found: number[] | null = null
@@ -47,6 +69,7 @@ export class IdIndex {
       if (this.#hashes[slot] !== hash || this.#rows[slot] !== row) continue
       this.#rows[slot] = removed
       this.#live -= 1
+      if (this.#rows.length > slotsMin && this.#live * 16 < this.#rows.length) this.#rebuild()
       return
     }
   }
@@ -63,7 +86,8 @@ export class IdIndex {
 
   #rebuild(): void {
     const [hashes, rows] = [this.#hashes, this.#rows]
-    const slots = this.#live * 3 > rows.length ? rows.length * 2 : rows.length
+    let slots = slotsMin
+    while (slots < (this.#live * 5) / 2) slots *= 2
     this.#hashes = new Uint32Array(slots)
     this.#rows = new Float64Array(slots)
     this.#live = 0

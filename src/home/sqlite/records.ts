@@ -76,8 +76,7 @@ export class Records {
     const { ends, parked, goOn } = planRedrive(letters, {
       outcomes: this.outcomes.find(letters.map(({ id }) => id)),
       waits: (id) => this.commands.find(id) !== null,
-      // Dead letters have no index by key, and may be millions.
-      blocking: this.commands.anyHeld(keys) ? this.dead.blocking(keys) : [],
+      blocking: this.dead.blocking(keys),
     })
     this.outcomes.forget(parked.map(({ id }) => id))
     for (const { position } of letters) this.dead.delete(position)

@@ -54,6 +54,12 @@ create table headrace_decision (
 ) without rowid;
 create table headrace_place (name text primary key not null, file text) without rowid;`
 
+/** Find the few among the many that wait. */
+const waitingIndexes = `
+create index headrace_command_ready on headrace_command (position) where parked = 0;
+create index headrace_dead_letter_blocking on headrace_dead_letter (key) where blocks = 1;
+create index headrace_event_dead on headrace_event (n) where substr(event, 1, 11) = '{"refusal":';`
+
 /** A new file gets its version with its first mark. */
 const inMark: VersionRecord = {
   table: 'headrace_home',
@@ -66,7 +72,7 @@ export const homeTables: Tables = {
   steps: [
     { version: 1, sql: markOfVersion1 + recordsOfVersion1 },
     // New pages have longer fingerprints (id-pages.ts).
-    { version: 2, sql: 'alter table headrace_id_page add column bits integer;' },
+    { version: 2, sql: `alter table headrace_id_page add column bits integer;${waitingIndexes}` },
   ],
   record: inMark,
   newerCode: 'data-version',

@@ -3,7 +3,8 @@
  *
  * Home is read once, from the first event to the newest, since reading takes the thread
  * that applies commands. Each topic has its first events in memory. When they are too many,
- * the others stay in home, and are read again from where the topic stopped.
+ * the others stay in home, and are read again from where the topic stopped. A backlog of
+ * such topics is passed without being read, so that other topics do not wait for it after a start.
  */
 import type { Home, QueuedEvent } from '../../home/contract.ts'
 import type { Feed, Page, Refused } from '../../queue/feed-contract.ts'
@@ -14,8 +15,10 @@ const readCharactersMax = 4 * 1024 ** 2
 /** The same for what one topic has in memory. */
 const lineMax = 1_000
 const lineCharactersMax = 4 * 1024 ** 2
+/** Events that are passed at once. */
+const passMax = 10_000
 
-export type EventHome = Pick<Home, 'events' | 'forgetEvents' | 'markEvents'>
+export type EventHome = Pick<Home, 'events' | 'passEvents' | 'forgetEvents' | 'markEvents'>
 
 /** The first events of a topic. */
 interface Line {
@@ -35,6 +38,8 @@ export class EventFeed implements Feed<QueuedEvent> {
   /** The last event that was read. */
   #read = 0
   #readMax = readMax
+  /** The last read has found as many events as it has asked for. */
+  #hasBacklog = false
 
   /** `counted` hears how many more events wait, or fewer. */
   constructor(home: EventHome, declared: ReadonlySet<string>, counted: (more: number) => void) {
@@ -79,7 +84,10 @@ export class EventFeed implements Feed<QueuedEvent> {
 
   /** Takes the events that nobody has read yet. False when there are none. */
   async #readOn(): Promise<boolean> {
+    if (this.#hasBacklog && (await this.#pass())) return true
+    const limit = this.#readMax
     const events = await this.#after(this.#read)
+    this.#hasBacklog = events.length === limit
     // Before any later event of their topic is taken. The next page reads them again.
     const declaredAgain = events.filter(({ topic, refusal }) => refusal?.code === 'topic-unknown' && this.#declared.has(topic))
     if (declaredAgain.length > 0) await this.redrive(declaredAgain)
@@ -90,6 +98,15 @@ export class EventFeed implements Feed<QueuedEvent> {
         if (line.behind === null) take(line, event)
       }
     return events.length > 0
+  }
+
+  /** Passes events that their topics will read again. True when there may be more of those. */
+  async #pass(): Promise<boolean> {
+    const topics = [...this.#lines].flatMap(([topic, { behind }]) => (behind === null ? [] : [topic]))
+    if (topics.length === 0) return false
+    const before = this.#read
+    this.#read = await this.#home.passEvents(topics, before, passMax)
+    return this.#read === before + passMax
   }
 
   async #catchUp(topic: string, line: Line, behind: number): Promise<void> {

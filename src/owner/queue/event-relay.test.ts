@@ -10,11 +10,13 @@ import { EventRelay } from './event-relay.ts'
 
 const eventOf = (n: number, topic: string): QueuedEvent => ({ n, topic, key: 'a', id: `${n}`, headers: '{}', body: '1', at: 1 })
 const markEvents = async (): Promise<number> => 0
+const passEvents: EventHome['passEvents'] = async (_topics, after) => after
 
 it('forgets each event that is published, also one that is published while others are forgotten', async () => {
   let events = [eventOf(1, 'quick'), eventOf(2, 'slow')]
   const forgetting: Deferred<void>[] = []
   const home: EventHome = {
+    passEvents,
     markEvents,
     events: async (limit, after = 0) => events.filter(({ n }) => n > after).slice(0, limit),
     async forgetEvents(numbers) {
@@ -58,6 +60,7 @@ it('forgets each event that is published, also one that is published while other
 it('lets no event pass an earlier one of its key that has failed', async () => {
   let events = [eventOf(1, 'placed')]
   const home: EventHome = {
+    passEvents,
     markEvents,
     events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
     async forgetEvents(numbers) {
@@ -86,7 +89,12 @@ it('lets no event pass an earlier one of its key that has failed', async () => {
 it('lets the event loop turn while it sets a backlog aside', async () => {
   const events = Array.from({ length: 1_500 }, (_, n) => eventOf(n + 1, 'removed'))
   let waiting = events.length
-  const home: EventHome = { events: async (limit, after = 0) => events.slice(after, after + limit), async forgetEvents() {}, markEvents }
+  const home: EventHome = {
+    passEvents,
+    events: async (limit, after = 0) => events.slice(after, after + limit),
+    async forgetEvents() {},
+    markEvents,
+  }
   const turned = new Promise((resolve) => setImmediate(() => resolve(waiting)))
   const relay = await EventRelay.open({ app: 'shop', target: null, mayRefuse: true }, home, (more) => {
     waiting += more
@@ -99,6 +107,7 @@ it('lets the event loop turn while it sets a backlog aside', async () => {
 it('publishes an event whose redrive had its effect, and failed', async () => {
   let events: QueuedEvent[] = [{ ...eventOf(1, 'placed'), refusal: { code: 'message-too-large', message: '', diedAt: 1 } }]
   const home: EventHome = {
+    passEvents,
     events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
     async forgetEvents() {
       events = []
@@ -121,6 +130,7 @@ describe('while the queue of the events cannot be opened', () => {
     const published: string[] = []
     let events = [eventOf(1, 'placed')]
     const home: EventHome = {
+      passEvents,
       markEvents,
       events: async (_limit, after = 0) => events.filter(({ n }) => n > after),
       async forgetEvents() {
@@ -158,6 +168,7 @@ describe('while the queue of the events cannot be opened', () => {
       events: async (_limit: number, after = 0) => (after === 0 ? [eventOf(1, 'placed')] : []),
       async forgetEvents() {},
       markEvents,
+      passEvents,
     }
     vi.useFakeTimers({ toFake: ['setTimeout'] })
     onTestFinished(() => void vi.useRealTimers())

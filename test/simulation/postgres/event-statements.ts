@@ -18,6 +18,18 @@ know(
     return rowsOf('n:int event:text', events.sort((a, b) => Number(a['n']) - Number(b['n'])).slice(0, Number(limit)))
   }),
 )
+know(
+  home.otherEvent([], 0, 0),
+  atOnce((session, [heads, after, last]) => {
+    const others = session
+      .all('headrace_event')
+      .filter(
+        ({ n, event }) =>
+          Number(n) > Number(after) && Number(n) <= Number(last) && !list(heads).includes(String(event).split(',')[0] ?? ''),
+      )
+    return rowsOf('n:int', others.sort((a, b) => Number(a['n']) - Number(b['n'])).slice(0, 1))
+  }),
+)
 know(home.forgetEvents([]), function* (session, [numbers]) {
   const gone: Row[] = []
   for (const n of list(numbers)) if ((yield* session.change('headrace_event', Number(n), () => null)) !== null) gone.push({ '?column?': 1 })

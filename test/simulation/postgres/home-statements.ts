@@ -135,10 +135,15 @@ know(
   }),
 )
 know(
-  home.parkedOf([], 0, 0),
-  atOnce((session, [keys, limit, bytesMax]) => {
-    const wanted = new Set(list(keys))
-    const parked = commands(session).filter((row) => row['parked'] === true && wanted.has(String(row['key'])))
+  home.parkedOf({ keys: [], keyLimit: 0, limit: 0, bytesMax: 0 }),
+  atOnce((session, [keys, limit, bytesMax, keyLimit]) => {
+    const room = new Map(list(keys).map((key) => [key, Number(keyLimit)]))
+    const parked = commands(session).filter((row) => {
+      const left = room.get(String(row['key'])) ?? 0
+      if (row['parked'] !== true || left === 0) return false
+      room.set(String(row['key']), left - 1)
+      return true
+    })
     return upTo(parked, limit, bytesMax)
   }),
 )
@@ -151,11 +156,12 @@ know(
   atOnce((session) => {
     const waiting = commands(session)
     const events = session.all('headrace_event')
-    return rowsOf('waiting:int waitingBytes:int parked:int dead:int events:int deadEvents:int lastEvent:int', [
+    return rowsOf('waiting:int waitingBytes:int parked:int blockedKeys:int dead:int events:int deadEvents:int lastEvent:int', [
       {
         waiting: waiting.length,
         waitingBytes: waiting.reduce((sum, { units }) => sum + Number(units), 0),
         parked: waiting.filter(({ parked }) => parked).length,
+        blockedKeys: session.all('headrace_blocked_key').length,
         dead: session.all('headrace_dead_letter').length,
         events: events.length,
         // Every event of a simulation can go out.

@@ -1,25 +1,37 @@
 /** The statements of src/home/postgres/statements.ts: blocked keys, dead letters, and what batches made old. */
 import * as home from '../../../dist/home/postgres/statements.js'
 import { atOnce, done, know, rowsOf, whole } from './statement.ts'
-import { list } from './wire.ts'
+import { list, type Row } from './wire.ts'
 
 know(home.block([]), function* (session, [keys, times]) {
   const at = list(times)
+  const rows: Row[] = []
   for (const [i, key] of list(keys).entries()) {
     const row = { key, retry_at: at[i] === 'NULL' ? null : whole(at[i]) }
-    yield* session.insert('headrace_blocked_key', key, row, '', () => row)
+    let added = true
+    yield* session.insert('headrace_blocked_key', key, row, '', () => {
+      added = false
+      return row
+    })
+    rows.push({ added })
   }
-  return done('INSERT 0', at.length)
+  return rowsOf('added:bool', rows, `INSERT 0 ${rows.length}`)
 })
 know(home.blockFor([]), function* (session, [keys]) {
-  for (const key of list(keys)) yield* session.insert('headrace_blocked_key', key, { key, retry_at: 0 }, '', () => null)
-  return done('INSERT 0', 1)
+  let added = 0
+  for (const key of list(keys)) if (yield* session.insert('headrace_blocked_key', key, { key, retry_at: 0 }, '', () => null)) added += 1
+  return done('INSERT 0', added)
 })
-know(home.freeEmpty(), function* (session) {
-  const parked = new Set(session.all('headrace_command').flatMap((row) => (row['parked'] === true ? [row['key']] : [])))
-  for (const { key, retry_at: retryAt } of session.all('headrace_blocked_key'))
-    if (retryAt !== null && !parked.has(key)) yield* session.change('headrace_blocked_key', String(key), () => null)
-  return done('DELETE', 0)
+know(home.freeEmpty([], []), function* (session, [keys, positions]) {
+  const leaving = new Set(list(positions).map(Number))
+  const wanted = new Set(list(keys))
+  const commands = session.all('headrace_command')
+  for (const { position, key } of commands) if (leaving.has(Number(position))) wanted.add(String(key))
+  for (const { position, key, parked } of commands) if (parked === true && !leaving.has(Number(position))) wanted.delete(String(key))
+  let freed = 0
+  for (const key of wanted)
+    if ((yield* session.change('headrace_blocked_key', key, (row) => (row['retry_at'] === null ? undefined : null))) !== null) freed += 1
+  return done('DELETE', freed)
 })
 know(
   home.blockedKeys(),

@@ -1,0 +1,153 @@
+/** A statement about what waits costs what it touches, whatever else waits and whatever the planner believes. Counted in rows. */
+import pg from 'pg'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import type { Part } from '../../connections/postgres/flight.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import { commitOf, deadOf, entryOf, recordOf } from '../harness.ts'
+import { Changes } from './changes.ts'
+import { opened, store } from './database-harness.ts'
+import * as sql from './statements.ts'
+
+const missing = serverMissing('postgres')
+const backlog = 20_000
+/** Of one statement. A walk over a backlog, or over one of its ten long keys, reads more. */
+const rowsMax = 200
+const tables = ['command', 'blocked_key', 'dead_letter', 'event'].map((name) => `headrace.headrace_${name}`)
+const analyze = `analyze ${tables.join(', ')}`
+
+const readSoFar = `select sum(pg_stat_get_xact_tuples_returned(oid))::integer as rows
+  from pg_class where relname ~ '^headrace_(command|blocked_key|dead_letter|event)'`
+
+const counts = { waiting: 1, waitingBytes: 1, parked: 1, blockedKeys: 1, dead: 1, events: 1, deadEvents: 1, lastEvent: 2 * backlog }
+const some = [1, 2, 3, backlog / 2, backlog]
+
+function partsOf(change: (changes: Changes) => void): Part[] {
+  const changes = new Changes(counts)
+  change(changes)
+  return changes.parts
+}
+
+const calls: Record<string, readonly Part[]> = {
+  'a batch of other keys': [sql.knownAmong(['a', 'b']), ...partsOf((changes) => changes.record(recordOf({})))],
+  'a batch of parked commands': partsOf((changes) =>
+    changes.record(recordOf({ done: some, parked: [entryOf(4)], blocked: [{ key: 'k', retryAt: 1 }] })),
+  ),
+  'commands that are not parked': [sql.waitingPast(0, 10, 1e9)],
+  'commands of due keys': [sql.parkedOf({ keys: ['long-1', 'long-9', 'short-19000', 'none'], keyLimit: 20, limit: 60, bytesMax: 1e9 })],
+  'the oldest command': [sql.oldest()],
+  'a try': [sql.commandsAt(some)],
+  'a list of letters': [sql.letters(backlog / 2, 10), sql.letterAt(7), sql.letterBytes(some)],
+  'a redrive': [
+    sql.lettersAt(some),
+    sql.blockingLetters(['long-1', 'short-19000', 'none'], some),
+    ...partsOf((changes) => {
+      changes.raise(some)
+      changes.goOn(['long-1', 'long-9', 'none'])
+      changes.freeKeys(['long-1', 'long-9', 'none'])
+    }),
+  ],
+  'the relay': [sql.firstEvents(10, backlog / 2), sql.otherEvent(['t'], 100, 200), sql.eventsAt(some), sql.forgetEvents(some)],
+  'events that are set aside': [sql.deadEvents(0, 10)],
+}
+
+async function open() {
+  const data = await store()
+  const client = new pg.Client(data.url)
+  await client.connect()
+  onTestFinished(() => client.end())
+  const run = async (text: string) => (await client.query(text)).rows
+  for (const table of tables) await run(`alter table ${table} set (autovacuum_enabled = off)`)
+
+  /** Half of the commands are behind ten keys, one after the other, and the others have a key each. */
+  const fill = (rows = backlog, { parked = true, blocks = true } = {}) =>
+    run(`insert into headrace.headrace_command select i, 'id-' || i,
+      to_json(case when i <= ${backlog / 2} then 'long-' || (i - 1) / ${backlog / 20} else 'short-' || i end)::text, ${parked}, '', 1, '{}'
+      from generate_series(1, ${rows}) i;
+    insert into headrace.headrace_blocked_key select distinct key, 0 from headrace.headrace_command;
+    insert into headrace.headrace_dead_letter select i, to_json('short-' || i)::text, ${blocks}, '{}' from generate_series(1, ${rows}) i;
+    insert into headrace.headrace_event select i, '{"topic":"t"}' from generate_series(1, ${rows}) i`)
+  const empty = () => run(tables.map((table) => `delete from ${table}`).join(';'))
+
+  /** The statements that cost too much. Those that a connection keeps are kept here, too. */
+  async function use(): Promise<string[]> {
+    const costly: string[] = []
+    for (const [call, parts] of Object.entries(calls)) {
+      await run('begin')
+      for (const [index, { text, values, keep }] of parts.entries()) {
+        const [before] = await run(readSoFar)
+        await client.query({ text, values: [...values], ...(keep && { name: `${call} ${index}` }) })
+        const rows = (await run(readSoFar))[0].rows - before.rows
+        if (rows > rowsMax) costly.push(`${call}, statement ${index + 1}: ${rows} rows`)
+      }
+      await run('rollback')
+    }
+    return costly
+  }
+
+  /** What the planner expects each call to cost. */
+  async function estimates(): Promise<number[]> {
+    const costs: number[] = []
+    for (const { text, values } of Object.values(calls).flat())
+      costs.push((await client.query(`explain (format json) ${text}`, [...values])).rows[0]['QUERY PLAN'][0].Plan['Total Cost'])
+    return costs
+  }
+  return { data, run, fill, empty, use, estimates }
+}
+
+describe.skipIf(missing !== null)(`statements about what waits in PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+  it('read little of tables before and after they are analyzed', async () => {
+    const { run, fill, use } = await open()
+    await fill()
+    expect(await use()).toEqual([])
+    await run(analyze)
+    expect(await use()).toEqual([])
+  })
+
+  it('read little of tables that were analyzed when nothing was blocked', async () => {
+    const { run, fill, empty, use } = await open()
+    await fill(backlog, { parked: false, blocks: false })
+    await run(analyze)
+    await empty()
+    await run(`vacuum ${tables.join(', ')}`)
+    await fill()
+    expect(await use()).toEqual([])
+  })
+
+  it('read little of tables that were analyzed when empty after a peak', async () => {
+    const { run, fill, empty, use } = await open()
+    await fill()
+    await empty()
+    await run(`vacuum (analyze, truncate off) ${tables.join(', ')}`)
+    await fill()
+    expect(await use()).toEqual([])
+  })
+
+  it('read little by plans and statistics from when one key had a few commands', async () => {
+    const { run, fill, empty, use } = await open()
+    await fill(20)
+    await run(`${analyze}; set plan_cache_mode = force_generic_plan`)
+    await use()
+    await empty()
+    await fill()
+    expect(await use()).toEqual([])
+  })
+
+  it('seem no more costly to the planner for large tables, so that it compiles none', async () => {
+    const { run, fill, estimates } = await open()
+    await fill()
+    await run(analyze)
+    const before = await estimates()
+    await run("update pg_class set reltuples = reltuples * 1000 where relname ~ '^headrace_(command|blocked_key|dead_letter)'")
+    expect((await estimates()).filter((cost, index) => cost > 3 * (before[index] ?? 0) + 100)).toEqual([])
+  })
+
+  it('are not needed to count blocked keys, nor to free any in a batch of other keys', async () => {
+    const { data, run } = await open()
+    const home = await opened(data.open())
+    await commitOf(home, { parked: [entryOf(2)], dead: [deadOf(entryOf(1), true)], blocked: [{ key: 'k', retryAt: null }] })
+    await run('begin; lock table headrace.headrace_blocked_key')
+    await commitOf(home, { position: 3 })
+    expect(await home.counts()).toMatchObject({ blockedKeys: 1, parked: 1 })
+    await run('rollback')
+  })
+})
