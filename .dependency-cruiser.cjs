@@ -145,7 +145,7 @@ module.exports = {
       comment:
         'Benches import headrace and its subpaths, so that figures are of what users run. The servers that they start, the streams that they draw and what fills a home may come from src.',
       severity: 'error',
-      from: { path: '^bench/', pathNot: `${test}|^bench/day/(fill|waiting)\\.ts$` },
+      from: { path: '^bench/', pathNot: `${test}|^bench/day/fill\\.ts$` },
       to: { path: '^src/', pathNot: '^src/testing/' },
     },
     {

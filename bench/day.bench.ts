@@ -4,6 +4,7 @@ import { backupComparison } from './day/backup.ts'
 import { fileWith, idsOf } from './day/homes.ts'
 import { indexAlone } from './day/fingerprints.ts'
 import { cleanUp, onPostgres, onSqlite } from './day/nodes.ts'
+import { waiting } from './day/waiting.ts'
 import { bench } from './harness.ts'
 
 const appFile = fileURLToPath(new URL('./embedded/app.ts', import.meta.url))
@@ -16,5 +17,6 @@ export default bench('day', {
     backupComparison({ home: async (workplace) => ({ ...(await fileWith(idsOf(50e6, workplace))), appFile }) }),
     cleanUp(),
     onPostgres(),
+    ...waiting(),
   ],
 })
