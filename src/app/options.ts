@@ -54,7 +54,9 @@ export const limitTable = Object.freeze({
 })
 
 export type LimitName = keyof typeof limitTable
-export type Limits = { readonly [K in LimitName]: number }
+/** Limits that a release lacked: its programs and its nodes give none. */
+type LaterLimit = 'deadLettersMax'
+export type Limits = { readonly [K in Exclude<LimitName, LaterLimit>]: number } & { readonly [K in LaterLimit]?: number | undefined }
 
 export interface AppOptions extends Optional<Limits>, Optional<OldLimits> {
   /** Where the databases live. Default: ./data */

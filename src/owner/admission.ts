@@ -1,5 +1,5 @@
 /** What waits, as numbers, and whether one more command may come in. Looks at what waits, not at how long answers take, since a batch makes answers slower on purpose. */
-import type { Limits } from '../app/options.ts'
+import { type Limits, limitTable } from '../app/options.ts'
 import type { DeadLetter, HomeCounts } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isStop, type TimedBatch } from './catch-up.ts'
@@ -30,6 +30,7 @@ export class Load {
   events: number
   /** Dead letters in home. */
   dead: number
+  readonly deadLettersMax: number
   /** The names of the commands that have added a dead letter since there are deadLettersMax. */
   readonly #dying = new Set<string>()
 
@@ -42,6 +43,7 @@ export class Load {
     this.outcomes = counts.outcomes
     this.events = counts.events
     this.dead = counts.dead
+    this.deadLettersMax = limits.deadLettersMax ?? limitTable.deadLettersMax.default
   }
 
   /** The wait that a new command would meet, in milliseconds. Parked commands delay nobody else. */
@@ -99,19 +101,19 @@ export class Load {
     if (this.#dying.size === 0 || !this.#dying.has(command)) return null
     return new HeadraceError(
       'queue-full',
-      `There are ${this.dead} dead letters, and '${command}' has added to them; deadLettersMax is ${this.#limits.deadLettersMax}. Redrive or drop some (headrace dlq ls), and send the command again.`,
+      `There are ${this.dead} dead letters, and '${command}' has added to them; deadLettersMax is ${this.deadLettersMax}. Redrive or drop some (headrace dlq ls), and send the command again.`,
       { retryAfterMs: retryAfterMaxMs },
     )
   }
 
   buried(letters: readonly Pick<DeadLetter, 'command'>[]): void {
-    for (const { command } of letters) if (++this.dead >= this.#limits.deadLettersMax) this.#dying.add(command)
+    for (const { command } of letters) if (++this.dead >= this.deadLettersMax) this.#dying.add(command)
   }
 
   /** So many dead letters were redriven or dropped. */
   raised(letters: number): void {
     this.dead -= letters
-    if (this.dead < this.#limits.deadLettersMax) this.#dying.clear()
+    if (this.dead < this.deadLettersMax) this.#dying.clear()
   }
 
   /** A command came into home, or left it. */

@@ -81,7 +81,7 @@ export const roomLimits: readonly RoomLimit[] = [
     check: 'room-letters',
     atMax: 'commands of a name that adds a dead letter are refused',
     remedy: 'Remove the cause (headrace dlq ls), then redrive or drop the dead letters; or raise deadLettersMax.',
-    use: ({ load, limits }) => backlog(load.dead, limits.deadLettersMax),
+    use: ({ load }) => backlog(load.dead, load.deadLettersMax),
   },
   {
     name: 'disk',
