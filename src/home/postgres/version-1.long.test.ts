@@ -24,6 +24,7 @@ async function ofVersion1(): Promise<DatabaseStore> {
   await at.sql(`
     drop table ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()};
     alter table headrace.headrace_home drop column newer_owner;
+    drop index headrace.headrace_command_ready, headrace.headrace_dead_letter_blocking, headrace.headrace_event_dead;
     update headrace.headrace_meta set value = 1;
     insert into headrace.headrace_outcome_2 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(1, 3) n;
     insert into headrace.headrace_outcome_0 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(4, 6) n;

@@ -93,6 +93,7 @@ function toVersion1(dataDir: string): void {
     database.prepare('update headrace_id_page set ids = ?, crc = ? where last = ?').run(ids, crc32(ids, crc32(`${last} ${open_ms}`)), last)
     before = last
   }
+  database.exec('drop index headrace_command_ready; drop index headrace_dead_letter_blocking; drop index headrace_event_dead')
   database.exec("alter table headrace_id_page drop column bits; update headrace_home set format = 'headrace-mark-1'")
   database.close()
 }
