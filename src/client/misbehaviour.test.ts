@@ -141,7 +141,7 @@ describe('a call that cannot be helped says whether something was written', () =
   ])('nobody knows, when the node %s', async (_what, handler) => {
     const error = await errorOf(send(await serve(handler), { timeoutMs: 400 }))
     expect(error.code).toBe('outcome-unknown')
-    expect(error.id).toMatch(/^[\d-]+$/)
+    expect(error.id).toMatch(/^[\da-v]{36}$/)
   })
 
   test('nobody knows, when it was lost once and refused later', async () => {

@@ -64,7 +64,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   'one-owner': [
     [
       'home/postgres/statements.js',
-      'where owner = $1 and epoch = $2 and batch = $3',
+      'where one and owner = $1 and epoch = $2 and batch = $3',
       'where owner = owner and epoch = epoch and batch = batch',
     ],
   ],

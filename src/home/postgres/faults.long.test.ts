@@ -10,7 +10,10 @@ import type { Home, HomeOptions } from '../contract.ts'
 import { rowWaitMs } from '../failures.ts'
 import { codeOf, commitOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
 import { type DatabaseStore, opened, store } from './database-harness.ts'
+import { census, staleSince } from './node-statements.ts'
 import { outcomesById } from './outcome-statements.ts'
+import { moveHome } from './statements.ts'
+import { firstTurns } from './turns.ts'
 
 const missing = serverMissing('postgres')
 
@@ -272,6 +275,22 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${because(missing)}`, () 
     const plan = rows.map((row) => row['QUERY PLAN']).join('\n')
     expect(plan).toContain('Index Scan using headrace_outcome_0_pkey')
     expect(plan).not.toContain('Gather')
+  })
+
+  it('finds its own row by the index when a long reader has left it behind empty pages', async () => {
+    const at = await store()
+    await (await at.open()).close()
+    // No version of the row can be removed meanwhile, as beside a reader.
+    await at.sql('do $$ begin for n in 1..4000 loop update headrace.headrace_home set batch = n; end loop; end $$')
+    await at.sql('vacuum analyze headrace.headrace_home')
+    const client = new pg.Client(at.url)
+    await client.connect()
+    onTestFinished(() => client.end())
+    const held = { owner: '', epoch: 1, batch: 0, position: 0, openMs: 0, turns: firstTurns, tried: null, closed: false }
+    for (const { text, values } of [moveHome(held, held), census(), staleSince(0)]) {
+      const { rows } = await client.query(`explain ${text}`, values as string[])
+      expect(rows.map((row) => row['QUERY PLAN']).join('\n')).toContain('headrace_home_pkey')
+    }
   })
 
   it('that is away is waited for no longer than asked', async () => {

@@ -61,7 +61,7 @@ export const census = (): Part =>
   pg_try_advisory_xact_lock_shared(${ownerLock('home.owner')}) as free,
   known.name, known.joined, known.beat, known.draining, known.about,
   extract(epoch from clock_timestamp() - known.beat_at) * 1000 as silent_ms
-from (select 1) as always left join headrace.headrace_home as home on true left join headrace.headrace_node as known on true`)
+from (select 1) as always left join headrace.headrace_home as home on home.one left join headrace.headrace_node as known on true`)
 
 /** A row when the table of the nodes, which has this node, is part of a subscription. */
 export const subscribed = (): Part =>
@@ -158,7 +158,8 @@ export const staleSince = (since: number): Part =>
   ask(
     `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, stale.keys from headrace.headrace_home as home
 left join generate_series(greatest($1::bigint + 1, home.batch - ${stalePlaces - 1}), home.batch) as later (n) on true
-left join headrace.headrace_stale as stale on stale.place = later.n % ${stalePlaces} and stale.batch = later.n`,
+left join headrace.headrace_stale as stale on stale.place = later.n % ${stalePlaces} and stale.batch = later.n
+where home.one`,
     since,
   )
 

@@ -68,7 +68,7 @@ select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::bigint[
 export const locatorsAfter = (table: number, after: number, limit: number): Part =>
   planned(
     ask(
-      `select (select owner from headrace.headrace_home) as owner, max(locator) as last, encode(string_agg(int8send(locator), ''), 'hex') as locators
+      `select (select owner from headrace.headrace_home where one) as owner, max(locator) as last, encode(string_agg(int8send(locator), ''), 'hex') as locators
 from (select locator from ${named(table)} where locator > $1 order by locator limit $2) as page`,
       after,
       limit,

@@ -28,7 +28,8 @@ const seek = (text: string, ...values: readonly Value[]): Part => ({ ...ask(text
 export const list = (values: Iterable<SqlValue>): string => arrayOf(values, 'headrace')
 export const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string => list(items.map(value))
 
-// The row that says who owns home.
+// The row that says who owns home. Frequent statements ask for its key, `one`: after hours beside
+// a reader such as pg_dump, the row is at the end of thousands of empty pages, which no vacuum gives back.
 
 export interface HomeRow {
   readonly owner: string
@@ -51,7 +52,7 @@ export function moveHome({ owner, epoch, batch }: HomeRow, { position, openMs, t
   return ask(
     `with held as (
   update headrace.headrace_home set batch = batch + 1, position = $4, open_ms = $5, turns = $6, tried = $7, closed = $8
-  where owner = $1 and epoch = $2 and batch = $3 returning 1
+  where one and owner = $1 and epoch = $2 and batch = $3 returning 1
 ) select 1 / count(*) from held`,
     owner,
     epoch,
