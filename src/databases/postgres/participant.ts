@@ -290,8 +290,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
   }
 
   async lacksSteps(): Promise<boolean> {
-    const [row] = await this.#rows(selectVersion, [])
-    return Number(row?.['value']) < lastVersion(ownTables)
+    const rows = await this.#rows('select value from headrace.headrace_meta', [])
+    return rows.every(({ value }) => Number(value) < lastVersion(ownTables))
   }
 
   /** Upgrades the tables of Headrace alone, as a home needs them. Throws 'tables-outdated' when the account may not. */

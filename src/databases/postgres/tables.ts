@@ -1,7 +1,7 @@
 /** Headrace's own tables in PostgreSQL, those of home among them, as steps (`connections/steps.ts`). */
 import { defaultSchema, type Placed, quoted, schemasFor } from '../../connections/postgres/schema.ts'
 import { postgresScript, raise, stepLocks } from '../../connections/postgres/steps.ts'
-import { sqlText, type Tables } from '../../connections/steps.ts'
+import { sqlText, type Tables, type VersionRecord } from '../../connections/steps.ts'
 import { claimOf, claimPrefix } from '../sql/claims.ts'
 import { ownTablesSql, tableRights, versionInMeta, withSchema } from '../sql/own-tables.ts'
 import { homeTableRights, homeTablesSql, locatedOutcomesSql, waitingIndexesSql } from './home-tables.ts'
@@ -18,6 +18,16 @@ const participantTablesSql = ownTablesSql({
   options: ' with (fillfactor = 50)',
 })
 
+/**
+ * Step 2 is noted in a row of its own, which 65c8e7d does not read. So its nodes may start and
+ * take over until a newer one has owned home; from then on a constraint of that step refuses them.
+ */
+const inMeta: VersionRecord = {
+  ...versionInMeta,
+  read: "(select max(value) from headrace_meta where name in ('tables', 'home'))",
+  write: (version) => (version === 2 ? "insert into headrace_meta (name, value) values ('home', 2);" : versionInMeta.write(version)),
+}
+
 export const ownTables: Tables = {
   name: 'the tables of Headrace',
   fromFirstRelease: { found: isFirstLayout, sql: upgradeSql },
@@ -25,10 +35,10 @@ export const ownTables: Tables = {
     { version: 1, sql: homeTablesSql + participantTablesSql },
     { version: 2, sql: waitingIndexesSql + locatedOutcomesSql },
   ],
-  record: versionInMeta,
+  record: inMeta,
 }
 
-/** Step 2 changes only the tables of home: a database that is none works without it. */
+/** By the row 'tables', which step 2 leaves at 1: a database that is not home works with and without that step. */
 export const ownTablesFor = (found: number): Tables => (found === 1 ? { ...ownTables, steps: ownTables.steps.slice(0, 1) } : ownTables)
 
 export const ownPlace: Placed = { name: ownTables.name, table: 'headrace_meta', column: 'name', option: 'headraceSchema' }

@@ -703,6 +703,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect((await other.check())[0]).toMatchObject({ level: 'error', name: 'tables' })
     await admin.query("update headrace.headrace_meta set value = 0 where name = 'tables'")
     expect((await refusal(other.begin({ gid: newGid(), ...start }))).code).toBe('tables-outdated')
+    await admin.query("update headrace.headrace_meta set value = 1 where name = 'tables'")
     await one.migrate()
     await (await other.begin({ gid: newGid(), ...start })).abort()
   })

@@ -10,9 +10,13 @@ import { codeOf, commitOf, deadOf, entryOf, fill } from '../harness.ts'
 import { type DatabaseStore, opened, store } from './database-harness.ts'
 
 const missing = serverMissing('postgres')
-const version = async (at: DatabaseStore) => Number((await at.sql('select value from headrace.headrace_meta'))[0]?.['value'])
-/** As a node of that release takes home. */
-const olderTakes = (at: DatabaseStore) => at.sql(`update headrace.headrace_home set owner = '${randomUUID()}', epoch = epoch + 1`)
+const version = async (at: DatabaseStore) => Number((await at.sql('select max(value) as value from headrace.headrace_meta'))[0]?.['value'])
+
+/** As a node of that release takes home: each time, it looks at the version first. */
+async function olderTakes(at: DatabaseStore): Promise<void> {
+  expect(await at.sql("select value::int from headrace.headrace_meta where name = 'tables'")).toEqual([{ value: 1 }])
+  await at.sql(`update headrace.headrace_home set owner = '${randomUUID()}', epoch = epoch + 1`)
+}
 
 /** With the outcomes 1 to 3 in an older table, and 4 to 6 in the current one. 1 and 4 are dead letters. */
 async function ofVersion1(): Promise<DatabaseStore> {
@@ -25,7 +29,7 @@ async function ofVersion1(): Promise<DatabaseStore> {
     drop table ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()};
     alter table headrace.headrace_home drop column newer_owner;
     drop index headrace.headrace_command_ready, headrace.headrace_dead_letter_blocking, headrace.headrace_event_dead;
-    update headrace.headrace_meta set value = 1;
+    delete from headrace.headrace_meta where name = 'home';
     insert into headrace.headrace_outcome_2 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(1, 3) n;
     insert into headrace.headrace_outcome_0 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(4, 6) n;
     update headrace.headrace_home set open_ms = 100000, turns = '${JSON.stringify({ current: 0, tables })}'`)
@@ -49,7 +53,7 @@ describe.skipIf(missing !== null)(`a home of version 1${because(missing)}`, () =
     expect(await known()).toBe('567')
   })
 
-  it('may be taken by running older nodes after the migration, until a newer node has owned it', async () => {
+  it('may be taken by older nodes after the migration, until a newer node has owned it', async () => {
     const at = await ofVersion1()
     const participant = await postgres('left', { url: at.url }).connect()
     await participant.migrate()
