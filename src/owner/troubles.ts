@@ -150,7 +150,7 @@ export class Troubles {
   async #ofCleanUp({ database, table, ms }: HeldCleanUp): Promise<Finding> {
     const { found, remedy, holders } = await whoHolds(this.#sources.databases[0], { table, row: null, byReaders: true })
     const held = `Expired outcomes keep their disk space: ${table} in '${database}' could not be emptied for ${span(ms)}. ${found}`
-    const next = `Commands go on, and the table is emptied when it is free. If the disk runs short: ${remedy}`
+    const next = `The table is emptied when it is free. If it is held for days, the disk fills or outcomesMax is reached. ${remedy}`
     return finding('clean-up', 'warn', held, next, { database, table, ms: Math.round(ms), holders })
   }
 

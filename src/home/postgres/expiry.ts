@@ -25,10 +25,8 @@ import { countOf, emptied, expired, turned, type Turns, withSpent } from './turn
 
 /** Dead letters that are looked at in one read, and whose outcomes are written in one commit. */
 const lettersPerStep = 500
-/** Longer than the `deadlock_timeout` that servers have by default: then autovacuum gives way. In milliseconds. */
-const lockWaitMs = 1_200
-/** A table that somebody holds is tried again after this time, in milliseconds. */
-const heldPauseMs = 2_000
+/** A table counts as held for so long after the last try, in milliseconds: a queue in front may pause the tries. */
+const heldMsMax = 10_000
 const emptyMsMax = 120_000
 
 export interface ExpiryParts {
@@ -55,7 +53,7 @@ export class Expiry {
   }
 
   get held(): HeldCleanUp | null {
-    if (this.#held === null) return null
+    if (this.#held === null || performance.now() - this.#held.triedAt > heldMsMax) return null
     const { name, own } = this.#parts.participant
     return { database: name, table: `${own.schema}.${outcomeTables[this.#held.table]}`, ms: performance.now() - this.#held.since }
   }
@@ -127,16 +125,13 @@ export class Expiry {
 
   async #emptySpent(): Promise<void> {
     const { hold, write } = this.#parts
-    if (this.#held !== null && performance.now() - this.#held.triedAt < heldPauseMs) return
+    let held: number | null = null
     for (const table of hold.now.turns.spent) {
-      const startedAt = performance.now()
-      if (!(await this.#empty(table))) {
-        this.#held = { table, since: this.#held?.since ?? startedAt, triedAt: performance.now() }
-        return
-      }
-      this.#held = null
-      await write(() => emptied(hold.now.turns, table))
+      if (await this.#empty(table)) await write(() => emptied(hold.now.turns, table))
+      else held ??= table
     }
+    const now = performance.now()
+    this.#held = held === null ? null : { table: held, since: this.#held?.table === held ? this.#held.since : now, triedAt: now }
   }
 
   /** False when somebody holds the table. */
@@ -145,8 +140,8 @@ export class Expiry {
     const connection = await participant.keep()
     const parts = [
       once('begin isolation level read committed'),
-      plain(`set local lock_timeout = ${lockWaitMs}`),
       plain(`set local statement_timeout = ${emptyMsMax}`),
+      sql.takeTable(table),
       sql.truncate(table),
       sql.mustBeSpent(table),
       plain('commit'),

@@ -78,6 +78,9 @@ from (select locator from ${named(table)} where locator > $1 order by locator li
 /** At the begin of a batch: a table that somebody has locked is found before the handlers run, and is nobody's fault. */
 export const holdTable = (table: number): Part => write(`lock table ${named(table)} in row exclusive mode`)
 
+/** Without a wait: the workers of `pg_dump --jobs` fail when they meet a lock that is asked for. */
+export const takeTable = (table: number): Part => write(`lock table ${named(table)} nowait`)
+
 export const truncate = (table: number): Part => write(`truncate ${named(table)}`)
 
 /** Divides by zero unless home says that the table is spent. */

@@ -201,19 +201,28 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
     const home = await opened(at.open(minute))
     const reader = await connected(at, 'begin; select from headrace.headrace_outcome_3')
     expect(await home.prune()).toBe(10)
-    const emptying = home.prune()
-    await expect
-      .poll(() => at.sql(`select from pg_locks where relation = 'headrace.headrace_outcome_3'::regclass and not granted`))
-      .toHaveLength(1)
-    // Neither waits behind the lock that is asked for.
+    // As a worker of pg_dump --jobs does, which fails behind a lock that is waited for.
+    const worker = await connected(at, '')
+    let isTried = false
+    void home.prune().then(() => (isTried = true))
+    while (!isTried) await worker.query('begin; lock table headrace.headrace_outcome_3 in access share mode nowait; commit')
     await fill(home, 11, 1)
     expect([...(await home.outcomes(['id-1', 'id-11'])).keys()]).toEqual(['id-11'])
-    await emptying
     expect(home.heldCleanUp?.()).toMatchObject({ database: 'left', table: 'headrace.headrace_outcome_3' })
     await reader.query('commit')
     await home.close()
     await once(at, (next) => next.prune())
     expect([await rowsIn(at, 3), (await turnsOf(at)).spent]).toEqual([0, []])
+  })
+
+  it('are emptied from later tables while a reader holds an earlier one', async () => {
+    const at = await store()
+    await inThreeSegments(at)
+    await later(at, 1_000_000)
+    await connected(at, 'begin; select from headrace.headrace_outcome_3')
+    const home = await opened(at.open(minute))
+    while ((await home.prune()) > 0);
+    expect([await rowsIn(at, 3), await rowsIn(at, 4), (await turnsOf(at)).spent]).toEqual([1_200, 0, [3]])
   })
 
   it('are not emptied by an owner that was followed, whose spent table is in use again', async () => {

@@ -53,10 +53,11 @@ for (const [n, table] of outcomeTables.entries()) {
       ])
     }),
   )
-  know(
-    home.holdTable(n),
-    atOnce(() => ({ tag: 'LOCK TABLE' })),
-  )
+  for (const lock of [home.holdTable(n), home.takeTable(n)])
+    know(
+      lock,
+      atOnce(() => ({ tag: 'LOCK TABLE' })),
+    )
   know(
     home.truncate(n),
     atOnce((session) => {
