@@ -16,6 +16,8 @@ export interface Standing {
   readonly space: HomeSpace | null
   /** What one more outcome takes of the disk, in bytes. */
   readonly outcomeBytes: number
+  /** By how much home has grown in a millisecond beside its outcomes, over the last day: the rows of the app do not expire. */
+  readonly lastingBytesPerMs: number
   readonly memory: { readonly usedBytes: number; readonly bytes: number }
 }
 
@@ -26,6 +28,8 @@ export interface Use {
   readonly warnsFrom: number
   /** The remembered outcomes at which it is used up, where they use it. */
   readonly outcomesAtMax?: number
+  /** When it is used up even if no outcome is added, in milliseconds. */
+  readonly reachedInMs?: number
 }
 
 export interface RoomLimit {
@@ -48,6 +52,7 @@ const backlog = (used: number, max: number): Use => ({ used, max, warnsFrom: max
 const memoryWarnShare = 0.8
 /** A large disk that is nearly full of other things may have plenty for a small home. */
 const diskWarnShare = 0.9
+const logBytes = 1024 ** 3
 const plentyBytes = (homeBytes: number): number => Math.max(2 * 1024 ** 3, homeBytes / 4)
 
 export const roomLimits: readonly RoomLimit[] = [
@@ -88,11 +93,15 @@ export const roomLimits: readonly RoomLimit[] = [
     check: 'room-disk',
     shown: byteText,
     remedy: 'Make room on the disk of home, or lower outcomeRetentionMs. Delete no file of a database.',
-    use({ space, load, outcomeBytes }) {
+    use({ space, load, outcomeBytes, lastingBytesPerMs }) {
       if (space === null) return null
       const max = space.usedBytes + space.leftBytes
       const warnsFrom = Math.max(max * diskWarnShare, max - plentyBytes(space.homeBytes))
-      return { used: space.usedBytes, max, warnsFrom, outcomesAtMax: load.outcomes + space.leftBytes / outcomeBytes }
+      // Logs and other files cannot use the free pages of home.
+      const freeBytes = space.leftBytes - space.reusableBytes
+      const leftBytes = freeBytes < Math.min(logBytes, max - warnsFrom) ? freeBytes : space.leftBytes
+      const lasting = lastingBytesPerMs > 0 && { reachedInMs: leftBytes / lastingBytesPerMs }
+      return { used: max - leftBytes, max, warnsFrom, outcomesAtMax: load.outcomes + leftBytes / outcomeBytes, ...lasting }
     },
   },
   {

@@ -11,12 +11,12 @@ const limits = resolveOptions({}, {})
 
 function watched({ diskBytes = 1_000 * gib, othersBytes = 0, memoryBytes = 16 * gib, shared = false } = {}) {
   const load = new Load(limits, noCounts)
-  const state = { now: 0, homeBytes: 0, usedBytes: gib / 8 }
+  const state = { now: 0, homeBytes: 0, usedBytes: gib / 8, reusableBytes: 0 }
   const space = () => ({
     homeBytes: state.homeBytes,
     usedBytes: othersBytes + state.homeBytes,
     leftBytes: diskBytes - othersBytes - state.homeBytes,
-    reusableBytes: 0,
+    reusableBytes: state.reusableBytes,
   })
   const home = shared ? { shared } : { shared, space }
   const watch = new RoomWatch({
@@ -72,6 +72,28 @@ test('the disk is foreseen by what outcomes really take', async () => {
   large.write(1_000, 60, 5_000)
   expect(small.near()).toEqual([])
   expect(await large.said()).toMatchObject({ check: 'room-disk', found: expect.stringContaining('used up in 5 h') })
+})
+
+test('the disk is foreseen when the rows of the app fill it, though outcomes expire as fast as they come', () => {
+  const { write, near, load, state } = watched({ diskBytes: 300 * gib })
+  const { diskBytes } = outcomeCosts.sqlite
+  write(1_000, 24 * 60, diskBytes + 1_000)
+  const hoursLeft = (): number => (300 * gib - state.homeBytes) / 3_600e6
+  while (near().length === 0) {
+    load.outcomes -= 60_000
+    write(1_000, 1, 1_000)
+  }
+  expect(hoursLeft()).toBeCloseTo(12, 0)
+})
+
+test('free pages of home do not hide a disk that has no room for its log', () => {
+  const { near, state, watch } = watched({ diskBytes: 100 * gib, othersBytes: 50 * gib })
+  const withFree = (bytes: number): string[] => {
+    state.reusableBytes = 50 * gib - bytes
+    watch.tick()
+    return near()
+  }
+  expect([5 * gib, gib / 2].map(withFree)).toEqual([[], ['room-disk']])
 })
 
 test('memory is foreseen by what the next start needs', () => {

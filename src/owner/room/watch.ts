@@ -20,6 +20,9 @@ import { Trail } from './trail.ts'
 const warnsAheadMs = 12 * 3_600_000
 /** A limit that is near stays so until it has a quarter more room, and time, than where it became near. */
 const clearFactor = 1.25
+const dayMs = 86_400_000
+/** Growth over a shorter time may be that of one spike. */
+const lastingMsMin = 3 * 3_600_000
 /** With fewer outcomes, the growth of home says nothing of what one costs. */
 const measuredOutcomesMin = 10_000
 
@@ -43,6 +46,8 @@ export class RoomWatch {
   readonly #kind: HomeKind
   readonly #forecast: Forecast
   readonly #homeBytes: Trail
+  /** Over a day, so that nights count. */
+  readonly #day: { readonly bytes: Trail; readonly outcomes: Trail; readonly since: number }
   readonly #near = new Set<RoomLimit>()
   #space: HomeSpace | null
 
@@ -53,6 +58,11 @@ export class RoomWatch {
     this.#forecast = new Forecast(retentionMs, lifeMsOf(this.#kind, retentionMs), now())
     this.#space = sources.home.space?.() ?? null
     this.#homeBytes = new Trail(recentMs, now(), this.#space?.homeBytes ?? 0)
+    const [bytes, outcomes] = [this.#space?.homeBytes ?? 0, sources.load.outcomes].map((value) => new Trail(dayMs, now(), value)) as [
+      Trail,
+      Trail,
+    ]
+    this.#day = { bytes, outcomes, since: now() }
   }
 
   /** Called every few seconds at least. */
@@ -61,6 +71,8 @@ export class RoomWatch {
     this.#space = home.space?.() ?? this.#space
     this.#forecast.note(now(), load.decided)
     this.#homeBytes.note(now(), this.#space?.homeBytes ?? 0)
+    this.#day.bytes.note(now(), this.#space?.homeBytes ?? 0)
+    this.#day.outcomes.note(now(), load.outcomes)
   }
 
   get vitals(): LimitVitals[] {
@@ -80,11 +92,20 @@ export class RoomWatch {
 
   #read(): Reading[] {
     const { load, limits, memory } = this.#sources
-    const standing = { load, limits, memory: memory(), space: this.#space, outcomeBytes: this.#outcomeBytes() }
+    const standing = {
+      load,
+      limits,
+      memory: memory(),
+      space: this.#space,
+      outcomeBytes: this.#outcomeBytes(),
+      lastingBytesPerMs: this.#lastingBytesPerMs(),
+    }
     return roomLimits.flatMap((of) => {
       const use = of.use(standing)
       if (use === null) return []
-      const reachedInMs = use.outcomesAtMax === undefined ? null : this.#forecast.msUntil(load.outcomes, use.outcomesAtMax)
+      const byOutcomes = use.outcomesAtMax === undefined ? null : this.#forecast.msUntil(load.outcomes, use.outcomesAtMax)
+      const soonestMs = Math.min(byOutcomes ?? Infinity, use.reachedInMs ?? Infinity)
+      const reachedInMs = soonestMs === Infinity ? null : soonestMs
       const factor = this.#near.has(of) ? clearFactor : 1
       const isNear = use.max - use.used <= (use.max - use.warnsFrom) * factor || (reachedInMs ?? Infinity) <= warnsAheadMs * factor
       if (isNear) this.#near.add(of)
@@ -98,6 +119,13 @@ export class RoomWatch {
     const { decidedLately } = this.#forecast
     const measured = decidedLately < measuredOutcomesMin ? 0 : this.#homeBytes.growthWithin(recentMs) / decidedLately
     return Math.max(outcomeCosts[this.#kind].diskBytes, measured)
+  }
+
+  #lastingBytesPerMs(): number {
+    const { bytes, outcomes, since } = this.#day
+    const ms = Math.min(dayMs, this.#sources.now() - since)
+    if (ms < lastingMsMin) return 0
+    return (bytes.growthWithin(ms) - outcomes.growthWithin(ms) * outcomeCosts[this.#kind].diskBytes) / ms
   }
 
   #explain({ of, use: { used, max }, share, reachedInMs }: Reading): Finding {
