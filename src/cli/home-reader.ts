@@ -36,12 +36,13 @@ export async function localDeadEvents(
 /** The stored outcome document, or that the command waits; null when neither is known. */
 export async function localOutcome(dataDir: string, command: string, tenant: string, id: string): Promise<unknown> {
   const scoped = scopedId(command, tenant, id)
-  return read(dataDir, (kept) => {
+  const look = (kept: Kept): unknown => {
     const outcome = kept.outcome(scoped)
     if (outcome !== null) return JSON.parse(outcome.body)
     const position = kept.waiting(scoped)
     return position === null ? null : { id, command, status: 'pending', position }
-  })
+  }
+  return read(dataDir, look, true)
 }
 
 /** The file that is home, in a data directory or named itself. Throws 'data-missing' and 'data-ambiguous'. */
@@ -75,9 +76,9 @@ export async function homeFile(data: string): Promise<string> {
   )
 }
 
-async function read<Result>(data: string, look: (kept: Kept) => Result): Promise<Result> {
+async function read<Result>(data: string, look: (kept: Kept) => Result, forOutcomes = false): Promise<Result> {
   requireReadable(data)
-  const kept = (await journalAlone(data)) ?? (await homeIn(data))
+  const kept = (await journalAlone(data)) ?? (await homeIn(data, forOutcomes))
   try {
     return look(kept)
   } finally {
@@ -85,10 +86,10 @@ async function read<Result>(data: string, look: (kept: Kept) => Result): Promise
   }
 }
 
-async function homeIn(data: string): Promise<Kept> {
+async function homeIn(data: string, forOutcomes: boolean): Promise<Kept> {
   const path = await homeFile(data)
   const { lookAtHome } = await import('../home/sqlite/look.ts')
-  const { records, close } = lookAtHome(path) as SeenHome
+  const { records, close } = lookAtHome(path, forOutcomes) as SeenHome
   return {
     deadLetters: (after, limit) => records.dead.list(after, limit),
     deadEvents: (after, limit) => records.events.dead(after, limit),

@@ -142,14 +142,13 @@ export class Part {
 
   #emptied(length: number): Uint32Array {
     const bytes = length * 4
-    let { buffer } = this.#words
-    if (buffer.resizable && bytes <= buffer.maxByteLength) buffer.resize(bytes)
-    else {
-      // Its pages go back now, and not with the next garbage collection.
-      if (buffer.resizable) buffer.resize(0)
-      buffer = bytes < inPlaceBytesMin ? new ArrayBuffer(bytes) : new ArrayBuffer(bytes, { maxByteLength: bytes * inPlaceGrowthMax })
-    }
+    const before = this.#words.buffer
+    const fits = before.resizable && bytes <= before.maxByteLength
+    if (fits) before.resize(bytes)
+    const buffer = fits ? before : new ArrayBuffer(bytes, bytes < inPlaceBytesMin ? {} : { maxByteLength: bytes * inPlaceGrowthMax })
     this.#words = new Uint32Array(buffer, 0, length).fill(0)
+    // Its pages go back now, and not with the next garbage collection.
+    if (!fits && before.resizable) before.resize(0)
     return this.#words
   }
 

@@ -210,6 +210,14 @@ describe.skipIf(why !== null)(`on a disk that gets full${because(why)}`, () => {
     }
     expect([...ends].toSorted()).toEqual(['disk-full', 'nothing'])
   })
+
+  test('an app whose own disk is full is backed up to another', async () => {
+    const disk = smallDisk(8 * 1024 ** 2, onTestFinished)
+    const home = await openOn(disk, ['left'])
+    for (let number = 1; number <= 20; number++) await put(home, ['left'], number)
+    fill(disk, 0)
+    expect(rowsIn(await backUp(disk), 'left')).toHaveLength(20)
+  })
 })
 
 describe('a restore', () => {

@@ -176,9 +176,9 @@ export class SqliteHome implements DecidingHome {
     pages.tidy()
     if (pages.isLate(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.endPage(this.#commits.openMs))
     const due = () => pages.oldest(this.#commits.openMs - this.#retentionMs)
-    const page = this.#commits.read(due)
-    // Rows that have only outcomes of dead letters give no room, and 0 would say that nothing is due.
-    while (page !== null && this.#commits.read(due)?.last === page.last) {
+    const end = pages.last ?? 0
+    // Rows that have only outcomes of dead letters give no room, and 0 would say that nothing is due. Their new pages have a later turn.
+    while ((this.#commits.read(due)?.last ?? Infinity) <= end) {
       const dropped = await this.#commits.write(() => this.#records.dropSome(due(), this.#commits.openMs))
       if (dropped > 0) return dropped
       await new Promise(setImmediate)

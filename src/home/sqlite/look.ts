@@ -24,8 +24,11 @@ export interface SeenHome {
   close(): void
 }
 
-/** Null when the file is not there, or is not home. Throws what a start would refuse it with. */
-export function lookAtHome(path: string): SeenHome | null {
+/**
+ * Null when the file is not there, or is not home. Throws what a start would refuse it with. Each read sees what is
+ * committed by then; `forOutcomes` sees one moment instead, in which no page is dropped, and can look ids up.
+ */
+export function lookAtHome(path: string, forOutcomes = false): SeenHome | null {
   const options = { name: 'home', path, schema: null }
   const examined = examine(options, true)
   const file = new AppFile(options, examined)
@@ -33,14 +36,15 @@ export function lookAtHome(path: string): SeenHome | null {
     file.close()
     return null
   }
-  // As it is at one moment: a node may drop outcomes meanwhile.
   file.database.exec('begin')
   const close = (): void => {
-    file.database.exec('rollback')
+    if (file.inTransaction) file.database.exec('rollback')
     file.close()
   }
   try {
-    return { identity: examined.mark.home, records: new Records(file, examined.mark), space: () => spaceOf(file), close }
+    const records = new Records(file, examined.mark, forOutcomes)
+    if (!forOutcomes) file.database.exec('rollback')
+    return { identity: examined.mark.home, records, space: () => spaceOf(file), close }
   } catch (error) {
     close()
     throw error

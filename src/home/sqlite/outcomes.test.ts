@@ -4,6 +4,7 @@ import { DatabaseSync } from '@photostructure/sqlite'
 import { expect, onTestFinished, test } from 'vitest'
 import { hash53 } from '../../std/hash.ts'
 import { commitOf, deadOf, entryOf, fill, outcomeOf, twins } from '../harness.ts'
+import { copyApp } from './copy.ts'
 import { examine } from './examine.ts'
 import { AppFile } from './file.ts'
 import { killed, newFolder, openOn, rowsIn, tamper } from './files-harness.ts'
@@ -71,11 +72,11 @@ test('a step drops more than a batch of large outcomes has added', async () => {
 
 test('outcomes expire beside many dead letters, whose own stay', async () => {
   const home = await openOn(newFolder(), one, noRetention)
-  const ids = [...(await fill(home, 1, 4_000, 'failed')), ...(await fill(home, 4_001, 100))]
-  await commitOf(home, { dead: ids.slice(0, 4_000).map((_, at) => deadOf(entryOf(at + 1), false)) })
+  const ids = [...(await fill(home, 1, 9_000, 'failed')), ...(await fill(home, 9_001, 100))]
+  await commitOf(home, { dead: ids.slice(0, 9_000).map((_, at) => deadOf(entryOf(at + 1), false)) })
   expect(await home.prune()).toBe(100)
-  expect((await home.counts()).outcomes).toBe(4_000)
-  expect((await home.outcomes(ids)).size).toBe(4_000)
+  expect((await home.counts()).outcomes).toBe(9_000)
+  expect((await home.outcomes(ids)).size).toBe(9_000)
 })
 
 /** Makes the file what 65c8e7d would have written: pages with 32 bits of each hash. */
@@ -97,6 +98,16 @@ function toVersion1(dataDir: string): void {
   database.exec("alter table headrace_id_page drop column bits; update headrace_home set format = 'headrace-mark-1'")
   database.close()
 }
+
+test('a backup of a home of version 1 keeps that version, so that the release can go back to it', async () => {
+  const [dataDir, copy] = [newFolder(), join(newFolder(), 'backup')]
+  const home = await openOn(dataDir, one)
+  await fill(home, 1, 5_000)
+  await home.close()
+  toVersion1(dataDir)
+  expect((await copyApp(join(dataDir, 'left.sqlite'), copy)).counts.outcomes).toBe(5_000)
+  expect(rowsIn(copy, 'left', 'select format from headrace_home')).toEqual(['headrace-mark-1'])
+})
 
 test('pages of version 1 are found beside new ones, until they have expired', async () => {
   const dataDir = newFolder()

@@ -17,6 +17,7 @@ import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToRead, openToWrite } from '../../connections/sqlite/file.ts'
 import type { LogPages } from '../../connections/sqlite/writer.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { isFull } from './file.ts'
 import { type Piece, pieceBytes } from './pieces.ts'
 import { frameHeaderBytes, headerBytes } from './wal.ts'
 
@@ -88,6 +89,9 @@ export class Snapshot {
     try {
       this.reader.exec('rollback')
       for (let moves = 0; moves < movesMax; moves++) mover.exec('pragma wal_checkpoint(passive)')
+    } catch (error) {
+      // The copy is whole, and is needed all the more. The app moves its log when it has room.
+      if (!isFull(error)) throw error
     } finally {
       mover.close()
     }

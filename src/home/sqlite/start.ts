@@ -46,8 +46,8 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
   readonly others: readonly FileOptions[]
   /**
    * The app's databases on servers. Null for a copy that is only brought to its
-   * end (copy.ts): it keeps what home says of the databases, begins a history
-   * of its own, and looks no id up.
+   * end (copy.ts): it keeps what home says of the databases, begins a history of its
+   * own, and looks no id up. It keeps the version of its tables, so that it is a way back.
    */
   readonly servers: readonly string[] | null
 }
@@ -125,7 +125,7 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
 /** The records of older tables are read after their steps. */
 function keptIn(home: AppFile, mark: Mark, { servers }: SqliteHomeOptions): { readonly kept: Records | null; readonly redo: RedoLog } {
   try {
-    const kept = lacksSteps(home.database, homeTables, home.path) ? null : new Records(home, mark, servers !== null)
+    const kept = servers !== null && lacksSteps(home.database, homeTables, home.path) ? null : new Records(home, mark, servers !== null)
     return { kept, redo: kept?.redo ?? new RedoLog(home) }
   } catch (error) {
     throw ownError(home.name, error)
@@ -136,7 +136,7 @@ function keptIn(home: AppFile, mark: Mark, { servers }: SqliteHomeOptions): { re
 async function take(home: AppFile, { app, queue, others, servers }: SqliteHomeOptions, kept: Records | null): Promise<Records> {
   await home.open()
   await home.write(() => {
-    takeSqliteSteps(home.database, homeTables, home.path)
+    if (servers !== null || home.mark === null) takeSqliteSteps(home.database, homeTables, home.path)
     if (home.mark === null) {
       const mark = { home: randomUUID(), name: home.name, epoch: 1, batch: 1, moved: 0 }
       insertMark(home, { ...mark, position: 0, openMs: 0, open: 1, tried: null, queue: queue?.name ?? null })
