@@ -130,6 +130,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       const participant = (await postgres('stock', { url: environment['STOCK'] ?? '' }).connect()) as PostgresParticipant
       onTestFinished(() => participant.close())
       await participant.ask([seeHome()])
+      await participant.takeSteps(60_000)
       const branch = await participant.begin({ gid: 'home', statementTimeoutMs: 60_000 })
       onTestFinished(() => branch.abort())
       const held = { owner: '', epoch: 1, batch: 0, position: 0, openMs: 0, turns: firstTurns, tried: null, closed: true }
