@@ -17,7 +17,7 @@ function ofSize(size: number): Opening {
     while (next < ids) {
       randomFillSync(random)
       for (let at = 0; at < random.length; at += 2)
-        load.add((random[at] as number) + ((random[at + 1] as number) & 0xff) * 2 ** 32, Math.floor(next++ / perPlace))
+        load.add((random[at + 1] as number) & 0xff, random[at] as number, Math.floor(next++ / perPlace))
     }
     while (load.finish());
     const fingerprintOf = fingerprinter(randomUUID())

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { fingerprintEnd, fingerprinter, Fingerprints } from './fingerprints.ts'
 
 const of = fingerprinter('a home')
+const wordsOf = (fingerprint: number): [number, number] => [Math.floor(fingerprint / 2 ** 32), fingerprint | 0]
 const sorted = (places: Iterable<number>): number[] => [...places].sort((a, b) => a - b)
 
 test('a fingerprint never changes, since homes have stored it', () => {
@@ -32,7 +33,7 @@ test('finds exactly the places that a fingerprint was added with and that are no
       if ('add' in next)
         for (const each of next.add) {
           const place = floor + next.ahead
-          if (next.isLoad) load.add(each, place)
+          if (next.isLoad) load.add(...wordsOf(each), place)
           else index.add(each, place)
           if (!next.isLoad && !index.find(each).includes(place)) return false
           model.set(each, [...(model.get(each) ?? []), place])
@@ -75,8 +76,8 @@ test('takes at most 6 bytes an id while ids come and go, and gives the memory ba
 test('takes as little after a load', () => {
   const count = 1_000_000
   const index = new Fingerprints()
-  const load = index.load(count, count >> 12)
-  for (let n = 0; n < count; n++) load.add(of(String(n)), n >> 12)
+  const load = index.load(count, count / 4_096)
+  for (let n = 0; n < count; n++) load.add(...wordsOf(of(String(n))), n >> 12)
   while (load.finish());
   expect(index.bytes / count).toBeLessThan(5.4)
   expect(index.find(of('999999'))).toEqual([999_999 >> 12])

@@ -31,19 +31,18 @@ const partBits = 40 - restBits
 const partCount = 2 ** partBits
 /** Entries that one call of `tidy` goes through, about: half a millisecond. */
 const tidyEntriesMax = 50_000
-/** In a stripe: the other bits of this word are the place of the words behind it. */
-const placeFlag = 2 ** 31
 
-const none = new Uint32Array(0)
+const noStripe = new Int32Array(0)
 const nowhere: readonly number[] = []
 
 const partOf = (fingerprint: number): number => fingerprint & (partCount - 1)
 /** The 8 highest bits come last: pages of version 1 of a home in a file lack them. */
-const restOf = (fingerprint: number): number => ((fingerprint >>> partBits) << 8) | (fingerprint / 2 ** 32)
+const restOf = (high: number, low: number): number => ((low >>> partBits) << 8) | high
 
 /** Takes in what a home remembers, much faster than `add`. It holds as much memory as the index itself. */
 export interface Load {
-  add(fingerprint: number, place: number): void
+  /** `high` has the 8 highest bits of the fingerprint, and `low` the others. */
+  add(high: number, low: number, place: number): void
   /** After the last `add`, until it returns false: only then is everything found. One call is short. */
   finish(): boolean
 }
@@ -54,7 +53,7 @@ export class Fingerprints {
   #floor = 0
   #tidyAt = 0
   /** Rest and place of each entry of the part that is being rebuilt. */
-  #pairs = none
+  #pairs = new Uint32Array(0)
 
   /** Of memory. */
   get bytes(): number {
@@ -66,12 +65,12 @@ export class Fingerprints {
     const at = partOf(fingerprint)
     const part = this.#parts[at]
     const roomy = part == null || part.isFull ? this.#rebuild(at) : part
-    roomy.add(restOf(fingerprint), place)
+    roomy.add(restOf(fingerprint / 2 ** 32, fingerprint), place)
   }
 
   /** The places that have an id with this fingerprint, each once; nearly always none. */
   find(fingerprint: number): readonly number[] {
-    return this.#parts[partOf(fingerprint)]?.find(restOf(fingerprint), this.#floor) ?? nowhere
+    return this.#parts[partOf(fingerprint)]?.find(restOf(fingerprint / 2 ** 32, fingerprint), this.#floor) ?? nowhere
   }
 
   forgetBelow(place: number): void {
@@ -95,8 +94,8 @@ export class Fingerprints {
   /** For about so many ids, in so many places that come one after the other. Each part collects them in a stripe, and is rebuilt once. */
   load(ids: number, places: number): Load {
     // A part gets a little more or less than its share.
-    const width = Math.ceil((ids / partCount) * 1.02) + Math.min(places, Math.ceil(ids / partCount)) + 16
-    const stripes = new Uint32Array(width * partCount)
+    const width = Math.ceil((ids / partCount) * 1.02 + Math.min(places, ids / partCount)) + 16
+    const stripes = new Int32Array(width * partCount)
     const used = new Int32Array(partCount)
     const lastPlaces = new Int32Array(partCount).fill(-1)
     const empty = (at: number): number => {
@@ -108,13 +107,13 @@ export class Fingerprints {
     }
     let finished = 0
     return {
-      add: (fingerprint, place) => {
-        const at = partOf(fingerprint)
+      add: (high, low, place) => {
+        const at = partOf(low)
         if ((used[at] as number) + 2 > width) empty(at)
         let next = used[at] as number
-        if (lastPlaces[at] !== place) stripes[at * width + next++] = placeFlag + place
+        if (lastPlaces[at] !== place) stripes[at * width + next++] = ~place
         lastPlaces[at] = place
-        stripes[at * width + next] = restOf(fingerprint)
+        stripes[at * width + next] = restOf(high, low)
         used[at] = next + 1
       },
       finish: () => {
@@ -124,7 +123,8 @@ export class Fingerprints {
     }
   }
 
-  #rebuild(at: number, stripe = none): Part {
+  /** In a stripe, a negative word is `~place` of the rests behind it. */
+  #rebuild(at: number, stripe = noStripe): Part {
     // Parts fill alike, and must not all be due at once.
     const part = this.#parts[at] ?? new Part(1 + at / partCount / 3)
     this.#parts[at] = part
@@ -132,9 +132,9 @@ export class Fingerprints {
     if (this.#pairs.length < needed || this.#pairs.length > 1_024 + needed * 4) this.#pairs = new Uint32Array(Math.ceil(needed * 1.25))
     const [pairs, floor] = [this.#pairs, this.#floor]
     let next = part.copyTo(pairs, floor)
-    for (let [word, place] = [0, 0]; word < stripe.length; word++) {
-      const value = (stripe[word] as number) | 0
-      if (value < 0) place = value & (placeFlag - 1)
+    for (let word = 0, place = 0; word < stripe.length; word++) {
+      const value = stripe[word] as number
+      if (value < 0) place = ~value
       else if (place >= floor) {
         pairs[next++] = value
         pairs[next++] = place

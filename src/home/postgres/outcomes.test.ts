@@ -40,7 +40,7 @@ async function once<T>(at: DatabaseStore, use: (home: Home) => Promise<T>): Prom
 /** 600 outcomes in each of three segments: two of the first table, one of the second. */
 async function inThreeSegments(at: DatabaseStore): Promise<string[]> {
   const ids = await once(at, (home) => fill(home, 1, 600))
-  await changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn) => ({ ...turn, inLast: 2 ** 18 })) }))
+  await changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn) => ({ ...turn, inLast: 2 ** 20 })) }))
   ids.push(...(await once(at, (home) => fill(home, 601, 600))))
   await later(at, 20_000)
   ids.push(...(await once(at, (home) => home.prune().then(() => fill(home, 1_201, 600)))))

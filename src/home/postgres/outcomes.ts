@@ -75,7 +75,7 @@ export class PostgresOutcomes {
         () => first >= this.#dropped,
         (high, low) => {
           // Later segments are this owner's own.
-          if (high >>> 8 < segments) load.add((high & 0xff) * 2 ** 32 + low, first + (high >>> 8))
+          if (high >>> 8 < segments) load.add(high & 0xff, low, first + (high >>> 8))
         },
       )
     }

@@ -57,7 +57,7 @@ export function locatorReader({ app, participant, hold, life }: LocatorSource): 
       const read = await insist(async () => (isWanted() ? page(table, after) : null), how)
       if (read === null) return
       const words = new DataView(read.bytes.buffer, read.bytes.byteOffset, read.bytes.length)
-      for (let at = 0; at < words.byteLength; at += 8) take(words.getUint32(at), words.getUint32(at + 4))
+      for (let at = 0; at < words.byteLength; at += 8) take(words.getUint32(at), words.getInt32(at + 4))
       after = read.last
     }
   }

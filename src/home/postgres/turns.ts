@@ -15,8 +15,8 @@
 import { firstLocatedTable, outcomeTables } from '../../databases/postgres/home-tables.ts'
 
 /** A segment ends at this many outcomes, or at this share of all, if that is more: whoever has not read them yet must ask each. */
-const segmentOutcomesMin = 2 ** 18
-const segmentShare = 1 / 64
+const segmentOutcomesMin = 2 ** 20
+const segmentShare = 1 / 32
 const tablesInTurn = outcomeTables.length - firstLocatedTable
 
 /** One table. Times are those that home was open, in milliseconds. */

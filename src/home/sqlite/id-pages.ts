@@ -6,7 +6,7 @@
  * tail, and that names the row. A start makes the index from the pages, and reads no outcome for it.
  */
 import { crc32 } from 'node:zlib'
-import { Fingerprints } from '../fingerprints.ts'
+import { Fingerprints, type Load } from '../fingerprints.ts'
 import { damaged } from './checked.ts'
 import type { AppFile } from './file.ts'
 
@@ -34,6 +34,10 @@ const crcOf = ({ last, open_ms, ids, bits }: Omit<PageRow, 'crc'>): number =>
 const wordsOf = ({ ids }: PageRow): Uint32Array => new Uint32Array(ids.buffer, ids.byteOffset, ids.length / 4)
 const fingerprintAt = (words: Uint32Array, at: number): number => (words[at] as number) + ((words[at + 1] as number) >>> 24) * 2 ** 32
 const rowAt = (words: Uint32Array, at: number, last: number): number => last - ((words[at + 1] as number) & rowMask)
+
+function addTo(load: Load, words: Uint32Array, place: number): void {
+  for (let at = 0; at < words.length; at += 2) load.add((words[at + 1] as number) >>> 24, (words[at] as number) | 0, place)
+}
 
 export class IdPages {
   readonly #file: AppFile
@@ -63,7 +67,7 @@ export class IdPages {
     for (const page of file.run('select * from headrace_id_page order by last').iterate() as Iterable<PageRow>) {
       const words = wordsOf(this.#checked(page))
       const place = this.#lasts.push(page.last) - 1
-      if (load !== undefined) for (let at = 0; at < words.length; at += 2) load.add(fingerprintAt(words, at), place)
+      if (load !== undefined) addTo(load, words, place)
       if (page.bits == null) this.#shortUntil = place + 1
       this.#first ??= rowAt(words, 0, page.last)
       this.#size += words.length / 2
