@@ -11,8 +11,9 @@ import { type Comparison, comparison, type FigureOptions, type Opening, type Sam
 import { closing, fill, homeAt, orderOf } from './fill.ts'
 import { ask, fileWith, idsOf, serverWith } from './homes.ts'
 
-const ordersTo = ({ url, child }: Node, quick: boolean): Promise<Sample> =>
-  load({ url, route: '/commands/order.buy', connections: 64, seconds: quick ? 1 : 5, pid: child.pid as number })
+const ordersFor = ({ url, child }: Node, seconds: number): Promise<Sample> =>
+  load({ url, route: '/commands/order.buy', connections: 64, seconds, pid: child.pid as number })
+const ordersTo = (node: Node, quick: boolean): Promise<Sample> => ordersFor(node, quick ? 1 : 5)
 
 /** A number of /proc about the owner of a node. */
 function ofOwner({ child }: Node, file: 'status' | 'io', name: string): number {
@@ -105,17 +106,11 @@ function onServer(size: number): Opening {
           await kill(first)
           await order(second)
           const tookAt = performance.now()
-          const meanwhile = await load({
-            url: second.url,
-            route: '/commands/order.buy',
-            connections: 64,
-            seconds: 1,
-            pid: second.child.pid as number,
-          })
+          const meanwhile = await ordersFor(second, 1)
           await untilRead(url)
           const readMs = performance.now() - tookAt
-          // The owner sorts them in for a moment.
-          await sleep(ids / 20_000)
+          // A process on a small home has had far more orders by now, and V8 has compiled more of it.
+          await ordersFor(second, quick ? 1 : 2)
           const sample = await ordersTo(second, quick)
           const times = { startMs: first.startMs, takeOverMs: tookAt - killedAt, readMs, meanwhile: meanwhile.value }
           return { ...sample, ...memoryOf(second), ...times, logBytes, diskBytes, indexBytes }
@@ -173,7 +168,7 @@ export function onPostgres(): Comparison {
     figures: [
       ...Object.keys(contenders).flatMap((each) => figuresOf('PostgreSQL', each, more)),
       { name: '… until the next owner has read the ids', of, take: 'readMs', unit: 'ms' },
-      { name: '… orders meanwhile', of, take: 'meanwhile' },
+      { name: '… orders in its first second', of, take: 'meanwhile' },
       { name: '… disk for an outcome', of, take: 'diskBytes', unit: 'bytes' },
       { name: '… of that, the index', of, take: 'indexBytes', unit: 'bytes' },
     ],

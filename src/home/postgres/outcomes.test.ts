@@ -66,9 +66,9 @@ async function unread(at: DatabaseStore) {
     sent.messages += 1
     return (await participant.ask(parts)).map(({ rows }) => rows)
   }
-  const load = (owner = row?.['owner'], life = new Lifetime()) =>
-    outcomes.load(locatorReader({ app: 'unit', participant, hold: { now: { owner } } as Hold, life }), async () => {})
-  return { outcomes, ask, sent, load }
+  const reader = (owner = row?.['owner'], life = new Lifetime()) =>
+    locatorReader({ app: 'unit', participant, hold: { now: { owner } } as Hold, life })
+  return { outcomes, ask, sent, reader }
 }
 
 describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, () => {
@@ -88,10 +88,19 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
   it('are asked for in every segment until the owner has read them; then a new id costs no question', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
-    const { outcomes, ask, sent, load } = await unread(at)
+    const { outcomes, ask, sent, reader } = await unread(at)
     const fresh = ids.map((id) => `new ${id}`)
     expect([...(await outcomes.find([...fresh, ...ids], ask)).keys()].sort()).toEqual(ids.toSorted())
-    await load()
+    const read = reader()
+    const found: number[] = []
+    await outcomes.load(
+      async (...segment) => {
+        found.push((await outcomes.find(ids, ask)).size)
+        return read(...segment)
+      },
+      async () => {},
+    )
+    expect(found).toEqual([1_800, 1_800, 1_800])
     sent.messages = 0
     expect([(await outcomes.find(fresh, ask)).size, sent.messages]).toEqual([0, 0])
     expect([(await outcomes.find(ids, ask)).size, sent.messages]).toEqual([1_800, 1])
@@ -112,9 +121,9 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
   it('are not read from a server that does not know this owner, which may lack the last of them', async () => {
     const at = await store()
     await inThreeSegments(at)
-    const { outcomes, ask, sent, load } = await unread(at)
+    const { outcomes, ask, sent, reader } = await unread(at)
     const life = new Lifetime()
-    const loading = codeOf(load('one that it has not heard of', life))
+    const loading = codeOf(outcomes.load(reader('one that it has not heard of', life), async () => {}))
     await expect
       .poll(() =>
         at.sql(

@@ -3,7 +3,7 @@
  *
  * Fingerprints in memory (`../fingerprints.ts`) say in which segment an id may be; for a new id
  * the server is not asked. A new owner reads them beside its work (read-locators.ts), and
- * until it has them all it asks every segment that was there before it.
+ * asks every segment that was there before it and is not read yet.
  *
  * What must hold: memory knows every id that this owner may have committed. So an id is added
  * before its commit is sent. What another owner has written, the fence keeps from mattering.
@@ -19,6 +19,9 @@ import { inUse, lastSegment, type Turns, withMore } from './turns.ts'
 /** In one message: from a disk that is cold, each is a read of its own. */
 const probesMax = 2_048
 
+/** A new owner sorts in what it has read so many times: from then on those segments are not asked. */
+const waves = 6
+
 /** One message to the server; the rows of each statement. */
 export type Ask = (parts: readonly Part[]) => Promise<readonly (readonly Row[])[]>
 
@@ -29,10 +32,10 @@ export interface Hit {
   readonly locator: number
 }
 
-/** Gives each locator of a table to `take`, as its two words, while `isWanted`. */
-export type ReadLocators = (table: number, isWanted: () => boolean, take: (high: number, low: number) => void) => Promise<void>
+/** Gives each fingerprint of a segment to `take`, as `Load.add` wants it, while `isWanted`. */
+export type ReadLocators = (segment: Segment, isWanted: () => boolean, take: (high: number, low: number) => void) => Promise<void>
 
-interface Segment {
+export interface Segment {
   readonly table: number
   readonly segment: number
 }
@@ -40,12 +43,13 @@ interface Segment {
 export class PostgresOutcomes {
   readonly #fingerprintOf: (id: string) => number
   readonly #index = new Fingerprints()
-  readonly #found: ReturnType<typeof inUse>
+  readonly #idsFound: number
   /** The oldest first. In the index the first of them is the place `#dropped`. */
   readonly #segments: Segment[]
   #dropped = 0
-  /** Places below it may have ids that the index lacks. */
-  #unreadUntil: number
+  /** These places may have ids that the index lacks. */
+  #unreadFrom = 0
+  readonly #unreadUntil: number
   /** Tables of version 1 that have outcomes: they are always asked. */
   #byId: number[]
   /** Counts the tables that were dropped. */
@@ -54,33 +58,27 @@ export class PostgresOutcomes {
   /** `turns`: as this owner has found them. */
   constructor(identity: string, turns: Turns) {
     this.#fingerprintOf = fingerprinter(identity)
-    this.#found = inUse(turns)
-    this.#segments = this.#found.flatMap(({ table, segments }) => Array.from({ length: segments }, (_, segment) => ({ table, segment })))
+    const found = inUse(turns)
+    this.#idsFound = found.reduce((sum, { count, segments }) => sum + (segments > 0 ? count : 0), 0)
+    this.#segments = found.flatMap(({ table, segments }) => Array.from({ length: segments }, (_, segment) => ({ table, segment })))
     this.#unreadUntil = this.#segments.length
-    this.#byId = this.#found.flatMap(({ table }) => (table < firstLocatedTable ? [table] : []))
+    this.#byId = found.flatMap(({ table }) => (table < firstLocatedTable ? [table] : []))
   }
 
   /** Reads the fingerprints of what was found. `between` lets other work pass. */
   async load(read: ReadLocators, between: () => Promise<void>): Promise<void> {
-    const tables = this.#found.filter(({ segments }) => segments > 0)
-    if (tables.length === 0) return
-    const ids = tables.reduce((sum, { count }) => sum + count, 0)
-    const load = this.#index.load(ids, this.#unreadUntil)
-    let next = 0
-    for (const { table, segments } of tables) {
-      const first = next
-      next += segments
-      await read(
-        table,
-        () => first >= this.#dropped,
-        (high, low) => {
-          // Later segments are this owner's own.
-          if (high >>> 8 < segments) load.add(high & 0xff, low, first + (high >>> 8))
-        },
-      )
+    const perWave = Math.ceil(this.#unreadUntil / waves)
+    while (this.#unreadFrom < this.#unreadUntil) {
+      const until = Math.min(this.#unreadFrom + perWave, this.#unreadUntil)
+      // Segments differ in size.
+      const load = this.#index.load(((this.#idsFound * perWave) / this.#unreadUntil) * 2, perWave)
+      for (let place = this.#unreadFrom; place < until; place++) {
+        const isWanted = (): boolean => place >= this.#dropped
+        if (isWanted()) await read(this.#segments[place - this.#dropped] as Segment, isWanted, (high, low) => load.add(high, low, place))
+      }
+      while (load.finish()) await between()
+      this.#unreadFrom = until
     }
-    while (load.finish()) await between()
-    this.#unreadUntil = 0
   }
 
   /** Each outcome of these ids, the oldest first. Where nothing may be, `ask` is not called. */
@@ -158,8 +156,10 @@ export class PostgresOutcomes {
 
   #probe(id: string, probes: (sql.Probe & { readonly table: number })[]): void {
     const fingerprint = this.#fingerprintOf(id)
-    for (let place = this.#dropped; place < this.#unreadUntil; place++) probes.push(this.#probeOf(id, fingerprint, place))
-    for (const place of this.#index.find(fingerprint)) if (place >= this.#unreadUntil) probes.push(this.#probeOf(id, fingerprint, place))
+    const [from, until] = [Math.max(this.#dropped, this.#unreadFrom), this.#unreadUntil]
+    for (let place = from; place < until; place++) probes.push(this.#probeOf(id, fingerprint, place))
+    for (const place of this.#index.find(fingerprint))
+      if (place < from || place >= until) probes.push(this.#probeOf(id, fingerprint, place))
   }
 
   #probeOf(id: string, fingerprint: number, place: number): sql.Probe & { readonly table: number } {

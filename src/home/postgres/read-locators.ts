@@ -1,4 +1,4 @@
-/** Reads the index of a table of outcomes for a new owner, page by page, beside its batches. It never gives up. */
+/** Reads the index of the outcomes for a new owner, page by page, beside its batches. It never gives up. */
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
@@ -6,7 +6,7 @@ import { insist } from '../../std/insist.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { Hold } from './hold.ts'
-import { locatorsAfter } from './outcome-statements.ts'
+import { locatorOf, locatorsAfter } from './outcome-statements.ts'
 import type { ReadLocators } from './outcomes.ts'
 
 /** Locators of one page. It grows while pages are quick: a row that was not vacuumed yet may cost a read of the disk. */
@@ -50,14 +50,17 @@ export function locatorReader({ app, participant, hold, life }: LocatorSource): 
     return true
   }
 
-  return async (table, isWanted, take) => {
-    for (let after = -1; isWanted(); ) {
+  return async ({ table, segment }, isWanted, take) => {
+    const end = locatorOf(segment + 1, 0)
+    for (let after = locatorOf(segment, 0) - 1; after < end && isWanted(); ) {
       life.check()
       const how = { passes, signal: life.signal, baseMs: retryBaseMs, maxMs: retryMsMax }
       const read = await insist(async () => (isWanted() ? page(table, after) : null), how)
       if (read === null) return
       const words = new DataView(read.bytes.buffer, read.bytes.byteOffset, read.bytes.length)
-      for (let at = 0; at < words.byteLength; at += 8) take(words.getUint32(at), words.getInt32(at + 4))
+      // The last page reaches into the next segment.
+      for (let at = 0; at < words.byteLength; at += 8)
+        if (words.getInt32(at) >> 8 === segment) take(words.getUint8(at + 3), words.getInt32(at + 4))
       after = read.last
     }
   }
