@@ -79,11 +79,20 @@ async function logOfOutcome(place: { readonly dataDir: string; readonly url: str
   return Number(await ask(place.url, `select pg_current_wal_insert_lsn() - '${before}'`)) / count
 }
 
-/** Until no session has read ids for a moment. */
-async function untilRead(url: string): Promise<void> {
-  const reads = `select count(*) from pg_stat_activity where query like '%int8send%' and pid <> pg_backend_pid()
-    and (state = 'active' or state_change > clock_timestamp() - interval '300 ms')`
-  while (Number(await ask(url, reads)) > 0) await sleep(200)
+/** An owner sorts in what it has read for less than this, in milliseconds. */
+const readPauseMs = 3_000
+
+/** Returns when, by `performance.now()`, a session read ids for the last time. */
+async function untilRead(url: string): Promise<number> {
+  const reads = `select max(case state when 'active' then clock_timestamp() else state_change end)::text from pg_stat_activity
+    where query like '%int8send%' and pid <> pg_backend_pid()`
+  let [last, at] = [await ask(url, reads), performance.now()]
+  while (performance.now() - at < readPauseMs) {
+    await sleep(200)
+    const now = await ask(url, reads)
+    if (now !== last) [last, at] = [now, performance.now()]
+  }
+  return at
 }
 
 function onServer(size: number): Opening {
@@ -107,8 +116,7 @@ function onServer(size: number): Opening {
           await order(second)
           const tookAt = performance.now()
           const meanwhile = await ordersFor(second, 1)
-          await untilRead(url)
-          const readMs = performance.now() - tookAt
+          const readMs = (await untilRead(url)) - tookAt
           // A process on a small home has had far more orders by now, and V8 has compiled more of it.
           await ordersFor(second, quick ? 1 : 2)
           const sample = await ordersTo(second, quick)
