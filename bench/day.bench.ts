@@ -1,4 +1,4 @@
-/** Homes that remember a day of writes, against empty ones. `npm run bench -- day`: about 40 minutes, and 50 GB of disk. */
+/** Homes that remember a day of writes, against empty ones. `npm run bench -- day`: about an hour, and 50 GB of disk. */
 import { fileURLToPath } from 'node:url'
 import { backupComparison } from './day/backup.ts'
 import { fileWith, idsOf } from './day/homes.ts'
@@ -13,10 +13,10 @@ export default bench('day', {
   libraries: ['@photostructure/sqlite', 'pg'],
   comparisons: [
     indexAlone(),
-    onSqlite(),
+    ...onSqlite(),
     backupComparison({ home: async (workplace) => ({ ...(await fileWith(idsOf(50e6, workplace))), appFile }) }),
     cleanUp(),
-    onPostgres(),
+    ...onPostgres(),
     ...waiting(),
   ],
 })

@@ -7,7 +7,7 @@ import pg from 'pg'
 import type { Server } from '../../src/testing/servers/index.ts'
 import { defineShop } from '../embedded/shop.ts'
 import type { Workplace } from '../harness.ts'
-import { newPostgres } from '../servers/database.ts'
+import { fillShop, newPostgres } from '../servers/database.ts'
 import { closing, fill, homeAt, type Place } from './fill.ts'
 
 /** A sanity run has this share of the ids. */
@@ -52,20 +52,26 @@ export const fileWith = memoized(async (ids): Promise<Place> => {
   return place
 })
 
-/** Whoever gets it stops the server. */
-export const serverWith = memoized(async (ids): Promise<Place & { readonly url: string; readonly server: Server }> => {
-  const server = await newPostgres()
-  const place = { dataDir: newDataDir(), url: server.url }
-  try {
-    await filled(place, ids, 8_192)
-    // What autovacuum has done in a day, and would do in the time of another contender.
-    await ask(server.url, 'vacuum (freeze, analyze)')
-    return { ...place, server }
-  } catch (error) {
-    await server.stop()
-    throw error
-  }
+let server: Promise<Server> | null = null
+
+/** All on one server, so that they share its log and its cache. */
+export const serverWith = memoized(async (ids): Promise<Place & { readonly url: string }> => {
+  server ??= newPostgres()
+  const { url: first } = await server
+  const place = { dataDir: newDataDir(), url: new URL(`/ids_${ids}`, first).href }
+  await ask(first, `create database ids_${ids}`)
+  await fillShop(place.url)
+  await filled(place, ids, 8_192)
+  // What autovacuum has done in a day, and would do in the time of another contender.
+  await ask(place.url, 'vacuum (freeze, analyze)')
+  return place
 })
+
+export async function stopServer(): Promise<void> {
+  const started = server
+  server = null
+  await (await started)?.stop()
+}
 
 /** The first value of the answer. */
 export async function ask(url: string, text: string): Promise<unknown> {

@@ -8,12 +8,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { endChild, type Node, startNode } from '../embedded/child.ts'
 import { childrenOf, load } from '../embedded/load.ts'
 import { type Comparison, comparison, type FigureOptions, type Opening, type Sample } from '../harness.ts'
-import { closing, fill, homeAt, orderOf } from './fill.ts'
-import { ask, fileWith, idsOf, serverWith } from './homes.ts'
+import { closing, fill, homeAt, orderOf, type Place } from './fill.ts'
+import { ask, fileWith, idsOf, serverWith, stopServer } from './homes.ts'
 
+/** With outcomes as large as those that home was filled with: PostgreSQL would put each smaller one into the gap of an old page. */
 const ordersFor = ({ url, child }: Node, seconds: number): Promise<Sample> =>
-  load({ url, route: '/commands/order.buy', connections: 64, seconds, pid: child.pid as number })
-const ordersTo = (node: Node, quick: boolean): Promise<Sample> => ordersFor(node, quick ? 1 : 5)
+  load({ url, route: '/commands/order.buy', connections: 64, seconds, pid: child.pid as number, longIds: true })
 
 /** A number of /proc about the owner of a node. */
 function ofOwner({ child }: Node, file: 'status' | 'io', name: string): number {
@@ -41,27 +41,41 @@ async function order({ url }: Node): Promise<void> {
   if (answer.status !== 200) throw new Error(`an order was answered with ${answer.status}: ${await answer.text()}`)
 }
 
-function inFile(size: number): Opening {
+/** A node that runs on, and takes orders for a second in each round. */
+function running(homeWith: (ids: number) => Promise<Place>, size: number): Opening {
+  return async (workplace) => {
+    const { dataDir, url } = await homeWith(idsOf(size, workplace))
+    const node = await startNode(dataDir, url === undefined ? {} : { BENCH_URL: url })
+    const startedAt = performance.now()
+    const readMs = url === undefined ? 0 : (await untilRead(url)) - startedAt
+    await ordersFor(node, workplace.quick ? 1 : 3)
+    return {
+      async run() {
+        const [written, outcomes] = [ofOwner(node, 'io', 'write_bytes'), await outcomesOf(node)]
+        const sample = await ordersFor(node, 1)
+        const diskBytes = (ofOwner(node, 'io', 'write_bytes') - written) / ((await outcomesOf(node)) - outcomes)
+        return { ...sample, ...memoryOf(node), diskBytes, readMs }
+      },
+      close: () => endChild(node.child),
+    }
+  }
+}
+
+function startsInFile(size: number): Opening {
   return async (workplace) => {
     const ids = idsOf(size, workplace)
     const { dataDir } = await fileWith(ids)
     const file = join(dataDir, 'shop.sqlite')
-    const diskBytes = statSync(file).size / ids
+    const startMs = async (): Promise<number> => {
+      const node = await startNode(dataDir)
+      await closing(order(node), () => kill(node))
+      return node.startMs
+    }
     return {
-      async run({ quick }) {
+      async run() {
         // The kernel forgets what it has cached of the file.
         execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none'])
-        const cold = await startNode(dataDir)
-        await kill(cold)
-        const node = await startNode(dataDir)
-        try {
-          const written = ofOwner(node, 'io', 'write_bytes')
-          const sample = await ordersTo(node, quick)
-          const logBytes = (ofOwner(node, 'io', 'write_bytes') - written) / (await outcomesOf(node))
-          return { ...sample, ...memoryOf(node), startMs: node.startMs, coldMs: cold.startMs, logBytes, diskBytes }
-        } finally {
-          await kill(node)
-        }
+        return { coldMs: await startMs(), value: await startMs(), diskBytes: statSync(file).size / ids }
       },
     }
   }
@@ -85,7 +99,7 @@ const readPauseMs = 3_000
 /** Returns when, by `performance.now()`, a session read ids for the last time. */
 async function untilRead(url: string): Promise<number> {
   const reads = `select max(case state when 'active' then clock_timestamp() else state_change end)::text from pg_stat_activity
-    where query like '%int8send%' and pid <> pg_backend_pid()`
+    where datname = current_database() and query like '%int8send%' and pid <> pg_backend_pid()`
   let [last, at] = [await ask(url, reads), performance.now()]
   while (performance.now() - at < readPauseMs) {
     await sleep(200)
@@ -95,11 +109,11 @@ async function untilRead(url: string): Promise<number> {
   return at
 }
 
-function onServer(size: number): Opening {
+function startsOnServer(size: number): Opening {
   return async (workplace) => {
     const ids = idsOf(size, workplace)
     const place = await serverWith(ids)
-    const { dataDir, url, server } = place
+    const { dataDir, url } = place
     const tables = "from pg_class where relkind = 'r' and relname like 'headrace_outcome%'"
     const diskBytes = Number(await ask(url, `select sum(pg_total_relation_size(oid)) ${tables}`)) / ids
     const indexBytes = Number(await ask(url, `select sum(pg_indexes_size(oid)) ${tables}`)) / ids
@@ -116,71 +130,75 @@ function onServer(size: number): Opening {
           await order(second)
           const tookAt = performance.now()
           const meanwhile = await ordersFor(second, 1)
-          const readMs = (await untilRead(url)) - tookAt
-          // A process on a small home has had far more orders by now, and V8 has compiled more of it.
-          await ordersFor(second, quick ? 1 : 2)
-          const sample = await ordersTo(second, quick)
-          const times = { startMs: first.startMs, takeOverMs: tookAt - killedAt, readMs, meanwhile: meanwhile.value }
-          return { ...sample, ...memoryOf(second), ...times, logBytes, diskBytes, indexBytes }
+          return { value: first.startMs, takeOverMs: tookAt - killedAt, meanwhile: meanwhile.value, logBytes, diskBytes, indexBytes }
         } finally {
           await Promise.all(nodes.map(({ child }) => endChild(child)))
         }
       },
-      close: () => server.stop(),
+      close: stopServer,
     }
   }
 }
 
-const fiveSeconds = { unit: 'ms', goal: { atMost: 5_000 } }
+const nameOf = (size: number): string => (size === 0 ? 'empty' : `${size / 1e6} million ids`)
+const contendersOf = (sizes: readonly number[], open: (size: number) => Opening) =>
+  Object.fromEntries(sizes.map((size) => [nameOf(size), open(size)]))
 
-function figuresOf(
+function rates(
   engine: string,
-  of: string,
-  more: readonly Omit<FigureOptions<string> & { unit: string }, 'of'>[],
-): FigureOptions<string>[] {
+  homeWith: (ids: number) => Promise<Place>,
+  sizes: readonly number[],
+  more: Omit<FigureOptions<string> & { unit: string }, 'of'>,
+): Comparison {
+  return comparison({
+    unit: 'orders/s',
+    rounds: 15,
+    contenders: contendersOf(sizes, (size) => running(homeWith, size)),
+    figures: sizes
+      .map(nameOf)
+      .flatMap((of) => [
+        { name: `${engine}, ${of}`, of },
+        ...(of === 'empty' ? [] : [{ name: '… over an empty home', ratio: [of, 'empty'] as const, goal: { atLeast: 0.9 } }]),
+        { name: '… CPU of the owner for an order', of, take: 'ownerUs', unit: 'µs' },
+        { name: '… memory of the owner', of, take: 'memoryMiB', unit: 'MiB' },
+        { name: '… the same at its peak', of, take: 'peakMiB', unit: 'MiB' },
+        { ...more, of },
+      ]),
+  })
+}
+
+const goal = { atMost: 5_000 }
+
+export function onSqlite(): Comparison[] {
+  const sizes = [0, 1e6, 50e6]
+  const figures = sizes.map(nameOf).flatMap((of) => [
+    { name: `SQLite, ${of}, a start after a kill`, of, goal },
+    { name: '… with nothing of the file cached', of, take: 'coldMs', goal },
+  ])
+  const disk = { name: '… disk for an outcome', of: nameOf(50e6), take: 'diskBytes', unit: 'bytes' }
   return [
-    { name: `${engine}, ${of}`, of },
-    ...(of === 'empty' ? [] : [{ name: '… over an empty home', ratio: [of, 'empty'] as const, goal: { atLeast: 0.9 } }]),
-    { name: '… CPU of the owner for an order', of, take: 'ownerUs', unit: 'µs' },
-    { name: '… memory of the owner', of, take: 'memoryMiB', unit: 'MiB' },
-    { name: '… the same at its peak', of, take: 'peakMiB', unit: 'MiB' },
-    { name: '… a start', of, take: 'startMs', ...fiveSeconds },
-    ...more.map((figure) => ({ ...figure, of })),
+    rates('SQLite', fileWith, sizes, { name: '… written for an order, log and file', take: 'diskBytes', unit: 'bytes' }),
+    comparison({ unit: 'ms', rounds: 3, contenders: contendersOf(sizes, startsInFile), figures: [...figures, disk] }),
   ]
 }
 
-export function onSqlite(): Comparison {
-  const contenders = { 'empty': inFile(0), '1 million ids': inFile(1e6), '50 million ids': inFile(50e6) }
-  const more = [
-    { name: '… a start with nothing of the file cached', take: 'coldMs', ...fiveSeconds },
-    { name: '… written to the disk for an order', take: 'logBytes', unit: 'bytes' },
+/** The second comparison stops the server. */
+export function onPostgres(): Comparison[] {
+  const sizes = [0, 1e6, 30e6]
+  const figures = sizes.map(nameOf).flatMap((of) => [
+    { name: `PostgreSQL, ${of}, a start`, of, goal },
+    { name: '… from a kill of the owner to an answer of the next', of, take: 'takeOverMs', goal },
+    { name: '… orders in its first second', of, take: 'meanwhile', unit: 'orders/s' },
+    { name: '… log for an outcome, of the 50,000 after a checkpoint', of, take: 'logBytes', unit: 'bytes' },
+  ])
+  const disk = [
+    { name: '… disk for an outcome', of: nameOf(30e6), take: 'diskBytes', unit: 'bytes' },
+    { name: '… of that, the index', of: nameOf(30e6), take: 'indexBytes', unit: 'bytes' },
   ]
-  const figures = Object.keys(contenders).flatMap((of) => figuresOf('SQLite', of, more))
-  return comparison<string>({
-    unit: 'orders/s',
-    contenders,
-    figures: [...figures, { name: '… disk for an outcome', of: '50 million ids', take: 'diskBytes', unit: 'bytes' }],
-  })
-}
-
-export function onPostgres(): Comparison {
-  const contenders = { 'empty': onServer(0), '1 million ids': onServer(1e6), '30 million ids': onServer(30e6) }
-  const more = [
-    { name: '… from a kill of the owner to an answer of the next', take: 'takeOverMs', ...fiveSeconds },
-    { name: '… log for an outcome, of the 50,000 after a checkpoint', take: 'logBytes', unit: 'bytes' },
+  return [
+    rates('PostgreSQL', serverWith, sizes, { name: '… until the owner had read the ids', take: 'readMs', unit: 'ms' }),
+    comparison({ unit: 'ms', rounds: 3, contenders: contendersOf(sizes, startsOnServer), figures: [...figures, ...disk] }),
   ]
-  const of = '30 million ids'
-  return comparison<string>({
-    unit: 'orders/s',
-    contenders,
-    figures: [
-      ...Object.keys(contenders).flatMap((each) => figuresOf('PostgreSQL', each, more)),
-      { name: '… until the next owner has read the ids', of, take: 'readMs', unit: 'ms' },
-      { name: '… orders in its first second', of, take: 'meanwhile' },
-      { name: '… disk for an outcome', of, take: 'diskBytes', unit: 'bytes' },
-      { name: '… of that, the index', of, take: 'indexBytes', unit: 'bytes' },
-    ],
-  })
 }
 
 /** All ids of the largest file have expired at once. It loses them, so this comes last. */
@@ -192,7 +210,7 @@ export function cleanUp(): Comparison {
       return {
         async run({ quick }) {
           const node = await startNode(dataDir, { HEADRACE_OUTCOME_RETENTION_MS: String(ms) })
-          return closing(ordersTo(node, quick), () => endChild(node.child))
+          return closing(ordersFor(node, quick ? 1 : 5), () => endChild(node.child))
         },
       }
     }

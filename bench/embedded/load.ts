@@ -19,6 +19,8 @@ export interface LoadOptions {
   readonly lines?: number
   /** All are to be refused. Default: all are to be answered with 2xx. */
   readonly refused?: boolean
+  /** Ids are no shorter than a UUID. Default: about 14 characters. */
+  readonly longIds?: boolean
 }
 
 /** Load before what is measured, in seconds: while the others had their turn, V8 has forgotten what it had compiled. */
@@ -30,13 +32,13 @@ export async function load(options: LoadOptions): Promise<Sample> {
   return measured(options)
 }
 
-async function measured({ url, route, connections, seconds, pid, behind, lines, refused = false }: LoadOptions): Promise<Sample> {
+async function measured({ url, route, connections, seconds, pid, behind, lines, refused = false, longIds }: LoadOptions): Promise<Sample> {
   const script = fileURLToPath(new URL(lines === undefined ? './requests.lua' : './lines.lua', import.meta.url))
   const processes = [pid, ...[pid, ...(behind === undefined ? [] : [behind])].flatMap((each) => childrenOf(each).slice(0, 1))]
   const before = processes.map(cpuMsOf)
   const args = ['-t1', `-c${connections}`, `-d${seconds}s`, '--latency', '-s', script, url]
   const { stdout } = await promisify(execFile)('wrk', args, {
-    env: { ...process.env, SEED: randomUUID().slice(0, 8), ROUTE: route, LINES: String(lines) },
+    env: { ...process.env, SEED: randomUUID().slice(0, longIds ? 34 : 8), ROUTE: route, LINES: String(lines) },
   }).catch((error: NodeJS.ErrnoException) => {
     throw error.code === 'ENOENT'
       ? new Error('This bench needs wrk on PATH: a client in JavaScript would take the cores of the server.')

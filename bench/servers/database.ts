@@ -7,7 +7,7 @@ import { accounts, buyerOf, buyers, plenty, postgresSchema } from '../embedded/s
 export async function newPostgres(): Promise<Server> {
   const server = await startPostgres({ args: ['-c', 'shared_buffers=256MB', '-c', 'max_wal_size=4GB'] })
   try {
-    await fill(server)
+    await fillShop(server.url)
     return server
   } catch (error) {
     await server.stop()
@@ -15,7 +15,8 @@ export async function newPostgres(): Promise<Server> {
   }
 }
 
-async function fill({ url }: Server): Promise<void> {
+/** Makes the tables of the shop in an empty database, with plenty in them. */
+export async function fillShop(url: string): Promise<void> {
   const participant = await postgres('shop', { url, schema: postgresSchema }).connect()
   await participant.migrate()
   await participant.close()
