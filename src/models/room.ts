@@ -9,10 +9,10 @@
 export const homeKinds = ['sqlite', 'postgres'] as const
 export type HomeKind = (typeof homeKinds)[number]
 
-/** Of one outcome with a small result. */
+/** Of one outcome with a small result, by `npm run bench -- day`. The file is cached; the index of the server is not. */
 export const outcomeCosts = {
   sqlite: { diskBytes: 330, retentionsKept: 1, idsReadPerSecond: 15e6 },
-  postgres: { diskBytes: 350, retentionsKept: 1.25, idsReadPerSecond: 4e6, walBytes: 600, indexBytes: 30 },
+  postgres: { diskBytes: 370, retentionsKept: 1.25, idsReadPerSecond: 1e6, walBytes: 700, indexBytes: 41 },
 } as const
 
 /** A result up to this size, as JSON, is in those costs. */

@@ -12,7 +12,7 @@ import { shellOperand } from '../../std/shell.ts'
 
 const help = `
 Copies all SQLite files of the app as they fit together, home among them, into a
-new folder, and checks the copy. The app may run: no command waits for it, but
+new folder, and checks the copy. The app may run: its commands go on, but
 its disk has more to do, and its logs grow until the copy is made. Standard
 error tells how far the backup is.
 
