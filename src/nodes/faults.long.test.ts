@@ -434,7 +434,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const beat = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
     const seen = await beat()
     await expect.poll(beat).toBeGreaterThan(seen + 1)
-    await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', epoch = epoch + 1`)
+    await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', newer_owner = 'gone', epoch = epoch + 1`)
     await slow.query('commit')
     await starting
     expect(await made.app.submit(made.add, { id: 'one' })).toMatchObject({ status: 'committed', result: { n: 2 } })
@@ -476,7 +476,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const late = connectToPeer(owner.about, proofs.passTo(owner) ?? expect.unreachable()).resume()
     await once(late, 'secureConnect')
     await new Promise((resolve) => late.on('error', () => {}).on('close', resolve))
-    await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', epoch = epoch + 1`)
+    await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', newer_owner = 'gone', epoch = epoch + 1`)
     await lost
     const seen = await beat()
     await expect.poll(beat).toBeGreaterThan(seen + 2)
