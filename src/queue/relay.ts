@@ -13,6 +13,7 @@
 import { backoffMs, pause } from '../std/backoff.ts'
 import { tell } from '../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../std/errors.ts'
+import { groupBy } from '../std/group-by.ts'
 import { insist } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { endOfTurn } from '../std/rounds.ts'
@@ -212,12 +213,4 @@ export class Relay<Item extends FeedItem> {
   }
 }
 
-function byTopic<Item extends FeedItem>(items: readonly Item[]): Map<string, Item[]> {
-  const topics = new Map<string, Item[]>()
-  for (const item of items) {
-    const own = topics.get(item.topic)
-    if (own === undefined) topics.set(item.topic, [item])
-    else own.push(item)
-  }
-  return topics
-}
+const byTopic = <Item extends FeedItem>(items: readonly Item[]): Map<string, Item[]> => groupBy(items, ({ topic }) => topic)

@@ -11,6 +11,7 @@
 import type { Part } from '../../connections/postgres/flight.ts'
 import type { Row } from '../../databases/contract.ts'
 import { firstLocatedTable } from '../../databases/postgres/home-tables.ts'
+import { groupBy } from '../../std/group-by.ts'
 import type { StoredOutcome } from '../contract.ts'
 import { fingerprinter, Fingerprints } from '../fingerprints.ts'
 import * as sql from './outcome-statements.ts'
@@ -93,7 +94,7 @@ export class PostgresOutcomes {
     // The outcome of a dead letter may have gone from that table to one that was not asked.
     if (drops !== this.#drops) return this.hits(ids, ask)
     const age = (table: number): number => this.#segments.findIndex((each) => each.table === table)
-    return hits.length < 2 ? hits : [...groupBy(hits)].sort(([a], [b]) => age(a) - age(b)).flatMap(([, each]) => each)
+    return hits.length < 2 ? hits : [...byTable(hits)].sort(([a], [b]) => age(a) - age(b)).flatMap(([, each]) => each)
   }
 
   async find(ids: readonly string[], ask: Ask): Promise<Map<string, StoredOutcome>> {
@@ -119,7 +120,7 @@ export class PostgresOutcomes {
 
   /** The statements that delete outcomes. */
   forget(hits: readonly Hit[]): Part[] {
-    return [...groupBy(hits)].map(([table, each]) => {
+    return [...byTable(hits)].map(([table, each]) => {
       const probes = each.map(({ outcome: { id }, locator }) => ({ id, locator }))
       return table < firstLocatedTable
         ? sql.forgetById(
@@ -149,7 +150,7 @@ export class PostgresOutcomes {
     for (let next = 0; next < ids.length; message = []) {
       const probes: (sql.Probe & { readonly table: number })[] = []
       while (next < ids.length && probes.length < probesMax) this.#probe(ids[next++] as string, probes)
-      for (const [table, each] of groupBy(probes)) message.push({ table, part: sql.outcomesAt(table, each) })
+      for (const [table, each] of byTable(probes)) message.push({ table, part: sql.outcomesAt(table, each) })
       if (message.length > 0) yield message
     }
   }
@@ -171,12 +172,4 @@ export class PostgresOutcomes {
 /** The newest for each id. */
 export const outcomesOf = (hits: readonly Hit[]): Map<string, StoredOutcome> => new Map(hits.map(({ outcome }) => [outcome.id, outcome]))
 
-function groupBy<T extends { readonly table: number }>(items: readonly T[]): Map<number, T[]> {
-  const groups = new Map<number, T[]>()
-  for (const item of items) {
-    const group = groups.get(item.table)
-    if (group === undefined) groups.set(item.table, [item])
-    else group.push(item)
-  }
-  return groups
-}
+const byTable = <T extends { readonly table: number }>(items: readonly T[]): Map<number, T[]> => groupBy(items, ({ table }) => table)
