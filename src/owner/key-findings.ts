@@ -2,6 +2,7 @@
 import type { DeadLetter, Home } from '../home/contract.ts'
 import { type Asked, asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
 import { errorPattern } from '../std/error-pattern.ts'
+import { groupBy } from '../std/group-by.ts'
 import { shellWord } from '../std/shell.ts'
 import type { Blocked, Cause } from './blocked-keys.ts'
 import { lookMsMax } from './database-looks.ts'
@@ -154,10 +155,5 @@ const inWords = ({ code, message }: Cause): string => `${code}: ${sentence(messa
 
 /** The largest group comes first; each keeps the order of its members. */
 export function groupsOf<T>(all: readonly T[], nameOf: (each: T) => string): [T, ...T[]][] {
-  const groups = new Map<string, [T, ...T[]]>()
-  for (const each of all) {
-    const name = nameOf(each)
-    if (groups.get(name)?.push(each) === undefined) groups.set(name, [each])
-  }
-  return [...groups.values()].sort((a, b) => b.length - a.length)
+  return [...groupBy(all, nameOf).values()].sort((a, b) => b.length - a.length)
 }

@@ -52,6 +52,8 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
   readonly servers: readonly string[] | null
 }
 
+const isCopy = ({ servers }: SqliteHomeOptions): boolean => servers === null
+
 /** Throws 'data-unreadable', 'data-in-use', 'data-corrupt', 'data-diverged', 'data-version', 'queue-differs', 'table-without-key', 'schema-differs', 'disk-full', 'sql-failed'. */
 export async function openSqliteHome(options: SqliteHomeOptions): Promise<SqliteHome> {
   for (const { path } of [options.home, ...options.others]) prepareFolder(dirname(path))
@@ -123,9 +125,10 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
 }
 
 /** The records of older tables are read after their steps. */
-function keptIn(home: AppFile, mark: Mark, { servers }: SqliteHomeOptions): { readonly kept: Records | null; readonly redo: RedoLog } {
+function keptIn(home: AppFile, mark: Mark, options: SqliteHomeOptions): { readonly kept: Records | null; readonly redo: RedoLog } {
   try {
-    const kept = servers !== null && lacksSteps(home.database, homeTables, home.path) ? null : new Records(home, mark, servers !== null)
+    const takesSteps = !isCopy(options) && lacksSteps(home.database, homeTables, home.path)
+    const kept = takesSteps ? null : new Records(home, mark, !isCopy(options))
     return { kept, redo: kept?.redo ?? new RedoLog(home) }
   } catch (error) {
     throw ownError(home.name, error)
@@ -133,22 +136,23 @@ function keptIn(home: AppFile, mark: Mark, { servers }: SqliteHomeOptions): { re
 }
 
 /** Raises the epoch, so that an older owner is refused from now on; home gets the steps that it lacks. */
-async function take(home: AppFile, { app, queue, others, servers }: SqliteHomeOptions, kept: Records | null): Promise<Records> {
+async function take(home: AppFile, options: SqliteHomeOptions, kept: Records | null): Promise<Records> {
+  const { app, queue, others, servers } = options
   await home.open()
   await home.write(() => {
-    if (servers !== null || home.mark === null) takeSqliteSteps(home.database, homeTables, home.path)
+    if (!isCopy(options) || home.mark === null) takeSqliteSteps(home.database, homeTables, home.path)
     if (home.mark === null) {
       const mark = { home: randomUUID(), name: home.name, epoch: 1, batch: 1, moved: 0 }
       insertMark(home, { ...mark, position: 0, openMs: 0, open: 1, tried: null, queue: queue?.name ?? null })
     } else {
       const { epoch, batch } = home.mark
-      const next = servers === null ? firstOfHistory(batch) : batch + 1
+      const next = isCopy(options) ? firstOfHistory(batch) : batch + 1
       moveMark(home, { epoch: nextEpoch(epoch), batch: next, open: 1, ...(queue === null ? {} : { queue: queue.name }) })
     }
     if (servers !== null) writePlaces(home, others, servers)
     if (app !== undefined) writeClaim(home, app)
   })
-  return kept ?? new Records(home, home.mark as Mark, servers !== null)
+  return kept ?? new Records(home, home.mark as Mark, !isCopy(options))
 }
 
 /**
