@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { fingerprintEnd, fingerprinter, Fingerprints } from './fingerprints.ts'
+import { fingerprintEnd, fingerprinter, Fingerprints, partCount } from './fingerprints.ts'
 
 const of = fingerprinter('a home')
 const wordsOf = (fingerprint: number): [number, number] => [Math.floor(fingerprint / 2 ** 32), fingerprint | 0]
@@ -49,6 +49,17 @@ test('finds exactly the places that a fingerprint was added with and that are no
     return asked.every((each) => sorted(index.find(each)).join() === known(each).join())
   })
   fc.assert(property, { seed: 32, numRuns: 60 })
+})
+
+test('lists every fingerprint of a place in short steps, those that were added last too', () => {
+  const index = new Fingerprints()
+  const all = [0, fingerprintEnd - 1, ...Array.from({ length: 200_000 }, (_, n) => of(String(n)))]
+  for (const [n, fingerprint] of all.entries()) index.add(fingerprint, n < 2 ? 8 : 7 + (n % 3))
+  const listed: number[] = []
+  let steps = 0
+  for (let part = 0; part < partCount; steps++) part = index.list(8, part, listed)
+  expect(sorted(listed).join()).toBe(sorted(all.filter((_, n) => n < 2 || n % 3 === 1)).join())
+  expect(steps).toBeGreaterThan(3)
 })
 
 test('takes at most 6 bytes an id while ids come and go, and gives the memory back when they have gone', () => {

@@ -28,9 +28,9 @@ export function fingerprinter(identity: string): (id: string) => number {
 }
 
 const partBits = 40 - restBits
-const partCount = 2 ** partBits
-/** Entries that one call of `tidy` goes through, about: half a millisecond. */
-const tidyEntriesMax = 50_000
+export const partCount = 2 ** partBits
+/** Entries that one call of `tidy`, `list` or `finish` goes through, about: half a millisecond. */
+const stepEntriesMax = 50_000
 
 const noStripe = new Int32Array(0)
 const nowhere: readonly number[] = []
@@ -38,6 +38,7 @@ const nowhere: readonly number[] = []
 const partOf = (fingerprint: number): number => fingerprint & (partCount - 1)
 /** The 8 highest bits come last: pages of version 1 of a home in a file lack them. */
 const restOf = (high: number, low: number): number => ((low >>> partBits) << 8) | high
+const fingerprintOf = (part: number, rest: number): number => (rest & 0xff) * 2 ** 32 + (rest >>> 8) * partCount + part
 
 /** Takes in what a home remembers, much faster than `add`. It holds as much memory as the index itself. */
 export interface Load {
@@ -73,6 +74,20 @@ export class Fingerprints {
     return this.#parts[partOf(fingerprint)]?.find(restOf(fingerprint / 2 ** 32, fingerprint), this.#floor) ?? nowhere
   }
 
+  /** Adds the fingerprints of a place to `list`: those in some parts, from `from` on. Returns the next part, at last `partCount`. */
+  list(place: number, from: number, list: number[]): number {
+    let at = from
+    for (let entries = 0; at < partCount && entries < stepEntriesMax; at++) {
+      const part = this.#parts[at]
+      if (part == null) continue
+      entries += part.size
+      const pairs = this.#pairsFor(part.size)
+      for (let word = 0, end = part.copyTo(pairs, place); word < end; word += 2)
+        if (pairs[word + 1] === place) list.push(fingerprintOf(at, pairs[word] as number))
+    }
+    return at
+  }
+
   forgetBelow(place: number): void {
     this.#floor = Math.max(this.#floor, place)
   }
@@ -80,7 +95,7 @@ export class Fingerprints {
   /** Gives back some memory of what is forgotten, where no new entries have seen to that. False when none is left. */
   tidy(): boolean {
     for (let [looked, entries] = [0, 0]; looked < partCount; looked++) {
-      if (entries >= tidyEntriesMax) return true
+      if (entries >= stepEntriesMax) return true
       const at = this.#tidyAt
       this.#tidyAt = (at + 1) % partCount
       const part = this.#parts[at]
@@ -117,7 +132,7 @@ export class Fingerprints {
         used[at] = next + 1
       },
       finish: () => {
-        for (let words = 0; finished < partCount && words < tidyEntriesMax; ) words += empty(finished++)
+        for (let words = 0; finished < partCount && words < stepEntriesMax; ) words += empty(finished++)
         return finished < partCount
       },
     }
@@ -128,9 +143,7 @@ export class Fingerprints {
     // Parts fill alike, and must not all be due at once.
     const part = this.#parts[at] ?? new Part(1 + at / partCount / 3)
     this.#parts[at] = part
-    const needed = (part.size + stripe.length) * 2
-    if (this.#pairs.length < needed || this.#pairs.length > 1_024 + needed * 4) this.#pairs = new Uint32Array(Math.ceil(needed * 1.25))
-    const [pairs, floor] = [this.#pairs, this.#floor]
+    const [pairs, floor] = [this.#pairsFor(part.size + stripe.length), this.#floor]
     let next = part.copyTo(pairs, floor)
     for (let word = 0, place = 0; word < stripe.length; word++) {
       const value = stripe[word] as number
@@ -142,5 +155,11 @@ export class Fingerprints {
     }
     part.fill(pairs, next)
     return part
+  }
+
+  #pairsFor(entries: number): Uint32Array {
+    const needed = entries * 2
+    if (this.#pairs.length < needed || this.#pairs.length > 1_024 + needed * 4) this.#pairs = new Uint32Array(Math.ceil(needed * 1.25))
+    return this.#pairs
   }
 }

@@ -5,6 +5,7 @@
  * - headrace_home: one row, which says who owns home. Every commit of home changes it.
  * - headrace_outcome_3 to 7: ids and outcomes, in five tables that are used in turn.
  *   Tables 0 to 2 are those of version 1: they are read until their outcomes have expired.
+ * - headrace_id_page: the fingerprints of those ids once more, for a new owner to read quickly.
  * - headrace_command, headrace_blocked_key, headrace_dead_letter, headrace_event:
  *   what waits.
  * - headrace_node: the nodes that share home, and their signs of life.
@@ -15,6 +16,7 @@
 export const outcomeTables = Array.from({ length: 8 }, (_, table) => `headrace_outcome_${table}`)
 /** The tables before it are those of version 1, which have their index by id. */
 export const firstLocatedTable = 3
+export const idPageTable = 'headrace_id_page'
 
 const tablesOfVersion1 = outcomeTables.slice(0, firstLocatedTable)
 const locatedTables = outcomeTables.slice(firstLocatedTable)
@@ -36,6 +38,7 @@ export const firstHomeTableRights: Readonly<Record<string, readonly string[]>> =
 export const homeTableRights: Readonly<Record<string, readonly string[]>> = {
   ...firstHomeTableRights,
   ...Object.fromEntries(locatedTables.map((table) => [table, outcomeRights])),
+  [idPageTable]: ['select', 'insert', 'delete'],
 }
 
 const outcomeTable = (name: string): string => `create table if not exists ${name} (
@@ -148,10 +151,22 @@ export const locatedOutcomesSql = `
 -- Outcomes, by a number made of when they were written and a fingerprint of their id.
 ${locatedTables.map(locatedTable).join('\n')}
 
--- They get the owner and the rights of the older tables of outcomes.
+-- Their fingerprints once more, in pages that a new owner reads quickly. They are random, and cannot be compressed.
+create table ${idPageTable} (
+  outcome_table int not null,
+  segment int not null,
+  part int not null,
+  next int not null,
+  turn text not null,
+  fingerprints text not null,
+  primary key (outcome_table, segment, part)
+);
+alter table ${idPageTable} alter fingerprints set storage external;
+
+-- These tables get the owner and the rights of the older tables of outcomes.
 declare
   model oid := 'headrace_outcome_0'::regclass;
-  tables text := '${locatedTables.join(', ')}';
+  tables text := '${[...locatedTables, idPageTable].join(', ')}';
   given record;
 begin
   for given in

@@ -20,8 +20,9 @@ export interface MigrationTries {
   readonly patienceMs: number
 }
 
+/** The errors of a statement whose table another transaction has. */
+export const lockedOut: ReadonlySet<string> = new Set(['sql-busy', 'row-locked', 'sql-conflict'])
 const isLockedOut = (error: unknown): error is HeadraceError => HeadraceError.is(error) && lockedOut.has(error.code)
-const lockedOut: ReadonlySet<string> = new Set(['sql-busy', 'row-locked', 'sql-conflict'])
 
 /** Runs `migrate`, and again while other transactions have its tables. */
 export async function whenUnlocked(

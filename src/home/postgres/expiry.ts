@@ -13,6 +13,7 @@ import { deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import { outcomeTables } from '../../databases/postgres/home-tables.ts'
 import { once, plain } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
+import { lockedOut } from '../../databases/sql/migration.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Mutex } from '../../std/mutex.ts'
 import type { HeldCleanUp, StoredOutcome } from '../contract.ts'
@@ -67,12 +68,14 @@ export class Expiry {
   async #step(): Promise<number> {
     const { hold, outcomes, retentionMs, write } = this.#parts
     hold.mustWork()
+    // What the caller has allowed to be forgotten: this step may take minutes.
+    const { openMs } = hold
     outcomes.tidy()
     await this.#emptySpent()
     // Asked again in the turn to write: the batch that is waited for writes outcomes too.
     const next = (): Turns | null => turned(hold.now.turns, hold.openMs, retentionMs)
     if (next() !== null) await write(() => next() ?? hold.now.turns)
-    const table = expired(hold.now.turns, hold.openMs, retentionMs)
+    const table = expired(hold.now.turns, openMs, retentionMs)
     if (table === null) return 0
     await this.#keepOutcomesOfDead(table)
     let count = 0
@@ -143,6 +146,7 @@ export class Expiry {
       plain(`set local statement_timeout = ${emptyMsMax}`),
       sql.takeTable(table),
       sql.truncate(table),
+      sql.deletePages(table),
       sql.mustBeSpent(table),
       plain('commit'),
     ]
@@ -157,7 +161,7 @@ export class Expiry {
       connection.release()
     }
     if (!HeadraceError.is(failure)) throw failure
-    if (['sql-busy', 'row-locked', 'sql-conflict'].includes(failure.code)) return false
+    if (lockedOut.has(failure.code)) return false
     if (failure.details?.['sqlState'] !== '22012') throw orAway(failure)
     // Home is not as this owner knows it, and the fence says why.
     await write(() => hold.now.turns)

@@ -5,6 +5,7 @@
  *   begin    BEGIN, the lock that names the epoch, and those ids of the batch that may be known (outcomes.ts): one message
  *   commit   outcomes, commands, events, the fence (hold.ts) and COMMIT: one message
  */
+import type { Part } from '../../connections/postgres/flight.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
@@ -40,11 +41,15 @@ import { PostgresBatch } from './batch.ts'
 import { Changes } from './changes.ts'
 import { Expiry } from './expiry.ts'
 import { type Hold, readWhole } from './hold.ts'
+import { writePages } from './id-pages.ts'
 import { holdTable } from './outcome-statements.ts'
 import { type Ask, outcomesOf, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './read-locators.ts'
 import * as sql from './statements.ts'
 import { countOf } from './turns.ts'
+
+/** How often the owner looks for a segment that lacks its pages of ids, in milliseconds. */
+const pagesEveryMs = 1_000
 
 /** What the start found (start.ts). */
 export interface Found {
@@ -72,7 +77,6 @@ export class PostgresHome implements Home {
   readonly #outcomes: PostgresOutcomes
   readonly #expiry: Expiry
   readonly #ask: Ask = (parts) => this.#read(...parts)
-  readonly #loading: Promise<void>
   #batch: Batch | null = null
 
   constructor({ participant, identity, lock, hold, interrupted, tried }: Found, options: HomeOptions) {
@@ -94,22 +98,19 @@ export class PostgresHome implements Home {
       read: this.#ask,
       write: (make) => this.#write(async (changes) => ({ result: undefined, turns: await make(changes) })),
     })
-    this.#loading = this.#load(app)
-    detach(this.#loading)
+    const [life, outcomes] = [this.#life, this.#outcomes]
+    const source = { app, identity, participant, hold, life }
+    const write = (parts: readonly Part[]): Promise<void> => this.#write(async (changes) => ({ result: changes.add(...parts) }))
+    detach(this.#whileItWorks(outcomes.load(locatorReader(source), () => life.during(new Promise(setImmediate)))))
+    life.every(pagesEveryMs, 'idle', () => this.#whileItWorks(writePages({ ...source, outcomes, write })))
   }
 
-  /** Resolves when new ids are known as new without a search in the database, or home has ended before. */
-  loaded(): Promise<void> {
-    return this.#loading
-  }
-
-  async #load(app: string): Promise<void> {
-    const life = this.#life
-    const read = locatorReader({ app, participant: this.#participant, hold: this.#hold, life })
+  /** Work beside the batches ends with home. */
+  async #whileItWorks(work: Promise<void>): Promise<void> {
     try {
-      await this.#outcomes.load(read, () => life.during(new Promise(setImmediate)))
+      await work
     } catch (error) {
-      if (!life.isOver && !this.#hold.hasFailed) throw error
+      if (!this.#life.isOver && !this.#hold.hasFailed) throw error
     }
   }
 

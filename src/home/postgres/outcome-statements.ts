@@ -1,13 +1,13 @@
 /**
- * The statements on the tables of outcomes. A row is found by its *locator*: the number of
+ * The statements on the tables of outcomes and on their pages of ids. A row is found by its *locator*: the number of
  * its segment (turns.ts), then the fingerprint of its id. Two ids may share one.
  */
 import type { Part } from '../../connections/postgres/flight.ts'
 import type { Row } from '../../databases/contract.ts'
-import { outcomeTables } from '../../databases/postgres/home-tables.ts'
+import { idPageTable, outcomeTables } from '../../databases/postgres/home-tables.ts'
 import type { StoredOutcome } from '../contract.ts'
 import { fingerprintEnd } from '../fingerprints.ts'
-import { ask, foundIn, list, listOf, write } from './statements.ts'
+import { ask, foundIn, list, listOf, seek, write } from './statements.ts'
 
 const named = (table: number): string => `headrace.${outcomeTables[table]}`
 const columns = 'id, status, digest, body, position, at'
@@ -64,6 +64,11 @@ select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::bigint[
     list(locators),
   )
 
+/** Takes a fingerprint, as `Load.add` wants it. */
+export type Take = (high: number, low: number) => void
+
+const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+
 /** The next locators, from the index alone: 8 bytes each, in hex. With the owner of home, as the same server has it. */
 export const locatorsAfter = (table: number, after: number, limit: number): Part =>
   planned(
@@ -74,6 +79,60 @@ from (select locator from ${named(table)} where locator > $1 order by locator li
       limit,
     ),
   )
+
+/** Those of one segment: the last answer reaches into the next. */
+export function takeLocators(hex: string, segment: number, take: Take): void {
+  const view = viewOf(Buffer.from(hex, 'hex'))
+  for (let at = 0; at < view.byteLength; at += 8) if (view.getInt32(at) >> 8 === segment) take(view.getUint8(at + 3), view.getInt32(at + 4))
+}
+
+const pages = `headrace.${idPageTable}`
+/** A page has its fingerprints one after the other, the highest byte first, in base64. */
+const fingerprintBytes = 5
+
+/** A page of ids (id-pages.ts), by the part with which it begins. */
+export interface PageKey {
+  readonly table: number
+  readonly segment: number
+  readonly part: number
+  readonly turn: string
+}
+
+/** With the owner of home, as the same server has it. `next` is null when there is no such page. */
+export const pageAt = ({ table, segment, part, turn }: PageKey): Part =>
+  seek(
+    `select owner, next, fingerprints from headrace.headrace_home
+left join ${pages} on outcome_table = $1 and segment = $2 and part = $3 and turn = $4 where one`,
+    table,
+    segment,
+    part,
+    turn,
+  )
+
+export function takePage(base64: string, take: Take): void {
+  const view = viewOf(Buffer.from(base64, 'base64'))
+  for (let at = 0; at < view.byteLength; at += fingerprintBytes) take(view.getUint8(at), view.getInt32(at + 1))
+}
+
+/** Batches wait for these statements, so they wait for no lock. */
+export function replacePage({ table, segment, part, turn }: PageKey, next: number, fingerprints: readonly number[]): Part[] {
+  const bytes = Buffer.alloc(fingerprints.length * fingerprintBytes)
+  for (const [at, fingerprint] of fingerprints.entries()) bytes.writeUIntBE(fingerprint, at * fingerprintBytes, fingerprintBytes)
+  const key = [table, segment, part]
+  return [
+    write(`lock table ${pages} in row exclusive mode nowait`),
+    seek(`delete from ${pages} where outcome_table = $1 and segment = $2 and part = $3`, ...key),
+    write(
+      `insert into ${pages} (outcome_table, segment, part, turn, next, fingerprints) values ($1, $2, $3, $4, $5, $6)`,
+      ...key,
+      turn,
+      next,
+      bytes.toString('base64'),
+    ),
+  ]
+}
+
+export const deletePages = (table: number): Part => write(`delete from ${pages} where outcome_table = $1`, table)
 
 /** At the begin of a batch: a table that somebody has locked is found before the handlers run, and is nobody's fault. */
 export const holdTable = (table: number): Part => write(`lock table ${named(table)} in row exclusive mode`)

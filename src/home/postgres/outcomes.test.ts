@@ -4,13 +4,13 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
+import { pause } from '../../std/backoff.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import type { Home } from '../contract.ts'
 import { codeOf, commitOf, deadOf, entryOf, fill, outcomeOf, recordOf, twins } from '../harness.ts'
 import { type DatabaseStore, opened, store } from './database-harness.ts'
 import type { Hold } from './hold.ts'
-import type { PostgresHome } from './home.ts'
 import { outcomesAt } from './outcome-statements.ts'
 import { type Ask, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './read-locators.ts'
@@ -37,10 +37,20 @@ async function once<T>(at: DatabaseStore, use: (home: Home) => Promise<T>): Prom
   return result
 }
 
+const endSegment = (at: DatabaseStore) =>
+  changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn) => ({ ...turn, inLast: 2 ** 20 })) }))
+
+/** Until so many segments have all their pages of ids. */
+const untilPaged = (at: DatabaseStore, segments: number) =>
+  expect.poll(() => at.sql('select from headrace.headrace_id_page where next = 1024')).toHaveLength(segments)
+
+/** Has an owner write the pages of so many segments. */
+const paged = (at: DatabaseStore, segments: number) => once(at, () => untilPaged(at, segments))
+
 /** 600 outcomes in each of three segments: two of the first table, one of the second. */
 async function inThreeSegments(at: DatabaseStore): Promise<string[]> {
   const ids = await once(at, (home) => fill(home, 1, 600))
-  await changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn) => ({ ...turn, inLast: 2 ** 20 })) }))
+  await endSegment(at)
   ids.push(...(await once(at, (home) => fill(home, 601, 600))))
   await later(at, 20_000)
   ids.push(...(await once(at, (home) => home.prune().then(() => fill(home, 1_201, 600)))))
@@ -60,16 +70,93 @@ async function unread(at: DatabaseStore) {
   const participant = (await postgres('left', { url: at.url }).connect()) as PostgresParticipant
   onTestFinished(() => participant.close())
   const [row] = await at.sql('select identity, owner from headrace.headrace_home')
-  const outcomes = new PostgresOutcomes(String(row?.['identity']), await turnsOf(at))
+  const [identity, turns] = [String(row?.['identity']), await turnsOf(at)]
+  const outcomes = new PostgresOutcomes(identity, turns)
   const sent = { messages: 0 }
   const ask: Ask = async (parts) => {
     sent.messages += 1
     return (await participant.ask(parts)).map(({ rows }) => rows)
   }
   const reader = (owner = row?.['owner'], life = new Lifetime()) =>
-    locatorReader({ app: 'unit', participant, hold: { now: { owner } } as Hold, life })
+    locatorReader({ app: 'unit', identity, participant, hold: { now: { owner, turns } } as Hold, life })
   return { outcomes, ask, sent, reader }
 }
+
+/** How many of these ids a new owner finds once it has read them. */
+async function foundAfterReading(at: DatabaseStore, ids: readonly string[]): Promise<number> {
+  const { outcomes, ask, reader } = await unread(at)
+  await outcomes.load(reader(), async () => {})
+  return (await outcomes.find(ids, ask)).size
+}
+
+describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missing)}`, () => {
+  it('spare a new owner the index of each segment that is complete', async () => {
+    const at = await store()
+    const ids = await inThreeSegments(at)
+    await paged(at, 2)
+    const { outcomes, ask, reader } = await unread(at)
+    const locker = await connected(at, 'begin; lock table headrace.headrace_outcome_3')
+    await outcomes.load(reader(), async () => {})
+    await locker.query('commit')
+    expect((await outcomes.find(ids, ask)).size).toBe(1_800)
+    expect(outcomes.withoutPages(await turnsOf(at))).toBeNull()
+  })
+
+  it('are made for no segment that is still written to, and not before all ids are read', async () => {
+    const at = await store()
+    const ids = await inThreeSegments(at)
+    expect((await unread(at)).outcomes.withoutPages(await turnsOf(at))).toBeNull()
+    await once(at, async (home) => {
+      await untilPaged(at, 2)
+      await pause(200)
+      ids.push(...(await fill(home, 1_801, 10)))
+    })
+    expect(await foundAfterReading(at, ids)).toBe(1_810)
+  })
+
+  it('count only as a whole chain, which the next owner mends', async () => {
+    const at = await store()
+    const ids = await once(at, (home) => fill(home, 1, 60_000))
+    await endSegment(at)
+    await once(at, (home) => fill(home, 60_001, 1).then(() => untilPaged(at, 1)))
+    expect(await foundAfterReading(at, ids)).toBe(60_000)
+    expect(await at.sql('delete from headrace.headrace_id_page where next = 1024 and part > 0 returning part')).toHaveLength(1)
+    expect(await foundAfterReading(at, ids)).toBe(60_000)
+    await paged(at, 1)
+  })
+
+  it.each(["split_part(turn, ' ', 1) || ' 123456789'", "'another-home ' || split_part(turn, ' ', 2)"])(
+    'of another turn of the table are not believed: %s',
+    async (turn) => {
+      const at = await store()
+      const ids = await inThreeSegments(at)
+      await paged(at, 2)
+      await at.sql(`update headrace.headrace_id_page set fingerprints = '', turn = ${turn}`)
+      expect(await foundAfterReading(at, ids)).toBe(1_800)
+    },
+  )
+
+  it('keep no batch waiting while somebody holds their table', async () => {
+    const at = await store()
+    await inThreeSegments(at)
+    await at.sql('delete from headrace.headrace_id_page')
+    const locker = await connected(at, 'begin; lock table headrace.headrace_id_page in share mode')
+    const home = await opened(at.openWith({ statementTimeoutMs: 600_000 }))
+    await pause(1_500)
+    await fill(home, 1_801, 10)
+    await locker.query('commit')
+    await untilPaged(at, 2)
+  })
+
+  it('go with the outcomes of their table', async () => {
+    const at = await store()
+    await inThreeSegments(at)
+    await paged(at, 2)
+    await later(at, 45_000)
+    await once(at, (home) => home.prune().then(() => home.prune()))
+    expect([await rowsIn(at, 3), await at.sql('select from headrace.headrace_id_page where outcome_table = 3')]).toEqual([0, []])
+  })
+})
 
 describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, () => {
   it('are written to one segment of the index at a time', async () => {
@@ -109,9 +196,9 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
   it('are read by a home that opens, beside its batches', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
-    const home = (await opened(at.open())) as PostgresHome
+    const home = await opened(at.open())
     ids.push(...(await fill(home, 1_801, 10)))
-    await home.loaded()
+    await untilPaged(at, 2)
     const locker = await connected(at, 'begin; lock table headrace.headrace_outcome_3')
     await (await home.begin(['left'], ['new'])).abort()
     await locker.query('commit')
@@ -127,7 +214,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
     await expect
       .poll(() =>
         at.sql(
-          "select from pg_stat_activity where datname = current_database() and query like '%int8send(locator)%' and pid <> pg_backend_pid()",
+          "select from pg_stat_activity where datname = current_database() and query like '%headrace_id_page%' and pid <> pg_backend_pid()",
         ),
       )
       .not.toEqual([])
@@ -201,6 +288,23 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
     const known = await home.outcomes(['id-1', `id-${count}`, `id-${count + 1}`, 'id-6000'])
     expect([...known.keys()].sort()).toEqual(['id-1', `id-${count}`, 'id-6000'])
     expect([(await home.counts()).outcomes, await rowsIn(at, 3)]).toEqual([count + 1, 0])
+  })
+
+  it('are forgotten only if they had expired when that was asked for, however long it takes', async () => {
+    const at = await store()
+    await inThreeSegments(at)
+    await later(at, 1_000_000)
+    await once(at, async (home) => {
+      expect(await home.prune()).toBe(1_200)
+    })
+    const { tables } = await turnsOf(at)
+    await at.sql(`update headrace.headrace_home set open_ms = ${(tables[4]?.until ?? 0) + 58_000}`)
+    const home = await opened(at.open(minute))
+    const locker = await connected(at, 'begin; lock table headrace.headrace_id_page in share mode')
+    const forgetting = home.prune()
+    await pause(2_100)
+    await locker.query('commit')
+    expect([await forgetting, await home.prune()]).toEqual([0, 600])
   })
 
   it('expire while a reader holds their table, which is named, and emptied when it is free, also by the next owner', async () => {

@@ -15,7 +15,7 @@ import { groupBy } from '../../std/group-by.ts'
 import type { StoredOutcome } from '../contract.ts'
 import { fingerprinter, Fingerprints } from '../fingerprints.ts'
 import * as sql from './outcome-statements.ts'
-import { inUse, lastSegment, type Turns, withMore } from './turns.ts'
+import { inUse, isComplete, lastSegment, type Turns, withMore } from './turns.ts'
 
 /** In one message: from a disk that is cold, each is a read of its own. */
 const probesMax = 2_048
@@ -33,12 +33,14 @@ export interface Hit {
   readonly locator: number
 }
 
-/** Gives each fingerprint of a segment to `take`, as `Load.add` wants it, while `isWanted`. */
-export type ReadLocators = (segment: Segment, isWanted: () => boolean, take: (high: number, low: number) => void) => Promise<void>
+/** Gives each fingerprint of a segment to `take`, while `isWanted`. */
+export type ReadLocators = (segment: Segment, isWanted: () => boolean, take: sql.Take) => Promise<void>
 
 export interface Segment {
   readonly table: number
   readonly segment: number
+  /** Its fingerprints are known to be in pages (id-pages.ts). */
+  hasPages?: true
 }
 
 export class PostgresOutcomes {
@@ -80,6 +82,22 @@ export class PostgresOutcomes {
       while (load.finish()) await between()
       this.#unreadFrom = until
     }
+  }
+
+  /** The oldest segment that is complete by these turns, and lacks its pages; null until all ids are read. */
+  withoutPages(turns: Turns): Segment | null {
+    if (this.#unreadFrom < this.#unreadUntil) return null
+    return this.#segments.find(({ table, segment, hasPages }) => !hasPages && isComplete(turns, table, segment)) ?? null
+  }
+
+  /** False when its table was dropped. */
+  has(segment: Segment): boolean {
+    return this.#segments.includes(segment)
+  }
+
+  /** As `Fingerprints.list`, for a segment that it has. */
+  list(segment: Segment, from: number, list: number[]): number {
+    return this.#index.list(this.#dropped + this.#segments.indexOf(segment), from, list)
   }
 
   /** Each outcome of these ids, the oldest first. Where nothing may be, `ask` is not called. */

@@ -1,67 +1,102 @@
-/** Reads the index of the outcomes for a new owner, page by page, beside its batches. It never gives up. */
+/** Reads the fingerprints of a segment for a new owner, beside its batches: from its pages (id-pages.ts), or else from the index. It never gives up. */
+import type { Part } from '../../connections/postgres/flight.ts'
+import type { Row } from '../../databases/contract.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { insist } from '../../std/insist.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
+import { partCount } from '../fingerprints.ts'
 import type { Hold } from './hold.ts'
-import { locatorOf, locatorsAfter } from './outcome-statements.ts'
+import * as sql from './outcome-statements.ts'
 import type { ReadLocators } from './outcomes.ts'
+import { turnName } from './turns.ts'
 
-/** Locators of one page. It grows while pages are quick: a row that was not vacuumed yet may cost a read of the disk. */
-const pageMin = 256
-const pageMax = 32_768
+/** Locators of one read of the index. They grow while reads are quick: a row that was not vacuumed yet may cost a read of the disk. */
+const locatorsMin = 256
+const locatorsMax = 32_768
 const quickMs = 50
 const slowMs = 250
 const retryBaseMs = 50
 const retryMsMax = 5_000
-/** The log tells of a page that has failed so often in a row. */
+/** The log tells of a call that has failed so often in a row. */
 const triesUntold = 8
 
 export interface LocatorSource {
   readonly app: string
+  readonly identity: string
   readonly participant: PostgresParticipant
   readonly hold: Hold
   readonly life: Lifetime
 }
 
-/** What it returns rejects only when home is closed, or has failed. */
-export function locatorReader({ app, participant, hold, life }: LocatorSource): ReadLocators {
-  let limit = pageMin
-
-  async function page(table: number, after: number): Promise<{ readonly last: number; readonly bytes: Buffer } | null> {
-    const startedAt = performance.now()
-    const [result] = await participant.ask([locatorsAfter(table, after, limit)])
-    const { owner, last, locators } = result?.rows[0] ?? {}
-    // A server that knows of this owner has all that was written before it. One that was behind may not.
-    if (owner !== hold.now.owner) throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' names another owner.`)
-    const ms = performance.now() - startedAt
-    if (ms < quickMs) limit = Math.min(pageMax, limit * 2)
-    else if (ms > slowMs) limit = Math.max(pageMin, limit / 2)
-    return last == null ? null : { last: Number(last), bytes: Buffer.from(String(locators), 'hex') }
-  }
-
-  function passes(error: unknown, tries: number): boolean {
-    limit = pageMin
+/** Tries until home is closed, or has failed. `trouble` is what the log says when that lasts. */
+export function persistently<T>(
+  { app, hold, life }: Pick<LocatorSource, 'app' | 'hold' | 'life'>,
+  trouble: string,
+  call: () => Promise<T>,
+): Promise<T> {
+  const passes = (error: unknown, tries: number): boolean => {
     if (life.isOver || hold.hasFailed) return false
-    const message = `The ids that home remembers cannot be read, and each new command costs a search there meanwhile: ${errorMessage(error)}`
-    if (tries === triesUntold) tell('headrace:notice', () => ({ app, level: 'warn', message }))
+    if (tries === triesUntold) tell('headrace:notice', () => ({ app, level: 'warn', message: `${trouble}: ${errorMessage(error)}` }))
     return true
   }
+  return insist(call, { passes, signal: life.signal, baseMs: retryBaseMs, maxMs: retryMsMax })
+}
 
-  return async ({ table, segment }, isWanted, take) => {
-    const end = locatorOf(segment + 1, 0)
-    for (let after = locatorOf(segment, 0) - 1; after < end && isWanted(); ) {
-      life.check()
-      const how = { passes, signal: life.signal, baseMs: retryBaseMs, maxMs: retryMsMax }
-      const read = await insist(async () => (isWanted() ? page(table, after) : null), how)
-      if (read === null) return
-      const words = new DataView(read.bytes.buffer, read.bytes.byteOffset, read.bytes.length)
-      // The last page reaches into the next segment.
-      for (let at = 0; at < words.byteLength; at += 8)
-        if (words.getInt32(at) >> 8 === segment) take(words.getUint8(at + 3), words.getInt32(at + 4))
-      after = read.last
+/** What it returns rejects only when home is closed, or has failed. */
+export function locatorReader(source: LocatorSource): ReadLocators {
+  const { identity, participant, hold, life } = source
+  let limit = locatorsMin
+
+  /** The row of the statement; an empty one when the segment is not wanted any more. */
+  function ask(isWanted: () => boolean, statement: () => Part): Promise<Row> {
+    life.check()
+    return persistently(
+      source,
+      'The ids that home remembers cannot be read, and each new command costs a search there meanwhile',
+      async () => {
+        if (!isWanted()) return {}
+        try {
+          const row = (await participant.ask([statement()]))[0]?.rows[0]
+          // A server that knows of this owner has all that was written before it. One that was behind may not.
+          if (row?.['owner'] === hold.now.owner) return row
+          throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' names another owner.`)
+        } catch (error) {
+          limit = locatorsMin
+          throw error
+        }
+      },
+    )
+  }
+
+  const fromPages: ReadLocators = async (segment, isWanted, take) => {
+    const turn = turnName(identity, hold.now.turns, segment.table)
+    for (let part = 0; part < partCount; ) {
+      const { next, fingerprints } = await ask(isWanted, () => sql.pageAt({ ...segment, turn, part }))
+      if (next == null) return
+      sql.takePage(String(fingerprints), take)
+      part = Number(next)
     }
+    segment.hasPages = true
+  }
+
+  const fromIndex: ReadLocators = async ({ table, segment }, isWanted, take) => {
+    for (let after = sql.locatorOf(segment, 0) - 1; after < sql.locatorOf(segment + 1, 0); ) {
+      const startedAt = performance.now()
+      const { last, locators } = await ask(isWanted, () => sql.locatorsAfter(table, after, limit))
+      if (last == null) return
+      const ms = performance.now() - startedAt
+      if (ms < quickMs) limit = Math.min(locatorsMax, limit * 2)
+      else if (ms > slowMs) limit = Math.max(locatorsMin, limit / 2)
+      sql.takeLocators(String(locators), segment, take)
+      after = Number(last)
+    }
+  }
+
+  return async (segment, isWanted, take) => {
+    await fromPages(segment, isWanted, take)
+    if (!segment.hasPages) await fromIndex(segment, isWanted, take)
   }
 }

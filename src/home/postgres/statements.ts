@@ -24,7 +24,7 @@ const part = (rows: boolean, text: string, values: readonly Value[]): Part => ({
 export const ask = (text: string, ...values: readonly Value[]): Part => part(true, text, values)
 export const write = (text: string, ...values: readonly Value[]): Part => part(false, text, values)
 /** Planned each time: a plan that was kept from a small table reads a large one whole. */
-const seek = (text: string, ...values: readonly Value[]): Part => ({ ...ask(text, ...values), keep: false })
+export const seek = (text: string, ...values: readonly Value[]): Part => ({ ...ask(text, ...values), keep: false })
 export const list = (values: Iterable<SqlValue>): string => arrayOf(values, 'headrace')
 export const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string => list(items.map(value))
 

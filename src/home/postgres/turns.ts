@@ -78,6 +78,13 @@ export function withMore(turns: Turns, more: number, openMs: number): Turns {
 
 export const lastSegment = ({ current, tables }: Turns): number => (tables[current] as Turn).segments - 1
 
+/** Whether nothing is added to a segment any more. */
+export const isComplete = ({ current, tables }: Turns, table: number, segment: number): boolean =>
+  segment < (tables[table] as Turn).segments - (table === current ? 1 : 0)
+
+/** Of the outcomes that a table has now: no other turn of the table has this name, in no home. */
+export const turnName = (identity: string, { tables }: Turns, table: number): string => `${identity} ${(tables[table] as Turn).since}`
+
 const after = (table: number, steps: number): number => firstLocatedTable + ((table - firstLocatedTable + steps) % tablesInTurn)
 
 /** The tables that have outcomes, the oldest first. */

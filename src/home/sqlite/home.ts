@@ -175,7 +175,9 @@ export class SqliteHome implements DecidingHome {
     const { pages } = this.#records.outcomes
     pages.tidy()
     if (pages.isLate(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.endPage(this.#commits.openMs))
-    const due = () => pages.oldest(this.#commits.openMs - this.#retentionMs)
+    // What the caller has allowed to be forgotten: the loop may take long.
+    const dueMs = this.#commits.openMs - this.#retentionMs
+    const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
     // Rows that have only outcomes of dead letters give no room, and 0 would say that nothing is due. Their new pages have a later turn.
     while ((this.#commits.read(due)?.last ?? Infinity) <= end) {

@@ -1,4 +1,4 @@
-/** The statements of src/home/postgres/outcome-statements.ts. No simulation has tables of version 1. */
+/** The statements of src/home/postgres/outcome-statements.ts. No simulation has tables of version 1, or a segment that is complete. */
 import { firstLocatedTable, outcomeTables } from '../../../dist/databases/postgres/home-tables.js'
 import * as home from '../../../dist/home/postgres/outcome-statements.js'
 import type { Session, Values } from './contract.ts'
@@ -66,6 +66,21 @@ for (const [n, table] of outcomeTables.entries()) {
     }),
   )
 }
+
+know(
+  home.pageAt({ table: 0, segment: 0, part: 0, turn: '' }),
+  atOnce((session) =>
+    rowsOf(
+      'owner:text next:int fingerprints:text',
+      session.all('headrace_home').map(({ owner = null }) => ({ owner, next: null, fingerprints: null })),
+    ),
+  ),
+)
+
+know(
+  home.deletePages(0),
+  atOnce(() => done('DELETE', 0)),
+)
 
 know(
   home.mustBeSpent(0),
