@@ -46,6 +46,12 @@ export const limitTable = Object.freeze({
   databaseWaitMs: number(30_000, 0, 3_600_000, 'Longest wait at the start for databases on servers that are away.'),
   statementTimeoutMs: number(5_000, 1, 3_600_000, 'Longest time of one statement in a database on a server.'),
   eventsMax: number(1_000_000, 1, 1_000_000_000, 'Events that wait to be published; past it 503 queue-full.'),
+  deadEventsMax: number(
+    1_000_000,
+    1,
+    1_000_000_000,
+    'Events that are set aside, since they can never be published; past it 503 queue-full.',
+  ),
   queuePartitions: number(64, 1, 4096, 'Partitions of the queue that commands come through. Fixed when its topic is made.'),
   queueTimeoutMs: number(10_000, 100, 600_000, 'Longest wait until a queue on a server has a command; then 503 engine-timeout.'),
   queueLeaseTtlMs: number(3_000, 500, 600_000, 'How long the partitions of a node that died stay taken in a queue on a server.'),
@@ -55,7 +61,7 @@ export const limitTable = Object.freeze({
 
 export type LimitName = keyof typeof limitTable
 /** Limits that a release lacked: its programs and its nodes give none. */
-type LaterLimit = 'deadLettersMax'
+type LaterLimit = 'deadLettersMax' | 'deadEventsMax'
 export type Limits = { readonly [K in Exclude<LimitName, LaterLimit>]: number } & { readonly [K in LaterLimit]?: number | undefined }
 
 export interface AppOptions extends Optional<Limits>, Optional<OldLimits> {

@@ -28,6 +28,9 @@ export class Load {
   decided = 0
   /** Events that wait to be published. */
   events: number
+  /** Events that are set aside. */
+  deadEvents: number
+  readonly deadEventsMax: number
   /** Dead letters in home. */
   dead: number
   readonly deadLettersMax: number
@@ -42,6 +45,8 @@ export class Load {
     this.parked = counts.parked
     this.outcomes = counts.outcomes
     this.events = counts.events
+    this.deadEvents = counts.deadEvents ?? 0
+    this.deadEventsMax = limits.deadEventsMax ?? limitTable.deadEventsMax.default
     this.dead = counts.dead
     this.deadLettersMax = limits.deadLettersMax ?? limitTable.deadLettersMax.default
   }
@@ -82,6 +87,11 @@ export class Load {
       return refused(
         'queue-full',
         `${events} events wait to be published; eventsMax is ${eventsMax}. Look at the queue that they go to, and send the command again after the pause.`,
+      )
+    if (this.deadEvents >= this.deadEventsMax)
+      return refused(
+        'queue-full',
+        `${this.deadEvents} events are set aside; deadEventsMax is ${this.deadEventsMax}. Remove the cause (headrace dlq ls --events), then redrive or drop some, or raise the limit.`,
       )
     if (outcomes >= outcomesMax)
       return refused(

@@ -213,6 +213,36 @@ describe('what a command emits', () => {
     await expect.poll(() => codeOf(app.submit(emitting, { events: 0 }))).toBe('nothing')
   })
 
+  it('keeps new commands out past deadEventsMax, until enough of those that are set aside are dropped', async () => {
+    const dataDir = temporaryFolder()
+    const emitting = command('emit', {
+      input: z.object({ events: z.number() }),
+      key: () => 'a',
+      run: ({ input: { events } }) => accept(null, { emit: Array.from({ length: events }, (_, message) => ({ topic: 'old', message })) }),
+    })
+    const started = async (topics: EventOptions['topics']): Promise<App> => {
+      const events = { queue: sqliteQueue({ file: join(dataDir, 'queue.sqlite') }), topics }
+      const app = defineApp({ name: 'shop', commands: [emitting], dataDir, deadEventsMax: 3, events })
+      afterTest(() => app.stop())
+      await app.start()
+      return app
+    }
+    const refusal = (app: App) => codeOf(app.submit(emitting, { events: 0 }))
+    const first = await started({ old: { partitions: 1, messagesMax: 1 } })
+    await first.submit(emitting, { events: 5 })
+    await expect.poll(async () => (await first.status()).counts.events).toBe(4)
+    await first.stop()
+    const without = await started({ other: {} })
+    await expect.poll(() => refusal(without)).toBe('queue-full')
+    await without.stop()
+    const next = await started({ other: {} })
+    expect((await errorOf(next.submit(emitting, { events: 0 }))).message).toContain('4 events are set aside; deadEventsMax is 3')
+    await next.link.operations.dropEvent?.(2)
+    expect(await refusal(next)).toBe('queue-full')
+    await next.link.operations.dropEvent?.(3)
+    expect(await refusal(next)).toBe('nothing')
+  })
+
   it('waits for its own topic alone, however much waits for one that is full; and that goes on in order', async () => {
     const dataDir = temporaryFolder()
     const queue = sqliteQueue({ file: join(dataDir, 'queue.sqlite') })

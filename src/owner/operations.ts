@@ -55,6 +55,7 @@ export function ownerOperations({ home, waiting, redrives, relay, troubles }: Op
     },
     dropEvent: async (position) => {
       if (!(await home.dropEvent(position))) unknownEvent(position)
+      waiting.load.deadEvents -= 1
     },
   }
 }

@@ -20,6 +20,9 @@ const passMax = 10_000
 
 export type EventHome = Pick<Home, 'events' | 'passEvents' | 'forgetEvents' | 'markEvents'>
 
+/** Hears how many more events wait, and how many more are set aside; or fewer. */
+export type Counted = (waiting: number, setAside: number) => void
+
 /** The first events of a topic. */
 interface Line {
   events: QueuedEvent[]
@@ -31,7 +34,7 @@ interface Line {
 export class EventFeed implements Feed<QueuedEvent> {
   readonly #home: EventHome
   readonly #declared: ReadonlySet<string>
-  readonly #counted: (more: number) => void
+  readonly #counted: Counted
   readonly #lines = new Map<string, Line>()
   /** Events that wait again, and that no line knows of yet. */
   readonly #redriven: Pick<QueuedEvent, 'n' | 'topic'>[] = []
@@ -41,8 +44,7 @@ export class EventFeed implements Feed<QueuedEvent> {
   /** The last read has found as many events as it has asked for. */
   #hasBacklog = false
 
-  /** `counted` hears how many more events wait, or fewer. */
-  constructor(home: EventHome, declared: ReadonlySet<string>, counted: (more: number) => void) {
+  constructor(home: EventHome, declared: ReadonlySet<string>, counted: Counted) {
     this.#home = home
     this.#declared = declared
     this.#counted = counted
@@ -63,18 +65,20 @@ export class EventFeed implements Feed<QueuedEvent> {
   async forget(events: readonly QueuedEvent[]): Promise<void> {
     await this.#home.forgetEvents(events.map(({ n }) => n))
     this.#left(events)
+    this.#counted(-events.length, 0)
   }
 
   async setAside(refused: readonly Refused<QueuedEvent>[]): Promise<void> {
     await this.#home.markEvents(refused.map(({ item, refusal }) => ({ ...item, refusal })))
     this.#left(refused.map(({ item }) => item))
+    this.#counted(-refused.length, refused.length)
   }
 
   /** Lets events that are set aside wait again, in their old places. Returns how many of them were still set aside. */
   async redrive(events: readonly QueuedEvent[]): Promise<number> {
     try {
       const count = await this.#home.markEvents(events.map((event) => ({ ...event, refusal: undefined })))
-      this.#counted(count)
+      this.#counted(count, -count)
       return count
     } finally {
       // A call that failed may have had its effect.
@@ -143,7 +147,6 @@ export class EventFeed implements Feed<QueuedEvent> {
       line.events = line.events.filter(({ n }) => !numbers.has(n))
       line.characters = charactersOf(line.events)
     }
-    this.#counted(-events.length)
   }
 
   #lineOf(topic: string): Line {

@@ -15,7 +15,7 @@ import { HeadraceError, isTlsFailure } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
-import { EventFeed, type EventHome } from './event-feed.ts'
+import { type Counted, EventFeed, type EventHome } from './event-feed.ts'
 
 /** Longest wait for the topics before commands are applied, in milliseconds. */
 const declareMsMax = 2_000
@@ -47,9 +47,9 @@ export class EventRelay {
   /**
    * Declares the topics, and begins with what an earlier life has left. While the queue is
    * away, events wait, and nothing else does. Throws with `mayRefuse` alone: what the engine
-   * refuses for good. `counted` hears how many more events wait, or fewer.
+   * refuses for good.
    */
-  static async open(queue: EventQueue, home: EventHome, counted: (more: number) => void): Promise<EventRelay> {
+  static async open(queue: EventQueue, home: EventHome, counted: Counted): Promise<EventRelay> {
     const relay = new EventRelay(queue, home, counted)
     const late = (): never => {
       throw new HeadraceError('engine-timeout')
@@ -66,7 +66,7 @@ export class EventRelay {
     return relay
   }
 
-  private constructor({ app, target }: EventQueue, home: EventHome, counted: (more: number) => void) {
+  private constructor({ app, target }: EventQueue, home: EventHome, counted: Counted) {
     this.#app = app
     this.#home = home
     if (target !== null)

@@ -28,8 +28,9 @@ export async function openQueues(parts: CommandQueueParts, isFirst: boolean): Pr
     if (!home.shared) await closeEngines(definition)
   }
   try {
-    relay = await EventRelay.open({ app: name, target: targetOf(definition), mayRefuse: isFirst }, home, (more) => {
+    relay = await EventRelay.open({ app: name, target: targetOf(definition), mayRefuse: isFirst }, home, (more, moreSetAside) => {
       waiting.load.events += more
+      waiting.load.deadEvents += moreSetAside
     })
     if (queue !== null) commands = await CommandQueue.open(queue, parts)
     return { commands, relay, close }

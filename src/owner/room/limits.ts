@@ -82,6 +82,12 @@ export const roomLimits: readonly RoomLimit[] = [
     use: ({ load, limits }) => backlog(load.events, limits.eventsMax),
   },
   {
+    name: 'deadEventsMax',
+    check: 'room-dead-events',
+    remedy: 'Remove the cause (headrace dlq ls --events), then redrive or drop the events; or raise deadEventsMax.',
+    use: ({ load }) => backlog(load.deadEvents, load.deadEventsMax),
+  },
+  {
     name: 'deadLettersMax',
     check: 'room-letters',
     atMax: 'commands of a name that adds a dead letter are refused',

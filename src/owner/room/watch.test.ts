@@ -114,10 +114,11 @@ test.each([
   ['inQueue', 'waitingCommandsMax', 'room-commands', 0.5],
   ['bytesInHome', 'waitingBytesMax', 'room-bytes', 0.5],
   ['events', 'eventsMax', 'room-events', 0.5],
+  ['deadEvents', 'deadEventsMax', 'room-dead-events', 0.5],
 ] as const)('%s near %s is a trouble before a command is refused, and does not flicker', async (count, limit, check, from) => {
   const { load, near, said, watch } = watched()
   const at = (share: number): string[] => {
-    load[count] = limits[limit] * share
+    load[count] = (limits[limit] as number) * share
     return near()
   }
   expect([from - 0.01, from, from - 0.01, from - 0.2, from].map(at)).toEqual([[], [check], [check], [], [check]])
