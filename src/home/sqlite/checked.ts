@@ -8,9 +8,11 @@ export function sealed(value: unknown, place = 0): [text: string, crc: number] {
   return [text, crc32(text, place >>> 0)]
 }
 
+export const isSealed = (text: string, crc: number, place: number): boolean => crc32(text, place >>> 0) === crc
+
 /** The value of a text that was sealed. `what` names it in the error: 'data-corrupt'. */
 export function unsealed<T>(file: { readonly name: string; readonly path: string }, what: string, text: string, crc: number, place = 0): T {
-  if (crc32(text, place >>> 0) !== crc) throw damaged(file, `${what} has a wrong checksum`)
+  if (!isSealed(text, crc, place)) throw damaged(file, `${what} has a wrong checksum`)
   return JSON.parse(text) as T
 }
 

@@ -4,7 +4,7 @@
  *   1 a reader on each file sees it as it is at one moment; that of home begins last
  *   2 each file is copied as its reader sees it, while the app goes on (snapshot.ts)
  *   3 home is opened on the copies, as a start does, and gives each what it lacks
- *   4 the copies are summed, while another thread checks their pages
+ *   4 the copies are summed and checked (check-copy.ts); beside an app, with rests
  *   5 the folder gets its name: before that there is no copy
  *
  * The readers begin one after the other, so the other files may lack the last
@@ -12,10 +12,8 @@
  * No batch waits. A start waits while the logs of an app that does not run are examined.
  */
 import { createHash } from 'node:crypto'
-import { once } from 'node:events'
 import { renameSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { Worker } from 'node:worker_threads'
 import { openToRead } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { pause } from '../../std/backoff.ts'
@@ -24,11 +22,11 @@ import { HeadraceError } from '../../std/errors.ts'
 import { makeFolder, makeTemporaryFolder, writeFile } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { HomeCounts } from '../contract.ts'
+import { checkCopies } from './check-copy.ts'
 import { examine, type FileOptions } from './examine.ts'
 import { lockHome, shareLock } from './lock.ts'
-import { type Mark, readMark, urlAsItIs } from './mark.ts'
-import { pageCheckFile } from './page-check.cjs'
-import { readPieces, unsyncedBytesMax, writePieces } from './pieces.ts'
+import { type Mark, readMark } from './mark.ts'
+import { piecesOf, type Rest, rester, unsyncedBytesMax, writePieces } from './pieces.ts'
 import { type Place, readPlaces } from './places.ts'
 import { countBytes, type OnProgress } from './progress.ts'
 import { finishReplacement, isBeingReplaced, sync } from './replacement.ts'
@@ -96,7 +94,10 @@ export async function copyApp(home: string, folder: string, onProgress: OnProgre
       for (const { snapshot } of seen) snapshot.close()
     }
     const counts = await complete(copies, onProgress)
-    writeFile(join(unfinished, sumsFile), await checkAndSum(copies, onProgress))
+    const rest = rester(runs)
+    const sums = await sumsOf(copies, rest, onProgress)
+    await checkCopies(copies, rest, onProgress)
+    writeFile(join(unfinished, sumsFile), sums)
     sync(join(unfinished, sumsFile))
     sync(unfinished)
     crashPoint('backup.before-end')
@@ -207,14 +208,8 @@ function finishRestore(home: string): void {
   }
 }
 
-/** Returns the text of `sumsFile`. Both read every byte; side by side, a file that does not fit in memory may come from the disk only once. */
-async function checkAndSum(copies: readonly FileOptions[], onProgress: OnProgress): Promise<string> {
-  const both = [checkPages(copies), sumsOf(copies, onProgress)] as const
-  await Promise.allSettled(both)
-  return (await Promise.all(both))[1]
-}
-
-async function sumsOf(copies: readonly FileOptions[], onProgress: OnProgress): Promise<string> {
+/** The text of `sumsFile`. */
+async function sumsOf(copies: readonly FileOptions[], rest: Rest, onProgress: OnProgress): Promise<string> {
   const count = countBytes(
     onProgress,
     'summing',
@@ -223,25 +218,12 @@ async function sumsOf(copies: readonly FileOptions[], onProgress: OnProgress): P
   let text = ''
   for (const { path } of copies) {
     const hash = createHash('sha256')
-    await readPieces(path, (bytes) => {
+    for (const { bytes } of piecesOf(path)) {
       hash.update(bytes)
       count(bytes.length)
-    })
+      await rest()
+    }
     text += `${hash.digest('hex')}  ${basename(path)}\n`
   }
-  onProgress({ phase: 'checking', bytes: null })
   return text
-}
-
-/** A page that was damaged long ago is copied as it is: better to hear of it now. */
-async function checkPages(copies: readonly FileOptions[]): Promise<void> {
-  const thread = new Worker(pageCheckFile, { workerData: copies.map(({ path }) => urlAsItIs(path).href), execArgv: [] })
-  const [damages] = (await once(thread, 'message')) as [(string | null)[]]
-  for (const [index, { name }] of copies.entries())
-    if (damages[index] !== null)
-      throw new HeadraceError(
-        'data-corrupt',
-        `SQLite '${name}' is damaged: ${damages[index]}. No backup was made; keep the last one, and look after the disk.`,
-        { details: { database: name } },
-      )
 }

@@ -6,12 +6,16 @@
  */
 import { closeSync, fdatasyncSync, openSync, readSync, writeSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
+import { pause } from '../../std/backoff.ts'
 import { createFile } from '../../std/private-files.ts'
 
 /** What is read at once. */
 export const pieceBytes = 1024 ** 2
 /** What is written before it is brought to disk. A commit of an app waits for so much; without an app, fewer waits for the disk are faster. */
 export const unsyncedBytesMax = { besideApp: pieceBytes, alone: 16 * pieceBytes } as const
+/** Reading at full speed makes the p99 of callers five times as long, also at a low priority. */
+const restPerWork = 2
+const restMsMax = 100
 
 export interface Piece {
   /** Its place in the file, in bytes. */
@@ -34,11 +38,15 @@ export function* piecesOf(path: string): Generator<Piece> {
   }
 }
 
-/** Lets the event loop turn after each piece. */
-export async function readPieces(path: string, onPiece: OnPiece): Promise<void> {
-  for (const { bytes } of piecesOf(path)) {
-    onPiece(bytes)
-    await setImmediate()
+/** Is awaited after each piece that was read: the event loop turns. */
+export type Rest = () => Promise<void>
+
+/** Beside an app it rests for a multiple of the time since the last rest: the longer, the busier disk and processors are. */
+export function rester(isBesideApp: boolean): Rest {
+  let workedSince = performance.now()
+  return async () => {
+    await (isBesideApp ? pause(Math.min(restMsMax, (performance.now() - workedSince) * restPerWork)) : setImmediate())
+    workedSince = performance.now()
   }
 }
 

@@ -1,0 +1,78 @@
+/** A backup finds damage in its copy, also where home has too many outcomes for SQLite to check. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { describe, expect, test } from 'vitest'
+import { checkCopies, wholeRowsMax } from './check-copy.ts'
+import { sealed } from './checked.ts'
+import { newFolder } from './files-harness.ts'
+
+function homeWith(rows: number, change = ''): string {
+  const path = join(newFolder(), 'home.sqlite')
+  const database = new DatabaseSync(path)
+  database.exec(`begin; create table headrace_outcome (n integer primary key, outcomes text not null, crc integer not null);
+    create table "7" (note text); insert into "7" values ('a row of the app');
+    create table twin (note text)`)
+  const insert = database.prepare('insert into headrace_outcome values (?, ?, ?)')
+  for (let n = 5; n < 5 + rows; n++) insert.run(n, ...sealed([[`id-${n}-日本`]], n))
+  database.enableDefensive(false)
+  database.exec(`${change}; commit`)
+  database.close()
+  return path
+}
+
+function spoiled(path: string, text: string, spoil: (bytes: Buffer, at: number, page: number) => void): string {
+  const bytes = readFileSync(path)
+  const at = bytes.lastIndexOf(text)
+  spoil(bytes, at, at - (at % 4_096))
+  writeFileSync(path, bytes)
+  return path
+}
+
+async function found(path: string): Promise<string> {
+  const check = checkCopies(
+    [{ name: 'shop', path, schema: null }],
+    async () => {},
+    () => {},
+  )
+  return check.then(
+    () => 'nothing',
+    ({ code, message }) => `${code} ${message}`,
+  )
+}
+
+describe.each([1_000, wholeRowsMax + 1])('the check of a copy with %i rows of outcomes', (rows) => {
+  const wipe = (bytes: Buffer, _: number, page: number) => bytes.fill(0xff, page, page + 2_048)
+  const damaged = /^data-corrupt SQLite 'shop' is damaged: .* No backup was made/s
+
+  test('passes one that is whole', async () => {
+    expect(await found(homeWith(rows))).toBe('nothing')
+  })
+
+  test('finds a changed byte of an outcome, a missing row, and a page of them that is lost', async () => {
+    expect(await found(spoiled(homeWith(rows), 'id-500-', (bytes, at) => bytes.write('x', at)))).toContain('row 500 of its outcomes has')
+    expect(await found(homeWith(rows + 1, 'delete from headrace_outcome where n = 500'))).toContain('row 500 of its outcomes is missing')
+    expect(await found(spoiled(homeWith(rows), 'id-500-', wipe))).toMatch(damaged)
+  })
+
+  test('finds a damaged page of the app', async () => {
+    expect(await found(spoiled(homeWith(rows), 'a row of the app', wipe))).toMatch(damaged)
+  })
+})
+
+test('a home with few outcomes is checked as a whole, and one with many table by table', async () => {
+  const leak = "pragma writable_schema = on; delete from sqlite_schema where name = 'twin'"
+  expect(await found(homeWith(1_000, leak))).toContain('never used')
+  expect(await found(homeWith(wholeRowsMax + 1, leak))).toBe('nothing')
+})
+
+test('the check of outcomes rests, and tells how far it is', async () => {
+  const shares: number[] = []
+  let rests = 0
+  await checkCopies(
+    [{ name: 'shop', path: homeWith(5_000), schema: null }],
+    async () => void rests++,
+    ({ bytes }) => bytes && shares.push(Math.round((bytes.done / bytes.total) * 10)),
+  )
+  expect([rests, shares]).toEqual([4, [2, 4, 6, 8]])
+})

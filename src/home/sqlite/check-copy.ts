@@ -1,0 +1,74 @@
+/**
+ * Checks the copies of a backup. A page that was damaged long ago is copied as it is: better to hear of it now.
+ *
+ * SQLite checks a table from its last page to its first, so the system reads nothing ahead: millions
+ * of single pages for a day of outcomes, in one call that cannot rest. So outcomes are read here, in
+ * their order and against their checksums, and where they are many, SQLite checks only the other tables.
+ */
+import { once } from 'node:events'
+import { statSync } from 'node:fs'
+import { Worker } from 'node:worker_threads'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { sqliteError } from '../../connections/sqlite/errors.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { isSealed } from './checked.ts'
+import type { FileOptions } from './examine.ts'
+import { openAsItIs, urlAsItIs } from './mark.ts'
+import { pageCheckFile } from './page-check.cjs'
+import { pieceBytes, type Rest } from './pieces.ts'
+import type { OnProgress } from './progress.ts'
+
+/** Up to so many rows of outcomes, SQLite checks home as a whole. Only that finds a page that two tables use. */
+export const wholeRowsMax = 20_000
+/** What a row costs beside its text, in bytes of text. */
+const rowBytes = 1_024
+
+/** Home is the last of the copies. Throws 'data-corrupt'. */
+export async function checkCopies(copies: readonly FileOptions[], rest: Rest, onProgress: OnProgress): Promise<void> {
+  const home = copies.at(-1) as FileOptions
+  const reader = openAsItIs(home.path)
+  let rows: number
+  try {
+    rows = await checkOutcomes(home, reader, rest, onProgress)
+  } catch (error) {
+    const known = HeadraceError.is(error) ? null : sqliteError(home.name, error)
+    throw known?.code === 'data-corrupt' ? damagedCopy(home, 'a page of its outcomes cannot be read') : error
+  } finally {
+    reader.close()
+  }
+  onProgress({ phase: 'checking', bytes: null })
+  const files = copies.map((copy) => ({
+    url: urlAsItIs(copy.path).href,
+    except: copy === home && rows > wholeRowsMax ? 'headrace_outcome' : null,
+  }))
+  const [damages] = (await once(new Worker(pageCheckFile, { workerData: files, execArgv: [] }), 'message')) as [(string | null)[]]
+  for (const [index, damage] of damages.entries()) if (damage !== null) throw damagedCopy(copies[index] as FileOptions, damage)
+}
+
+/** Returns how many rows they have. They count for the whole file. */
+async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, rest: Rest, onProgress: OnProgress): Promise<number> {
+  const ends = 'select (select min(n) from headrace_outcome) as first, (select max(n) from headrace_outcome) as last'
+  const { first, last } = reader.prepare(ends).get() as { first: number | null; last: number }
+  if (first === null) return 0
+  const [count, total] = [last + 1 - first, statSync(home.path).size]
+  const rows = reader.prepare('select n, outcomes, crc from headrace_outcome order by n')
+  rows.setReturnArrays(true)
+  let [next, bytes] = [first, 0]
+  for (const [n, text, crc] of rows.iterate() as Iterable<unknown> as Iterable<[number, unknown, number]>) {
+    if (n !== next) break
+    if (typeof text !== 'string' || !isSealed(text, crc, n)) throw damagedCopy(home, `row ${n} of its outcomes has a wrong checksum`)
+    next += 1
+    bytes += text.length + rowBytes
+    if (bytes < pieceBytes) continue
+    bytes = 0
+    onProgress({ phase: 'checking', bytes: { done: Math.floor(((next - first) / count) * total), total } })
+    await rest()
+  }
+  if (next !== last + 1) throw damagedCopy(home, `row ${next} of its outcomes is missing`)
+  return count
+}
+
+function damagedCopy({ name }: FileOptions, why: string): HeadraceError {
+  const message = `SQLite '${name}' is damaged: ${why}. No backup was made; keep the last one, and look after the disk.`
+  return new HeadraceError('data-corrupt', message, { details: { database: name } })
+}
