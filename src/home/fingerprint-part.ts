@@ -25,6 +25,14 @@ const inPlaceGrowthMax = 16
 const nowhere: readonly number[] = []
 const bitsFor = (count: number): number => (count <= 1 ? 0 : 32 - Math.clz32(Math.ceil(count) - 1))
 
+let plain = new Uint32Array(0)
+
+/** For a loop over a whole part: in an array that can grow in place, each access takes several times as long. Valid until the next call. */
+function plainWords(length: number): Uint32Array {
+  if (plain.length < length) plain = new Uint32Array(Math.ceil(length * 1.25))
+  return plain.subarray(0, length)
+}
+
 export class Part {
   readonly #haste: number
   #words = new Uint32Array(0)
@@ -84,7 +92,8 @@ export class Part {
 
   /** Writes rest and place of each entry that is not forgotten, and returns how many words these are. */
   copyTo(pairs: Uint32Array, floor: number): number {
-    const [words, lowest, slotsAt] = [this.#words, this.#lowest, this.#slotsAt]
+    const [words, lowest, slotsAt] = [plainWords(this.#words.length), this.#lowest, this.#slotsAt]
+    words.set(this.#words)
     const placeBits = this.#bucketBits + spareBits
     const placeMask = (1 << placeBits) - 1
     let next = 0
@@ -115,11 +124,11 @@ export class Part {
       if (place < lowest) lowest = place
       if (place > highest) highest = place
     }
-    const count = length / 2
+    const count = length >>> 1
     const bucketBits = Math.max(bitsFor(count / bucketEntriesMax), bitsFor(highest + 1 - lowest) - spareBits)
-    const entriesAt = 2 ** bucketBits + 1
+    const entriesAt = (1 << bucketBits) + 1
     const slots = Math.ceil(Math.max(freshMin, (count * freshShareMax) / this.#haste) / slotsLoadMax)
-    const words = this.#emptied(entriesAt + count + slots * 2)
+    const words = plainWords(entriesAt + count).fill(0, 0, entriesAt)
     const shift = restBits - bucketBits
     for (let at = 0; at < length; at += 2) (words[(pairs[at] as number) >>> shift] as number) += 1
     // Each is the end of its bucket first, and goes back to the beginning as that is filled.
@@ -131,6 +140,7 @@ export class Part {
       const rest = pairs[at] as number
       words[--(words[rest >>> shift] as number)] = (rest << (32 - shift)) | ((pairs[at + 1] as number) - lowest)
     }
+    this.#emptied(entriesAt + count + slots * 2).set(words)
     this.#bucketBits = bucketBits
     this.#count = count
     this.#lowest = lowest
