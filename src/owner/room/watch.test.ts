@@ -86,6 +86,16 @@ test('the disk is foreseen when the rows of the app fill it, though outcomes exp
   expect(hoursLeft()).toBeCloseTo(12, 0)
 })
 
+test('large outcomes that have stopped growing are not taken for rows that fill the disk', () => {
+  const { write, near, load } = watched({ diskBytes: 300 * gib })
+  write(1_000, 24 * 60, 2_800)
+  for (let minutes = 0; minutes < 24 * 60; minutes++) {
+    load.outcomes -= 60_000
+    write(1_000, 1, 0)
+    expect(near()).toEqual([])
+  }
+})
+
 test('free pages of home do not hide a disk that has no room for its log', () => {
   const { near, state, watch } = watched({ diskBytes: 100 * gib, othersBytes: 50 * gib })
   const withFree = (bytes: number): string[] => {

@@ -23,6 +23,8 @@ const clearFactor = 1.25
 const dayMs = 86_400_000
 /** Growth over a shorter time may be that of one spike. */
 const lastingMsMin = 3 * 3_600_000
+/** While outcomes grow by more than this share, their bytes cannot be told from those that last. */
+const steadyShareMax = 0.05
 /** With fewer outcomes, the growth of home says nothing of what one costs. */
 const measuredOutcomesMin = 10_000
 
@@ -123,9 +125,12 @@ export class RoomWatch {
 
   #lastingBytesPerMs(): number {
     const { bytes, outcomes, since } = this.#day
-    const ms = Math.min(dayMs, this.#sources.now() - since)
-    if (ms < lastingMsMin) return 0
-    return (bytes.growthWithin(ms) - outcomes.growthWithin(ms) * outcomeCosts[this.#kind].diskBytes) / ms
+    const { load, now } = this.#sources
+    for (let ms = Math.min(dayMs, now() - since); ms >= lastingMsMin; ms /= 2) {
+      const more = outcomes.growthWithin(ms)
+      if (more <= load.outcomes * steadyShareMax) return (bytes.growthWithin(ms) - more * outcomeCosts[this.#kind].diskBytes) / ms
+    }
+    return 0
   }
 
   #explain({ of, use: { used, max }, share, reachedInMs }: Reading): Finding {
