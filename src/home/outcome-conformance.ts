@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import type { TestRunner } from '../lock/conformance.ts'
 import { pause } from '../std/backoff.ts'
 import type { Entry } from './contract.ts'
-import { allOf, commitOf, deadOf, entryOf, type OnStore, outcomeOf, positionsOf, recordOf } from './harness.ts'
+import { allOf, commitOf, deadOf, entryOf, fill, type OnStore, outcomeOf, positionsOf, recordOf } from './harness.ts'
 
 export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, engine: string, onStore: OnStore): void {
   describe(`dead letters of home (${engine})`, () => {
@@ -182,6 +182,22 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       const again = await open()
       assert.equal((await again.outcomes(ids)).size, count)
       assert.equal((await again.counts()).outcomes, count)
+    })
+
+    onStore('are forgotten only if they had expired when that was asked for, however long it waits for a batch', async (open) => {
+      const retentionMs = 1_000
+      const home = await open({ outcomeRetentionMs: retentionMs })
+      const startedAt = performance.now()
+      await commitOf(home, { position: 1, outcomes: [outcomeOf(entryOf(1))] })
+      await fill(home, 2, 4_600)
+      await pause(retentionMs / 3)
+      const batch = await home.begin([], [])
+      const forgetting = home.prune()
+      const wasDue = performance.now() - startedAt >= retentionMs
+      await pause(retentionMs)
+      await batch.commit(recordOf({}))
+      assert.ok((await forgetting) === 0 || wasDue)
+      assert.ok((await home.prune()) > 0)
     })
 
     onStore('are remembered for their time, whatever is forgotten while they are decided, and then forgotten', async (open) => {

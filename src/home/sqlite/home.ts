@@ -171,12 +171,12 @@ export class SqliteHome implements DecidingHome {
   }
 
   async #prune(): Promise<number> {
+    // What the caller has allowed to be forgotten: each write may wait long for a batch.
+    const dueMs = this.#commits.openMs - this.#retentionMs
     for (const file of this.#commits.files) this.#commits.read(() => file.mustBeThere())
     const { pages } = this.#records.outcomes
     pages.tidy()
-    if (pages.isLate(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.endPage(this.#commits.openMs))
-    // What the caller has allowed to be forgotten: the loop may take long.
-    const dueMs = this.#commits.openMs - this.#retentionMs
+    if (pages.isLate(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.endPage())
     const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
     // Rows that have only outcomes of dead letters give no room, and 0 would say that nothing is due. Their new pages have a later turn.

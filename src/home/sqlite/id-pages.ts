@@ -49,8 +49,9 @@ export class IdPages {
   #shortUntil = 0
   /** Fingerprint and row of each id since the last page. */
   #tail: number[] = []
-  /** When the first id of the tail was decided, in time that home was open. */
+  /** When the first and the last id of the tail were decided, in time that home was open. */
   #tailOpenMs = 0
+  #lastOpenMs = 0
   #size = 0
   /** The first row of the first page; null without pages. */
   #first: number | null = null
@@ -87,6 +88,7 @@ export class IdPages {
   /** Takes ids into the tail that are committed: the fingerprint and the row of each, in the order of the rows. */
   remember(noted: readonly number[], openMs: number): void {
     if (this.#tail.length === 0) this.#tailOpenMs = openMs
+    this.#lastOpenMs = openMs
     const place = this.#dropped + this.#lasts.length
     for (let at = 0; at < noted.length; at += 2) {
       this.#index?.add(noted[at] as number, place)
@@ -138,8 +140,8 @@ export class IdPages {
   }
 
   /** Makes a page of the tail. */
-  endPage(openMs: number): void {
-    if (this.#tail.length > 0) this.#writePage(this.#tail, openMs)
+  endPage(): void {
+    if (this.#tail.length > 0) this.#writePage(this.#tail, this.#lastOpenMs)
   }
 
   /** The rows of the oldest page, if it was written by then. */

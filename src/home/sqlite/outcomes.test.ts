@@ -37,7 +37,7 @@ test('two ids with one fingerprint are told apart, in the tail and in a page', a
   ]
   await file.write(() => outcomes.insert([a], 0))
   expect(outcomes.find([b.id]).size).toBe(0)
-  await file.write(() => outcomes.pages.endPage(0))
+  await file.write(() => outcomes.pages.endPage())
   expect(outcomes.find([b.id]).size).toBe(0)
   await file.write(() => outcomes.insert([b], 0))
   expect([...outcomes.find([a.id, b.id]).values()]).toEqual([a, b])
