@@ -1,6 +1,9 @@
 /** A backup finds damage in its copy, also where home has too many outcomes for SQLite to check. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, test } from 'vitest'
 import { checkCopies, wholeRowsMax } from './check-copy.ts'
@@ -12,6 +15,7 @@ function homeWith(rows: number, change = ''): string {
   const database = new DatabaseSync(path)
   database.exec(`begin; create table headrace_outcome (n integer primary key, outcomes text not null, crc integer not null);
     create table "7" (note text); insert into "7" values ('a row of the app');
+    create table headrace_id_page (last integer primary key);
     create table twin (note text)`)
   const insert = database.prepare('insert into headrace_outcome values (?, ?, ?)')
   for (let n = 5; n < 5 + rows; n++) insert.run(n, ...sealed([[`id-${n}-日本`]], n))
@@ -55,6 +59,17 @@ describe.each([1_000, wholeRowsMax + 1])('the check of a copy with %i rows of ou
     expect(await found(spoiled(homeWith(rows), 'id-500-', wipe))).toMatch(damaged)
   })
 
+  test('finds rows that are lost at the end, and a wrong key in an inner page', async () => {
+    expect(await found(homeWith(rows, `insert into headrace_id_page values (${5 + rows})`))).toContain(`row ${5 + rows} of its outcomes is`)
+    const path = homeWith(rows)
+    const bytes = readFileSync(path)
+    // The table was made first, and has the second page as its root. A cell there is a child, and its highest key.
+    const key = 4_096 + bytes.readUInt16BE(4_096 + 12) + 4
+    bytes[key] = (bytes[key] as number) ^ 0x08
+    writeFileSync(path, bytes)
+    expect(await found(path)).toMatch(damaged)
+  })
+
   test('finds a damaged page of the app', async () => {
     expect(await found(spoiled(homeWith(rows), 'a row of the app', wipe))).toMatch(damaged)
   })
@@ -66,12 +81,17 @@ test('a home with few outcomes is checked as a whole, and one with many table by
   expect(await found(homeWith(wholeRowsMax + 1, leak))).toBe('nothing')
 })
 
-test('the check of outcomes rests, and tells how far it is', async () => {
+test('the check of outcomes rests, whatever is collected meanwhile, and tells how far it is', async () => {
   const shares: number[] = []
   let rests = 0
+  setFlagsFromString('--expose-gc')
+  const collect = (): Promise<void> => setImmediate(runInNewContext('gc')())
   await checkCopies(
     [{ name: 'shop', path: homeWith(5_000), schema: null }],
-    async () => void rests++,
+    async () => {
+      await collect()
+      rests += 1
+    },
     ({ bytes }) => bytes && shares.push(Math.round((bytes.done / bytes.total) * 10)),
   )
   expect([rests, shares]).toEqual([4, [2, 4, 6, 8]])

@@ -23,6 +23,11 @@ export const wholeRowsMax = 20_000
 /** What a row costs beside its text, in bytes of text. */
 const rowBytes = 1_024
 
+/** The rows of outcomes that there must be: the pages of ids know of all but the newest. */
+const ends = `select min(n) as first, max(n) as last from (
+  select min(n) as n from headrace_outcome union all select max(n) from headrace_outcome
+  union all select min(last) from headrace_id_page union all select max(last) from headrace_id_page)`
+
 /** Home is the last of the copies. Throws 'data-corrupt'. */
 export async function checkCopies(copies: readonly FileOptions[], rest: Rest, onProgress: OnProgress): Promise<void> {
   const home = copies.at(-1) as FileOptions
@@ -47,24 +52,21 @@ export async function checkCopies(copies: readonly FileOptions[], rest: Rest, on
 
 /** Returns how many rows they have. They count for the whole file. */
 async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, rest: Rest, onProgress: OnProgress): Promise<number> {
-  const ends = 'select (select min(n) from headrace_outcome) as first, (select max(n) from headrace_outcome) as last'
   const { first, last } = reader.prepare(ends).get() as { first: number | null; last: number }
   if (first === null) return 0
   const [count, total] = [last + 1 - first, statSync(home.path).size]
-  const rows = reader.prepare('select n, outcomes, crc from headrace_outcome order by n')
-  rows.setReturnArrays(true)
-  let [next, bytes] = [first, 0]
-  for (const [n, text, crc] of rows.iterate() as Iterable<unknown> as Iterable<[number, unknown, number]>) {
-    if (n !== next) break
-    if (typeof text !== 'string' || !isSealed(text, crc, n)) throw damagedCopy(home, `row ${n} of its outcomes has a wrong checksum`)
-    next += 1
-    bytes += text.length + rowBytes
+  // As the owner finds a row: a scan would not use the keys of the inner pages.
+  const rowAt = reader.prepare('select outcomes, crc from headrace_outcome where n = ?')
+  for (let [n, bytes] = [first, 0]; n <= last; n++) {
+    const { outcomes, crc } = (rowAt.get(n) ?? {}) as { outcomes?: unknown; crc?: number }
+    if (typeof outcomes !== 'string' || typeof crc !== 'number') throw damagedCopy(home, `row ${n} of its outcomes is missing`)
+    if (!isSealed(outcomes, crc, n)) throw damagedCopy(home, `row ${n} of its outcomes has a wrong checksum`)
+    bytes += outcomes.length + rowBytes
     if (bytes < pieceBytes) continue
     bytes = 0
-    onProgress({ phase: 'checking', bytes: { done: Math.floor(((next - first) / count) * total), total } })
+    onProgress({ phase: 'checking', bytes: { done: Math.floor(((n + 1 - first) / count) * total), total } })
     await rest()
   }
-  if (next !== last + 1) throw damagedCopy(home, `row ${next} of its outcomes is missing`)
   return count
 }
 
