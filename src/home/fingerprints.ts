@@ -35,7 +35,7 @@ const stepEntriesMax = 50_000
 const noStripe = new Int32Array(0)
 const nowhere: readonly number[] = []
 
-const partOf = (fingerprint: number): number => fingerprint & (partCount - 1)
+export const partOf = (fingerprint: number): number => fingerprint & (partCount - 1)
 /** The 8 highest bits come last: pages of version 1 of a home in a file lack them. */
 const restOf = (high: number, low: number): number => ((low >>> partBits) << 8) | high
 const fingerprintOf = (part: number, rest: number): number => (rest & 0xff) * 2 ** 32 + (rest >>> 8) * partCount + part

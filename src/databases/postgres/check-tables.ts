@@ -80,12 +80,14 @@ export async function checkTables(checking: Checking, asHome: boolean): Promise<
     say('rights', 'error', `does not allow its user all that is needed on ${closed.join(', ')}.`, grantsOf(refused, account))
   }
   if (usage !== null || hidden !== null || closed.includes('headrace_meta')) return
-  const [meta] = await query(`select value from ${inSchema(schema, 'headrace_meta')} where name = 'tables'`)
-  const found = Number(meta?.['value'] ?? 0)
+  const [meta] = await query(
+    `select max(value) filter (where name = 'tables') as tables, max(value) filter (where name = 'home') as home from ${inSchema(schema, 'headrace_meta')}`,
+  )
+  const [found = 0, newer = 0] = [meta?.['tables'], meta?.['home']].map((value) => Number(value ?? 0))
   const refusal = versionRefusal(ownTablesFor(found), 'this database', found)
   if (refusal !== null) say('tables', 'error', `cannot be used as it is. ${refusal.message}`)
   else if (closed.length === 0)
-    say('tables', 'ok', `has Headrace's tables, version ${found}, in the schema ${schema}, and its user may use them.`)
+    say('tables', 'ok', `has Headrace's tables, version ${Math.max(found, newer)}, in the schema ${schema}, and its user may use them.`)
 }
 
 /** An account with another search path has not seen the home in `other`, and has made a new one. */

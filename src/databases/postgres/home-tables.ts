@@ -157,7 +157,7 @@ create table ${idPageTable} (
   segment int not null,
   part int not null,
   next int not null,
-  turn text not null,
+  crc bigint not null,
   fingerprints text not null,
   primary key (outcome_table, segment, part)
 );

@@ -2,6 +2,7 @@
 import type { Part, Result } from '../../connections/postgres/flight.ts'
 import type { BatchRecord, DeadLetter, Entry, QueuedEvent } from '../contract.ts'
 import * as sql from './statements.ts'
+import type { Turns } from './turns.ts'
 
 /** Kept in memory, since they are asked for often. */
 export type Counts = {
@@ -9,6 +10,9 @@ export type Counts = {
 } & {
   lastEvent: number
 }
+
+/** One commit of its own, which has these turns. Nobody else writes to home while `make` runs. */
+export type WriteTurns = (make: (changes: Changes) => Promise<Turns> | Turns) => Promise<void>
 
 export class Changes {
   readonly parts: Part[] = []

@@ -10,6 +10,7 @@
  * an owner that was followed, or a message that comes late, cannot empty one that is in use again.
  */
 import { deadlineGraceMs } from '../../connections/postgres/connection.ts'
+import type { Part } from '../../connections/postgres/flight.ts'
 import { outcomeTables } from '../../databases/postgres/home-tables.ts'
 import { once, plain } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
@@ -18,7 +19,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { Mutex } from '../../std/mutex.ts'
 import type { HeldCleanUp, StoredOutcome } from '../contract.ts'
 import { orAway } from '../failures.ts'
-import type { Changes } from './changes.ts'
+import type { WriteTurns } from './changes.ts'
 import type { Hold } from './hold.ts'
 import * as sql from './outcome-statements.ts'
 import type { Ask, PostgresOutcomes } from './outcomes.ts'
@@ -36,8 +37,7 @@ export interface ExpiryParts {
   readonly outcomes: PostgresOutcomes
   readonly retentionMs: number
   readonly read: Ask
-  /** One commit of its own, which has these turns. Nobody else writes to home while `make` runs. */
-  readonly write: (make: (changes: Changes) => Promise<Turns> | Turns) => Promise<void>
+  readonly write: WriteTurns
 }
 
 export class Expiry {
@@ -130,23 +130,24 @@ export class Expiry {
     const { hold, write } = this.#parts
     let held: number | null = null
     for (const table of hold.now.turns.spent) {
-      if (await this.#empty(table)) await write(() => emptied(hold.now.turns, table))
-      else held ??= table
+      if (await this.#whileSpent(table, [sql.takeTable(table), sql.truncate(table)])) {
+        // Pages that somebody holds go after the next turn of their table.
+        await this.#whileSpent(table, sql.deletePages(table))
+        await write(() => emptied(hold.now.turns, table))
+      } else held ??= table
     }
     const now = performance.now()
     this.#held = held === null ? null : { table: held, since: this.#held?.table === held ? this.#held.since : now, triedAt: now }
   }
 
-  /** False when somebody holds the table. */
-  async #empty(table: number): Promise<boolean> {
+  /** Commits the statements if the table is spent. False when somebody holds what they need. */
+  async #whileSpent(table: number, statements: readonly Part[]): Promise<boolean> {
     const { participant, write, hold } = this.#parts
     const connection = await participant.keep()
     const parts = [
       once('begin isolation level read committed'),
       plain(`set local statement_timeout = ${emptyMsMax}`),
-      sql.takeTable(table),
-      sql.truncate(table),
-      sql.deletePages(table),
+      ...statements,
       sql.mustBeSpent(table),
       plain('commit'),
     ]

@@ -5,7 +5,6 @@
  *   begin    BEGIN, the lock that names the epoch, and those ids of the batch that may be known (outcomes.ts): one message
  *   commit   outcomes, commands, events, the fence (hold.ts) and COMMIT: one message
  */
-import type { Part } from '../../connections/postgres/flight.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpoch } from '../../databases/postgres/epoch-locks.ts'
@@ -38,7 +37,7 @@ import { planRedrive, sortOut } from '../entries.ts'
 import { answers, homeClosed, orAway, orBusy, readPatiently, rowWaitMs, unlessClosed } from '../failures.ts'
 import { closeSoon } from '../take-over.ts'
 import { PostgresBatch } from './batch.ts'
-import { Changes } from './changes.ts'
+import { Changes, type WriteTurns } from './changes.ts'
 import { Expiry } from './expiry.ts'
 import { type Hold, readWhole } from './hold.ts'
 import { writePages } from './id-pages.ts'
@@ -90,17 +89,10 @@ export class PostgresHome implements Home {
     this.#lock = lock
     this.#hold = hold
     this.#outcomes = new PostgresOutcomes(identity, hold.now.turns)
-    this.#expiry = new Expiry({
-      participant,
-      hold,
-      outcomes: this.#outcomes,
-      retentionMs,
-      read: this.#ask,
-      write: (make) => this.#write(async (changes) => ({ result: undefined, turns: await make(changes) })),
-    })
     const [life, outcomes] = [this.#life, this.#outcomes]
+    const write: WriteTurns = (make) => this.#write(async (changes) => ({ result: undefined, turns: await make(changes) }))
+    this.#expiry = new Expiry({ participant, hold, outcomes, retentionMs, read: this.#ask, write })
     const source = { app, identity, participant, hold, life }
-    const write = (parts: readonly Part[]): Promise<void> => this.#write(async (changes) => ({ result: changes.add(...parts) }))
     detach(this.#whileItWorks(outcomes.load(locatorReader(source), () => life.during(new Promise(setImmediate)))))
     life.every(pagesEveryMs, 'idle', () => this.#whileItWorks(writePages({ ...source, outcomes, write })))
   }

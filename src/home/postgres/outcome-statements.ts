@@ -2,6 +2,7 @@
  * The statements on the tables of outcomes and on their pages of ids. A row is found by its *locator*: the number of
  * its segment (turns.ts), then the fingerprint of its id. Two ids may share one.
  */
+import { crc32 } from 'node:zlib'
 import type { Part } from '../../connections/postgres/flight.ts'
 import type { Row } from '../../databases/contract.ts'
 import { idPageTable, outcomeTables } from '../../databases/postgres/home-tables.ts'
@@ -90,7 +91,7 @@ const pages = `headrace.${idPageTable}`
 /** A page has its fingerprints one after the other, the highest byte first, in base64. */
 const fingerprintBytes = 5
 
-/** A page of ids (id-pages.ts), by the part with which it begins. */
+/** A page of ids (id-pages.ts), by the part with which it begins. It is true only in the `turn` of its table. */
 export interface PageKey {
   readonly table: number
   readonly segment: number
@@ -98,41 +99,43 @@ export interface PageKey {
   readonly turn: string
 }
 
-/** With the owner of home, as the same server has it. `next` is null when there is no such page. */
-export const pageAt = ({ table, segment, part, turn }: PageKey): Part =>
+const crcOf = ({ table, segment, part, turn }: PageKey, next: number, base64: string): number =>
+  crc32(base64, crc32(`${turn} ${table} ${segment} ${part} ${next}`))
+
+/** With the owner of home, as the same server has it. */
+export const pageAt = ({ table, segment, part }: PageKey): Part =>
   seek(
-    `select owner, next, fingerprints from headrace.headrace_home
-left join ${pages} on outcome_table = $1 and segment = $2 and part = $3 and turn = $4 where one`,
+    `select owner, next, crc, fingerprints from headrace.headrace_home
+left join ${pages} on outcome_table = $1 and segment = $2 and part = $3 where one`,
     table,
     segment,
     part,
-    turn,
   )
 
-export function takePage(base64: string, take: Take): void {
-  const view = viewOf(Buffer.from(base64, 'base64'))
+/** Takes the answer of `pageAt`, and returns the part of the next page; null when the page is missing, damaged, or of another turn. */
+export function takePage(key: PageKey, { next, crc, fingerprints }: Row, take: Take): number | null {
+  if (typeof fingerprints !== 'string' || Number(crc) !== crcOf(key, Number(next), fingerprints)) return null
+  const view = viewOf(Buffer.from(fingerprints, 'base64'))
   for (let at = 0; at < view.byteLength; at += fingerprintBytes) take(view.getUint8(at), view.getInt32(at + 1))
+  return Number(next)
 }
 
-/** Batches wait for these statements, so they wait for no lock. */
-export function replacePage({ table, segment, part, turn }: PageKey, next: number, fingerprints: readonly number[]): Part[] {
+/** Pages only save time: nothing waits long for a session that holds them. */
+const impatient = write('set local lock_timeout = 20')
+
+export function replacePage(key: PageKey, next: number, fingerprints: readonly number[]): Part[] {
   const bytes = Buffer.alloc(fingerprints.length * fingerprintBytes)
   for (const [at, fingerprint] of fingerprints.entries()) bytes.writeUIntBE(fingerprint, at * fingerprintBytes, fingerprintBytes)
-  const key = [table, segment, part]
+  const [place, base64] = [[key.table, key.segment, key.part], bytes.toString('base64')]
+  const insert = `insert into ${pages} (outcome_table, segment, part, next, crc, fingerprints) values ($1, $2, $3, $4, $5, $6)`
   return [
-    write(`lock table ${pages} in row exclusive mode nowait`),
-    seek(`delete from ${pages} where outcome_table = $1 and segment = $2 and part = $3`, ...key),
-    write(
-      `insert into ${pages} (outcome_table, segment, part, turn, next, fingerprints) values ($1, $2, $3, $4, $5, $6)`,
-      ...key,
-      turn,
-      next,
-      bytes.toString('base64'),
-    ),
+    impatient,
+    seek(`delete from ${pages} where outcome_table = $1 and segment = $2 and part = $3`, ...place),
+    write(insert, ...place, next, crcOf(key, next, base64), base64),
   ]
 }
 
-export const deletePages = (table: number): Part => write(`delete from ${pages} where outcome_table = $1`, table)
+export const deletePages = (table: number): Part[] => [impatient, write(`delete from ${pages} where outcome_table = $1`, table)]
 
 /** At the begin of a batch: a table that somebody has locked is found before the handlers run, and is nobody's fault. */
 export const holdTable = (table: number): Part => write(`lock table ${named(table)} in row exclusive mode`)

@@ -114,7 +114,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missi
     expect(await foundAfterReading(at, ids)).toBe(1_810)
   })
 
-  it('count only as a whole chain, which the next owner mends', async () => {
+  it('are read as far as their chain is whole, and the other ids from the index, each once', async () => {
     const at = await store()
     const ids = await once(at, (home) => fill(home, 1, 60_000))
     await endSegment(at)
@@ -122,31 +122,68 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missi
     expect(await foundAfterReading(at, ids)).toBe(60_000)
     expect(await at.sql('delete from headrace.headrace_id_page where next = 1024 and part > 0 returning part')).toHaveLength(1)
     expect(await foundAfterReading(at, ids)).toBe(60_000)
-    await paged(at, 1)
+    let taken = 0
+    await (await unread(at)).reader()(
+      { table: 3, segment: 0 },
+      () => true,
+      () => taken++,
+    )
+    expect(taken).toBe(60_000)
   })
 
-  it.each(["split_part(turn, ' ', 1) || ' 123456789'", "'another-home ' || split_part(turn, ' ', 2)"])(
-    'of another turn of the table are not believed: %s',
-    async (turn) => {
-      const at = await store()
-      const ids = await inThreeSegments(at)
-      await paged(at, 2)
-      await at.sql(`update headrace.headrace_id_page set fingerprints = '', turn = ${turn}`)
-      expect(await foundAfterReading(at, ids)).toBe(1_800)
-    },
-  )
+  it('are not believed when they are damaged', async () => {
+    const at = await store()
+    const ids = await inThreeSegments(at)
+    await paged(at, 2)
+    await at.sql('update headrace.headrace_id_page set fingerprints = left(fingerprints, 2000)')
+    expect(await foundAfterReading(at, ids)).toBe(1_800)
+  })
 
-  it('keep no batch waiting while somebody holds their table', async () => {
+  it('are not believed in another turn of their table', async () => {
     const at = await store()
     await inThreeSegments(at)
-    await at.sql('delete from headrace.headrace_id_page')
-    const locker = await connected(at, 'begin; lock table headrace.headrace_id_page in share mode')
-    const home = await opened(at.openWith({ statementTimeoutMs: 600_000 }))
-    await pause(1_500)
-    await fill(home, 1_801, 10)
-    await locker.query('commit')
-    await untilPaged(at, 2)
+    await paged(at, 2)
+    const { tables } = await turnsOf(at)
+    await changeTurns(at, (turns) => ({ ...turns, tables: tables.map((turn) => ({ ...turn, since: turn.since + 1 })) }))
+    await at.sql('delete from headrace.headrace_outcome_3')
+    const { reader } = await unread(at)
+    let taken = 0
+    await reader()(
+      { table: 3, segment: 0 },
+      () => true,
+      () => taken++,
+    )
+    expect(taken).toBe(0)
   })
+
+  it('are not believed after a restore that has left them, of a segment that was still written to', async () => {
+    const at = await store()
+    await once(at, (home) => fill(home, 1, 600))
+    const dumped = await turnsOf(at)
+    await endSegment(at)
+    await once(at, (home) => fill(home, 601, 1).then(() => untilPaged(at, 1)))
+    await changeTurns(at, () => dumped)
+    await at.sql('delete from headrace.headrace_outcome_3 where position > 600')
+    const ids = await once(at, (home) => fill(home, 701, 50))
+    expect(await foundAfterReading(at, ids)).toBe(50)
+  })
+
+  it.each(['lock table headrace.headrace_id_page in share mode', 'delete from headrace.headrace_id_page'])(
+    'keep neither batches nor clean-up waiting for a session that holds them: %s',
+    async (holding) => {
+      const at = await store()
+      await inThreeSegments(at)
+      await paged(at, 2)
+      await changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn) => ({ ...turn, paged: 0 })) }))
+      await connected(at, `begin; ${holding}`)
+      await later(at, 45_000)
+      const home = await opened(at.openWith({ ...minute, statementTimeoutMs: 600_000 }))
+      await pause(1_500)
+      await fill(home, 1_801, 10)
+      while ((await home.prune()) > 0);
+      expect([await rowsIn(at, 3), (await turnsOf(at)).spent]).toEqual([0, []])
+    },
+  )
 
   it('go with the outcomes of their table', async () => {
     const at = await store()
@@ -214,7 +251,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
     await expect
       .poll(() =>
         at.sql(
-          "select from pg_stat_activity where datname = current_database() and query like '%headrace_id_page%' and pid <> pg_backend_pid()",
+          "select from pg_stat_activity where datname = current_database() and query ~ 'int8send\\(locator|headrace_id_page' and pid <> pg_backend_pid()",
         ),
       )
       .not.toEqual([])
@@ -255,7 +292,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
   it('stay in the table that is written to, after a quiet time in which none could be emptied', async () => {
     const at = await store()
     await (await at.open()).close()
-    const full = { count: 1, since: 0, until: 1, segments: 1, inLast: 1 }
+    const full = { count: 1, since: 0, until: 1, segments: 1, inLast: 1, paged: 0 }
     await changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn, table) => (table < 3 ? turn : full)) }))
     await later(at, 1_000_000)
     const home = await opened(at.open(minute))
@@ -288,23 +325,6 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${because(missing)}`, (
     const known = await home.outcomes(['id-1', `id-${count}`, `id-${count + 1}`, 'id-6000'])
     expect([...known.keys()].sort()).toEqual(['id-1', `id-${count}`, 'id-6000'])
     expect([(await home.counts()).outcomes, await rowsIn(at, 3)]).toEqual([count + 1, 0])
-  })
-
-  it('are forgotten only if they had expired when that was asked for, however long it takes', async () => {
-    const at = await store()
-    await inThreeSegments(at)
-    await later(at, 1_000_000)
-    await once(at, async (home) => {
-      expect(await home.prune()).toBe(1_200)
-    })
-    const { tables } = await turnsOf(at)
-    await at.sql(`update headrace.headrace_home set open_ms = ${(tables[4]?.until ?? 0) + 58_000}`)
-    const home = await opened(at.open(minute))
-    const locker = await connected(at, 'begin; lock table headrace.headrace_id_page in share mode')
-    const forgetting = home.prune()
-    await pause(2_100)
-    await locker.query('commit')
-    expect([await forgetting, await home.prune()]).toEqual([0, 600])
   })
 
   it('expire while a reader holds their table, which is named, and emptied when it is free, also by the next owner', async () => {

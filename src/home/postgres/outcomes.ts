@@ -15,7 +15,7 @@ import { groupBy } from '../../std/group-by.ts'
 import type { StoredOutcome } from '../contract.ts'
 import { fingerprinter, Fingerprints } from '../fingerprints.ts'
 import * as sql from './outcome-statements.ts'
-import { inUse, isComplete, lastSegment, type Turns, withMore } from './turns.ts'
+import { inUse, lastSegment, needsPages, type Turns, withMore } from './turns.ts'
 
 /** In one message: from a disk that is cold, each is a read of its own. */
 const probesMax = 2_048
@@ -39,8 +39,6 @@ export type ReadLocators = (segment: Segment, isWanted: () => boolean, take: sql
 export interface Segment {
   readonly table: number
   readonly segment: number
-  /** Its fingerprints are known to be in pages (id-pages.ts). */
-  hasPages?: true
 }
 
 export class PostgresOutcomes {
@@ -84,10 +82,10 @@ export class PostgresOutcomes {
     }
   }
 
-  /** The oldest segment that is complete by these turns, and lacks its pages; null until all ids are read. */
+  /** The oldest segment that needs pages by these turns; null until all ids are read. */
   withoutPages(turns: Turns): Segment | null {
     if (this.#unreadFrom < this.#unreadUntil) return null
-    return this.#segments.find(({ table, segment, hasPages }) => !hasPages && isComplete(turns, table, segment)) ?? null
+    return this.#segments.find(({ table, segment }) => needsPages(turns, table, segment)) ?? null
   }
 
   /** False when its table was dropped. */

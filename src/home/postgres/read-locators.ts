@@ -7,11 +7,11 @@ import { HeadraceError } from '../../std/errors.ts'
 import { insist } from '../../std/insist.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
-import { partCount } from '../fingerprints.ts'
+import { partCount, partOf } from '../fingerprints.ts'
 import type { Hold } from './hold.ts'
 import * as sql from './outcome-statements.ts'
-import type { ReadLocators } from './outcomes.ts'
-import { turnName } from './turns.ts'
+import type { ReadLocators, Segment } from './outcomes.ts'
+import { hasPages, turnName } from './turns.ts'
 
 /** Locators of one read of the index. They grow while reads are quick: a row that was not vacuumed yet may cost a read of the disk. */
 const locatorsMin = 256
@@ -71,15 +71,18 @@ export function locatorReader(source: LocatorSource): ReadLocators {
     )
   }
 
-  const fromPages: ReadLocators = async (segment, isWanted, take) => {
-    const turn = turnName(identity, hold.now.turns, segment.table)
+  /** Returns the first part that the pages do not have. */
+  async function fromPages(segment: Segment, isWanted: () => boolean, take: sql.Take): Promise<number> {
+    const { turns } = hold.now
+    if (!hasPages(turns, segment.table, segment.segment)) return 0
+    const turn = turnName(identity, turns, segment.table)
     for (let part = 0; part < partCount; ) {
-      const { next, fingerprints } = await ask(isWanted, () => sql.pageAt({ ...segment, turn, part }))
-      if (next == null) return
-      sql.takePage(String(fingerprints), take)
-      part = Number(next)
+      const key = { ...segment, turn, part }
+      const next = sql.takePage(key, await ask(isWanted, () => sql.pageAt(key)), take)
+      if (next === null) return part
+      part = next
     }
-    segment.hasPages = true
+    return partCount
   }
 
   const fromIndex: ReadLocators = async ({ table, segment }, isWanted, take) => {
@@ -96,7 +99,10 @@ export function locatorReader(source: LocatorSource): ReadLocators {
   }
 
   return async (segment, isWanted, take) => {
-    await fromPages(segment, isWanted, take)
-    if (!segment.hasPages) await fromIndex(segment, isWanted, take)
+    const lacking = await fromPages(segment, isWanted, take)
+    if (lacking === partCount) return
+    await fromIndex(segment, isWanted, (high, low) => {
+      if (partOf(low) >= lacking) take(high, low)
+    })
   }
 }

@@ -28,6 +28,8 @@ interface Turn {
   /** How many it has, and the outcomes in the last. A table of version 1 has none. */
   readonly segments: number
   readonly inLast: number
+  /** So many of its first segments have their pages of ids (id-pages.ts). */
+  readonly paged: number
 }
 
 export interface Turns {
@@ -37,13 +39,15 @@ export interface Turns {
   readonly spent: readonly number[]
 }
 
-const empty: Turn = { count: 0, since: 0, until: 0, segments: 0, inLast: 0 }
+const empty: Turn = { count: 0, since: 0, until: 0, segments: 0, inLast: 0, paged: 0 }
 
 export const firstTurns: Turns = { current: firstLocatedTable, tables: outcomeTables.map(() => empty), spent: [] }
 
 /** As home keeps them: short, since every commit writes them. */
 export function textOf({ current, tables, spent }: Turns): string {
-  const listed = tables.map(({ count, since, until, segments, inLast }) => (count === 0 ? [] : [count, since, until, segments, inLast]))
+  const listed = tables.map(({ count, since, until, segments, inLast, paged }) =>
+    count === 0 ? [] : [count, since, until, segments, inLast, paged],
+  )
   return JSON.stringify({ current, spent, listed })
 }
 
@@ -51,12 +55,13 @@ export function textOf({ current, tables, spent }: Turns): string {
 export function turnsIn(text: string): Turns {
   const kept = JSON.parse(text) as (Omit<Turns, 'tables'> & { listed: number[][] }) | { tables: Partial<Turn>[] }
   if ('tables' in kept) return { ...firstTurns, tables: outcomeTables.map((_, table) => ({ ...empty, ...kept.tables[table] })) }
-  const tables = kept.listed.map(([count = 0, since = 0, until = 0, segments = 0, inLast = 0]) => ({
+  const tables = kept.listed.map(([count = 0, since = 0, until = 0, segments = 0, inLast = 0, paged = 0]) => ({
     count,
     since,
     until,
     segments,
     inLast,
+    paged,
   }))
   return { current: kept.current, spent: kept.spent, tables }
 }
@@ -64,7 +69,7 @@ export function turnsIn(text: string): Turns {
 /** After so many outcomes more in the current table. They are all in its last segment then. */
 export function withMore(turns: Turns, more: number, openMs: number): Turns {
   if (more === 0) return turns
-  const { count, since, segments, inLast } = turns.tables[turns.current] as Turn
+  const { count, since, segments, inLast, paged } = turns.tables[turns.current] as Turn
   const begins = count === 0 || inLast >= Math.max(segmentOutcomesMin, countOf(turns) * segmentShare)
   const turn = {
     count: count + more,
@@ -72,15 +77,24 @@ export function withMore(turns: Turns, more: number, openMs: number): Turns {
     until: openMs,
     segments: begins ? segments + 1 : segments,
     inLast: begins ? more : inLast + more,
+    paged,
   }
   return { ...turns, tables: turns.tables.with(turns.current, turn) }
 }
 
 export const lastSegment = ({ current, tables }: Turns): number => (tables[current] as Turn).segments - 1
 
-/** Whether nothing is added to a segment any more. */
-export const isComplete = ({ current, tables }: Turns, table: number, segment: number): boolean =>
-  segment < (tables[table] as Turn).segments - (table === current ? 1 : 0)
+export const hasPages = ({ tables }: Turns, table: number, segment: number): boolean => segment < (tables[table] as Turn).paged
+
+/** Whether a segment is the next of its table to get pages: nothing is added to it any more. */
+export function needsPages({ current, tables }: Turns, table: number, segment: number): boolean {
+  const { segments, paged } = tables[table] as Turn
+  return segment === paged && segment < segments - (table === current ? 1 : 0)
+}
+
+export function withPages(turns: Turns, table: number, segment: number): Turns {
+  return { ...turns, tables: turns.tables.with(table, { ...(turns.tables[table] as Turn), paged: segment + 1 }) }
+}
 
 /** Of the outcomes that a table has now: no other turn of the table has this name, in no home. */
 export const turnName = (identity: string, { tables }: Turns, table: number): string => `${identity} ${(tables[table] as Turn).since}`

@@ -19,7 +19,7 @@ const digests: Readonly<Record<string, string>> = {
   'postgres locks 1, functions': 'vZUrvyyF81Jo',
   'postgres outbox 1': 'enVPjbm-th0o',
   'postgres own 1': 'bJhE64Px-8r6',
-  'postgres own 2': '1oQ-LawRWFFB',
+  'postgres own 2': 'aNeSDVNYveLt',
   'postgres own from the first release': 'E7Plar0Qa73c',
   'postgres queue 1': '70D1JBvFxVfX',
   'postgres queue 1, functions': 'hT0o06MO67un',

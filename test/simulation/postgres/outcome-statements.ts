@@ -68,17 +68,7 @@ for (const [n, table] of outcomeTables.entries()) {
 }
 
 know(
-  home.pageAt({ table: 0, segment: 0, part: 0, turn: '' }),
-  atOnce((session) =>
-    rowsOf(
-      'owner:text next:int fingerprints:text',
-      session.all('headrace_home').map(({ owner = null }) => ({ owner, next: null, fingerprints: null })),
-    ),
-  ),
-)
-
-know(
-  home.deletePages(0),
+  home.deletePages(0)[1] as { text: string },
   atOnce(() => done('DELETE', 0)),
 )
 
