@@ -51,7 +51,7 @@ test.each(sampled(beyondOneDatabase, 1, 'test/simulation/simulation.long'))("a f
 test('a violation is shrunk to the few faults and requests that it needs', async () => {
   const { output } = await findPlanted(root, 'one-owner', ['--seeds', '60', '--tries', '60'])
   const [, all, enough] = /Of (\d+) faults and requests, (\d+) are enough/.exec(output) ?? []
-  expect(Number(enough), output).toBeLessThan(Number(all) / 2)
+  expect(Number(enough), output).toBeLessThan(Number(all) / 3)
   const [, short] = output.split('are enough:')
   expect(short).toContain('VIOLATION of one-owner')
 })

@@ -39,6 +39,7 @@ const first: readonly (readonly [RegExp, (session: Session, values: Values) => R
       ),
   ],
   [/^select count\(\*\)::int as number, min\(gid\)/, () => rowsOf('number:int gid:text owner:text', [{ number: 0 }])],
+  [/^select max\(value\) .*headrace_meta$/, () => rowsOf('tables:int home:int', [{ tables: 1, home: lastVersion(ownTables) }])],
   [/^select value from \S+headrace_meta/, () => rowsOf('value:int', [{ value: lastVersion(ownTables) }])],
   [/^select pg_is_in_recovery\(\) or set_config/, () => rowsOf('read_only:bool', [writable])],
   [/^select set_config\('synchronous_commit', coalesce/, () => rowsOf('set_config:text', [{ set_config: 'on' }])],
