@@ -9,7 +9,17 @@ import { promisify } from 'node:util'
 import { Pool } from 'undici'
 import { endChild, startNode } from '../embedded/child.ts'
 import { buyerOf } from '../embedded/shop.ts'
-import { type Comparison, comparison, type Opening, recordLatencies, type Sample, shared, type Workplace } from '../harness.ts'
+import {
+  type Comparison,
+  comparison,
+  type Latencies,
+  type Opening,
+  recordLatencies,
+  type Sample,
+  shared,
+  type Workplace,
+} from '../harness.ts'
+import { spread } from '../statistics.ts'
 
 export interface BackupOptions {
   /** A data directory of `embedded/app.ts` after `shop.fill`, on which no node runs, and the file of that app. It gets more orders. */
@@ -20,7 +30,11 @@ const ordersPerSecond = 1_000
 const connections = 256
 /** Load before each measurement, and after a copy: what the copy leaves for the node to do counts. In milliseconds. */
 const marginMs = 1_000
-const aloneMs = 10_000
+const aloneMs = 30_000
+/** A disk may be busy for a while with a copy that was deleted. */
+const settleMs = 10_000
+/** For the p99 of a usual span, which a disk that stands still now and then does not move. */
+const spanMs = 5_000
 
 const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 /** Has a process of Node.js say, as its last line, how much memory it has had at most, in KiB. */
@@ -60,7 +74,7 @@ export function backupComparison({ home }: BackupOptions): Comparison {
       const { url, file } = await node.enter(workplace)
       const to = path.join(workplace.directory, 'copy')
       return {
-        async run({ index, signal }) {
+        async run({ index, quick, signal }) {
           // A copy takes long, and has nothing to warm up.
           if (index < 0) return 0
           const sample = await underLoad(url, async () => {
@@ -71,6 +85,7 @@ export function backupComparison({ home }: BackupOptions): Comparison {
           await rm(to, { recursive: true })
           // The disk frees the room in no time of the next contender.
           await run('sync', ['--file-system', workplace.directory])
+          if (!quick) await sleep(settleMs)
           return sample
         },
         close: () => node.leave(),
@@ -85,6 +100,8 @@ export function backupComparison({ home }: BackupOptions): Comparison {
       { name: '… over cp and sync of the same file', ratio: ['backup', 'cp'] },
       { name: '… p99 of callers, over that without a backup', ratio: ['backup', 'alone'], take: 'p99Ms', goal: { atMost: 2 } },
       { name: '… the same for cp and sync', ratio: ['cp', 'alone'], take: 'p99Ms' },
+      { name: '… the same for a backup, in its median five seconds', ratio: ['backup', 'alone'], take: 'usualP99Ms' },
+      { name: '… p99 without a backup', of: 'alone', take: 'p99Ms', unit: 'ms' },
       { name: '… the longest wait of a caller', of: 'backup', take: 'longestMs', unit: 'ms' },
       { name: '… memory of its process, at most', of: 'backup', take: 'memoryMiB', unit: 'MiB' },
     ],
@@ -95,6 +112,7 @@ export function backupComparison({ home }: BackupOptions): Comparison {
 async function underLoad(url: string, work: () => Promise<Sample>): Promise<Sample> {
   const pool = new Pool(url, { connections })
   const latencies = recordLatencies()
+  const spans = new Map<number, Latencies>()
   const started = performance.now()
   const failures: unknown[] = []
   let [sent, longestMs] = [0, 0]
@@ -110,7 +128,9 @@ async function underLoad(url: string, work: () => Promise<Sample>): Promise<Samp
     if (statusCode !== 200) throw new Error(`an order was answered with ${statusCode}: ${answer}`)
     if (sentAt < started + marginMs) return
     const ms = performance.now() - sentAt
-    latencies.record(ms)
+    const span = Math.floor((sentAt - started - marginMs) / spanMs)
+    spans.set(span, spans.get(span) ?? recordLatencies())
+    for (const each of [latencies, spans.get(span)]) each?.record(ms)
     longestMs = Math.max(longestMs, ms)
   }
   const timer = setInterval(() => {
@@ -126,5 +146,6 @@ async function underLoad(url: string, work: () => Promise<Sample>): Promise<Samp
     await pool.close()
   }
   if (failures.length > 0) throw failures[0]
-  return { ...sample, ...latencies.percentiles(), longestMs }
+  const usualP99Ms = spread([...spans.values()].map((each) => each.percentiles().p99Ms)).median
+  return { ...sample, ...latencies.percentiles(), usualP99Ms, longestMs }
 }

@@ -99,7 +99,7 @@ const readPauseMs = 3_000
 /** Returns when, by `performance.now()`, a session read ids for the last time. */
 async function untilRead(url: string): Promise<number> {
   const reads = `select max(case state when 'active' then clock_timestamp() else state_change end)::text from pg_stat_activity
-    where datname = current_database() and query like '%int8send%' and pid <> pg_backend_pid()`
+    where datname = current_database() and query ~ 'int8send|join .*headrace_id_page' and pid <> pg_backend_pid()`
   let [last, at] = [await ask(url, reads), performance.now()]
   while (performance.now() - at < readPauseMs) {
     await sleep(200)
@@ -130,7 +130,8 @@ function startsOnServer(size: number): Opening {
           await order(second)
           const tookAt = performance.now()
           const meanwhile = await ordersFor(second, 1)
-          return { value: first.startMs, takeOverMs: tookAt - killedAt, meanwhile: meanwhile.value, logBytes, diskBytes, indexBytes }
+          const [takeOverMs, readMs] = [tookAt - killedAt, (await untilRead(url)) - tookAt]
+          return { value: first.startMs, takeOverMs, meanwhile: meanwhile.value, readMs, logBytes, diskBytes, indexBytes }
         } finally {
           await Promise.all(nodes.map(({ child }) => endChild(child)))
         }
@@ -152,7 +153,7 @@ function rates(
 ): Comparison {
   return comparison({
     unit: 'orders/s',
-    rounds: 15,
+    rounds: 31,
     contenders: contendersOf(sizes, (size) => running(homeWith, size)),
     figures: sizes
       .map(nameOf)
@@ -189,6 +190,7 @@ export function onPostgres(): Comparison[] {
     { name: `PostgreSQL, ${of}, a start`, of, goal },
     { name: '… from a kill of the owner to an answer of the next', of, take: 'takeOverMs', goal },
     { name: '… orders in its first second', of, take: 'meanwhile', unit: 'orders/s' },
+    { name: '… from then until it has read the ids, a second at least', of, take: 'readMs' },
     { name: '… log for an outcome, of the 50,000 after a checkpoint', of, take: 'logBytes', unit: 'bytes' },
   ])
   const disk = [
