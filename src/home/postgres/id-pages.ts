@@ -21,7 +21,7 @@ import { type LocatorSource, persistently } from './read-locators.ts'
 import { needsPages, turnName, withPages } from './turns.ts'
 
 /** A page ends with the part that brings it to so many fingerprints: its commit takes as long as a batch. */
-const pageIdsMin = 16_384
+const pageIdsMin = 32_768
 const pagePauseMs = 10
 
 export interface PageParts extends Omit<LocatorSource, 'participant'> {

@@ -20,8 +20,8 @@ import { inUse, lastSegment, needsPages, type Turns, withMore } from './turns.ts
 /** In one message: from a disk that is cold, each is a read of its own. */
 const probesMax = 2_048
 
-/** A new owner sorts in what it has read so many times: from then on those segments are not asked. */
-const waves = 6
+/** A new owner sorts in what it has read so many times: from then on those segments are not asked. Each time rebuilds all that it has. */
+const waves = 2
 
 /** One message to the server; the rows of each statement. */
 export type Ask = (parts: readonly Part[]) => Promise<readonly (readonly Row[])[]>

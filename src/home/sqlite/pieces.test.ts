@@ -2,7 +2,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { rester } from './pieces.ts'
 
 test.each([
-  { workMs: 3, restMs: 6 },
+  { workMs: 3, restMs: 3 },
   { workMs: 10_000, restMs: 100 },
 ])('beside an app, $workMs ms of reading are followed by $restMs ms of rest', async ({ workMs, restMs }) => {
   vi.useFakeTimers()

@@ -13,8 +13,6 @@ import { createFile } from '../../std/private-files.ts'
 export const pieceBytes = 1024 ** 2
 /** What is written before it is brought to disk. A commit of an app waits for so much; without an app, fewer waits for the disk are faster. */
 export const unsyncedBytesMax = { besideApp: pieceBytes, alone: 16 * pieceBytes } as const
-/** Reading at full speed makes the p99 of callers five times as long, also at a low priority. */
-const restPerWork = 2
 const restMsMax = 100
 
 export interface Piece {
@@ -41,11 +39,11 @@ export function* piecesOf(path: string): Generator<Piece> {
 /** Is awaited after each piece that was read: the event loop turns. */
 export type Rest = () => Promise<void>
 
-/** Beside an app it rests for a multiple of the time since the last rest: the longer, the busier disk and processors are. */
+/** Beside an app it rests as long as it has worked: reading at full speed makes the p99 of callers five times as long, also at a low priority. */
 export function rester(isBesideApp: boolean): Rest {
   let workedSince = performance.now()
   return async () => {
-    await (isBesideApp ? pause(Math.min(restMsMax, (performance.now() - workedSince) * restPerWork)) : setImmediate())
+    await (isBesideApp ? pause(Math.min(restMsMax, performance.now() - workedSince)) : setImmediate())
     workedSince = performance.now()
   }
 }
