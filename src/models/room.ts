@@ -9,10 +9,10 @@
 export const homeKinds = ['sqlite', 'postgres'] as const
 export type HomeKind = (typeof homeKinds)[number]
 
-/** Of one outcome with a small result, by `npm run bench -- day`. The file is cached; the index of the server is not. */
+/** Of one outcome with a small result, by `npm run bench -- day`. The ids are read from a disk, not from a cache. */
 export const outcomeCosts = {
-  sqlite: { diskBytes: 330, retentionsKept: 1, idsReadPerSecond: 15e6 },
-  postgres: { diskBytes: 370, retentionsKept: 1.25, idsReadPerSecond: 1e6, walBytes: 700, indexBytes: 41 },
+  sqlite: { diskBytes: 330, retentionsKept: 1, idsReadPerSecond: 9e6 },
+  postgres: { diskBytes: 380, retentionsKept: 1.25, idsReadPerSecond: 5e6, walBytes: 700, indexBytes: 41 },
 } as const
 
 /** A result up to this size, as JSON, is in those costs. */
@@ -20,8 +20,8 @@ export const smallResultBytes = 40
 /** Memory of the owner for an id, and for a moment while it reads them. */
 export const idBytes = 6
 export const idBytesAtStart = 10
-/** Memory of the processes of a node that remembers nothing. */
-const emptyNodeBytes = 256 * 1024 ** 2
+/** Memory of the processes of a node that remembers nothing: 270 MiB at 1,000 commands a second, and more at its limit. */
+const emptyNodeBytes = 384 * 1024 ** 2
 
 /** Commands a second that the default options carry around the clock. */
 export const defaultPerSecond = 1_000
@@ -57,10 +57,13 @@ export interface Room {
     readonly walBytesPerDay: number
     /** A `max_wal_size` that forces no checkpoint before its time. */
     readonly maxWalBytes: number
-    /** The index of outcomes, which the server should be able to cache. */
+    /** The segment of the index of outcomes that is written to, which the server should be able to cache. */
     readonly cacheBytes: number
   } | null
 }
+
+/** Of the newest segment of the index in PostgreSQL at most (`home/postgres/turns.ts`). */
+const segmentOutcomesOf = (outcomes: number): number => Math.min(outcomes, Math.max(2 ** 20, Math.ceil(outcomes / 32)))
 
 /** For how long an outcome is remembered at most, in milliseconds. */
 export const lifeMsOf = (home: HomeKind, retentionMs: number): number => retentionMs * outcomeCosts[home].retentionsKept
@@ -73,7 +76,7 @@ export function roomFor({ home, perSecond, retentionMs, resultBytes = 0 }: Write
     walBytesPerSecond,
     walBytesPerDay: walBytesPerSecond * 86_400,
     maxWalBytes: Math.ceil((walBytesPerSecond * walKeptSeconds) / walStepBytes) * walStepBytes,
-    cacheBytes: outcomes * outcomeCosts.postgres.indexBytes,
+    cacheBytes: segmentOutcomesOf(outcomes) * outcomeCosts.postgres.indexBytes,
   }
   return {
     outcomes,

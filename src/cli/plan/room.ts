@@ -57,8 +57,8 @@ export function printRoom(terminal: Terminal, plan: RoomPlan): void {
   terminal.print()
   if (options.length === 0) terminal.print('  The default options carry this.')
   terminal.print('  The rows of the app, and their WAL, come on top. On SQLite a start waits for')
-  terminal.print('  the ids. On PostgreSQL commands go on meanwhile, at a good rate only if the')
-  terminal.print('  server has that cache, for the index of outcomes.')
+  terminal.print('  the ids. On PostgreSQL commands go on meanwhile, but slowly. The cache is for')
+  terminal.print('  the newest part of the index of outcomes.')
 }
 
 function lengthText(ms: number): string {
