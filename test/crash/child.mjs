@@ -195,13 +195,13 @@ say({ ready: true })
 function take({ n, do: action, command: name, input, id }) {
   const address = { command: name, tenant: 'default', id }
   const settled = ({ body }) => say({ n, outcome: body })
-  const refused = async (error) => {
-    const known = await app.link.outcome(address).then(
+  // On a busy machine, home may be away for longer than one question waits.
+  const known = (tries) =>
+    app.link.outcome(address).then(
       ({ state }) => state,
-      () => 'unasked',
+      (error) => (error.code === 'engine-unavailable' && tries > 1 ? known(tries - 1) : `unasked (${error.code})`),
     )
-    refusal(n, error, known)
-  }
+  const refused = async (error) => refusal(n, error, await known(3))
   const kept = () => {
     say({ n, durable: true })
     app.link.awaitOutcome(address, new AbortController().signal).then(settled, refused)

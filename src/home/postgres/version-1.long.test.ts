@@ -26,7 +26,7 @@ async function ofVersion1(): Promise<DatabaseStore> {
   await home.close()
   const tables = [100_000, 0, 10_000].map((until) => ({ count: until === 0 ? 0 : 3, since: 0, until }))
   await at.sql(`
-    drop table ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()};
+    drop table headrace.headrace_id_page, ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()};
     alter table headrace.headrace_home drop column newer_owner;
     drop index headrace.headrace_command_ready, headrace.headrace_dead_letter_blocking, headrace.headrace_event_dead;
     delete from headrace.headrace_meta where name = 'home';
