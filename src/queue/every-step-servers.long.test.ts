@@ -159,7 +159,8 @@ const scenes: Readonly<Record<string, QueueScene>> = {
       await lease?.release()
       await poll(() => hasNoConsumer(admin)).toBe(true)
       const struck = await queue.topic(topic)
-      const isDead = async (): Promise<boolean> => (await admin.deadLetters()).some(({ message }) => message.id === id)
+      // The letters of earlier steps are still there.
+      const isDead = async (): Promise<boolean> => (await admin.deadLetters({ limit: 1_000 })).some(({ message }) => message.id === id)
       return {
         call: () => struck.redrive(),
         check: (answer) => poll(async () => (await waits(stage)) || (answer === undefined && (await isDead()))).toBe(true),
