@@ -287,6 +287,21 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     expect(await homeIn(client)).toEqual({ node: 'b', epoch: 2, closed: false })
   })
 
+  it('lets who asks for an id that it does not know wait while home is away for a moment', async () => {
+    const url = new URL(await database())
+    const proxy = await TcpProxy.to(Number(url.port))
+    onTestFinished(() => proxy.close())
+    url.port = String(proxy.port)
+    const { app, add } = await started(countingApp(url.href, { nodeName: 'a' }))
+    proxy.cut()
+    // Until it is no longer sure to be the owner.
+    await pause(3_000)
+    const asked = codeOf(app.link.outcome({ command: add.name, tenant: 'default', id: 'new' }))
+    await pause(500)
+    proxy.heal()
+    expect(await asked).toBe('nothing')
+  })
+
   it('applies commands as the next owner while the queue of their events is away', async () => {
     const url = await database()
     const client = await connected(url)
