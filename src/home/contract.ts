@@ -281,6 +281,7 @@ export interface Home {
   /** Begins a batch over these databases, and looks the ids up. An empty list of databases is a batch of outcomes alone. */
   begin(databases: readonly string[], ids: readonly string[]): Promise<Batch>
 
+  /** An id that is new may be known as such in memory: an answer does not tell that home is there, or still this owner's. */
   outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>>
   /** The command that home keeps under this id. */
   waiting(id: string): Promise<KnownId | null>

@@ -9,7 +9,6 @@
  * that owns home (`standby-link.ts`). While home changes its owner there is none.
  */
 import type { OpenHome } from '../home/contract.ts'
-import { readPatiently } from '../home/failures.ts'
 import type { Census, NodeAbout, SharedHome } from '../home/nodes-contract.ts'
 import type { LinkClient } from '../link/client.ts'
 import type { AppDescription } from '../link/contract.ts'
@@ -207,8 +206,7 @@ export class Tenure {
 
   /** Ends the owner of this node if another one has taken home, and this one has not heard of it yet. */
   async #lookForNext(): Promise<void> {
-    // As a read of home waits: an id that is new is known as such without one.
-    if (!this.#parts.freshness.isSure) await readPatiently(() => this.#looks.next())
+    if (!this.#parts.freshness.isSure) await this.#looks.next()
   }
 
   /** A sign of life between those that come by themselves. */

@@ -7,6 +7,7 @@ import { accept, type App, command, defineApp } from '../index.ts'
 import { openApp } from '../nodes/open.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { deferred } from '../std/deferred.ts'
+import { HeadraceError } from '../std/errors.ts'
 import { KnownIds } from './known-ids.ts'
 
 const soon = (): AbortSignal => AbortSignal.timeout(10_000)
@@ -139,6 +140,24 @@ it('whoever asks for a dead letter while it is redriven hears that it waits', as
   told.resolve()
   expect(await asked).toEqual({ state: 'pending' })
   expect(await redriving).toBe(redriven)
+})
+
+it('whoever waits to hear of an id while home is away is refused when the owner ends', async () => {
+  const callers = { hides: () => false, closed: null as Error | null }
+  const lookForNext = vi.fn(() => Promise.reject(new HeadraceError('engine-unavailable')))
+  const ids = new KnownIds({
+    commands: new Map([['thing.put', {} as never]]),
+    home: { waiting: async () => null, outcomes: async () => new Map(), redrive: async () => [] },
+    waiting: { has: () => false, callers } as never,
+    arrivals: { has: () => false },
+    mayBeQueued: () => false,
+    lateMs: 0,
+    lookForNext,
+  })
+  const asked = codeOf(ids.state({ command: 'thing.put', tenant: 'default', id: 'x' }))
+  await expect.poll(() => lookForNext.mock.calls.length).toBeGreaterThan(1)
+  callers.closed = new HeadraceError('stopping')
+  expect(await asked).toBe('stopping')
 })
 
 describe('an owner that follows another one', () => {

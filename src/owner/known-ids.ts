@@ -18,6 +18,7 @@ import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
 import { detach } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
+import { insist, isPassing } from '../std/insist.ts'
 import { digestOfJson, isSameInput } from '../std/json-digest.ts'
 import { parseJson } from '../std/json-input.ts'
 import { abortable } from './abortable.ts'
@@ -46,6 +47,9 @@ type Look = () => Promise<OutcomeState>
 
 /** How often it is looked whether the queue can still have a command, in milliseconds. */
 const queueLookMs = 250
+/** How long a home that is away is waited for, as in its own reads, and the pause between two tries, in milliseconds. */
+const homeWaitMsMax = 10_000
+const homePauseMs = 50
 
 export class KnownIds {
   readonly #parts: KnownIdsParts
@@ -69,7 +73,7 @@ export class KnownIds {
     if (taken.state === 'done') return { state: 'done', status: taken.status, body: taken.body }
     if (taken.state === 'pending') return taken
     // The next owner may know it. What was refused by this one is sent there.
-    await this.#parts.lookForNext?.()
+    await this.#lookForNext()
     const { closed } = this.#parts.waiting.callers
     if (closed !== null) throw closed
     return { state: arrived || this.#lateMs > 0 ? 'pending' : 'unknown' }
@@ -117,6 +121,15 @@ export class KnownIds {
     })
     this.#redriving = redriving.catch(() => undefined)
     return redriving
+  }
+
+  /** Until home has answered, or this owner has ended. */
+  #lookForNext(): Promise<void> {
+    const { lookForNext, waiting } = this.#parts
+    const until = performance.now() + homeWaitMsMax
+    const passes = (error: unknown): boolean => isPassing(error) && performance.now() < until
+    const look = () => (waiting.callers.closed === null ? lookForNext?.() : undefined)
+    return insist(look, { passes, signal: undefined, baseMs: homePauseMs, maxMs: homePauseMs })
   }
 
   get #lateMs(): number {

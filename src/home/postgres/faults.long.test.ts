@@ -180,7 +180,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${because(missin
     await batch.database('left').insertMany('item', [{ id: 'lost', n: 1, note: null }])
     proxy.drop()
     // When home answers over a new connection, the batch knows that its own is lost.
-    await home.outcomes(['id-1'])
+    await home.deadLetter(1)
     expect(await unheard(() => batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] })))).toBe('engine-unavailable')
     expect(await unheard(() => put(home, 2))).toBe('engine-unavailable')
     expect(await unheard(() => home.append([entryOf(3)]))).toBe('engine-unavailable')

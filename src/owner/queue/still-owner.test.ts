@@ -4,11 +4,13 @@ import { because } from '../../../test/crash/disk.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgresQueue } from '../../entries/postgres.ts'
 import { connected, countingApp, database, nodes, started } from '../../nodes/nodes-harness.ts'
+import { pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { CommandPartition } from './partition.ts'
 import { StillOwner } from './still-owner.ts'
 
 const settled = async (): Promise<void> => {
@@ -22,7 +24,7 @@ describe('what other nodes send', () => {
     onTestFinished(() => stop.end())
     const looks: Deferred<void>[] = []
     const still = new StillOwner(
-      { outcomes: async () => new Map() },
+      { answers: async () => true },
       () => {
         const look = deferred<void>()
         looks.push(look)
@@ -97,7 +99,7 @@ it.each([
     throw new HeadraceError('engine-unavailable')
   }
   const giveBack = vi.fn()
-  new StillOwner({ outcomes: answers ? async () => new Map() : refuse }, refuse, stop, () => [{ giveBack }])
+  new StillOwner({ answers: async () => answers }, refuse, stop, () => [{ giveBack }])
   for (let look = 0; look < 20; look++) {
     vi.advanceTimersByTime(250)
     await settled()
@@ -106,20 +108,36 @@ it.each([
 })
 
 const missing = serverMissing('postgres')
-it.skipIf(missing !== null)(`the next owner gets what waits, though the last one has lost its way to home${because(missing)}`, async () => {
-  const [url, queueUrl] = [await database(), await newDatabase('postgres')]
-  const home = await TcpProxy.to(Number(new URL(url).port))
-  onTestFinished(() => home.close())
-  const throughProxy = Object.assign(new URL(url), { hostname: '127.0.0.1', port: String(home.port) }).href
-  const options = () => ({ queue: postgresQueue({ url: queueUrl }), queuePartitions: 1, queueLeaseTtlMs: 600_000, stopTimeoutMs: 1_000 })
-  const first = await started(countingApp(throughProxy, { ...options(), nodeName: 'a' }))
-  const { app, add } = await started(countingApp(url, { ...options(), nodeName: 'b' }))
-  await expect.poll(() => nodes(app)).toHaveLength(2)
-  await app.submit(add, { id: 'one' })
-  home.hold()
-  expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
-  const owner = (await (await connected(url)).query('select node from headrace.headrace_home')).rows
-  expect(owner).toEqual([{ node: 'b' }])
-  home.heal()
-  expect(await first.app.submit(first.add, { id: 'one' })).toMatchObject({ result: { n: 3 } })
+describe.skipIf(missing !== null)(`an owner whose signs of life do not get to home${because(missing)}`, () => {
+  it.each(['hold', 'cut'] as const)('leaves what waits to the next one when it has lost its way there: %s', async (fault) => {
+    const [url, queueUrl] = [await database(), await newDatabase('postgres')]
+    const home = await TcpProxy.to(Number(new URL(url).port))
+    onTestFinished(() => home.close())
+    const throughProxy = Object.assign(new URL(url), { hostname: '127.0.0.1', port: String(home.port) }).href
+    const options = () => ({ queue: postgresQueue({ url: queueUrl }), queuePartitions: 1, queueLeaseTtlMs: 600_000, stopTimeoutMs: 1_000 })
+    const first = await started(countingApp(throughProxy, { ...options(), nodeName: 'a' }))
+    const { app, add } = await started(countingApp(url, { ...options(), nodeName: 'b' }))
+    await expect.poll(() => nodes(app)).toHaveLength(2)
+    await app.submit(add, { id: 'one' })
+    home[fault]()
+    expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
+    const owner = (await (await connected(url)).query('select node from headrace.headrace_home')).rows
+    expect(owner).toEqual([{ node: 'b' }])
+    home.heal()
+    expect(await first.app.submit(first.add, { id: 'one' })).toMatchObject({ result: { n: 3 } })
+  })
+
+  it('keeps its partitions while home answers', async () => {
+    const url = await database()
+    const inFront = { queue: postgresQueue({ url }), queuePartitions: 1 }
+    const { app, add } = await started(countingApp(url, inFront))
+    const giveBack = vi.spyOn(CommandPartition.prototype, 'giveBack')
+    onTestFinished(() => giveBack.mockRestore())
+    await (await connected(url)).query(`
+    create function crowded() returns trigger language plpgsql as 'begin raise too_many_connections; end';
+    create trigger crowded before insert or update on headrace.headrace_node execute function crowded()`)
+    await pause(3_500)
+    expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 1 } })
+    expect(giveBack).not.toHaveBeenCalled()
+  })
 })

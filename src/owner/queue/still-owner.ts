@@ -17,7 +17,7 @@ import { pause } from '../../std/backoff.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Lifetime } from '../../std/lifetime.ts'
 import { Rounds } from '../../std/rounds.ts'
-import { late, within } from '../../std/within.ts'
+import { within } from '../../std/within.ts'
 import type { CommandPartition } from './partition.ts'
 
 /** Between two looks, in milliseconds, and how many may be without an answer before home counts as silent. */
@@ -27,7 +27,7 @@ const missedMax = 8
 const readMsMax = 1_000
 
 export class StillOwner {
-  readonly #home: Pick<Home, 'outcomes'>
+  readonly #home: Pick<Home, 'answers'>
   readonly #lookForNext: () => Promise<void>
   readonly #life: Lifetime
   readonly #partitions: () => readonly Pick<CommandPartition, 'giveBack'>[]
@@ -37,7 +37,7 @@ export class StillOwner {
 
   /** `lookForNext` is that of `OwnerParts`; `life` is over when this owner ends. */
   constructor(
-    home: Pick<Home, 'outcomes'>,
+    home: Pick<Home, 'answers'>,
     lookForNext: () => Promise<void>,
     life: Lifetime,
     partitions: () => readonly Pick<CommandPartition, 'giveBack'>[],
@@ -62,12 +62,8 @@ export class StillOwner {
 
   async #hear(): Promise<void> {
     if (await this.#look()) return
-    try {
-      // The id of no command: home has only to answer.
-      if ((await within(this.#home.outcomes(['']), readMsMax)) !== late) this.#missed = 0
-    } catch {
-      // It is silent.
-    }
+    const asked = this.#home.answers?.()
+    if (asked === undefined || (await within(asked, readMsMax)) === true) this.#missed = 0
   }
 
   /** Whether home has just said that there is no other owner. */
