@@ -61,15 +61,15 @@ export class Expiry {
 
   /** As `Home.prune`. */
   async step(): Promise<number> {
+    // What the caller has allowed to be forgotten: a step may take minutes.
+    const { openMs } = this.#parts.hold
     await this.#oneAtATime.acquire()
-    return this.#step().finally(() => this.#oneAtATime.release())
+    return this.#step(openMs).finally(() => this.#oneAtATime.release())
   }
 
-  async #step(): Promise<number> {
+  async #step(openMs: number): Promise<number> {
     const { hold, outcomes, retentionMs, write } = this.#parts
     hold.mustWork()
-    // What the caller has allowed to be forgotten: this step may take minutes.
-    const { openMs } = hold
     outcomes.tidy()
     await this.#emptySpent()
     // Asked again in the turn to write: the batch that is waited for writes outcomes too.
@@ -131,8 +131,8 @@ export class Expiry {
     let held: number | null = null
     for (const table of hold.now.turns.spent) {
       if (await this.#whileSpent(table, [sql.takeTable(table), sql.truncate(table)])) {
-        // Pages that somebody holds go after the next turn of their table.
-        await this.#whileSpent(table, sql.deletePages(table))
+        // Pages that stay are not believed, and go after the next turn of their table. The commit tells if home is away.
+        await this.#whileSpent(table, sql.deletePages(table)).catch(() => false)
         await write(() => emptied(hold.now.turns, table))
       } else held ??= table
     }

@@ -22,7 +22,7 @@ export interface Probe {
   readonly id: string
 }
 
-/** Planned each time, as `foundIn` is. */
+/** Planned each time, as `seek` is. */
 const planned = (part: Part): Part => ({ ...part, keep: false })
 
 /**
@@ -37,7 +37,7 @@ cross join lateral (select ${what} from ${named(table)}
 const valuesOf = (probes: readonly Probe[]): string[] => [listOf(probes, ({ locator }) => locator), listOf(probes, ({ id }) => id)]
 
 export const outcomesAt = (table: number, probes: readonly Probe[]): Part =>
-  planned(ask(located(table, `locator, ${columns}`), ...valuesOf(probes)))
+  seek(located(table, `locator, ${columns}`), ...valuesOf(probes))
 
 export const forgetAt = (table: number, probes: readonly Probe[]): Part =>
   planned(write(`delete from ${named(table)} where ctid = any(array(${located(table, 'ctid')}))`, ...valuesOf(probes)))
@@ -72,13 +72,11 @@ const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byt
 
 /** The next locators, from the index alone: 8 bytes each, in hex. With the owner of home, as the same server has it. */
 export const locatorsAfter = (table: number, after: number, limit: number): Part =>
-  planned(
-    ask(
-      `select (select owner from headrace.headrace_home where one) as owner, max(locator) as last, encode(string_agg(int8send(locator), ''), 'hex') as locators
+  seek(
+    `select (select owner from headrace.headrace_home where one) as owner, max(locator) as last, encode(string_agg(int8send(locator), ''), 'hex') as locators
 from (select locator from ${named(table)} where locator > $1 order by locator limit $2) as page`,
-      after,
-      limit,
-    ),
+    after,
+    limit,
   )
 
 /** Those of one segment: the last answer reaches into the next. */
@@ -151,11 +149,9 @@ export const mustBeSpent = (table: number): Part =>
 
 /** Position and id, as JSON, of the next dead letters: without their inputs, which may be large. */
 export const letterIds = (after: number, limit: number): Part =>
-  planned(
-    ask(
-      `select position, substring(letter from E'"id":("(?:[^"\\\\\\\\]|\\\\\\\\.)*")') as id
+  seek(
+    `select position, substring(letter from E'"id":("(?:[^"\\\\\\\\]|\\\\\\\\.)*")') as id
 from headrace.headrace_dead_letter where position > $1 order by position limit $2`,
-      after,
-      limit,
-    ),
+    after,
+    limit,
   )

@@ -185,6 +185,17 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missi
     },
   )
 
+  it('keep no table from its next turn when they cannot be deleted', async () => {
+    const at = await store()
+    await inThreeSegments(at)
+    await paged(at, 2)
+    await at.sql(`create function refuse() returns trigger language plpgsql as 'begin raise insufficient_privilege; end'`)
+    await at.sql('create trigger refuse before delete on headrace.headrace_id_page execute function refuse()')
+    await later(at, 45_000)
+    await once(at, (home) => home.prune().then(() => home.prune()))
+    expect([await rowsIn(at, 3), (await turnsOf(at)).spent]).toEqual([0, []])
+  })
+
   it('go with the outcomes of their table', async () => {
     const at = await store()
     await inThreeSegments(at)
