@@ -27,7 +27,7 @@ describe('files, folders and sockets', () => {
         .map((each) => `${name}: ${each}`),
     )
     expect(found).toEqual([])
-    expect(having(/\bopenSync\((?![^\n]*, 'r\+?'\))/)).toEqual([])
+    expect(having(/\bopenSync\((?![^\n]*, (?:'r\+?'\)|constants\.O_DIRECT))|\bO_CREAT\b/)).toEqual([])
     expect(having(/\bumask\(/)).toEqual([])
   })
 

@@ -15,7 +15,8 @@ import { isSealed } from './checked.ts'
 import type { FileOptions } from './examine.ts'
 import { openAsItIs, urlAsItIs } from './mark.ts'
 import { pageCheckFile } from './page-check.cjs'
-import { pieceBytes, type Rest } from './pieces.ts'
+import { pieceBytes } from './piece-file.ts'
+import type { Rest } from './pieces.ts'
 import type { OnProgress } from './progress.ts'
 
 /** Up to so many rows of outcomes, SQLite checks home as a whole. Only that finds a page that two tables use. */

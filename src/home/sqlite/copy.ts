@@ -26,7 +26,7 @@ import { checkCopies } from './check-copy.ts'
 import { examine, type FileOptions } from './examine.ts'
 import { lockHome, shareLock } from './lock.ts'
 import { type Mark, readMark } from './mark.ts'
-import { piecesOf, type Rest, rester, unsyncedBytesMax, writePieces } from './pieces.ts'
+import { piecesOf, rester, writePieces } from './pieces.ts'
 import { type Place, readPlaces } from './places.ts'
 import { countBytes, type OnProgress } from './progress.ts'
 import { finishReplacement, isBeingReplaced, sync } from './replacement.ts'
@@ -83,7 +83,7 @@ export async function copyApp(home: string, folder: string, onProgress: OnProgre
       // Home first: all that the app does is in its log, which grows as long as somebody reads.
       for (const [index, { snapshot }] of [...seen.entries()].reverse()) {
         await writePieces(snapshot.pieces(), (copies[index] as FileOptions).path, {
-          unsyncedBytesMax: runs ? unsyncedBytesMax.besideApp : unsyncedBytesMax.alone,
+          isBesideApp: runs,
           onPiece: ({ length }) => count(length),
         })
         if (runs) snapshot.moveLog()
@@ -94,9 +94,8 @@ export async function copyApp(home: string, folder: string, onProgress: OnProgre
       for (const { snapshot } of seen) snapshot.close()
     }
     const counts = await complete(copies, onProgress)
-    const rest = rester(runs)
-    const sums = await sumsOf(copies, rest, onProgress)
-    await checkCopies(copies, rest, onProgress)
+    const sums = await sumsOf(copies, runs, onProgress)
+    await checkCopies(copies, rester(runs), onProgress)
     writeFile(join(unfinished, sumsFile), sums)
     sync(join(unfinished, sumsFile))
     sync(unfinished)
@@ -170,7 +169,7 @@ function lookOnce(home: string, runs: boolean): Seen[] | null {
     for (const file of [...files.filter(({ path }) => path !== home), ...files.filter(({ path }) => path === home)]) {
       // SQLite reads damaged files without a word. Those of a node that runs were looked at when it started.
       if (!runs) examine(file, file.path === home).reader?.close()
-      seen.push(see(file))
+      seen.push(see(file, runs))
     }
     const { mark: homeMark, snapshot } = seen.at(-1) as Seen
     const relies = snapshot.reader.prepare('select has from headrace_member where name = ?')
@@ -183,11 +182,11 @@ function lookOnce(home: string, runs: boolean): Seen[] | null {
   }
 }
 
-function see(file: FileOptions): Seen {
+function see(file: FileOptions, runs: boolean): Seen {
   const { name, path } = file
   let snapshot: Snapshot | null = null
   try {
-    snapshot = new Snapshot(path)
+    snapshot = new Snapshot(path, runs)
     return { ...file, snapshot, mark: readMark(snapshot.reader, path) }
   } catch (error) {
     snapshot?.close()
@@ -209,7 +208,8 @@ function finishRestore(home: string): void {
 }
 
 /** The text of `sumsFile`. */
-async function sumsOf(copies: readonly FileOptions[], rest: Rest, onProgress: OnProgress): Promise<string> {
+async function sumsOf(copies: readonly FileOptions[], runs: boolean, onProgress: OnProgress): Promise<string> {
+  const [rest, turn] = [rester(runs), rester(false)]
   const count = countBytes(
     onProgress,
     'summing',
@@ -218,10 +218,10 @@ async function sumsOf(copies: readonly FileOptions[], rest: Rest, onProgress: On
   let text = ''
   for (const { path } of copies) {
     const hash = createHash('sha256')
-    for (const { bytes } of piecesOf(path)) {
+    for (const { bytes, passedCache } of piecesOf(path, runs)) {
       hash.update(bytes)
       count(bytes.length)
-      await rest()
+      await (passedCache ? turn() : rest())
     }
     text += `${hash.digest('hex')}  ${basename(path)}\n`
   }

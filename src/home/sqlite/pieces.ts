@@ -4,15 +4,14 @@
  * What must hold: little is written that is not on disk yet. The system would gather
  * gigabytes and write them at once, and each commit of the app would wait behind them.
  */
-import { closeSync, fdatasyncSync, openSync, readSync, writeSync } from 'node:fs'
+import { fdatasyncSync, openSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
 import { pause } from '../../std/backoff.ts'
 import { createFile } from '../../std/private-files.ts'
+import { newPiece, PieceFile, pieceBytes } from './piece-file.ts'
 
-/** What is read at once. */
-export const pieceBytes = 1024 ** 2
 /** What is written before it is brought to disk. A commit of an app waits for so much; without an app, fewer waits for the disk are faster. */
-export const unsyncedBytesMax = { besideApp: pieceBytes, alone: 16 * pieceBytes } as const
+const unsyncedBytesMax = { besideApp: pieceBytes, alone: 16 * pieceBytes } as const
 const restMsMax = 100
 
 export interface Piece {
@@ -25,21 +24,21 @@ export interface Piece {
 export type OnPiece = (bytes: Uint8Array) => void
 
 /** Each is valid until the next one is taken. Not for a file that SQLite has open in this process: its locks would be lost. */
-export function* piecesOf(path: string): Generator<Piece> {
-  const buffer = Buffer.allocUnsafe(pieceBytes)
-  const file = openSync(path, 'r')
+export function* piecesOf(path: string, isBesideApp = false): Generator<Piece & { readonly passedCache: boolean }> {
+  const buffer = newPiece()
+  const file = new PieceFile(openSync(path, 'r'), 'read', isBesideApp)
   try {
-    for (let at = 0, read = readSync(file, buffer); read > 0; at += read, read = readSync(file, buffer))
-      yield { at, bytes: buffer.subarray(0, read) }
+    for (let at = 0, read = file.read(buffer, at); read > 0; at += read, read = file.read(buffer, at))
+      yield { at, bytes: buffer.subarray(0, read), passedCache: file.passesCache }
   } finally {
-    closeSync(file)
+    file.close()
   }
 }
 
 /** Is awaited after each piece that was read: the event loop turns. */
 export type Rest = () => Promise<void>
 
-/** Beside an app it rests as long as it has worked: reading at full speed makes the p99 of callers five times as long, also at a low priority. */
+/** Beside an app it rests as long as it has worked: reading into the cache at full speed makes the p99 of callers five times as long, also at a low priority. */
 export function rester(isBesideApp: boolean): Rest {
   let workedSince = performance.now()
   return async () => {
@@ -49,7 +48,7 @@ export function rester(isBesideApp: boolean): Rest {
 }
 
 export interface WriteOptions {
-  readonly unsyncedBytesMax: number
+  readonly isBesideApp: boolean
   readonly onPiece: OnPiece
   /** As for `createFile`. */
   readonly ownerOf?: string
@@ -57,21 +56,22 @@ export interface WriteOptions {
 
 /** Makes a private file, and resolves when it is on disk. */
 export async function writePieces(pieces: Iterable<Piece>, path: string, options: WriteOptions): Promise<void> {
-  const file = createFile(path, options.ownerOf)
+  const { isBesideApp, onPiece, ownerOf } = options
+  const file = new PieceFile(createFile(path, ownerOf), 'write', isBesideApp)
   let unsynced = 0
   try {
     for (const { at, bytes } of pieces) {
-      for (let done = 0; done < bytes.length; ) done += writeSync(file, bytes, done, bytes.length - done, at + done)
-      options.onPiece(bytes)
+      file.write(bytes, at)
+      onPiece(bytes)
       unsynced += bytes.length
-      if (unsynced < options.unsyncedBytesMax) continue
+      if (unsynced < unsyncedBytesMax[isBesideApp ? 'besideApp' : 'alone']) continue
       // Not in another thread: on a busy machine, each change of threads waits for a processor.
-      fdatasyncSync(file)
+      fdatasyncSync(file.descriptor)
       unsynced = 0
       await setImmediate()
     }
-    fdatasyncSync(file)
+    fdatasyncSync(file.descriptor)
   } finally {
-    closeSync(file)
+    file.close()
   }
 }

@@ -14,7 +14,7 @@ import type { HomeCounts } from '../contract.ts'
 import { complete, copyError, sumsFile } from './copy.ts'
 import { lockHomeSoon } from './lock.ts'
 import { openAsItIs, readMark } from './mark.ts'
-import { piecesOf, unsyncedBytesMax, writePieces } from './pieces.ts'
+import { piecesOf, writePieces } from './pieces.ts'
 import { readPlaces } from './places.ts'
 import { countBytes, type OnProgress } from './progress.ts'
 import { finishReplacement, replaceFiles } from './replacement.ts'
@@ -73,7 +73,7 @@ export async function restoreApp(files: readonly RestoredFile[], onProgress: OnP
         }
         // Root restores for the user of the app.
         const ownerOf = existsSync(place) ? place : dirname(place)
-        await writePieces(piecesOf(copy), path, { unsyncedBytesMax: unsyncedBytesMax.alone, onPiece, ownerOf })
+        await writePieces(piecesOf(copy), path, { isBesideApp: false, onPiece, ownerOf })
         if (hash.digest('hex') !== sum) throw damaged(dirname(copy), `${copy} is not what was written`)
       }
       const counts = await complete(fresh, onProgress)

@@ -18,7 +18,7 @@ const stateOf = (database: DatabaseSyncInstance): unknown =>
   database.prepare('select n, round, length(body), hex(substr(body, -8)) from item').all()
 
 async function stateOfCopy(pieces: Iterable<Piece>, path: string): Promise<unknown> {
-  await writePieces(pieces, path, { unsyncedBytesMax: Number.POSITIVE_INFINITY, onPiece: () => {} })
+  await writePieces(pieces, path, { isBesideApp: true, onPiece: () => {} })
   const copy = openAsItIs(path)
   try {
     expect(copy.prepare('pragma integrity_check').all()).toEqual([{ integrity_check: 'ok' }])
@@ -53,7 +53,7 @@ test('has its moment, while the file grows and shrinks and its log is moved and 
     }
     for (const step of ['grow', 'grow', ...before] as const) take(step)
     const expected = stateOf(writer)
-    const snapshot = new Snapshot(path)
+    const snapshot = new Snapshot(path, true)
     function* disturbed(): Generator<Piece> {
       for (const step of first) take(step)
       for (const piece of snapshot.pieces()) {
@@ -86,7 +86,7 @@ test('has what its reader sees, beside a process that commits without a pause', 
   onTestFinished(() => void child.kill())
   await once(child.stdout, 'data')
   for (let round = 0; round < 30; round++) {
-    const snapshot = new Snapshot(path)
+    const snapshot = new Snapshot(path, true)
     expect(await stateOfCopy(snapshot.pieces(), `${path}.copy`)).toEqual(stateOf(snapshot.reader))
     snapshot.moveLog()
     snapshot.close()
@@ -99,7 +99,7 @@ test.for(['wal', 'delete'])('is taken through a link, of a file with the journal
   onTestFinished(() => writer.close())
   writer.exec(`pragma journal_mode = ${mode}; ${schema}; ${steps.grow}`)
   symlinkSync(path, link)
-  const snapshot = new Snapshot(link)
+  const snapshot = new Snapshot(link, true)
   expect(await stateOfCopy(snapshot.pieces(), `${path}.copy`)).toEqual(stateOf(writer))
   snapshot.close()
 })

@@ -12,13 +12,14 @@
  *
  * Format: https://www.sqlite.org/fileformat2.html#the_write_ahead_log
  */
-import { closeSync, openSync, readSync, realpathSync } from 'node:fs'
+import { openSync, realpathSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToRead, openToWrite } from '../../connections/sqlite/file.ts'
 import type { LogPages } from '../../connections/sqlite/writer.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { isFull } from './file.ts'
-import { type Piece, pieceBytes } from './pieces.ts'
+import { newPiece, PieceFile, pieceBytes } from './piece-file.ts'
+import type { Piece } from './pieces.ts'
 import { frameHeaderBytes, headerBytes } from './wal.ts'
 
 /** How long another program that holds a whole file is waited for, in milliseconds. */
@@ -32,16 +33,16 @@ export class Snapshot {
   /** Sees the moment. */
   readonly reader: DatabaseSyncInstance
   readonly #path: string
-  readonly #descriptors: number[] = []
-  readonly #file: number
-  readonly #log: number | null
+  readonly #opened: PieceFile[] = []
+  readonly #file: PieceFile
+  readonly #log: PieceFile | null
   readonly #pages: number
   readonly #pageBytes: number
   /** Of the log, up to the moment; none when the file has them all. */
   readonly #frames: number
 
   /** Throws what SQLite and the file system throw, and 'sql-busy'. */
-  constructor(path: string) {
+  constructor(path: string, isBesideApp: boolean) {
     this.reader = openToRead(path)
     try {
       // The log is beside the file that a link leads to.
@@ -51,8 +52,8 @@ export class Snapshot {
       this.#pages = pragma(this.reader, 'page_count') as number
       this.#pageBytes = pragma(this.reader, 'page_size') as number
       // Now, and not when they are read: a restore may give their names to other files.
-      this.#file = this.#open(this.#path)
-      this.#log = this.#frames === 0 ? null : this.#open(`${this.#path}-wal`)
+      this.#file = this.#open(this.#path, isBesideApp)
+      this.#log = this.#frames === 0 ? null : this.#open(`${this.#path}-wal`, false)
     } catch (error) {
       this.close()
       throw error
@@ -67,15 +68,15 @@ export class Snapshot {
   /** Written in this order they make the file of the moment. Each is valid until the next one is taken. */
   *pieces(): Generator<Piece> {
     const size = this.#pages * this.#pageBytes
-    const buffer = Buffer.allocUnsafe(pieceBytes)
+    const buffer = newPiece()
     for (let at = 0; at < size; at += pieceBytes) {
       const bytes = buffer.subarray(0, Math.min(pieceBytes, size - at))
       // Pages behind the end of the file are in the log.
-      yield { at, bytes: bytes.fill(0, readFully(this.#file, bytes, at)) }
+      yield { at, bytes: bytes.fill(0, this.#file.read(bytes, at)) }
     }
     const frame = Buffer.allocUnsafe(frameHeaderBytes + this.#pageBytes)
     for (let index = 0; this.#log !== null && index < this.#frames; index++) {
-      if (readFully(this.#log, frame, headerBytes + index * frame.length) < frame.length)
+      if (this.#log.read(frame, headerBytes + index * frame.length) < frame.length)
         throw new HeadraceError('data-corrupt', `The log ${this.#path}-wal was cut while it was read. No backup was made.`)
       const page = frame.readUInt32BE(0)
       // The file may have shrunk since this frame.
@@ -101,13 +102,13 @@ export class Snapshot {
     // The driver keeps a connection that is closed while there are statements of it: what it sees must be given up before.
     if (this.reader.isOpen && this.reader.isTransaction) this.reader.exec('rollback')
     if (this.reader.isOpen) this.reader.close()
-    for (const descriptor of this.#descriptors.splice(0)) closeSync(descriptor)
+    for (const file of this.#opened.splice(0)) file.close()
   }
 
-  #open(path: string): number {
-    const descriptor = openSync(path, 'r')
-    this.#descriptors.push(descriptor)
-    return descriptor
+  #open(path: string, isBesideApp: boolean): PieceFile {
+    const file = new PieceFile(openSync(path, 'r'), 'read', isBesideApp)
+    this.#opened.push(file)
+    return file
   }
 }
 
@@ -137,11 +138,4 @@ function begin(reader: DatabaseSyncInstance, path: string): number {
 
 function pragma(database: DatabaseSyncInstance, name: string): unknown {
   return (database.prepare(`pragma ${name}`).get() as Record<string, unknown>)[name]
-}
-
-/** Returns how many bytes there were: fewer only at the end of the file. */
-function readFully(file: number, bytes: Buffer, at: number): number {
-  let [done, read] = [0, 1]
-  for (; read > 0 && done < bytes.length; done += read) read = readSync(file, bytes, done, bytes.length - done, at + done)
-  return done
 }
