@@ -333,6 +333,8 @@ export interface Home {
   probe(): Promise<void>
   /** Whether the server of a home that is on one answers now. Asks once, holds up no batch, and never rejects. */
   answers?(): Promise<boolean>
+  /** As `answers`, and false too when the server has no session for this owner, takes no writes, or names another one. */
+  isOwned?(): Promise<boolean>
   /** The names of the databases on servers beside home. */
   readonly servers?: readonly string[]
   /** Throws why no batch could begin on one of those now. Without `mayWrite` it leaves no trace there, and a server that is read-only passes. */

@@ -349,6 +349,11 @@ export class PostgresHome implements Home {
     return answers(this.#participant)
   }
 
+  async isOwned(): Promise<boolean> {
+    const results = await this.#participant.ask([sql.ownedBy(this.#hold.now.owner)]).catch(() => [])
+    return results[0]?.rows.length === 1
+  }
+
   checkRoom(): Promise<void> {
     return this.#participant.checkRoom()
   }

@@ -114,6 +114,10 @@ export const nameSuccessor = (node: string | null): Part => write('update headra
 export const raiseEpoch = (owner: string, epoch: number): Part =>
   ask('update headrace.headrace_home set epoch = $2 where owner = $1 and epoch < $2 returning batch', owner, epoch)
 
+/** A row if a batch of this owner would pass the fence. */
+export const ownedBy = (owner: string): Part =>
+  ask("select owner from headrace.headrace_home where owner = $1 and current_setting('transaction_read_only') = 'off'", owner)
+
 // Commands that wait.
 
 /**

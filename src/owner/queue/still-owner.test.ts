@@ -24,7 +24,7 @@ describe('what other nodes send', () => {
     onTestFinished(() => stop.end())
     const looks: Deferred<void>[] = []
     const still = new StillOwner(
-      { answers: async () => true },
+      { isOwned: async () => true },
       () => {
         const look = deferred<void>()
         looks.push(look)
@@ -99,7 +99,7 @@ it.each([
     throw new HeadraceError('engine-unavailable')
   }
   const giveBack = vi.fn()
-  new StillOwner({ answers: async () => answers }, refuse, stop, () => [{ giveBack }])
+  new StillOwner({ isOwned: async () => answers }, refuse, stop, () => [{ giveBack }])
   for (let look = 0; look < 20; look++) {
     vi.advanceTimersByTime(250)
     await settled()
@@ -126,6 +126,24 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
     home.heal()
     expect(await first.app.submit(first.add, { id: 'one' })).toMatchObject({ result: { n: 3 } })
   })
+
+  it.each(['connection limit 0', 'set default_transaction_read_only = on'])(
+    'leaves it as well when its sessions can write nothing: %s',
+    async (change) => {
+      const [url, queueUrl] = [await database(), await newDatabase('postgres')]
+      const [client, own] = [await connected(url), new URL(url)]
+      const role = `owner_of_${own.pathname.slice(1)}`
+      await client.query(`create role ${role} login in role ${own.username}`)
+      own.username = role
+      const options = () => ({ queue: postgresQueue({ url: queueUrl }), queuePartitions: 1, stopTimeoutMs: 1_000 })
+      await started(countingApp(own.href, { ...options(), nodeName: 'a' }))
+      const { app, add } = await started(countingApp(url, { ...options(), nodeName: 'b' }))
+      await app.submit(add, { id: 'one' })
+      await client.query(`alter role ${role} ${change}`)
+      await client.query(`select pg_terminate_backend(pid) from pg_stat_activity where usename = '${role}'`)
+      expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
+    },
+  )
 
   it('keeps its partitions while home answers', async () => {
     const url = await database()

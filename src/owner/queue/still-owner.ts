@@ -9,8 +9,8 @@
  *   wait before they take the place of an owner. Else the next one gets nothing.
  *
  * Home may answer though no sign of life gets there, as when the server takes no
- * more sessions. Then the partitions stay: if there is another owner, home refuses
- * the next batch, and this one ends.
+ * more sessions. Then the partitions stay, as long as home names this owner in a
+ * session that may write.
  */
 import type { Home } from '../../home/contract.ts'
 import { pause } from '../../std/backoff.ts'
@@ -27,7 +27,7 @@ const missedMax = 8
 const readMsMax = 1_000
 
 export class StillOwner {
-  readonly #home: Pick<Home, 'answers'>
+  readonly #home: Pick<Home, 'isOwned'>
   readonly #lookForNext: () => Promise<void>
   readonly #life: Lifetime
   readonly #partitions: () => readonly Pick<CommandPartition, 'giveBack'>[]
@@ -37,7 +37,7 @@ export class StillOwner {
 
   /** `lookForNext` is that of `OwnerParts`; `life` is over when this owner ends. */
   constructor(
-    home: Pick<Home, 'answers'>,
+    home: Pick<Home, 'isOwned'>,
     lookForNext: () => Promise<void>,
     life: Lifetime,
     partitions: () => readonly Pick<CommandPartition, 'giveBack'>[],
@@ -62,7 +62,7 @@ export class StillOwner {
 
   async #hear(): Promise<void> {
     if (await this.#look()) return
-    const asked = this.#home.answers?.()
+    const asked = this.#home.isOwned?.()
     if (asked === undefined || (await within(asked, readMsMax)) === true) this.#missed = 0
   }
 

@@ -100,6 +100,15 @@ know(home.raiseEpoch('', 0), function* (session, [owner, given]) {
   )
   return rowsOf('batch:int', before === null ? [] : [before], `UPDATE ${before === null ? 0 : 1}`)
 })
+know(
+  home.ownedBy(''),
+  atOnce((session, [owner]) =>
+    rowsOf(
+      'owner:text',
+      session.all('headrace_home').filter((row) => row['owner'] === owner),
+    ),
+  ),
+)
 
 // Commands that wait.
 
