@@ -142,22 +142,45 @@ it('whoever asks for a dead letter while it is redriven hears that it waits', as
   expect(await redriving).toBe(redriven)
 })
 
-it('whoever waits to hear of an id while home is away is refused when the owner ends', async () => {
-  const callers = { hides: () => false, closed: null as Error | null }
-  const lookForNext = vi.fn(() => Promise.reject(new HeadraceError('engine-unavailable')))
-  const ids = new KnownIds({
-    commands: new Map([['thing.put', {} as never]]),
-    home: { waiting: async () => null, outcomes: async () => new Map(), redrive: async () => [] },
-    waiting: { has: () => false, callers } as never,
-    arrivals: { has: () => false },
-    mayBeQueued: () => false,
-    lateMs: 0,
-    lookForNext,
+describe('an owner that knows no id, while home is away', () => {
+  const address = { command: 'thing.put', tenant: 'default', id: 'x' }
+
+  function owner(lateMs: number) {
+    const callers = { hides: () => false, closed: null as Error | null }
+    const lookForNext = vi.fn((): Promise<void> => Promise.reject(new HeadraceError('engine-unavailable')))
+    const ids = new KnownIds({
+      commands: new Map([['thing.put', {} as never]]),
+      home: { waiting: async () => null, outcomes: async () => new Map(), redrive: async () => [] },
+      waiting: { has: () => false, callers } as never,
+      arrivals: { has: () => false },
+      mayBeQueued: () => false,
+      lateMs,
+      lookForNext,
+    })
+    return { ids, callers, lookForNext, untilAskedAgain: () => expect.poll(() => lookForNext.mock.calls.length).toBeGreaterThan(1) }
+  }
+
+  it.each([
+    ['a question', (ids: KnownIds) => ids.state(address)],
+    ['a command that is sent again', (ids: KnownIds) => ids.past({ ...address, input: '{}' } as never, soon())],
+  ])('lets %s wait, and refuses it when it hears of the next owner', async (_, ask) => {
+    const { ids, callers, untilAskedAgain } = owner(0)
+    const asked = codeOf(ask(ids))
+    await untilAskedAgain()
+    callers.closed = new HeadraceError('home-taken')
+    expect(await asked).toBe('home-taken')
   })
-  const asked = codeOf(ids.state({ command: 'thing.put', tenant: 'default', id: 'x' }))
-  await expect.poll(() => lookForNext.mock.calls.length).toBeGreaterThan(1)
-  callers.closed = new HeadraceError('stopping')
-  expect(await asked).toBe('stopping')
+
+  it('calls no id unknown that could still come when it was looked for', async () => {
+    vi.useFakeTimers({ toFake: ['performance'] })
+    afterTest(() => void vi.useRealTimers())
+    const { ids, lookForNext, untilAskedAgain } = owner(5_000)
+    const asked = ids.state(address)
+    await untilAskedAgain()
+    vi.advanceTimersByTime(5_000)
+    lookForNext.mockResolvedValue()
+    expect(await asked).toEqual({ state: 'pending' })
+  })
 })
 
 describe('an owner that follows another one', () => {

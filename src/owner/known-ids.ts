@@ -68,15 +68,13 @@ export class KnownIds {
   async state(address: CommandAddress): Promise<OutcomeState> {
     knownCommand(this.#parts.commands, address.command)
     checkAddress(address)
-    const arrived = this.#parts.arrivals.has(address)
+    // Before the looks: it may come while they wait.
+    const isOnItsWay = this.#parts.arrivals.has(address) || this.#lateMs > 0
     const taken = await this.#taken(idOf(address))
     if (taken.state === 'done') return { state: 'done', status: taken.status, body: taken.body }
     if (taken.state === 'pending') return taken
-    // The next owner may know it. What was refused by this one is sent there.
-    await this.#lookForNext()
-    const { closed } = this.#parts.waiting.callers
-    if (closed !== null) throw closed
-    return { state: arrived || this.#lateMs > 0 ? 'pending' : 'unknown' }
+    await this.#mustBeOwner()
+    return { state: isOnItsWay ? 'pending' : 'unknown' }
   }
 
   /** Waits for the outcome. Throws 'wait-aborted', what the owner ends with, and 'outcome-missing' for an id that nobody knows. */
@@ -96,7 +94,7 @@ export class KnownIds {
     for (;;) {
       const isEnough = keepAsked.aborted
       const known = await look()
-      if (known.state === 'unknown') return null
+      if (known.state === 'unknown') return this.#mustBeOwner().then(() => null)
       if (known.state === 'done') return isSameInput(known.digest, { digest, input }) ? known : idReused({ id })
       const kept = await this.#parts.home.waiting(id)
       if (kept !== null && kept.digest !== digest) return idReused({ id })
@@ -123,13 +121,14 @@ export class KnownIds {
     return redriving
   }
 
-  /** Until home has answered, or this owner has ended. */
-  #lookForNext(): Promise<void> {
+  /** Before an id is called unknown: the next owner may know it. Throws what this one has ended with, and then it is asked there. */
+  async #mustBeOwner(): Promise<void> {
     const { lookForNext, waiting } = this.#parts
     const until = performance.now() + homeWaitMsMax
     const passes = (error: unknown): boolean => isPassing(error) && performance.now() < until
     const look = () => (waiting.callers.closed === null ? lookForNext?.() : undefined)
-    return insist(look, { passes, signal: undefined, baseMs: homePauseMs, maxMs: homePauseMs })
+    await insist(look, { passes, signal: undefined, baseMs: homePauseMs, maxMs: homePauseMs })
+    if (waiting.callers.closed !== null) throw waiting.callers.closed
   }
 
   get #lateMs(): number {
