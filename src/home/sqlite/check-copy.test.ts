@@ -15,7 +15,7 @@ function homeWith(rows: number, change = ''): string {
   const database = new DatabaseSync(path)
   database.exec(`begin; create table headrace_outcome (n integer primary key, outcomes text not null, crc integer not null);
     create table "7" (note text); insert into "7" values ('a row of the app');
-    create table headrace_id_page (last integer primary key);
+    create table headrace_id_page (last integer primary key, ids blob);
     create table twin (note text)`)
   const insert = database.prepare('insert into headrace_outcome values (?, ?, ?)')
   for (let n = 5; n < 5 + rows; n++) insert.run(n, ...sealed([[`id-${n}-日本`]], n))
@@ -60,7 +60,9 @@ describe.each([1_000, wholeRowsMax + 1])('the check of a copy with %i rows of ou
   })
 
   test('finds rows that are lost at the end, and a wrong key in an inner page', async () => {
-    expect(await found(homeWith(rows, `insert into headrace_id_page values (${5 + rows})`))).toContain(`row ${5 + rows} of its outcomes is`)
+    expect(await found(homeWith(rows, `insert into headrace_id_page values (${5 + rows}, zeroblob(8))`))).toContain(
+      `row ${5 + rows} of its outcomes is`,
+    )
     const path = homeWith(rows)
     const bytes = readFileSync(path)
     // The table was made first, and has the second page as its root. A cell there is a child, and its highest key.
@@ -68,6 +70,13 @@ describe.each([1_000, wholeRowsMax + 1])('the check of a copy with %i rows of ou
     bytes[key] = (bytes[key] as number) ^ 0x08
     writeFileSync(path, bytes)
     expect(await found(path)).toMatch(damaged)
+  })
+
+  test('finds rows that are lost at the beginning', async () => {
+    // Its first id is in the row 2 or 3 before its last.
+    const page = (before: number) => `insert into headrace_id_page values (7, x'000000000${before}0000ff')`
+    expect(await found(homeWith(rows, page(2)))).toBe('nothing')
+    expect(await found(homeWith(rows, page(3)))).toContain('row 4 of its outcomes is missing')
   })
 
   test('finds a damaged page of the app', async () => {

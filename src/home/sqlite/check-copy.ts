@@ -13,6 +13,7 @@ import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { isSealed } from './checked.ts'
 import type { FileOptions } from './examine.ts'
+import { firstRowOf } from './id-pages.ts'
 import { openAsItIs, urlAsItIs } from './mark.ts'
 import { pageCheckFile } from './page-check.cjs'
 import { pieceBytes } from './piece-file.ts'
@@ -27,7 +28,8 @@ const rowBytes = 1_024
 /** The rows of outcomes that there must be: the pages of ids know of all but the newest. */
 const ends = `select min(n) as first, max(n) as last from (
   select min(n) as n from headrace_outcome union all select max(n) from headrace_outcome
-  union all select min(last) from headrace_id_page union all select max(last) from headrace_id_page)`
+  union all select ? union all select max(last) from headrace_id_page)`
+const oldestPage = 'select last, ids from headrace_id_page order by last limit 1'
 
 /** Home is the last of the copies. Throws 'data-corrupt'. */
 export async function checkCopies(copies: readonly FileOptions[], rest: Rest, onProgress: OnProgress): Promise<void> {
@@ -53,7 +55,8 @@ export async function checkCopies(copies: readonly FileOptions[], rest: Rest, on
 
 /** Returns how many rows they have. They count for the whole file. */
 async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, rest: Rest, onProgress: OnProgress): Promise<number> {
-  const { first, last } = reader.prepare(ends).get() as { first: number | null; last: number }
+  const page = reader.prepare(oldestPage).get() as { last: number; ids: Uint8Array } | undefined
+  const { first, last } = reader.prepare(ends).get(page === undefined ? null : firstRowOf(page)) as { first: number | null; last: number }
   if (first === null) return 0
   const [count, total] = [last + 1 - first, statSync(home.path).size]
   // As the owner finds a row: a scan would not use the keys of the inner pages.

@@ -31,9 +31,12 @@ interface PageRow {
 
 const crcOf = ({ last, open_ms, ids, bits }: Omit<PageRow, 'crc'>): number =>
   crc32(ids, crc32(`${last} ${open_ms}${bits == null ? '' : ` ${bits}`}`))
-const wordsOf = ({ ids }: PageRow): Uint32Array => new Uint32Array(ids.buffer, ids.byteOffset, ids.length / 4)
+const wordsOf = ({ ids }: Pick<PageRow, 'ids'>): Uint32Array => new Uint32Array(ids.buffer, ids.byteOffset, ids.length / 4)
 const fingerprintAt = (words: Uint32Array, at: number): number => (words[at] as number) + ((words[at + 1] as number) >>> 24) * 2 ** 32
 const rowAt = (words: Uint32Array, at: number, last: number): number => last - ((words[at + 1] as number) & rowMask)
+
+/** The row of the first id of a page. */
+export const firstRowOf = (page: Pick<PageRow, 'last' | 'ids'>): number => rowAt(wordsOf(page), 0, page.last)
 
 function addTo(load: Load, words: Uint32Array, place: number): void {
   for (let at = 0; at < words.length; at += 2) load.add((words[at + 1] as number) >>> 24, (words[at] as number) | 0, place)
@@ -70,7 +73,7 @@ export class IdPages {
       const place = this.#lasts.push(page.last) - 1
       if (load !== undefined) addTo(load, words, place)
       if (page.bits == null) this.#shortUntil = place + 1
-      this.#first ??= rowAt(words, 0, page.last)
+      this.#first ??= firstRowOf(page)
       this.#size += words.length / 2
     }
     while (load?.finish() === true);
@@ -188,7 +191,7 @@ export class IdPages {
       .run('insert into headrace_id_page (last, open_ms, ids, bits, crc) values (?, ?, ?, ?, ?)')
       .run(page.last, page.open_ms, page.ids, page.bits, crcOf(page))
     this.#file.afterCommit(() => {
-      this.#first ??= rowAt(words, 0, last)
+      this.#first ??= firstRowOf(page)
       this.#lasts.push(last)
       this.#tail = []
     })
