@@ -42,25 +42,33 @@ describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
 const whyNoTrace = whyNoStrace()
 
 describe.skipIf(whyNoTrace !== null)(`a backup beside an app${because(whyNoTrace)}`, () => {
-  test('gives way to it, passes its cache, leaves the disk a megabyte to write at most, and has sums that sha256sum accepts', async () => {
-    const run = promisify(execFile)
-    const [dataDir, copy, record] = [newFolder(), join(newFolder(), 'backup'), join(newFolder(), 'calls')]
-    await openOn(dataDir, ['left'])
-    tamper(dataDir, 'left', "insert into item values ('big', 0, randomblob(8000000)); pragma wal_checkpoint(truncate)")
-    const traced = ['-f', '-qq', '-y', '-s0', '-o', record, '-e', 'trace=openat,pread64,pwrite64,fsync,fdatasync,setpriority']
-    await run('strace', [...traced, process.execPath, main, 'backup', copy, '--data', dataDir])
-    const calls = readFileSync(record, 'utf8').split('\n')
-    const ofCopy = calls.filter((call) => /(pwrite64|sync)\(.*unfinished-\w+\/left\.sqlite>/.test(call)).join('\n')
-    const unsynced = ofCopy
-      .split(/sync\(/)
-      .map((part) => [...part.matchAll(/""(?:\.\.\.)?, (\d+)/g)].reduce((sum, [, bytes]) => sum + Number(bytes), 0))
-    expect(Math.max(...unsynced)).toBe(1024 ** 2)
-    // The file is read, and its copy is written and read. A file system may refuse that.
-    const uncached = calls.filter((call) => /O_DIRECT\b/.test(call))
-    expect(uncached).toHaveLength(3)
-    const steps = calls.filter((call) => /left\.sqlite>, .*, 262144, \d+\) += 262144$/.test(call))
-    if (!uncached.join().includes('EINVAL')) expect(steps.length).toBeGreaterThanOrEqual(3 * Math.floor(8e6 / 262_144))
-    expect(calls).toContainEqual(expect.stringMatching(/setpriority\(PRIO_PROCESS, 0, 1\d/))
-    expect((await run('sha256sum', ['-c', 'SHA256SUMS'], { cwd: copy })).stdout).toBe('left.sqlite: OK\n')
-  })
+  // The file is read, and its copy is written; that is summed through the cache if it can stay there for the check.
+  test.for([
+    { freeBytes: 1e9, passes: 2 },
+    { freeBytes: 1e7, passes: 3 },
+  ])(
+    'gives way to it, passes the cache, leaves a megabyte unsynced at most, and sums as sha256sum does: %o',
+    async ({ freeBytes, passes }) => {
+      const run = promisify(execFile)
+      const [dataDir, copy, record] = [newFolder(), join(newFolder(), 'backup'), join(newFolder(), 'calls')]
+      await openOn(dataDir, ['left'])
+      tamper(dataDir, 'left', "insert into item values ('big', 0, randomblob(8000000)); pragma wal_checkpoint(truncate)")
+      const traced = ['-f', '-qq', '-y', '-s0', '-o', record, '-e', 'trace=openat,pread64,pwrite64,fsync,fdatasync,setpriority']
+      const memory = `data:text/javascript,import os from 'node:os'; os.freemem = () => ${freeBytes}; (await import('node:module')).syncBuiltinESMExports()`
+      await run('strace', [...traced, process.execPath, '--import', memory, main, 'backup', copy, '--data', dataDir])
+      const calls = readFileSync(record, 'utf8').split('\n')
+      const ofCopy = calls.filter((call) => /(pwrite64|sync)\(.*unfinished-\w+\/left\.sqlite>/.test(call)).join('\n')
+      const unsynced = ofCopy
+        .split(/sync\(/)
+        .map((part) => [...part.matchAll(/""(?:\.\.\.)?, (\d+)/g)].reduce((sum, [, bytes]) => sum + Number(bytes), 0))
+      expect(Math.max(...unsynced)).toBe(1024 ** 2)
+      const uncached = calls.filter((call) => /O_DIRECT\b/.test(call))
+      expect(uncached).toHaveLength(passes)
+      const steps = calls.filter((call) => /left\.sqlite>, .*, 262144, \d+\) += 262144$/.test(call))
+      // A file system may refuse that.
+      if (!uncached.join().includes('EINVAL')) expect(steps.length).toBeGreaterThanOrEqual(passes * Math.floor(8e6 / 262_144))
+      expect(calls).toContainEqual(expect.stringMatching(/setpriority\(PRIO_PROCESS, 0, 1\d/))
+      expect((await run('sha256sum', ['-c', 'SHA256SUMS'], { cwd: copy })).stdout).toBe('left.sqlite: OK\n')
+    },
+  )
 })

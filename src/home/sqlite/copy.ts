@@ -13,6 +13,7 @@
  */
 import { createHash } from 'node:crypto'
 import { renameSync, rmSync, statSync } from 'node:fs'
+import { freemem } from 'node:os'
 import { basename, dirname, join, resolve } from 'node:path'
 import { openToRead } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
@@ -210,15 +211,14 @@ function finishRestore(home: string): void {
 /** The text of `sumsFile`. */
 async function sumsOf(copies: readonly FileOptions[], runs: boolean, onProgress: OnProgress): Promise<string> {
   const [rest, turn] = [rester(runs), rester(false)]
-  const count = countBytes(
-    onProgress,
-    'summing',
-    copies.map(({ path }) => statSync(path).size),
-  )
+  const sizes = copies.map(({ path }) => statSync(path).size)
+  const count = countBytes(onProgress, 'summing', sizes)
+  // What can stay in the cache is brought there in its order: SQLite's check would read it page by page.
+  const canStay = sizes.reduce((sum, size) => sum + size) < freemem() / 2
   let text = ''
   for (const { path } of copies) {
     const hash = createHash('sha256')
-    for (const { bytes, passedCache } of piecesOf(path, runs)) {
+    for (const { bytes, passedCache } of piecesOf(path, runs && !canStay)) {
       hash.update(bytes)
       count(bytes.length)
       await (passedCache ? turn() : rest())

@@ -22,9 +22,9 @@ export class PieceFile {
   #wasRefused = false
 
   /** Takes the descriptor over. */
-  constructor(descriptor: number, use: 'read' | 'write', isBesideApp: boolean) {
+  constructor(descriptor: number, use: 'read' | 'write', pastCache: boolean) {
     this.descriptor = descriptor
-    this.#uncached = isBesideApp ? openUncached(descriptor, use) : null
+    this.#uncached = pastCache ? openUncached(descriptor, use) : null
   }
 
   get passesCache(): boolean {
@@ -41,8 +41,11 @@ export class PieceFile {
   }
 
   close(): void {
-    if (this.#uncached !== null) closeSync(this.#uncached)
-    closeSync(this.descriptor)
+    try {
+      if (this.#uncached !== null) closeSync(this.#uncached)
+    } finally {
+      closeSync(this.descriptor)
+    }
   }
 
   #move(move: Move, bytes: Uint8Array, at: number): number {

@@ -24,9 +24,9 @@ export interface Piece {
 export type OnPiece = (bytes: Uint8Array) => void
 
 /** Each is valid until the next one is taken. Not for a file that SQLite has open in this process: its locks would be lost. */
-export function* piecesOf(path: string, isBesideApp = false): Generator<Piece & { readonly passedCache: boolean }> {
+export function* piecesOf(path: string, pastCache = false): Generator<Piece & { readonly passedCache: boolean }> {
   const buffer = newPiece()
-  const file = new PieceFile(openSync(path, 'r'), 'read', isBesideApp)
+  const file = new PieceFile(openSync(path, 'r'), 'read', pastCache)
   try {
     for (let at = 0, read = file.read(buffer, at); read > 0; at += read, read = file.read(buffer, at))
       yield { at, bytes: buffer.subarray(0, read), passedCache: file.passesCache }

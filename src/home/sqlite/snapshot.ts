@@ -105,8 +105,8 @@ export class Snapshot {
     for (const file of this.#opened.splice(0)) file.close()
   }
 
-  #open(path: string, isBesideApp: boolean): PieceFile {
-    const file = new PieceFile(openSync(path, 'r'), 'read', isBesideApp)
+  #open(path: string, pastCache: boolean): PieceFile {
+    const file = new PieceFile(openSync(path, 'r'), 'read', pastCache)
     this.#opened.push(file)
     return file
   }
