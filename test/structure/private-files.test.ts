@@ -27,7 +27,9 @@ describe('files, folders and sockets', () => {
         .map((each) => `${name}: ${each}`),
     )
     expect(found).toEqual([])
-    expect(having(/\bopenSync\((?![^\n]*, (?:'r\+?'\)|constants\.O_DIRECT))|\bO_CREAT\b/)).toEqual([])
+    // That one opens a file once more that is open already, past the cache.
+    expect(having(/\bopenSync\((?![^\n]*, 'r\+?'\))/)).toEqual(['src/home/sqlite/piece-file.ts'])
+    expect(having(/\bopenSync\((?![^\n]*, (?:'r\+?'\)|constants\.O_DIRECT\b))|\bO_CREAT\b/)).toEqual([])
     expect(having(/\bumask\(/)).toEqual([])
   })
 
