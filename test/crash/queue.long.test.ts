@@ -105,7 +105,8 @@ const faults: readonly {
       {
         file: 'owner/queue/partition.js',
         from: 'const admitting = this.#context.admit(message, delivery);',
-        to: 'const admitting = this.#context.admit(message, delivery); delivery.end();',
+        // The acknowledgement is waited for: one that is only asked for may come after the commit, and then nothing is wrong.
+        to: 'const admitting = turn.lease.acknowledge(message.position).then(() => this.#context.admit(message, delivery));',
       },
     ],
     crashAt: { name: 'commit.inside-decision', visit: 6 },
