@@ -1,9 +1,23 @@
 import { randomBytes } from 'node:crypto'
-import { openSync, readFileSync } from 'node:fs'
+import fs, { openSync, readFileSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
-import { describe, expect, onTestFinished, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { newFolder } from './files-harness.ts'
 import { newPiece, PieceFile, pieceBytes } from './piece-file.ts'
+
+test('a write fails when the file system takes no more of it', () => {
+  const writer = new PieceFile(openSync(join(newFolder(), 'file'), 'wx'), 'write', false)
+  onTestFinished(() => writer.close())
+  const write = vi.spyOn(fs, 'writeSync').mockReturnValueOnce(4).mockReturnValueOnce(0)
+  syncBuiltinESMExports()
+  try {
+    expect(() => writer.write(randomBytes(10), 0)).toThrow(/4 of 10 bytes/)
+  } finally {
+    write.mockRestore()
+    syncBuiltinESMExports()
+  }
+})
 
 describe.each([
   { memory: 'that may pass the cache', newBuffer: newPiece },

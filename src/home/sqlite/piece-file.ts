@@ -4,6 +4,7 @@
  * out what the app needs, and its commits wait while the system finds the memory for them.
  */
 import { closeSync, constants, openSync, readSync, writeSync } from 'node:fs'
+import { HeadraceError } from '../../std/errors.ts'
 
 /** What is read at once. */
 export const pieceBytes = 1024 ** 2
@@ -37,7 +38,9 @@ export class PieceFile {
   }
 
   write(bytes: Uint8Array, at: number): void {
-    this.#move(writeSync, bytes, at)
+    const written = this.#move(writeSync, bytes, at)
+    if (written < bytes.length)
+      throw new HeadraceError('data-unreadable', `The file system took ${written} of ${bytes.length} bytes, and then no more.`)
   }
 
   close(): void {
