@@ -15,8 +15,11 @@ import { outcomeTables } from '../../databases/postgres/home-tables.ts'
 import { once, plain } from '../../databases/postgres/own-tables.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { lockedOut } from '../../databases/sql/migration.ts'
+import { tell } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { isPassing } from '../../std/insist.ts'
 import { Mutex } from '../../std/mutex.ts'
+import { errorMessage } from '../../std/thrown.ts'
 import type { HeldCleanUp, StoredOutcome } from '../contract.ts'
 import { orAway } from '../failures.ts'
 import type { WriteTurns } from './changes.ts'
@@ -32,6 +35,7 @@ const heldMsMax = 10_000
 const emptyMsMax = 120_000
 
 export interface ExpiryParts {
+  readonly app: string
   readonly participant: PostgresParticipant
   readonly hold: Hold
   readonly outcomes: PostgresOutcomes
@@ -131,13 +135,23 @@ export class Expiry {
     let held: number | null = null
     for (const table of hold.now.turns.spent) {
       if (await this.#whileSpent(table, [sql.takeTable(table), sql.truncate(table)])) {
-        // Pages that stay are not believed, and go after the next turn of their table. The commit tells if home is away.
-        await this.#whileSpent(table, sql.deletePages(table)).catch(() => false)
+        await this.#deletePages(table)
         await write(() => emptied(hold.now.turns, table))
       } else held ??= table
     }
     const now = performance.now()
     this.#held = held === null ? null : { table: held, since: this.#held?.table === held ? this.#held.since : now, triedAt: now }
+  }
+
+  /** Pages that stay are not believed, and go after the next turn of their table. So this never fails: the next commit tells if home is away. */
+  async #deletePages(table: number): Promise<void> {
+    try {
+      await this.#whileSpent(table, sql.deletePages(table))
+    } catch (error) {
+      if (isPassing(error) || this.#parts.hold.hasFailed) return
+      const message = `The fingerprints of expired ids stay in headrace_id_page, where they only take room: ${errorMessage(error)}`
+      tell('headrace:notice', () => ({ app: this.#parts.app, level: 'warn', message }))
+    }
   }
 
   /** Commits the statements if the table is spent. False when somebody holds what they need. */

@@ -91,7 +91,7 @@ export class PostgresHome implements Home {
     this.#outcomes = new PostgresOutcomes(identity, hold.now.turns)
     const [life, outcomes] = [this.#life, this.#outcomes]
     const write: WriteTurns = (make) => this.#write(async (changes) => ({ result: undefined, turns: await make(changes) }))
-    this.#expiry = new Expiry({ participant, hold, outcomes, retentionMs, read: this.#ask, write })
+    this.#expiry = new Expiry({ app, participant, hold, outcomes, retentionMs, read: this.#ask, write })
     const source = { app, identity, participant, hold, life }
     detach(this.#whileItWorks(outcomes.load(locatorReader(source), () => life.during(new Promise(setImmediate)))))
     life.every(pagesEveryMs, 'idle', () => this.#whileItWorks(writePages({ ...source, outcomes, write })))

@@ -5,6 +5,7 @@ import { because } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { pause } from '../../std/backoff.ts'
+import { listen } from '../../std/diagnostics.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import type { Home } from '../contract.ts'
@@ -185,15 +186,18 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missi
     },
   )
 
-  it('keep no table from its next turn when they cannot be deleted', async () => {
+  it('keep no table from its next turn when they cannot be deleted, and the log says so', async () => {
     const at = await store()
     await inThreeSegments(at)
     await paged(at, 2)
     await at.sql(`create function refuse() returns trigger language plpgsql as 'begin raise insufficient_privilege; end'`)
     await at.sql('create trigger refuse before delete on headrace.headrace_id_page execute function refuse()')
     await later(at, 45_000)
+    const notices: string[] = []
+    onTestFinished(listen('headrace:notice', ({ message }) => notices.push(message)))
     await once(at, (home) => home.prune().then(() => home.prune()))
     expect([await rowsIn(at, 3), (await turnsOf(at)).spent]).toEqual([0, []])
+    expect(notices).toContainEqual(expect.stringMatching(/expired ids .* headrace_id_page.*insufficient_privilege/))
   })
 
   it('go with the outcomes of their table', async () => {
