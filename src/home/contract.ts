@@ -221,6 +221,9 @@ export interface HomeCounts {
   readonly oldestAcceptedAt: number | null
 }
 
+/** How long a read waits for a home that is away, and the pause between two tries, as `insist` takes them. */
+export const readPatience = Object.freeze({ patienceMs: 10_000, baseMs: 50, maxMs: 50 })
+
 /** Of a home that is not open. */
 export const noCounts: HomeCounts = Object.freeze({
   waiting: 0,

@@ -10,6 +10,7 @@ import { partsOf } from '../databases/sql/compiled.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { insist, isPassing } from '../std/insist.ts'
 import { within } from '../std/within.ts'
+import { readPatience } from './contract.ts'
 
 /** What a caller is asked to wait before the next try, while a database is away, in milliseconds. */
 export const awayRetryMs = 1_000
@@ -111,17 +112,13 @@ export function orBusy(error: unknown): unknown {
   return new HeadraceError('sql-busy', error.message, { retryAfterMs: awayRetryMs, cause: error })
 }
 
-/** How long a read waits for a server that is away or a table that is locked, and the pause between two tries, in milliseconds. */
-const readMsMax = 10_000
-const readPauseMs = 50
 const waitedFor: ReadonlySet<string> = new Set(['engine-unavailable', 'sql-busy'])
 
-/** What `read` gives, tried again for a while. */
+/** What `read` gives, tried again while a server is away or a table is locked. */
 export async function readPatiently<T>(read: () => Promise<T>): Promise<T> {
-  const until = performance.now() + readMsMax
-  const passes = (error: unknown): boolean => HeadraceError.is(error) && waitedFor.has(error.code) && performance.now() < until
+  const passes = (error: unknown): boolean => HeadraceError.is(error) && waitedFor.has(error.code)
   try {
-    return await insist(read, { passes, signal: undefined, baseMs: readPauseMs, maxMs: readPauseMs })
+    return await insist(read, { passes, signal: undefined, ...readPatience })
   } catch (error) {
     throw orAway(error)
   }

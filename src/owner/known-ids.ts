@@ -12,7 +12,7 @@
  * nobody knows is one that waits; and so it is while the queue in front may have it.
  */
 import type { AnyCommand } from '../app/command.ts'
-import type { Home, Redriven } from '../home/contract.ts'
+import { type Home, type Redriven, readPatience } from '../home/contract.ts'
 import type { Caller, CommandAddress, CommandMessage, OutcomeState, Settled } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
@@ -47,9 +47,6 @@ type Look = () => Promise<OutcomeState>
 
 /** How often it is looked whether the queue can still have a command, in milliseconds. */
 const queueLookMs = 250
-/** How long a home that is away is waited for, as in its own reads, and the pause between two tries, in milliseconds. */
-const homeWaitMsMax = 10_000
-const homePauseMs = 50
 
 export class KnownIds {
   readonly #parts: KnownIdsParts
@@ -124,10 +121,8 @@ export class KnownIds {
   /** Before an id is called unknown: the next owner may know it. Throws what this one has ended with, and then it is asked there. */
   async #mustBeOwner(): Promise<void> {
     const { lookForNext, waiting } = this.#parts
-    const until = performance.now() + homeWaitMsMax
-    const passes = (error: unknown): boolean => isPassing(error) && performance.now() < until
     const look = () => (waiting.callers.closed === null ? lookForNext?.() : undefined)
-    await insist(look, { passes, signal: undefined, baseMs: homePauseMs, maxMs: homePauseMs })
+    await insist(look, { passes: isPassing, signal: undefined, ...readPatience })
     if (waiting.callers.closed !== null) throw waiting.callers.closed
   }
 

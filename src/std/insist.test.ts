@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { HeadraceError } from './errors.ts'
 import { insist, isPassing } from './insist.ts'
 
@@ -16,6 +16,21 @@ test.each([new HeadraceError('option-invalid'), new TypeError('a defect'), 'text
   const call = vi.fn().mockRejectedValue(error)
   await expect(insist(call, how)).rejects.toBe(error)
   expect(call).toHaveBeenCalledTimes(1)
+})
+
+test('throws the last error when its patience is over, which the tries use up as well', async () => {
+  let now = 5_000
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
+  onTestFinished(() => clock.mockRestore())
+  const call = vi.fn(() => {
+    now += 40
+    return call.mock.calls.length < 9 ? Promise.reject(away) : 'too late'
+  })
+  const pause = async (ms: number) => {
+    now += ms
+  }
+  await expect(insist(call, { ...how, patienceMs: 100, pause })).rejects.toBe(away)
+  expect(call).toHaveBeenCalledTimes(3)
 })
 
 test('throws the last error when the signal aborts in a pause, and tries no more', async () => {

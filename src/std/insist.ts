@@ -11,6 +11,8 @@ export interface Insistence {
   readonly passes: (error: unknown, tries: number) => boolean
   /** Ends the tries, and the pause between them. A call that is on its way is waited for. */
   readonly signal: AbortSignal | undefined
+  /** A try that fails later than this after the first began is the last. */
+  readonly patienceMs?: number
   readonly baseMs: number
   readonly maxMs: number
   readonly random?: () => number
@@ -18,14 +20,15 @@ export interface Insistence {
   readonly pause?: (ms: number, signal?: AbortSignal) => Promise<void>
 }
 
-/** What `call` gives. Throws its last error when that does not pass, or the signal has aborted. The first try is always made. */
+/** What `call` gives. Throws its last error when that does not pass, or signal or patience end the tries. The first try is always made. */
 export async function insist<T>(call: () => PromiseLike<T> | T, how: Insistence): Promise<T> {
-  const { passes, signal, baseMs, maxMs, random, pause: wait = pause } = how
+  const { passes, signal, patienceMs = Number.POSITIVE_INFINITY, baseMs, maxMs, random, pause: wait = pause } = how
+  const until = performance.now() + patienceMs
   for (let tries = 1; ; tries += 1) {
     try {
       return await call()
     } catch (error) {
-      if (!passes(error, tries)) throw error
+      if (!passes(error, tries) || performance.now() >= until) throw error
       await wait(backoffMs(tries - 1, baseMs, maxMs, random), signal)
       if (signal?.aborted === true) throw error
     }

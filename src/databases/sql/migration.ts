@@ -29,10 +29,8 @@ export async function whenUnlocked(
   migrate: () => Promise<void>,
   { database, life, lockWaitMs, patienceMs }: MigrationTries,
 ): Promise<void> {
-  const until = performance.now() + patienceMs
-  const passes = (error: unknown): boolean => isLockedOut(error) && performance.now() < until
   try {
-    await insist(migrate, { passes, signal: life.signal, baseMs: 2 * lockWaitMs, maxMs: 10 * lockWaitMs })
+    await insist(migrate, { passes: isLockedOut, signal: life.signal, patienceMs, baseMs: 2 * lockWaitMs, maxMs: 10 * lockWaitMs })
   } catch (error) {
     life.check()
     if (!isLockedOut(error)) throw error

@@ -40,9 +40,8 @@ export function lockHome(path: string): () => void {
 
 /** As `lockHome`, once those who look have ended. */
 export function lockHomeSoon(path: string, signal?: AbortSignal): Promise<() => void> {
-  const until = performance.now() + lookMsMax
-  const passes = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['isRead'] === true && performance.now() < until
-  return insist(() => lockHome(path), { passes, signal, baseMs: retryBaseMs, maxMs: retryMaxMs })
+  const passes = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['isRead'] === true
+  return insist(() => lockHome(path), { passes, signal, patienceMs: lookMsMax, baseMs: retryBaseMs, maxMs: retryMaxMs })
 }
 
 /** Keeps nodes from starting for a moment. Returns the way to give the lock back; null when a node has it. */

@@ -74,8 +74,6 @@ export class Commits {
 
   /** Null when the database does not tell in time. */
   #settle(gid: string): Promise<BranchEnd | null> {
-    const until = performance.now() + this.#settleWaitMs
-    const passes = (error: unknown): boolean => isPassing(error) && performance.now() < until
-    return insist(() => this.#participant.settle(gid), { ...pauses, passes }).catch(() => null)
+    return insist(() => this.#participant.settle(gid), { ...pauses, passes: isPassing, patienceMs: this.#settleWaitMs }).catch(() => null)
   }
 }
