@@ -338,6 +338,8 @@ export interface Home {
   answers?(): Promise<boolean>
   /** As `answers`, and false too when the server has no session for this owner, takes no writes, or names another one. */
   isOwned?(): Promise<boolean>
+  /** Of a home that has `isOwned`: grows with each commit of this owner. */
+  readonly batch?: number
   /** The names of the databases on servers beside home. */
   readonly servers?: readonly string[]
   /** Throws why no batch could begin on one of those now. Without `mayWrite` it leaves no trace there, and a server that is read-only passes. */

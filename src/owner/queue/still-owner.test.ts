@@ -1,8 +1,10 @@
 /** What an owner may do with a queue in front while it does not know whether it was followed. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { z } from 'zod'
 import { because } from '../../../test/crash/disk.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { postgresQueue } from '../../entries/postgres.ts'
+import { postgres, postgresQueue } from '../../entries/postgres.ts'
+import { accept, command, defineApp } from '../../index.ts'
 import { connected, countingApp, database, nodes, started } from '../../nodes/nodes-harness.ts'
 import { pause } from '../../std/backoff.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
@@ -88,9 +90,11 @@ describe('what other nodes send', () => {
 })
 
 it.each([
-  ['are given back while home is silent', false],
-  ['stay while home answers, though no sign of life gets there', true],
-])('partitions %s', async (_, answers) => {
+  ['are given back while home is silent', { answers: false, commits: 0, stay: false }],
+  ['stay while home answers, though no sign of life gets there', { answers: true, commits: 0, stay: true }],
+  ['stay while batches commit, though nothing else gets to home', { answers: false, commits: 20, stay: true }],
+  ['are given back when batches commit no more', { answers: false, commits: 5, stay: false }],
+])('partitions %s', async (_, { answers, commits, stay }) => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
   const stop = new Lifetime()
@@ -99,12 +103,14 @@ it.each([
     throw new HeadraceError('engine-unavailable')
   }
   const giveBack = vi.fn()
-  new StillOwner({ isOwned: async () => answers }, refuse, stop, () => [{ giveBack }])
+  const home = { batch: 7, isOwned: async () => answers }
+  new StillOwner(home, refuse, stop, () => [{ giveBack }])
   for (let look = 0; look < 20; look++) {
+    if (look < commits) home.batch += 1
     vi.advanceTimersByTime(250)
     await settled()
   }
-  expect(giveBack.mock.calls.length > 0).toBe(!answers)
+  expect(giveBack.mock.calls.length === 0).toBe(stay)
 })
 
 const missing = serverMissing('postgres')
@@ -156,6 +162,36 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
     create trigger crowded before insert or update on headrace.headrace_node execute function crowded()`)
     await pause(3_500)
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 1 } })
+    expect(giveBack).not.toHaveBeenCalled()
+  })
+
+  it('keeps them while its batches have the one session that is left', async () => {
+    const url = await database()
+    const [client, own] = [await connected(url), new URL(url)]
+    const role = `owner_of_${own.pathname.slice(1)}`
+    await client.query(`create role ${role} login in role ${own.username}`)
+    own.username = role
+    const work = command('work', {
+      input: z.object({ endsOthers: z.boolean() }),
+      key: () => 'one',
+      databases: { counters: postgres('counters', { url: own.href }) },
+      async run({ input, databases }) {
+        await pause(100)
+        if (!input.endsOthers) return accept(null)
+        await client.query(`alter role ${role} connection limit 0`)
+        const [self] = await databases.counters.sql`select pg_backend_pid() as pid`
+        await client.query('select pg_terminate_backend(pid) from pg_stat_activity where usename = $1 and pid <> $2', [role, self?.['pid']])
+        return accept(null)
+      },
+    })
+    const queue = postgresQueue({ url: await newDatabase('postgres') })
+    const { app } = await started({
+      app: defineApp({ name: 'crowded', commands: [work], queue, queuePartitions: 1, batchCommandsMax: 1, stopTimeoutMs: 1_000 }),
+    })
+    const giveBack = vi.spyOn(CommandPartition.prototype, 'giveBack')
+    onTestFinished(() => giveBack.mockRestore())
+    const outcomes = await Promise.all(Array.from({ length: 35 }, (_, n) => app.submit(work, { endsOthers: n === 0 })))
+    expect(outcomes.filter(({ status }) => status !== 'committed')).toEqual([])
     expect(giveBack).not.toHaveBeenCalled()
   })
 })

@@ -9,8 +9,8 @@
  *   wait before they take the place of an owner. Else the next one gets nothing.
  *
  * Home may answer though no sign of life gets there, as when the server takes no
- * more sessions. Then the partitions stay, as long as home names this owner in a
- * session that may write.
+ * more sessions. Then the partitions stay, as long as this owner commits, or home
+ * names it in a session that may write.
  */
 import type { Home } from '../../home/contract.ts'
 import { pause } from '../../std/backoff.ts'
@@ -27,22 +27,25 @@ const missedMax = 8
 const readMsMax = 1_000
 
 export class StillOwner {
-  readonly #home: Pick<Home, 'isOwned'>
+  readonly #home: Pick<Home, 'isOwned' | 'batch'>
   readonly #lookForNext: () => Promise<void>
   readonly #life: Lifetime
   readonly #partitions: () => readonly Pick<CommandPartition, 'giveBack'>[]
   /** Looks that were due since home has answered last. No clock: this process may have stood still. */
   #missed = 0
+  /** Of home, when the last look was due. */
+  #batch: number | undefined
   readonly #confirmations = new Rounds(() => this.#confirm())
 
   /** `lookForNext` is that of `OwnerParts`; `life` is over when this owner ends. */
   constructor(
-    home: Pick<Home, 'isOwned'>,
+    home: Pick<Home, 'isOwned' | 'batch'>,
     lookForNext: () => Promise<void>,
     life: Lifetime,
     partitions: () => readonly Pick<CommandPartition, 'giveBack'>[],
   ) {
     this.#home = home
+    this.#batch = home.batch
     this.#lookForNext = lookForNext
     this.#life = life
     this.#partitions = partitions
@@ -55,6 +58,9 @@ export class StillOwner {
   }
 
   #due(): void {
+    // A commit is an answer too: the batches may have the only session.
+    if (this.#home.batch !== this.#batch) this.#missed = 0
+    this.#batch = this.#home.batch
     this.#missed += 1
     // Each time: a lease may have been on its way.
     if (this.isSilent) for (const partition of this.#partitions()) partition.giveBack()
