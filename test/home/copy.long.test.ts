@@ -44,17 +44,18 @@ const whyNoTrace = whyNoStrace()
 describe.skipIf(whyNoTrace !== null)(`a backup beside an app${because(whyNoTrace)}`, () => {
   // The file is read, and its copy is written; that is summed through the cache if it can stay there for the check.
   test.for([
-    { freeBytes: 1e9, passes: 2 },
-    { freeBytes: 1e7, passes: 3 },
+    { freeBytes: 1e9, inContainer: 1e9, passes: 2 },
+    { freeBytes: 1e7, inContainer: 1e9, passes: 3 },
+    { freeBytes: 1e9, inContainer: 1e7, passes: 3 },
   ])(
     'gives way to it, passes the cache, leaves a megabyte unsynced at most, and sums as sha256sum does: %o',
-    async ({ freeBytes, passes }) => {
+    async ({ freeBytes, inContainer, passes }) => {
       const run = promisify(execFile)
       const [dataDir, copy, record] = [newFolder(), join(newFolder(), 'backup'), join(newFolder(), 'calls')]
       await openOn(dataDir, ['left'])
       tamper(dataDir, 'left', "insert into item values ('big', 0, randomblob(8000000)); pragma wal_checkpoint(truncate)")
       const traced = ['-f', '-qq', '-y', '-s0', '-o', record, '-e', 'trace=openat,pread64,pwrite64,fsync,fdatasync,setpriority']
-      const memory = `data:text/javascript,import os from 'node:os'; os.freemem = () => ${freeBytes}; (await import('node:module')).syncBuiltinESMExports()`
+      const memory = `data:text/javascript,import os from 'node:os'; os.freemem = () => ${freeBytes}; process.availableMemory = () => ${inContainer}; (await import('node:module')).syncBuiltinESMExports()`
       await run('strace', [...traced, process.execPath, '--import', memory, main, 'backup', copy, '--data', dataDir])
       const calls = readFileSync(record, 'utf8').split('\n')
       const ofCopy = calls.filter((call) => /(pwrite64|sync)\(.*unfinished-\w+\/left\.sqlite>/.test(call)).join('\n')

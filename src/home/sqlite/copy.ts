@@ -13,13 +13,13 @@
  */
 import { createHash } from 'node:crypto'
 import { renameSync, rmSync, statSync } from 'node:fs'
-import { freemem } from 'node:os'
 import { basename, dirname, join, resolve } from 'node:path'
 import { openToRead } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { pause } from '../../std/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { freeMemoryBytes } from '../../std/machine.ts'
 import { makeFolder, makeTemporaryFolder, writeFile } from '../../std/private-files.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import type { HomeCounts } from '../contract.ts'
@@ -214,7 +214,7 @@ async function sumsOf(copies: readonly FileOptions[], runs: boolean, onProgress:
   const sizes = copies.map(({ path }) => statSync(path).size)
   const count = countBytes(onProgress, 'summing', sizes)
   // What can stay in the cache is brought there in its order: SQLite's check would read it page by page.
-  const canStay = sizes.reduce((sum, size) => sum + size) < freemem() / 2
+  const canStay = sizes.reduce((sum, size) => sum + size) < freeMemoryBytes() / 2
   let text = ''
   for (const { path } of copies) {
     const hash = createHash('sha256')
