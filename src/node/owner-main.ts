@@ -109,9 +109,7 @@ const inheritMsMax = 1_000
 const inheritPauseMs = 64
 
 function patiently(open: OpenHome): OpenHome {
-  return (options) => {
-    const deadline = performance.now() + inheritMsMax
-    const passes = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'data-in-use' && performance.now() <= deadline
-    return insist(() => open(options), { passes, signal: options.stopping, baseMs: inheritPauseMs, maxMs: inheritPauseMs })
-  }
+  const passes = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'data-in-use'
+  const how = { passes, patienceMs: inheritMsMax, baseMs: inheritPauseMs, maxMs: inheritPauseMs }
+  return (options) => insist(() => open(options), { ...how, signal: options.stopping })
 }
