@@ -113,6 +113,15 @@ it.each([
   expect(giveBack.mock.calls.length === 0).toBe(stay)
 })
 
+/** A role for one owner, so that its sessions alone can be limited and ended. `client` is not of that role. */
+async function withOwnRole(url: string) {
+  const [client, own] = [await connected(url), new URL(url)]
+  const role = `owner_of_${own.pathname.slice(1)}`
+  await client.query(`create role ${role} login in role ${own.username}`)
+  own.username = role
+  return { client, role, ownUrl: own.href }
+}
+
 const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`an owner whose signs of life do not get to home${because(missing)}`, () => {
   it.each(['hold', 'cut'] as const)('leaves what waits to the next one when it has lost its way there: %s', async (fault) => {
@@ -137,12 +146,9 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
     'leaves it as well when its sessions can write nothing: %s',
     async (change) => {
       const [url, queueUrl] = [await database(), await newDatabase('postgres')]
-      const [client, own] = [await connected(url), new URL(url)]
-      const role = `owner_of_${own.pathname.slice(1)}`
-      await client.query(`create role ${role} login in role ${own.username}`)
-      own.username = role
+      const { client, role, ownUrl } = await withOwnRole(url)
       const options = () => ({ queue: postgresQueue({ url: queueUrl }), queuePartitions: 1, stopTimeoutMs: 1_000 })
-      await started(countingApp(own.href, { ...options(), nodeName: 'a' }))
+      await started(countingApp(ownUrl, { ...options(), nodeName: 'a' }))
       const { app, add } = await started(countingApp(url, { ...options(), nodeName: 'b' }))
       await app.submit(add, { id: 'one' })
       await client.query(`alter role ${role} ${change}`)
@@ -166,15 +172,11 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
   })
 
   it('keeps them while its batches have the one session that is left', async () => {
-    const url = await database()
-    const [client, own] = [await connected(url), new URL(url)]
-    const role = `owner_of_${own.pathname.slice(1)}`
-    await client.query(`create role ${role} login in role ${own.username}`)
-    own.username = role
+    const { client, role, ownUrl } = await withOwnRole(await database())
     const work = command('work', {
       input: z.object({ endsOthers: z.boolean() }),
       key: () => 'one',
-      databases: { counters: postgres('counters', { url: own.href }) },
+      databases: { counters: postgres('counters', { url: ownUrl }) },
       async run({ input, databases }) {
         await pause(100)
         if (!input.endsOthers) return accept(null)
