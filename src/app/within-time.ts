@@ -3,15 +3,15 @@ import { HeadraceError } from '../std/errors.ts'
 import { isThenable } from '../std/thenable.ts'
 import { within } from '../std/within.ts'
 
-/** Runs `action` and waits at most `ms` for it; its signal aborts when the time is up. Throws 'handler-timeout'. */
+/** Runs `action` and waits at most `ms` for it; its signal aborts when the time is up, and is made only when it is read. Throws 'handler-timeout'. */
 export async function withinTime<T>(
   what: string,
   ms: number,
-  action: (signal: AbortSignal) => Promise<T> | T,
+  action: (limit: { readonly signal: AbortSignal }) => Promise<T> | T,
   code: 'handler-timeout' | 'query-timeout' = 'handler-timeout',
 ): Promise<T> {
   const control = new AbortController()
-  const running = action(control.signal)
+  const running = action(control)
   if (!isThenable(running)) return running
   // A thenable of the app, such as a query that runs when it is awaited, may have nothing else of a promise.
   return within(Promise.resolve(running), ms, () => {

@@ -11,6 +11,7 @@
  *   where each bucket begins, and the last one ends | entries | slots: rest + 1, place
  */
 export const restBits = 30
+const restEnd = 2 ** restBits
 const spareBits = 32 - restBits
 const bucketEntriesMax = 16
 /** New entries that always fit, and their share of a large part at most. */
@@ -163,7 +164,7 @@ export class Part {
   }
 
   #firstSlot(rest: number): number {
-    return this.#slotsAt + Math.floor((rest / 2 ** restBits) * this.#slots) * 2
+    return this.#slotsAt + Math.floor((rest / restEnd) * this.#slots) * 2
   }
 
   #nextSlot(at: number): number {

@@ -1,7 +1,7 @@
 /**
  * Counters and histograms for what happens with every command.
  *
- * A series is found by one lookup in a map, and an observation is a few
+ * A series is found by one lookup for each label, with no text to build and hash, and an observation is a few
  * additions: about a tenth of what a general metrics client takes, which
  * shows at tens of thousands of commands a second. They speak to a registry
  * of prom-client through the one method that it calls.
@@ -19,12 +19,21 @@ interface Sample {
   readonly value: number
 }
 
+/** The series with some first label values, by their next one. */
+interface Branch<Series> {
+  series: Series | null
+  readonly next: Map<string, Branch<Series>>
+}
+
+const newBranch = <Series>(): Branch<Series> => ({ series: null, next: new Map() })
+
 abstract class Family<Series> {
   readonly name: string
   readonly help: string
   readonly labelNames: readonly string[]
   abstract readonly type: 'counter' | 'histogram'
-  readonly #series = new Map<string, { readonly labels: Readonly<Record<string, string>>; readonly series: Series }>()
+  #all: { readonly labels: Readonly<Record<string, string>>; readonly series: Series }[] = []
+  #root = newBranch<Series>()
 
   constructor(registry: Registry, name: string, help: string, labelNames: readonly string[]) {
     this.name = name
@@ -37,25 +46,34 @@ abstract class Family<Series> {
   protected abstract samples(labels: Readonly<Record<string, string>>, series: Series): Sample[]
 
   protected find(labels: readonly string[]): Series {
-    const key = labels.length === 1 ? (labels[0] as string) : labels.join('\n')
-    return this.#series.get(key)?.series ?? this.#add(key, labels)
+    let branch: Branch<Series> | undefined = this.#root
+    for (const value of labels) branch = branch?.next.get(value)
+    return branch?.series ?? this.#add(labels)
   }
 
-  #add(key: string, values: readonly string[]): Series {
-    if (this.#series.size >= seriesMax && values.some((value) => value !== 'other')) return this.find(values.map(() => 'other'))
+  #add(values: readonly string[]): Series {
+    if (this.#all.length >= seriesMax && values.some((value) => value !== 'other')) return this.find(values.map(() => 'other'))
     const series = this.create()
-    this.#series.set(key, { labels: Object.fromEntries(this.labelNames.map((name, index) => [name, values[index] ?? ''])), series })
+    let branch = this.#root
+    for (const value of values) {
+      const next = branch.next.get(value) ?? newBranch()
+      branch.next.set(value, next)
+      branch = next
+    }
+    branch.series = series
+    this.#all.push({ labels: Object.fromEntries(this.labelNames.map((name, index) => [name, values[index] ?? ''])), series })
     return series
   }
 
   /** What a registry asks for. */
   async get(): Promise<{ name: string; help: string; type: string; aggregator: string; values: Sample[] }> {
-    const values = [...this.#series.values()].flatMap(({ labels, series }) => this.samples(labels, series))
+    const values = this.#all.flatMap(({ labels, series }) => this.samples(labels, series))
     return { name: this.name, help: this.help, type: this.type, aggregator: 'sum', values }
   }
 
   reset(): void {
-    this.#series.clear()
+    this.#all = []
+    this.#root = newBranch()
   }
 }
 

@@ -55,10 +55,11 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
   context.violations.batchBegins()
   const blocked = new Set<string>()
   const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (!due && context.waiting.isBlocked(entry.key))
-  const hopeless = commands.flatMap((command) => {
+  const hopeless: Judged[] = []
+  for (const command of commands) {
     const error = hopelessSuspect(command)
-    return error === null ? [] : [judge(command, error, context.limits)]
-  })
+    if (error !== null) hopeless.push(judge(command, error, context.limits))
+  }
   const whole: Whole = { context, mustWait, blocked, aside: new Set(), kept: new Map() }
   await applyPart(whole, without(commands, hopeless), hopeless, new Outage(context))
 }

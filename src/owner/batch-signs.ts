@@ -29,8 +29,8 @@ export class BatchSigns {
 
   begins(commands: readonly Command[], ms: number): void {
     if (this.#watch === null) return
-    const callers = commands.flatMap(({ caller }) => (caller === null ? [] : [caller]))
-    const positions = commands.flatMap(({ inHome, entry }) => (inHome ? [entry.position] : []))
+    const callers = commands.map(({ caller }) => caller).filter((caller) => caller !== null)
+    const positions = commands.filter(({ inHome }) => inHome).map(({ entry }) => entry.position)
     this.#givenMs = ms
     this.#watch.begins(callers, positions, ms)
     this.#signedAt = performance.now()

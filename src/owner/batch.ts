@@ -134,7 +134,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
       invalidated: work.invalidated,
       events: record.events.length,
       committed,
-      times: { ...work.times, commitMs: performance.now() - committing },
+      times: { commitMs: performance.now() - committing, ...work.times },
     }
   } catch (error) {
     const { failure } = batch
@@ -220,7 +220,8 @@ async function inputsOf(
       failures.push({ command, error })
     }
   }
-  await Promise.all(commands.flatMap((command) => (command.checked === null ? checkAgain(command) : [])))
+  const unchecked = commands.filter(({ checked }) => checked === null)
+  if (unchecked.length > 0) await Promise.all(unchecked.map(checkAgain))
   if (failures.length > 0) throw new Culprits(failures)
   return { checkedAgain: inputs, kept }
 }

@@ -17,5 +17,6 @@ export function answerLimit(ms: number, late: (readUntil: number) => void): () =
   let timer = setTimeout(() => {
     timer = setTimeout(read, Math.max(0, Math.min(performance.now() - dueAt, ms)))
   }, ms)
-  return () => clearTimeout(timer)
+  // Without `unref`, Node drops its list of the timers of this length with the last one, and makes it anew for the next.
+  return () => clearTimeout(timer.unref())
 }

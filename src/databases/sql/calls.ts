@@ -18,7 +18,7 @@ import type {
   UpsertOptions,
 } from '../contract.ts'
 
-/** `Rows`: how the engine carries rows; SQLite packs them, since they cross threads. */
+/** `Rows`: how the engine carries rows; SQLite packs them (`sqlite/rows.ts`). */
 export type Verb<Rows = readonly Row[]> = SqlVerb | TableVerb<Rows>
 
 export interface SqlVerb extends Template<SqlParameter> {
@@ -50,8 +50,11 @@ export function readerOf(run: Run): ReadDatabase {
 export function databaseOf(run: Run): Database {
   const write = (rows: readonly unknown[], verb: Verb): Promise<number> =>
     rows.length === 0 ? Promise.resolve(0) : (mayBeLeft(run(verb)) as Promise<number>)
+  const { sql, run: runCompiled, selectIn } = readsOf(run, true)
   return {
-    ...readsOf(run, true),
+    sql,
+    run: runCompiled,
+    selectIn,
     insertMany(table: string, rows: readonly Row[], options: Inserting = {}) {
       const verb: Verb = { verb: 'insertMany', table, rows, options }
       return options.returning === undefined ? write(rows, verb) : returned(run, verb)

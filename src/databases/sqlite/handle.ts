@@ -1,4 +1,4 @@
-/** A SQLite database as an app sees it. Rows go packed, since the file may be on another thread. */
+/** A SQLite database as an app sees it. Rows are packed on their way in, and made plain objects on their way out. */
 import type { Database, ReadDatabase, Row } from '../contract.ts'
 import { databaseOf, readerOf, type Verb as UnpackedVerb } from '../sql/calls.ts'
 import { type RowSet, rowSetOf, rowsIn } from './rows.ts'

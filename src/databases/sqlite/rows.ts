@@ -1,7 +1,4 @@
-/**
- * Rows as they cross between threads: the names of the columns once, then the
- * values row by row in one flat list. Objects cost three times as much to copy.
- */
+/** Rows as statements bind them: the names of the columns once, then the values row by row in one flat list. */
 import type { Row, SqlValue } from '../contract.ts'
 
 export interface RowSet {

@@ -28,7 +28,7 @@ import { isLarge, OldKeys, operandsOf } from './large-numbers.ts'
 import { type RowSet, rowSetOf } from './rows.ts'
 import { predicatesOf, TableKeys } from './table-keys.ts'
 
-/** A call with its arguments, as it crosses from one thread to the other. */
+/** A call with its arguments, whose rows are packed. */
 export type Verb = VerbOf<RowSet>
 
 /** Prepared statements kept per connection; the one unused for longest goes first. */

@@ -33,6 +33,9 @@ import { type SideBatch, SideFiles } from './side-files.ts'
 const redoBytesMax = 16 * 1024 ** 2
 const catchUpPauseMsMax = 1_000
 
+/** What a commit may change in the mark, beside its number and the clock. */
+type MarkChange = Partial<Pick<Mark, 'position' | 'open' | 'tried'>>
+
 /** The files of an app, open to write. */
 export interface HomeFiles {
   readonly file: AppFile
@@ -182,12 +185,12 @@ export class Commits {
   }
 
   /** One commit of its own. */
-  write<T>(action: () => T, change: Partial<Mark> = {}): Promise<T> {
+  write<T>(action: () => T, change: MarkChange = {}): Promise<T> {
     return this.inTurn(() => this.writeInTurn(action, change))
   }
 
   /** The same, for who has the turn already. */
-  async writeInTurn<T>(action: () => T, change: Partial<Mark> = {}): Promise<T> {
+  async writeInTurn<T>(action: () => T, change: MarkChange = {}): Promise<T> {
     await this.#file.begin()
     return this.#decide(action, change)
   }
@@ -206,13 +209,13 @@ export class Commits {
   }
 
   /** Ends the open transaction of home: what `action` does is on disk when this returns, or nothing of it is true. */
-  #decide<T>(action: (batch: number) => T, change: Partial<Mark> = {}): T {
+  #decide<T>(action: (batch: number) => T, change: MarkChange = {}): T {
     const batch = (this.#file.mark as Mark).batch + 1
     // A statement of Headrace that fails is nobody's fault; the commit itself may fail by a deferred constraint of the app.
     let errorOf = ownError
     try {
       const result = action(batch)
-      moveMark(this.#file, { ...change, batch, openMs: this.openMs })
+      moveMark(this.#file, { batch, openMs: this.openMs, ...change })
       crashPoint('commit.inside-decision')
       errorOf = sqliteError
       this.#file.commit()
