@@ -79,6 +79,8 @@ export class LinkClient implements Link {
   /** By number, in the order in which they were given. */
   readonly #waiting = new Numbered<Sent>()
   #frames = new FrameWriter()
+  /** Outcomes that came in this turn of the event loop, and are told at its end. */
+  readonly #settled: { readonly caller: Caller; readonly outcome: Settled }[] = []
   #units = 0
   #number = 0
   #state: LinkState = 'starting'
@@ -158,6 +160,7 @@ export class LinkClient implements Link {
     clearTimeout(this.#losing)
     this.#line.close()
     this.#described.reject(reason)
+    this.#tellSettled()
     this.#failAll(reason.code === 'owner-changed' ? reason : new HeadraceError('outcome-unknown'), reason)
   }
 
@@ -264,14 +267,22 @@ export class LinkClient implements Link {
     }
   }
 
-  /** Writes once a turn of the event loop: what one turn has read from many callers goes out together. */
+  /**
+   * Writes once a turn of the event loop: what one turn has read from many callers goes out together.
+   * Outcomes are told after that, so that the owner has its next batch while a socket is written for each.
+   */
   #schedule(): void {
     if (this.#flushing) return
     this.#flushing = true
     setImmediate(() => {
       this.#flushing = false
       if (this.#state === 'owned' && !this.#frames.empty) this.#line.write(this.#frames.take())
+      this.#tellSettled()
     })
+  }
+
+  #tellSettled(): void {
+    for (const { caller, outcome } of this.#settled.splice(0)) caller.settled(outcome)
   }
 
   #askForLife(at = performance.now()): boolean {
@@ -326,7 +337,10 @@ export class LinkClient implements Link {
       const body = frame.text()
       if (status === undefined) throw broken('an outcome without a status')
       const waiting = this.#remove(number)
-      if (waiting instanceof SentCommand) waiting.caller.settled({ status, body })
+      if (waiting instanceof SentCommand) {
+        this.#settled.push({ caller: waiting.caller, outcome: { status, body } })
+        this.#schedule()
+      }
     } else if (kind === toEdge.answered) {
       const number = frame.number()
       const text = frame.text()

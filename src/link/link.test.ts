@@ -199,6 +199,47 @@ describe.each([
   })
 })
 
+describe('an outcome that an edge has read', () => {
+  /** `beside` runs in the turn in which the edge reads the outcome of its first command. */
+  async function answered(caller: Caller, beside: (link: LinkClient, socket: Socket) => void): Promise<void> {
+    const { link: owner, taken, arrived } = testOwner()
+    const path = temporaryPath()
+    await serve(owner, path)
+    const socket = connect(path)
+    const link = client(path, { connect: () => socket })
+    await link.describe()
+    link.take(command('first'), caller)
+    await arrived(1)
+    // Behind the sign of life that follows a greeting.
+    await link.ask({ query: 'q', input: '{}', tenant: 't', caller: '' })
+    const read = once(socket, 'data')
+    socket.once('data', () => beside(link, socket))
+    taken[0]?.caller.settled({ status: 'committed', body: '{}' })
+    await read
+  }
+
+  test('is told after the commands of that turn have left for the owner', async () => {
+    const written = deferred<number>()
+    let bytesSince = (): number => 0
+    await answered({ ...listener(), settled: () => written.resolve(bytesSince()) }, (link, socket) => {
+      const before = socket.bytesWritten
+      bytesSince = () => socket.bytesWritten - before
+      link.take(command('next'), listener())
+    })
+    expect(await written.promise).toBeGreaterThan(0)
+  })
+
+  test('is told once, and before `close` returns', async () => {
+    const heard: string[] = []
+    await answered({ ...listener(), settled: ({ status }) => heard.push(status), refused: ({ code }) => heard.push(code) }, (link) => {
+      link.close()
+      heard.push('closed')
+    })
+    await new Promise(setImmediate)
+    expect(heard).toEqual(['committed', 'closed'])
+  })
+})
+
 describe('when an owner goes', () => {
   test('the next one gets what was not answered, in its order, and knows what was in the batch', async () => {
     const path = temporaryPath()

@@ -33,6 +33,15 @@ it('remembers a message that has ended an owner when another one ends the next',
   expect([1, 2, 3].map((number) => verdict(7, number))).toEqual(['guilty', 'guilty', null])
 })
 
+it('sends the outcomes of a batch when it has ended, and does not leave them behind the checks of the next inputs', () => {
+  const { watch } = watched()
+  const flush = vi.fn()
+  watch.begins([], [], 500)
+  watch.flushing(flush)
+  watch.ended()
+  expect(flush).toHaveBeenCalledOnce()
+})
+
 it('owes a sign from its first check on', () => {
   const { watch, check } = watched()
   watch.checks(7, [1])

@@ -108,7 +108,7 @@ export class OwnerWatch implements BatchWatch, CheckWatch {
     this.checked()
   }
 
-  /** Sends answers that must not wait for a batch. */
+  /** Sends answers that must not wait: before a batch, and after it. */
   flushing(flush: () => void): void {
     this.#flush = flush
   }
@@ -132,7 +132,9 @@ export class OwnerWatch implements BatchWatch, CheckWatch {
     this.#batch.say(phases.keeping)
   }
 
+  /** Outcomes leave before the next inputs are checked: meanwhile the edge answers its callers. */
   ended(): void {
+    this.#flush()
     this.#batch.say(phases.idle)
   }
 
