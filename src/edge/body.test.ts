@@ -1,8 +1,9 @@
 import fc from 'fast-check'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { utf8Of } from '../std/encoding.ts'
 import { HeadraceError } from '../std/errors.ts'
-import { jsonDepth } from '../std/json.ts'
-import { parseBody, tooDeep } from './body.ts'
+import { jsonDepth, jsonText } from '../std/json.ts'
+import { bodyText, parseBody, tooDeep } from './body.ts'
 
 function codeOf(body: string | Buffer, depthMax = 32): string {
   try {
@@ -20,6 +21,52 @@ test('any JSON value without forbidden keys comes through unchanged', () => {
       expect(parseBody(Buffer.from(text), 1_000)).toEqual(JSON.parse(text))
     }),
   )
+})
+
+describe('the text of a body', () => {
+  /** The value that the owner will find in it, or the refusal. */
+  const endOf = (text: () => string): unknown => {
+    try {
+      return { value: JSON.parse(text()) }
+    } catch (error) {
+      return HeadraceError.is(error) ? error.message : error
+    }
+  }
+
+  test('means the same, and is refused alike, whether the body was parsed or only recognised as flat', () => {
+    const name = fc.constantFrom('a', 'b_1', '7', '', '__proto__', 'constructor', 'prototype')
+    const numbers = ['0', '-0', '-12', '01', '1.50', '1e999', '9007199254740993', '9'.repeat(400)]
+    const value = fc.constantFrom(...numbers, 'true', 'null', '""', '"a ,]}"', '"\\""', '"\\"', '"é"', '"\t"', '[]', '{"prototype":1}')
+    const body = fc.array(fc.tuple(name, value), { maxLength: 2 }).map((all) => `{${all.map(([key, text]) => `"${key}":${text}`)}}`)
+    const stray = fc.oneof(
+      fc.constantFrom(...'"\\,:{} \n').map((text) => Buffer.from(text)),
+      fc.uint8Array({ maxLength: 1 }),
+    )
+    const damaged = fc.tuple(body, fc.nat(), fc.nat(1), stray).map(([text, place, cut, bytes]) => {
+      const whole = Buffer.from(text)
+      const at = place % (whole.length + 1)
+      return Buffer.concat([whole.subarray(0, at), bytes, whole.subarray(at + cut)])
+    })
+    fc.assert(
+      fc.property(
+        fc.oneof(
+          body.map((text) => Buffer.from(text)),
+          damaged,
+        ),
+        (bytes) => {
+          expect(endOf(() => bodyText(bytes, 32))).toEqual(endOf(() => jsonText(parseBody(utf8Of(bytes), 32))))
+        },
+      ),
+      { numRuns: 5_000 },
+    )
+  })
+
+  test('is made without a parser when the body is flat', () => {
+    const parse = vi.spyOn(JSON, 'parse')
+    onTestFinished(() => parse.mockRestore())
+    const order = '{"sku":"hot","quantity":12,"gift":false,"note":null}'
+    expect([bodyText(Buffer.from(order), 32), parse.mock.calls.length]).toEqual([order, 0])
+  })
 })
 
 describe('depth', () => {

@@ -66,9 +66,20 @@ const body: JsonSource = {
   severalRemedy: 'Send one value, or send many commands as application/x-ndjson.',
 }
 
-/** The JSON text of a body, as `jsonText` writes it. Throws as `parseBody` does. */
+const flatBytesMax = 1_024
+const flatMember = /"[A-Za-z]\w*":(?:"[ !#-[\]-~]*"|0|-?[1-9]\d{0,14}|true|false|null)/.source
+/** An object of ASCII texts, whole numbers, booleans and nulls, without white space or escapes. No check has anything to find in it. */
+const flatObject = new RegExp(`^\\{${flatMember}(?:,${flatMember})*\\}$`)
+
+/**
+ * The JSON text of a body, without white space. Throws as `parseBody` does.
+ *
+ * A flat object is only recognised, and parsed once, by the owner. To parse it and write
+ * it again here is a tenth of what an order costs an edge.
+ */
 export function bodyText(bytes: Buffer, depthMax: number): string {
-  return jsonText(parseBody(utf8Of(bytes), depthMax))
+  const text = bytes.length <= flatBytesMax ? bytes.toString('latin1') : ''
+  return flatObject.test(text) ? text : jsonText(parseBody(utf8Of(bytes), depthMax))
 }
 
 /** Parses UTF-8: a body, or a line of one. Throws 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
