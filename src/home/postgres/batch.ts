@@ -24,6 +24,8 @@ export class PostgresBatch implements Batch {
   readonly #parts: BatchParts
   readonly #failures = new Failures()
   readonly #database: Database
+  /** Rejects when the last savepoint was not set: a rollback would go back to the one before it. */
+  #savepoint = Promise.resolve()
   #open = true
 
   constructor(parts: BatchParts) {
@@ -50,12 +52,13 @@ export class PostgresBatch implements Batch {
     return this.#failures.own(this.#parts.branch.waitForRows(ms))
   }
 
-  savepoint(): Promise<void> {
-    return this.#failures.own(this.#parts.branch.savepoint())
+  /** Does not wait for the server: the first statement behind it shares its round trip. A failure is that of the batch, which nothing undoes. */
+  async savepoint(): Promise<void> {
+    this.#savepoint = this.#failures.own(this.#parts.branch.savepoint())
   }
 
   rollbackToSavepoint(): Promise<void> {
-    return this.#failures.undone(this.#parts.branch.rollbackToSavepoint())
+    return this.#failures.undone(this.#savepoint.then(() => this.#parts.branch.rollbackToSavepoint()))
   }
 
   /** Sends nothing: the message of the next savepoint releases this one, and so does the commit. */

@@ -1,0 +1,81 @@
+/** How often a batch waits for PostgreSQL, and what holds where it does not wait. */
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { because } from '../../../test/crash/disk.ts'
+import { PostgresConnection } from '../../connections/postgres/connection.ts'
+import type { Part } from '../../connections/postgres/flight.ts'
+import type { Database } from '../../databases/contract.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import type { Batch } from '../contract.ts'
+import { codeOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
+import { opened, store } from './database-harness.ts'
+
+const missing = serverMissing('postgres')
+
+/** Sees each message before it is sent, and may change it. */
+function onMessage(see: (parts: readonly Part[], connection: PostgresConnection) => readonly Part[]): void {
+  const { flight } = PostgresConnection.prototype
+  const spy = vi.spyOn(PostgresConnection.prototype, 'flight').mockImplementation(function (this: PostgresConnection, parts, ...rest) {
+    return flight.call(this, see(parts, this), ...rest)
+  })
+  onTestFinished(() => spy.mockRestore())
+}
+
+/** Of a batch with a new id, on tables that are known. A message that follows one without an answer shares its round trip. */
+async function roundTrips(work: (batch: Batch, database: Database, id: string) => Promise<unknown>): Promise<number> {
+  const home = await opened((await store()).open())
+  let own: PostgresConnection | null = null
+  let count = 0
+  onMessage((parts, connection) => {
+    if (parts.some(({ text }) => text.startsWith('lock table'))) [own, count] = [connection, 0]
+    if (connection === own && connection.pending === 0) count += 1
+    return parts
+  })
+  for (const position of [1, 2]) {
+    const entry = entryOf(position)
+    const batch = await home.begin(['left'], [entry.id])
+    await work(batch, batch.database('left'), entry.id)
+    await batch.commit(recordOf({ position, outcomes: [outcomeOf(entry)] }))
+  }
+  return count
+}
+
+describe.skipIf(missing !== null)(`a batch on PostgreSQL${because(missing)}`, () => {
+  it('takes four round trips when its reads are called side by side, and its writes', async () => {
+    const count = await roundTrips(async (_, database, id) => {
+      await Promise.all([database.selectIn('item', 'id', [id]), database.selectIn('pair', 'a', [id])])
+      await Promise.all([
+        database.insertMany('item', [{ id, n: 1 }]),
+        database.addMany('item', 'id', [{ id, n: 1 }]),
+        database.sql`insert into pair values (${id}, 1, 1)`,
+      ])
+    })
+    expect(count).toBe(4)
+  })
+
+  it('takes none for a savepoint that a statement follows', async () => {
+    const count = await roundTrips(async (batch, database, id) => {
+      for (const command of ['a', 'b', 'c']) {
+        await batch.savepoint()
+        await database.insertMany('item', [{ id: id + command, n: 1 }])
+        await batch.releaseSavepoint()
+      }
+    })
+    expect(count).toBe(1 + 3 + 1)
+  })
+
+  it('does not go back to the savepoint of the command before, when that of the next one has failed', async () => {
+    const at = await store()
+    const home = await opened(at.open())
+    const batch = await home.begin(['left'], [])
+    const insert = (id: string) => batch.database('left').insertMany('item', [{ id, n: 1 }])
+    await batch.savepoint()
+    await insert('first')
+    await batch.releaseSavepoint()
+    onMessage((parts) => parts.map((part) => (part.text.startsWith('release') ? { ...part, text: 'select 1 / 0' } : part)))
+    await batch.savepoint()
+    expect(await codeOf(insert('second'))).not.toBe('nothing')
+    await expect(batch.rollbackToSavepoint()).rejects.toThrow('division by zero')
+    expect(await codeOf(batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] })))).not.toBe('nothing')
+    expect(await at.sql('select id from item')).toEqual([])
+  })
+})
