@@ -140,8 +140,8 @@ export default bench('embedded', {
       figures: [
         { name: 'a Fastify route that only answers, 64 connections', of: 'answer' },
         { name: 'orders, 64 connections', of: 'orders' },
-        { name: '… over the route that only answers', ratio: ['orders', 'answer'], goal: { atLeast: 0.9 } },
-        { name: '… with 256 connections', ratio: ['ordersMany', 'answerMany'], goal: { atLeast: 1.2 } },
+        { name: '… over the route that only answers', ratio: ['orders', 'answer'], goal: { atLeast: 1 } },
+        { name: '… with 256 connections', ratio: ['ordersMany', 'answerMany'], goal: { atLeast: 1.4 } },
         { name: '… over one transaction an order by hand', ratio: ['orders', 'hand'], goal: { atLeast: 4 } },
         { name: '… over three files', ratio: ['three', 'answer'] },
         { name: '… over three files, 256 connections', ratio: ['threeMany', 'answerMany'] },
@@ -151,7 +151,9 @@ export default bench('embedded', {
         { name: 'transfers, Zipf 1.5, over by hand', ratio: ['transfers', 'handTransfers'], goal: { atLeast: 6 } },
         { name: 'one caller at a time, p50', of: 'alone', take: 'p50Ms', unit: 'ms' },
         { name: '… by hand', of: 'handAlone', take: 'p50Ms', unit: 'ms' },
-        { name: 'NDJSON over single orders', ratio: ['lines', 'orders'], goal: { atLeast: 3 } },
+        { name: '… over by hand', ratio: ['alone', 'handAlone'], take: 'p50Ms', goal: { atMost: 1.5 } },
+        { name: 'NDJSON, 50,000 lines in one request', of: 'lines' },
+        { name: '… over single orders', ratio: ['lines', 'orders'], goal: { atLeast: 3 } },
       ],
     }),
     comparison({

@@ -40,12 +40,15 @@ const headrace = shared(({ directory }) =>
     return { url, pid: child.pid as number, close: () => endChild(child) }
   }),
 )
-const byHand = shared(() =>
-  onPostgres(async (databaseUrl) => {
-    const { child, message } = await forkChild<{ url: string }>('../servers/by-hand.ts', [databaseUrl])
-    return { url: message.url, pid: child.pid as number, close: () => endChild(child) }
-  }),
-)
+const serverByHand = (...args: readonly string[]) =>
+  shared(() =>
+    onPostgres(async (databaseUrl) => {
+      const { child, message } = await forkChild<{ url: string }>('../servers/by-hand.ts', [databaseUrl, ...args])
+      return { url: message.url, pid: child.pid as number, close: () => endChild(child) }
+    }),
+  )
+const byHand = serverByHand()
+const plain = serverByHand('plain')
 
 function requests(server: typeof headrace, connections: number, route = '/commands/order.buy'): Opening {
   return async (workplace) => {
@@ -141,20 +144,27 @@ export default bench('servers', {
   comparisons: [
     comparison({
       unit: 'requests/s',
+      rounds: 7,
       contenders: {
         orders: requests(headrace, 64),
         hand: requests(byHand, 64),
+        plain: requests(plain, 64),
         ordersMany: requests(headrace, 256),
         handMany: requests(byHand, 256),
+        plainMany: requests(plain, 256),
         transfers: requests(headrace, 50, '/commands/money.transfer'),
-        handTransfers: requests(byHand, 50, '/commands/money.transfer'),
+        handTransfers: requests(plain, 50, '/commands/money.transfer'),
         alone: requests(headrace, 1),
         handAlone: requests(byHand, 1),
+        plainAlone: requests(plain, 1),
       },
       figures: [
         { name: 'orders, 64 connections', of: 'orders' },
-        { name: '… over one transaction an order by hand', ratio: ['orders', 'hand'], goal: { atLeast: 6 } },
-        { name: '… with 256 connections', ratio: ['ordersMany', 'handMany'], goal: { atLeast: 10 } },
+        { name: '… over one transaction an order by hand', ratio: ['orders', 'hand'], goal: { atLeast: 15 } },
+        { name: '… with 256 connections', ratio: ['ordersMany', 'handMany'], goal: { atLeast: 25 } },
+        { name: '… over plain statements by hand, one after the other', ratio: ['orders', 'plain'] },
+        { name: '… over those, with 256 connections', ratio: ['ordersMany', 'plainMany'] },
+        { name: 'CPU of an order in the owner, 64 connections', of: 'orders', take: 'ownerUs', unit: 'µs' },
         {
           name: 'transfers, Zipf 1.5, over one transaction each with Drizzle',
           ratio: ['transfers', 'handTransfers'],
@@ -162,6 +172,8 @@ export default bench('servers', {
         },
         { name: 'one caller at a time, p50', of: 'alone', take: 'p50Ms', unit: 'ms' },
         { name: '… by hand', of: 'handAlone', take: 'p50Ms', unit: 'ms' },
+        { name: '… over by hand', ratio: ['alone', 'handAlone'], take: 'p50Ms', goal: { atMost: 2 } },
+        { name: '… over plain statements by hand', ratio: ['alone', 'plainAlone'], take: 'p50Ms' },
       ],
     }),
     comparison({

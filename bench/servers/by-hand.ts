@@ -3,6 +3,9 @@
  * transaction for each request, over 20 connections; orders with the bare driver,
  * transfers with Drizzle. An id that comes again is refused by its primary key.
  * Rows are locked in one order.
+ *
+ * An order is prepared and takes four round trips, as that of the shop does: its reads go
+ * together, and its writes. With the argument `plain`, each statement is parsed and awaited by itself.
  */
 import { eq, inArray, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/node-postgres'
@@ -11,37 +14,46 @@ import { fastify } from 'fastify'
 import pg from 'pg'
 import { price } from '../embedded/shop.ts'
 
-const pool = new pg.Pool({ connectionString: process.argv[2] as string, max: 20 })
+type Statement = readonly [name: string, text: string, values: unknown[]]
 
-async function atOnce(id: string, command: string, work: (client: pg.PoolClient) => Promise<object>): Promise<string> {
-  const client = await pool.connect()
-  try {
-    await client.query('begin')
-    const body = JSON.stringify({ id, command, status: 'committed', result: await work(client) })
-    await client.query('insert into outcome values ($1, $2)', [id, body])
-    await client.query('commit')
-    return body
-  } catch (error) {
-    await client.query('rollback')
-    throw error
-  } finally {
-    client.release()
-  }
+const isPlain = process.argv[3] === 'plain'
+const pool = new pg.Pool({ connectionString: process.argv[2] as string, max: 20, pipeline: !isPlain })
+
+async function send(client: pg.PoolClient, ...statements: readonly Statement[]): Promise<pg.QueryResult[]> {
+  if (!isPlain) return Promise.all(statements.map(([name, text, values]) => client.query({ name, text, values })))
+  const results: pg.QueryResult[] = []
+  for (const [, text, values] of statements) results.push(await client.query(text, values))
+  return results
 }
 
 const server = fastify()
 server.post('/commands/order.buy', async (request, reply) => {
   const id = request.headers['idempotency-key'] as string
   const { sku, buyer, quantity } = request.body as { readonly sku: string; readonly buyer: string; readonly quantity: number }
-  const body = await atOnce(id, 'order.buy', async (client) => {
-    const stock = await client.query('select remaining from stock where sku = $1 for update', [sku])
-    const wallet = await client.query('select balance from wallet where buyer = $1 for update', [buyer])
-    if (stock.rows[0].remaining < quantity || wallet.rows[0].balance < quantity * price) throw new Error('the floor expects plenty')
-    await client.query('update stock set remaining = remaining - $1 where sku = $2', [quantity, sku])
-    await client.query('update wallet set balance = balance - $1 where buyer = $2', [quantity * price, buyer])
-    await client.query('insert into orders (id, sku, buyer, quantity) values ($1, $2, $3, $4)', [id, sku, buyer, quantity])
-    return { order: id }
-  })
+  const body = JSON.stringify({ id, command: 'order.buy', status: 'committed', result: { order: id } })
+  const client = await pool.connect()
+  try {
+    await client.query('begin')
+    const [stock, wallet] = await send(
+      client,
+      ['stock', 'select remaining from stock where sku = $1 for update', [sku]],
+      ['wallet', 'select balance from wallet where buyer = $1 for update', [buyer]],
+    )
+    if (stock?.rows[0].remaining < quantity || wallet?.rows[0].balance < quantity * price) throw new Error('the floor expects plenty')
+    await send(
+      client,
+      ['take', 'update stock set remaining = remaining - $1 where sku = $2', [quantity, sku]],
+      ['pay', 'update wallet set balance = balance - $1 where buyer = $2', [quantity * price, buyer]],
+      ['order', 'insert into orders (id, sku, buyer, quantity) values ($1, $2, $3, $4)', [id, sku, buyer, quantity]],
+      ['outcome', 'insert into outcome values ($1, $2)', [id, body]],
+    )
+    await client.query('commit')
+  } catch (error) {
+    await client.query('rollback')
+    throw error
+  } finally {
+    client.release()
+  }
   return reply.type('application/json').send(body)
 })
 
