@@ -66,6 +66,17 @@ test('calls need no crypto, TextDecoder, URL or Headers, and ids differ even whe
   expect(url).toBe(`${urls}/queries/a?b=c+d`)
 })
 
+test('calls need no more of a timer than its number, and leave none behind', async () => {
+  const timers = new Set<number>()
+  let last = 0
+  afterTest(() => vi.unstubAllGlobals())
+  vi.stubGlobal('setTimeout', () => timers.add(++last) && last)
+  vi.stubGlobal('clearTimeout', (timer: number) => timers.delete(timer))
+  const outcome = await answered({}).client.a({}, { id: '1' })
+  vi.unstubAllGlobals()
+  expect([outcome.status, last > 0, timers.size]).toEqual(['committed', true, 0])
+})
+
 test('replies that break off with their connection are asked for until one is whole', async () => {
   const cut = Object.assign(new Error('socket hang up'), { code: 'ECONNRESET' })
   let asked = 0

@@ -7,6 +7,8 @@
  * `late` gets the moment, on the clock of `performance.now()`, until which all that
  * had come is read: what one limit watches for several, and was due later, may have
  * its answer unread.
+ *
+ * Browsers load this with the client: there a timer is a number.
  */
 export function answerLimit(ms: number, late: (readUntil: number) => void): () => void {
   const dueAt = performance.now() + ms
@@ -17,6 +19,5 @@ export function answerLimit(ms: number, late: (readUntil: number) => void): () =
   let timer = setTimeout(() => {
     timer = setTimeout(read, Math.max(0, Math.min(performance.now() - dueAt, ms)))
   }, ms)
-  // Without `unref`, Node drops its list of the timers of this length with the last one, and makes it anew for the next.
-  return () => clearTimeout(timer.unref())
+  return () => clearTimeout(timer)
 }
