@@ -121,6 +121,20 @@ describe('a run command', () => {
   })
 })
 
+it('save gets what load has noted on a command, beside its result', async () => {
+  const saved: unknown[] = []
+  const priced = command('priced', {
+    input: z.object({}),
+    key: () => 'k',
+    load: async (batch) => void Object.assign(batch[0] as object, { price: 7, result: 'early' }),
+    decide: () => accept('decided'),
+    save: async (_state, accepted) => void saved.push(...accepted),
+  })
+  const app = await started(defineApp({ name: 'priced', commands: [priced], dataDir: temporaryFolder() }))
+  await app.submit(priced, {}, { id: 'one' })
+  expect(saved).toMatchObject([{ id: 'one', price: 7, result: 'decided' }])
+})
+
 describe('commands of both forms', () => {
   it('on one key in one batch take effect in the order they came, in one commit', async () => {
     const n = notes()

@@ -207,11 +207,6 @@ function submittedOf({ entry }: Command, { value, caller }: Given): Submitted<un
   return { input: value, id: callerId(id), key, tenant, caller, position, acceptedAt }
 }
 
-/** Field by field: on Node 20, `{ ...given, result }` takes 2 µs and gives each object a shape of its own, which slows `save`, too. */
-function appliedOf({ input, id, key, tenant, caller, position, acceptedAt }: Submitted<unknown>, result: never): Applied<unknown, never> {
-  return { input, id, key, tenant, caller, position, acceptedAt, result }
-}
-
 /**
  * Applies the commands but for those whose data is refused. Parts run in their order, and
  * each loads what those before it have saved. `expected` spares a try that would fail.
@@ -299,7 +294,8 @@ function decideAll(calls: Calls, { commands, submitted }: Segment, state: unknow
       const decision = checkedDecision(command.entry.command, handlers.decide(state, given.input, given))
       verdicts.push(decision.accepted)
       note(calls, command, given, decision)
-      if (decision.accepted) accepted.push(appliedOf(given, decision.result as never))
+      // On Node 20, `{ ...given, result }` takes five times as long, and gives each object a shape of its own, which slows `save`, too.
+      if (decision.accepted) accepted.push(Object.assign({}, given, { result: decision.result as never }))
     } catch (error) {
       throw new Culprits([{ command, error }])
     }
