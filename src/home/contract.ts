@@ -184,7 +184,7 @@ export interface Batch {
   readonly failure: unknown
   /**
    * Whether a call is under way while its server gives nobody an answer within
-   * `ms`. A home in files has no such calls.
+   * `ms`, or behind a savepoint that has no answer. A home in files has no such calls.
    */
   stalled?(ms: number): Promise<boolean>
   /** As `Branch.waitForRows`, on all databases of the batch. A file has no locks on rows. */

@@ -5,6 +5,7 @@ import { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
 import type { Database } from '../../databases/contract.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { Batch } from '../contract.ts'
 import { codeOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
 import { opened, store } from './database-harness.ts'
@@ -61,6 +62,32 @@ describe.skipIf(missing !== null)(`a batch on PostgreSQL${because(missing)}`, ()
       }
     })
     expect(count).toBe(1 + 3 + 1)
+  })
+
+  it('stands still while its savepoint has no answer, though the server answers others: no command is to blame for that time', async () => {
+    const at = await store()
+    const url = new URL(at.url)
+    const proxy = await TcpProxy.to(Number(url.port))
+    url.port = String(proxy.port)
+    const home = await opened(at.openWith({}, { url: url.href }))
+    onTestFinished(() => proxy.close())
+    const batch = await home.begin(['left'], [])
+    await batch.savepoint()
+    await batch.releaseSavepoint()
+    expect(await batch.stalled?.(5_000)).toBe(false)
+    proxy.forget()
+    await batch.savepoint()
+    expect(await batch.stalled?.(5_000)).toBe(true)
+  })
+
+  it('does not stand still for a slow statement behind its savepoint', async () => {
+    const at = await store()
+    const batch = await (await opened(at.open())).begin(['left'], [])
+    await batch.savepoint()
+    const slow = codeOf(batch.database('left').sql`select pg_sleep(20)`)
+    await expect.poll(() => batch.stalled?.(5_000)).toBe(false)
+    await batch.abort()
+    expect(await slow).not.toBe('nothing')
   })
 
   it('does not go back to the savepoint of the command before, when that of the next one has failed', async () => {

@@ -26,6 +26,8 @@ export class PostgresBatch implements Batch {
   readonly #database: Database
   /** Rejects when the last savepoint was not set: a rollback would go back to the one before it. */
   #savepoint = Promise.resolve()
+  /** While that savepoint has no answer. */
+  #isSetting = false
   #open = true
 
   constructor(parts: BatchParts) {
@@ -39,8 +41,9 @@ export class PostgresBatch implements Batch {
     return this.#failures.first
   }
 
-  stalled(ms: number): Promise<boolean> {
-    return this.#failures.stalled(ms)
+  /** A savepoint is no command's own statement, and is answered before the statements behind it begin. */
+  async stalled(ms: number): Promise<boolean> {
+    return this.#isSetting || this.#failures.stalled(ms)
   }
 
   database(name: string): Database {
@@ -54,7 +57,8 @@ export class PostgresBatch implements Batch {
 
   /** Does not wait for the server: the first statement behind it shares its round trip. A failure is that of the batch, which nothing undoes. */
   async savepoint(): Promise<void> {
-    this.#savepoint = this.#failures.own(this.#parts.branch.savepoint())
+    this.#isSetting = true
+    this.#savepoint = this.#failures.own(this.#parts.branch.savepoint().finally(() => (this.#isSetting = false)))
   }
 
   rollbackToSavepoint(): Promise<void> {
