@@ -13,7 +13,7 @@
 import type { Socket } from 'node:net'
 import type { Limits } from '../app/options.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
-import { detach } from '../std/detach.ts'
+import { detach, tellDefect } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Numbered } from '../std/numbered.ts'
 import {
@@ -282,7 +282,13 @@ export class LinkClient implements Link {
   }
 
   #tellSettled(): void {
-    for (const { caller, outcome } of this.#settled.splice(0)) caller.settled(outcome)
+    for (const { caller, outcome } of this.#settled.splice(0)) {
+      try {
+        caller.settled(outcome)
+      } catch (error) {
+        tellDefect(error)
+      }
+    }
   }
 
   #askForLife(at = performance.now()): boolean {

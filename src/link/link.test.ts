@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { resolveOptions } from '../app/options.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
+import { defectCode } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { LinkClient, type LinkClientOptions } from './client.ts'
@@ -227,6 +228,21 @@ describe('an outcome that an edge has read', () => {
       link.take(command('next'), listener())
     })
     expect(await written.promise).toBeGreaterThan(0)
+  })
+
+  test('whose caller throws is reported as a defect, and the other callers hear all the same', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    cleanups.push(() => warn.mockRestore())
+    const other = listener()
+    const settled = (): never => {
+      throw new Error('the caller is broken')
+    }
+    await answered({ ...listener(), settled }, (link) => {
+      link.take(command('other'), other)
+      link.close()
+    })
+    expect(await other.heard).toMatchObject({ code: 'outcome-unknown' })
+    expect(warn).toHaveBeenCalledWith(expect.stringContaining('the caller is broken'), expect.objectContaining({ code: defectCode }))
   })
 
   test('is told once, and before `close` returns', async () => {
