@@ -24,16 +24,15 @@ test('any JSON value without forbidden keys comes through unchanged', () => {
 })
 
 describe('the text of a body', () => {
-  /** The value that the owner will find in it, or the refusal. */
   const endOf = (text: () => string): unknown => {
     try {
-      return { value: JSON.parse(text()) }
+      return { text: text() }
     } catch (error) {
       return HeadraceError.is(error) ? error.message : error
     }
   }
 
-  test('means the same, and is refused alike, whether the body was parsed or only recognised as flat', () => {
+  test('is the same, and so is a refusal, whether the body was parsed or only recognised as flat', () => {
     const name = fc.constantFrom('a', 'b_1', '7', '', '__proto__', 'constructor', 'prototype')
     const numbers = ['0', '-0', '-12', '01', '1.50', '1e999', '9007199254740993', '9'.repeat(400)]
     const value = fc.constantFrom(...numbers, 'true', 'null', '""', '"a ,]}"', '"\\""', '"\\"', '"é"', '"\t"', '[]', '{"prototype":1}')

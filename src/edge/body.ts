@@ -66,13 +66,18 @@ const body: JsonSource = {
   severalRemedy: 'Send one value, or send many commands as application/x-ndjson.',
 }
 
-const flatBytesMax = 1_024
-const flatMember = /"[A-Za-z]\w*":(?:"[ !#-[\]-~]*"|0|-?[1-9]\d{0,14}|true|false|null)/.source
-/** An object of ASCII texts, whole numbers, booleans and nulls, without white space or escapes. No check has anything to find in it. */
-const flatObject = new RegExp(`^\\{${flatMember}(?:,${flatMember})*\\}$`)
+/** Each name is looked for in the rest of the text. */
+const flatBytesMax = 512
+const flatName = /"([A-Za-z]\w*)":(?!.*"\1":)/.source
+const flatValue = /"[ !#-[\]-~]*"|0|-?[1-9]\d{0,14}|true|false|null/.source
+/**
+ * An object of ASCII texts, whole numbers, booleans and nulls, without white space, escapes or a name
+ * that comes twice. No check has anything to find in it, and `jsonText` would write it as it is.
+ */
+const flatObject = new RegExp(`^\\{(?:${flatName}(?:${flatValue})(?:,(?=")|(?=\\}$)))+\\}$`)
 
 /**
- * The JSON text of a body, without white space. Throws as `parseBody` does.
+ * The JSON text of a body, as `jsonText` writes it. Throws as `parseBody` does.
  *
  * A flat object is only recognised, and parsed once, by the owner. To parse it and write
  * it again here is a tenth of what an order costs an edge.
