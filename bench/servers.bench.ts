@@ -129,7 +129,7 @@ const forgetting: Opening = async ({ quick }) => {
       const client = new pg.Client(url)
       await client.connect()
       const { rows } = await client.query(
-        `select sum(pg_total_relation_size('headrace.headrace_outcome_' || number)) / 1048576 as size from generate_series(0, 2) as number`,
+        `select sum(pg_total_relation_size(oid)) / 1048576 as size from pg_class where relkind = 'r' and relname ~ '^headrace_outcome_[0-9]+$'`,
       )
       await client.end()
       const [, second = 0] = rates
