@@ -5,10 +5,9 @@ import { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
 import type { Database } from '../../databases/contract.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { Batch } from '../contract.ts'
 import { codeOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
-import { opened, store } from './database-harness.ts'
+import { behindProxy, opened, store } from './database-harness.ts'
 
 const missing = serverMissing('postgres')
 
@@ -65,12 +64,7 @@ describe.skipIf(missing !== null)(`a batch on PostgreSQL${because(missing)}`, ()
   })
 
   it('stands still while its savepoint has no answer, though the server answers others: no command is to blame for that time', async () => {
-    const at = await store()
-    const url = new URL(at.url)
-    const proxy = await TcpProxy.to(Number(url.port))
-    url.port = String(proxy.port)
-    const home = await opened(at.openWith({}, { url: url.href }))
-    onTestFinished(() => proxy.close())
+    const { proxy, home } = await behindProxy(await store())
     const batch = await home.begin(['left'], [])
     await batch.savepoint()
     await batch.releaseSavepoint()

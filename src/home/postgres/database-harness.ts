@@ -5,6 +5,7 @@ import { newDatabase } from '../../../test/support/shared-servers.ts'
 import type { Row } from '../../databases/contract.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { PostgresOptions } from '../../databases/postgres/options.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { Home, HomeOptions } from '../contract.ts'
 import type { HomeStore } from '../harness.ts'
 import { openHome, openReaders } from '../open.ts'
@@ -67,4 +68,17 @@ export async function opened(home: Promise<Home>): Promise<Home> {
   const now = await home
   onTestFinished(() => now.close().catch(() => undefined))
   return now
+}
+
+/** Home through a network that can break. */
+export async function behindProxy(
+  at: DatabaseStore,
+  options: Partial<HomeOptions> = {},
+  of: PostgresOptions = {},
+): Promise<{ readonly proxy: TcpProxy; readonly home: Home }> {
+  const proxy = await TcpProxy.to(Number(new URL(at.url).port))
+  onTestFinished(() => proxy.close())
+  const url = new URL(at.url)
+  url.port = String(proxy.port)
+  return { proxy, home: await opened(at.openWith(options, { ...of, url: url.href })) }
 }

@@ -2,33 +2,18 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
-import type { PostgresOptions } from '../../databases/postgres/options.ts'
 import { pause } from '../../std/backoff.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import type { Home, HomeOptions } from '../contract.ts'
+import type { Home } from '../contract.ts'
 import { rowWaitMs } from '../failures.ts'
 import { codeOf, commitOf, entryOf, outcomeOf, recordOf } from '../harness.ts'
-import { type DatabaseStore, opened, store } from './database-harness.ts'
+import { behindProxy, type DatabaseStore, opened, store } from './database-harness.ts'
 import { census, staleSince } from './node-statements.ts'
 import { outcomesById } from './outcome-statements.ts'
 import { moveHome } from './statements.ts'
 import { firstTurns } from './turns.ts'
 
 const missing = serverMissing('postgres')
-
-/** Home through a network that can break. */
-async function behindProxy(
-  at: DatabaseStore,
-  options: Partial<HomeOptions> = {},
-  of: PostgresOptions = {},
-): Promise<{ readonly proxy: TcpProxy; readonly home: Home }> {
-  const proxy = await TcpProxy.to(Number(new URL(at.url).port))
-  onTestFinished(() => proxy.close())
-  const url = new URL(at.url)
-  url.port = String(proxy.port)
-  return { proxy, home: await opened(at.openWith(options, { ...of, url: url.href })) }
-}
 
 /** One command, decided, with a row; resolves when it is true. */
 async function put(home: Home, number: number): Promise<void> {
