@@ -72,7 +72,7 @@ function requests(server: typeof fastify, connections: number, route = '/command
   return async (workplace) => {
     const { url, pid } = await server.enter(workplace)
     const seconds = workplace.quick ? 1 : 4
-    // A busy Node.js accepts one connection in a turn of its event loop: the last of 256 may wait seconds for the bare route.
+    // On slow cores, some of 256 connections wait over two seconds for the bare route.
     const answerSecondsMax = server === fastify ? 10 : 2
     return {
       run: () => load({ url, route, connections, seconds, pid, answerSecondsMax, ...(lines === undefined ? {} : { lines }) }),

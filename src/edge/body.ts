@@ -66,7 +66,7 @@ const body: JsonSource = {
   severalRemedy: 'Send one value, or send many commands as application/x-ndjson.',
 }
 
-/** Each name is looked for in the rest of the text. */
+/** Bounds the work of `flatName`, which looks for each name in the rest of the text. */
 const flatBytesMax = 512
 const flatName = /"([A-Za-z]\w*)":(?!.*"\1":)/.source
 const flatValue = /"[ !#-[\]-~]*"|0|-?[1-9]\d{0,14}|true|false|null/.source

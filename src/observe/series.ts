@@ -1,10 +1,10 @@
 /**
  * Counters and histograms for what happens with every command.
  *
- * A series is found by one lookup for each label, with no text to build and hash, and an observation is a few
- * additions: about a tenth of what a general metrics client takes, which
- * shows at tens of thousands of commands a second. They speak to a registry
- * of prom-client through the one method that it calls.
+ * A series is found by one lookup for each label, with no text to build and hash,
+ * and an observation is a few additions: about a tenth of what a general metrics
+ * client takes, which shows at tens of thousands of commands a second. They speak
+ * to a registry of prom-client through the one method that it calls.
  *
  * The number of series is bounded: past `seriesMax` label values are told
  * as `other`, so that no caller can fill the memory with labels.

@@ -50,6 +50,7 @@ export function readerOf(run: Run): ReadDatabase {
 export function databaseOf(run: Run): Database {
   const write = (rows: readonly unknown[], verb: Verb): Promise<number> =>
     rows.length === 0 ? Promise.resolve(0) : (mayBeLeft(run(verb)) as Promise<number>)
+  // Made for each batch: a spread with further fields is slow on Node 20.
   const { sql, run: runCompiled, selectIn } = readsOf(run, true)
   return {
     sql,
