@@ -13,7 +13,9 @@ interface Program {
   readonly debianPackage: string
 }
 
-const table: Readonly<Record<ServerKind | 'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx' | 'openssl' | 'prometheus', Program>> = {
+type OtherProgram = 'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx' | 'openssl' | 'prometheus' | 'etcd' | 'kcat' | 'java' | 'maven'
+
+const table: Readonly<Record<ServerKind | OtherProgram, Program>> = {
   redis: { programs: ['redis-server'], debianPackage: 'redis-server' },
   postgres: { programs: ['postgres', 'initdb'], debianPackage: 'postgresql' },
   mariadb: { programs: ['mariadbd', 'mariadb-install-db'], debianPackage: 'mariadb-server' },
@@ -25,6 +27,10 @@ const table: Readonly<Record<ServerKind | 'pgbouncer' | 'amqp-publish' | 'haprox
   'amqp-publish': { programs: ['amqp-publish'], debianPackage: 'amqp-tools' },
   'openssl': { programs: ['openssl'], debianPackage: 'openssl' },
   'prometheus': { programs: ['prometheus', 'promtool'], debianPackage: 'prometheus' },
+  'etcd': { programs: ['etcd', 'etcdctl'], debianPackage: 'etcd-server etcd-client' },
+  'kcat': { programs: ['kcat'], debianPackage: 'kcat' },
+  'java': { programs: ['java'], debianPackage: 'default-jre-headless' },
+  'maven': { programs: ['mvn'], debianPackage: 'maven' },
 }
 
 /**
