@@ -1,5 +1,6 @@
 /** Real servers for tests: started on free ports in temporary folders, gone afterwards. */
 export { programMissing, type ServerKind, serverMissing, skipped } from './binaries.ts'
+export { type EtcdCluster, etcdctl, startEtcd, startEtcdCluster } from './etcd.ts'
 export { startMariadb } from './mariadb.ts'
 export { startBalancerProgram } from './balancers.ts'
 export { startMemcached } from './memcached.ts'

@@ -1,0 +1,197 @@
+/**
+ * One HTTP/2 connection to one member, with its login. It has no time limits and repeats
+ * nothing: `connection.ts` does that.
+ *
+ *   connecting ──> open ── retire() ──> retired ── its last user leaves ──> ended
+ *        └──────────┴───── lost, or its owner closes ──────────────────────> ended
+ *
+ * What must hold: a channel that is retired sends nothing more, and every promise of a
+ * channel that has ended is settled. All of them reject with a `Failure`.
+ */
+import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, type IncomingHttpHeaders } from 'node:http2'
+import { connect as connectPlain, type Socket } from 'node:net'
+import { unescape as decoded } from 'node:querystring'
+import { connect as connectSecure } from 'node:tls'
+import { deferred } from '../../std/deferred.ts'
+import type { Lifetime } from '../../std/lifetime.ts'
+import { errorMessage, isInstance } from '../../std/thrown.ts'
+import { answered, Failure, failed, lost, unreachable } from './errors.ts'
+import { logIn, type Request } from './requests.ts'
+import type { Cluster, Member } from './url.ts'
+import { Frames, frame, Message, messageBytesMax } from './wire.ts'
+
+/** What Node may hold for the connection, in megabytes; past it, it refuses streams. */
+const sessionMegabytesMax = (2 * messageBytesMax) / 2 ** 20
+
+export interface Stream {
+  /** Resolves at its end, with null when the status is OK. */
+  readonly ended: Promise<Failure | null>
+  cancel(): void
+}
+
+export class Channel {
+  /** 'etcd at host:port'. */
+  readonly where: string
+  readonly #account: Cluster['account']
+  /** With `hasleader`, a member that is cut off refuses at once and ends its watches, in place of keeping silent. */
+  readonly #headers: Readonly<Record<string, string>>
+  readonly #socket: Socket
+  readonly #session: ClientHttp2Session
+  readonly #opened = deferred<Failure | null>()
+  readonly #disown: () => void
+  #token: Promise<string | null> | null = null
+  #users = 0
+  #isRetired = false
+
+  constructor(member: Member, account: Cluster['account'], owner: Lifetime) {
+    const { host, port, address, tls } = member
+    this.where = `etcd at ${address}`
+    this.#account = account
+    const socket = tls === null ? connectPlain(port, host) : connectSecure(tls)
+    this.#socket = socket
+    this.#session = connect(`${tls === null ? 'http' : 'https'}://localhost`, {
+      createConnection: () => socket,
+      maxSessionMemory: sessionMegabytesMax,
+    })
+    const broken = (said: string): void => {
+      this.#opened.resolve(unreachable(this.where, said, tls !== null))
+      this.#end()
+    }
+    // Only its settings tell how many streams the member takes at once; Node queues the others.
+    this.#session.once('remoteSettings', () => this.#opened.resolve(null))
+    this.#session.on('goaway', () => this.retire())
+    for (const each of [socket, this.#session]) {
+      each.on('error', (error: unknown) => broken(errorMessage(error)))
+      each.on('close', () => broken('it closed the connection'))
+    }
+    this.#headers = { ':method': 'POST', ':authority': address, 'content-type': 'application/grpc', 'te': 'trailers', 'hasleader': 'true' }
+    this.#disown = owner.atClose(() => this.#end())
+  }
+
+  get isRetired(): boolean {
+    return this.#isRetired
+  }
+
+  /** Keeps the channel from ending by `retire` until what it returns is called. */
+  enter(): () => void {
+    this.#users += 1
+    return () => {
+      this.#users -= 1
+      if (this.#isRetired) this.retire()
+    }
+  }
+
+  /** Answers that are on their way may still come. */
+  retire(): void {
+    this.#isRetired = true
+    if (this.#users === 0) this.#end()
+  }
+
+  #end(): void {
+    this.#disown()
+    this.#isRetired = true
+    this.#opened.resolve(lost(this.where))
+    this.#session.destroy()
+    this.#socket.destroy()
+  }
+
+  /** Runs `use` when the channel is open, with the token of its login; null where there is none. */
+  async withToken<T>(use: (token: string | null) => Promise<T>): Promise<T> {
+    this.#token ??= this.#logIn()
+    const asked = this.#token
+    const forget = (): void => {
+      if (this.#token === asked) this.#token = null
+    }
+    const token = await asked.catch((failure: unknown) => {
+      forget()
+      throw failure
+    })
+    if (this.#isRetired) throw lost(this.where)
+    try {
+      return await use(token)
+    } catch (failure) {
+      if (isInstance(failure, Failure) && failure.reason === 'token-expired') forget()
+      throw failure
+    }
+  }
+
+  /** One request, and its one answer. */
+  async ask<Answer>(request: Request<Answer>, token: string | null): Promise<Answer> {
+    const answers: Answer[] = []
+    const failure = await this.#send(request, token, 'end', (answer) => answers.splice(0, 1, answer)).ended
+    if (failure !== null) throw failure
+    if (answers.length === 0) throw lost(this.where)
+    return answers[0] as Answer
+  }
+
+  /** One request, and answers until the stream ends. */
+  listen<Answer>(request: Request<Answer>, token: string | null, hear: (answer: Answer) => void): Stream {
+    return this.#send(request, token, 'write', hear)
+  }
+
+  /** For an error that etcd has put into an answer. */
+  refusal(said: string): Failure {
+    return answered(this.where, 2, said, this.#account !== null)
+  }
+
+  async #logIn(): Promise<string | null> {
+    const failure = await this.#opened.promise
+    if (failure !== null) throw failure
+    if (this.#account === null) return null
+    try {
+      return await this.ask(logIn(this.#account.user, this.#account.password), null)
+    } catch (refusal) {
+      // So that a password can be given to the programs before etcd asks for one.
+      if (isInstance(refusal, Failure) && refusal.reason === 'auth-disabled') return null
+      throw refusal
+    }
+  }
+
+  #send<Answer>(request: Request<Answer>, token: string | null, how: 'end' | 'write', hear: (answer: Answer) => void): Stream {
+    let stream: ClientHttp2Stream
+    try {
+      stream = this.#session.request({ ...this.#headers, ':path': request.path, ...(token === null ? {} : { token }) })
+    } catch {
+      this.retire()
+      return { ended: Promise.resolve(lost(this.where)), cancel: () => {} }
+    }
+    const ended = deferred<Failure | null>()
+    const cancel = (): void => stream.close(constants.NGHTTP2_CANCEL)
+    const end = (failure: Failure | null): void => {
+      ended.resolve(failure)
+      if (failure !== null || how === 'write') cancel()
+    }
+    const readStatus = (headers: IncomingHttpHeaders): void => {
+      if (headers['grpc-status'] === undefined) return
+      const status = Number(headers['grpc-status'])
+      end(status === 0 ? null : answered(this.where, status, decoded(String(headers['grpc-message'] ?? '')), this.#account !== null))
+    }
+    let trailers: IncomingHttpHeaders = {}
+    stream.on('response', (headers) => {
+      trailers = headers
+      const status = Number(headers[':status'])
+      // A proxy in front answers 5xx for a member that is away.
+      if (status >= 500) end(lost(this.where))
+      else if (status !== 200) end(failed(this.where, `it answers with HTTP ${status}. Check that its url names the client port of etcd`))
+    })
+    stream.on('trailers', (headers: IncomingHttpHeaders) => {
+      trailers = headers
+    })
+    const frames = new Frames()
+    stream.on('data', (piece: Buffer) => {
+      try {
+        for (const message of frames.read(piece)) hear(request.read(new Message(message)))
+      } catch (error) {
+        end(failed(this.where, errorMessage(error)))
+      }
+    })
+    // The trailers may be told before the last piece.
+    stream.on('end', () => readStatus(trailers))
+    stream.on('error', () => {})
+    stream.on('close', () => {
+      if (!stream.readableEnded || trailers['grpc-status'] === undefined) ended.resolve(lost(this.where))
+    })
+    stream[how](frame(request.body))
+    return { ended: ended.promise, cancel }
+  }
+}

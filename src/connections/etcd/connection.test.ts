@@ -1,0 +1,93 @@
+import { inspect } from 'node:util'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { nowhere } from '../../../test/support/nowhere.ts'
+import { type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { type EtcdConnection, etcdConnection } from './connection.ts'
+import { mayBeApplied } from './errors.ts'
+import { relayTo } from './relay-harness.ts'
+import { put, transaction } from './requests.ts'
+
+const missing = serverMissing('etcd')
+
+function open(url: string, timeoutMs = 20_000): EtcdConnection {
+  const connection = etcdConnection({ url, timeoutMs })
+  onTestFinished(() => connection.close())
+  return connection
+}
+
+const write = (connection: EtcdConnection, key = 'key') => connection.write('writing', transaction([], [put(key, '')]))
+const failureOf = (call: Promise<unknown>): Promise<unknown> => call.catch((error: unknown) => error)
+
+describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  beforeAll(async () => {
+    server = await startEtcd()
+  })
+  afterAll(() => server.stop())
+
+  async function proxied(): Promise<TcpProxy> {
+    const proxy = await TcpProxy.to(server.port)
+    onTestFinished(() => proxy.close())
+    return proxy
+  }
+
+  it('fails at once where no member listens, names the address, and shows no password', async () => {
+    const from = performance.now()
+    const error = await failureOf(write(open(`etcd://app:s3cret@${nowhere},${nowhere}`, 60_000)))
+    expect(performance.now() - from).toBeLessThan(30_000)
+    expect(error).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining(`etcd at ${nowhere} cannot be reached`) })
+    expect(mayBeApplied(error)).toBe(false)
+    expect(inspect(error, { depth: 9 })).not.toContain('s3cret')
+  })
+
+  it('passes over a member that is dead and one that is silent, and leaves the connection to the silent one', async () => {
+    const proxy = await proxied()
+    const connection = open(`etcd://${nowhere},127.0.0.1:${proxy.port},127.0.0.1:${server.port}`)
+    await write(connection)
+    proxy.hold('down')
+    expect((await write(connection)).answer.succeeded).toBe(true)
+    await expect.poll(() => proxy.connections).toBe(0)
+  })
+
+  it('sends a request again whose answer was lost, and says so', async () => {
+    const relay = await relayTo(server.port)
+    const [catching, writing] = [relay.catch('twice'), write(open(relay.url), 'twice')]
+    ;(await catching).cut()
+    expect((await writing).wasRepeated).toBe(true)
+  })
+
+  it('ends every call at its time limit, also those that wait for their turn, and serves again', async () => {
+    const proxy = await proxied()
+    const connection = open(`etcd://127.0.0.1:${proxy.port}`, 300)
+    proxy.hold()
+    const from = performance.now()
+    const errors = await Promise.all(Array.from({ length: 300 }, () => failureOf(write(connection))))
+    expect(performance.now() - from).toBeLessThan(15_000)
+    for (const error of errors) expect(error).toMatchObject({ code: expect.stringMatching(/^engine-(timeout|unavailable)$/) })
+    expect(errors[0]).toMatchObject({ code: 'engine-timeout', details: { mayBeApplied: false } })
+    proxy.heal()
+    await expect.poll(() => failureOf(write(connection))).toHaveProperty('answer')
+  })
+
+  it('ends a call at close(), and tells that it may have been applied', async () => {
+    const relay = await relayTo(server.port)
+    const connection = open(relay.url)
+    const [catching, writing] = [relay.catch('closing'), failureOf(write(connection, 'closing'))]
+    await catching
+    await connection.close()
+    expect(await writing).toMatchObject({ code: 'engine-unavailable', details: { mayBeApplied: true } })
+    expect(await failureOf(write(connection))).toMatchObject({ code: 'engine-unavailable', details: { mayBeApplied: false } })
+  })
+
+  it('takes a password before etcd asks for one', async () => {
+    expect((await write(open(server.url.replace('//', '//app:s3cret@')))).answer.succeeded).toBe(true)
+  })
+
+  it('never falls back to plain text', async () => {
+    await expect(write(open(`${server.url}?sslmode=require`))).rejects.toMatchObject({
+      code: 'engine-unavailable',
+      message: expect.stringMatching(/ask for no TLS/),
+    })
+  })
+})

@@ -1,0 +1,50 @@
+/** The url of an etcd cluster: `etcd://user:password@host:port,host:port?sslmode=require`. No message shows a part of it. */
+import { unescape as decoded } from 'node:querystring'
+import type { ConnectionOptions } from 'node:tls'
+import { HeadraceError } from '../../std/errors.ts'
+import { serverName, tlsOptions } from '../tls.ts'
+import { readUrl } from '../url.ts'
+
+const defaultPort = 2379
+const membersMax = 16
+
+export interface Member {
+  readonly host: string
+  readonly port: number
+  /** As the url has it, with its port. */
+  readonly address: string
+  /** For `tls.connect`; null for plain text. */
+  readonly tls: ConnectionOptions | null
+}
+
+export interface Cluster {
+  readonly members: readonly Member[]
+  readonly account: { readonly user: string; readonly password: string } | null
+}
+
+const invalid = (why: string): HeadraceError =>
+  new HeadraceError('option-invalid', `The url of etcd ${why}: write etcd://user:password@host:port,host:port.`, {
+    details: { option: 'url' },
+  })
+
+/** By hand: `URL` takes only one host. Throws 'option-invalid', 'option-unknown', and 'engine-refused' for files of TLS. */
+export function parseUrl(given: unknown): Cluster {
+  if (typeof given !== 'string' || !/^\s*etcd:\/\//i.test(given)) throw invalid('must start with etcd://, also for TLS (?sslmode=require)')
+  // What stands before a # in a password would be taken for the address, and shown.
+  if (given.includes('#')) throw invalid('has a #, which is %23 in a password')
+  const { url, tls } = readUrl('etcd', given, { parameters: [] })
+  const [, login, addresses = ''] = /^etcd:\/\/(?:(.*)@)?(.*?)\/?$/is.exec(url) ?? []
+  const members = addresses.split(',').map((written): Member => {
+    const [, name, digits] = /^([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i.exec(written) ?? []
+    const port = Number(digits ?? defaultPort)
+    if (name === undefined || port < 1 || port > 65_535) throw invalid('has a member that is not a host and a port, or has a path')
+    const host = name.replace(/^\[|\]$/g, '')
+    const secure = tls ? tlsOptions('etcd', tls, { host, port, ...serverName(host), ALPNProtocols: ['h2'] }) : null
+    return { host, port, address: `${name}:${port}`, tls: secure }
+  })
+  if (members.length > membersMax) throw invalid(`has more than ${membersMax} members`)
+  if (login === undefined) return { members, account: null }
+  const [user = '', ...password] = login.split(':')
+  if (user === '' || password.length === 0) throw invalid('needs both a user and a password, or neither')
+  return { members, account: { user: decoded(user), password: decoded(password.join(':')) } }
+}

@@ -1,0 +1,141 @@
+/**
+ * The bytes of gRPC: its frames, and as much of protobuf as etcd's messages need.
+ *
+ * What must hold: whatever bytes come, reading them ends, takes no more memory than
+ * `messageBytesMax`, and gives a value or throws 'engine-failed'.
+ */
+import { HeadraceError } from '../../std/errors.ts'
+
+export const messageBytesMax = 32 * 1024 * 1024
+const frameHeadBytes = 5
+const varintBytesMax = 10
+const wireTypes = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const
+const none: Buffer = Buffer.alloc(0)
+
+/** The number of a field, and its value; `undefined` leaves the field out. */
+export type Field = readonly [number, bigint | number | boolean | string | Buffer | undefined]
+
+const unreadable = (what: string): HeadraceError =>
+  new HeadraceError('engine-failed', `An answer of etcd cannot be read: ${what}. Check that its url names the client port of etcd.`)
+
+export function encode(fields: readonly Field[]): Buffer {
+  const parts: Buffer[] = []
+  for (const [number, value] of fields) {
+    if (value === undefined) continue
+    if (typeof value === 'string' || typeof value === 'object') {
+      const bytes = typeof value === 'string' ? Buffer.from(value) : value
+      parts.push(varints(number * 8 + wireTypes.bytes, bytes.length), bytes)
+    } else parts.push(varints(number * 8 + wireTypes.varint, value))
+  }
+  return Buffer.concat(parts)
+}
+
+function varints(...values: readonly (bigint | number | boolean)[]): Buffer {
+  const bytes: number[] = []
+  for (const value of values) {
+    let rest = BigInt.asUintN(64, BigInt(value))
+    for (; rest > 127n; rest >>= 7n) bytes.push(Number(rest & 127n) | 128)
+    bytes.push(Number(rest))
+  }
+  return Buffer.from(bytes)
+}
+
+/** One message, read. A field that is absent, or has another wire type, has its default: 0, or nothing. */
+export class Message {
+  readonly #integers = new Map<number, bigint>()
+  readonly #parts = new Map<number, Buffer[]>()
+
+  constructor(bytes: Buffer) {
+    let at = 0
+    const varint = (): bigint => {
+      let value = 0n
+      for (let index = 0; index < varintBytesMax; index++) {
+        const byte = bytes[at++]
+        if (byte === undefined) throw unreadable('a number is cut off')
+        value |= BigInt(byte & 127) << BigInt(7 * index)
+        if (byte < 128) return value
+      }
+      throw unreadable('a number is too long')
+    }
+    const take = (length: number): Buffer => {
+      if (length > bytes.length - at) throw unreadable('a field is cut off')
+      at += length
+      return bytes.subarray(at - length, at)
+    }
+    while (at < bytes.length) {
+      const tag = varint()
+      const [number, type] = [Number(tag >> 3n), Number(tag & 7n)]
+      if (type === wireTypes.varint) this.#integers.set(number, BigInt.asIntN(64, varint()))
+      else if (type === wireTypes.bytes) {
+        const parts = this.#parts.get(number) ?? []
+        parts.push(take(Number(varint())))
+        this.#parts.set(number, parts)
+      } else if (type === wireTypes.fixed64) take(8)
+      else if (type === wireTypes.fixed32) take(4)
+      else throw unreadable(`a field has the wire type ${type}`)
+    }
+  }
+
+  integer(number: number): bigint {
+    return this.#integers.get(number) ?? 0n
+  }
+
+  flag(number: number): boolean {
+    return this.integer(number) !== 0n
+  }
+
+  bytes(number: number): Buffer {
+    return this.#parts.get(number)?.at(-1) ?? none
+  }
+
+  text(number: number): string {
+    return this.bytes(number).toString()
+  }
+
+  message(number: number): Message {
+    return new Message(this.bytes(number))
+  }
+
+  messages(number: number): Message[] {
+    return (this.#parts.get(number) ?? []).map((part) => new Message(part))
+  }
+}
+
+export function frame(message: Buffer): Buffer {
+  const head = Buffer.alloc(frameHeadBytes)
+  head.writeUInt32BE(message.length, 1)
+  return Buffer.concat([head, message])
+}
+
+/** Finds the messages in the pieces of one stream. */
+export class Frames {
+  #pieces: Buffer[] = []
+  #bytes = 0
+  /** Pieces are joined only when so many bytes are there, so a long message is not copied for each piece. */
+  #wantedBytes = frameHeadBytes
+
+  /** The messages that this piece completes. */
+  read(piece: Buffer): Buffer[] {
+    this.#pieces.push(piece)
+    this.#bytes += piece.length
+    if (this.#bytes < this.#wantedBytes) return []
+    const messages: Buffer[] = []
+    let rest = this.#pieces.length === 1 ? piece : Buffer.concat(this.#pieces)
+    for (;;) {
+      this.#wantedBytes = frameHeadBytes + (rest.length < frameHeadBytes ? 0 : lengthOf(rest))
+      if (rest.length < this.#wantedBytes) break
+      messages.push(rest.subarray(frameHeadBytes, this.#wantedBytes))
+      rest = rest.subarray(this.#wantedBytes)
+    }
+    this.#pieces = rest.length === 0 ? [] : [rest]
+    this.#bytes = rest.length
+    return messages
+  }
+}
+
+function lengthOf(head: Buffer): number {
+  if (head[0] !== 0) throw unreadable('a frame is compressed, or is none of gRPC')
+  const length = head.readUInt32BE(1)
+  if (length > messageBytesMax) throw unreadable(`a message has more than ${messageBytesMax} bytes`)
+  return length
+}
