@@ -48,7 +48,7 @@ const clients = {
   memcached: 'memcache-client',
 }
 
-const engines = ['memory', ...Object.keys(clients)].join('|')
+const engines = ['memory', 'etcd', ...Object.keys(clients)].join('|')
 const contract = String.raw`^src/.*(?:^|[/-])contract\.ts$`
 const test = String.raw`\.(test|test-d)\.ts$`
 /** What only tests import: suites of contracts, and processes that tests start. */

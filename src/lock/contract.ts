@@ -95,7 +95,7 @@ export interface LockStatus {
 }
 
 export interface LockEngine {
-  /** 'memory', 'sqlite', 'redis', 'postgres'. */
+  /** 'memory', 'sqlite', 'redis', 'postgres', 'etcd'. */
   readonly engine: string
   /** Names this client among all clients of the engine: host, process and a random part; no slash. */
   readonly client: string

@@ -7,15 +7,16 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type LockEngine, wholeLimit } from './contract.ts'
+import { etcdLocks } from './etcd/engine.ts'
 import { MemoryLockStore, memoryLocks } from './memory/engine.ts'
 import { postgresLocks } from './postgres/engine.ts'
 import { redisLocks } from './redis/engine.ts'
 import { sqliteLocks } from './sqlite/engine.ts'
 import { createRandom, type Random } from '../std/random.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
-import { type Server, serverMissing, startRedis } from '../testing/servers/index.ts'
+import { type Server, serverMissing, startEtcd, startRedis } from '../testing/servers/index.ts'
 
-const missing = serverMissing('redis') ?? serverMissing('postgres')
+const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')
 const steps = 400
 const clients = 3
 const keys = ['a', 'b']
@@ -112,13 +113,14 @@ async function play(open: () => Promise<LockEngine>, prefix: string, what: reado
 
 describe.skipIf(missing !== null)(`every engine answers as the one in memory${missing === null ? '' : ` (${missing})`}`, () => {
   let redis: Server
+  let etcd: Server
   let database: string
   const directory = mkdtempSync(join(tmpdir(), 'headrace-test-lock-'))
   beforeAll(async () => {
-    ;[redis, database] = await Promise.all([startRedis(), newDatabase('postgres')])
+    ;[redis, etcd, database] = await Promise.all([startRedis(), startEtcd(), newDatabase('postgres')])
   })
   afterAll(async () => {
-    await redis.stop()
+    await Promise.all([redis.stop(), etcd.stop()])
     rmSync(directory, { recursive: true })
   })
 
@@ -126,6 +128,7 @@ describe.skipIf(missing !== null)(`every engine answers as the one in memory${mi
   const engines: Record<string, () => Promise<LockEngine>> = {
     redis: async () => redisLocks({ url: redis.url, timeoutMs: 20_000 }),
     postgres: async () => postgresLocks({ url: database, timeoutMs: 20_000 }),
+    etcd: async () => etcdLocks({ url: etcd.url, timeoutMs: 20_000, clientTtlMs: 60_000 }),
     sqlite: async () => sqliteLocks({ file: join(directory, 'locks.sqlite'), timeoutMs: 20_000 }),
   }
   for (const [name, open] of Object.entries(engines)) {

@@ -8,8 +8,9 @@ import { newDatabase } from '../../test/support/shared-servers.ts'
 import { detach } from '../std/detach.ts'
 import { listen } from '../std/diagnostics.ts'
 import { atEveryStep, type Scene, type Strike } from '../testing/every-step.ts'
-import { serverMissing, startRedis } from '../testing/servers/index.ts'
+import { serverMissing, startEtcd, startRedis } from '../testing/servers/index.ts'
 import type { LockEngine } from './contract.ts'
+import { etcdLocks } from './etcd/engine.ts'
 import { createLocks, type Locks } from './locks.ts'
 import { MemoryLockStore, memoryLocks } from './memory/engine.ts'
 import { postgresLocks } from './postgres/engine.ts'
@@ -27,7 +28,7 @@ function through(url: string, engine: (options: { url: string; timeoutMs: number
   return { port: own, open: (timeoutMs, port = own) => engine({ url: url.replace(`:${own}`, `:${port}`), timeoutMs }) }
 }
 
-const engines: Record<string, { readonly server?: 'redis' | 'postgres'; start(): Promise<Place> | Place }> = {
+const engines: Record<string, { readonly server?: 'redis' | 'postgres' | 'etcd'; start(): Promise<Place> | Place }> = {
   memory: {
     start() {
       const store = new MemoryLockStore()
@@ -53,6 +54,13 @@ const engines: Record<string, { readonly server?: 'redis' | 'postgres'; start():
     },
   },
   postgres: { server: 'postgres', start: async () => through(await newDatabase('postgres'), postgresLocks) },
+  etcd: {
+    server: 'etcd',
+    async start() {
+      const server = await startEtcd()
+      return { ...through(server.url, etcdLocks), stop: () => server.stop() }
+    },
+  },
 }
 
 /** Each is the first call of its locks, which connects. */

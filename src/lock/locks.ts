@@ -52,7 +52,7 @@ export interface Locks {
   close(): Promise<void>
 }
 
-/** Makes locks over an engine: `redisLocks`, `postgresLocks`, `sqliteLocks`, `memoryLocks`. The engine belongs to them from now on. */
+/** Makes locks over an engine: `redisLocks`, `postgresLocks`, `etcdLocks`, `sqliteLocks`, `memoryLocks`. The engine belongs to them from now on. */
 export function createLocks(engine: LockEngine, options: LocksOptions = {}): Locks {
   return new EngineLocks(engine, options)
 }

@@ -1,0 +1,107 @@
+/** Locks on three members of etcd under load, while the leader fails. */
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { leaderFaults } from '../../../test/support/etcd-faults.ts'
+import { rounds } from '../../../test/support/sample.ts'
+import { pause } from '../../std/backoff.ts'
+import { errorMessage } from '../../std/thrown.ts'
+import { isPassing } from '../../std/insist.ts'
+import { type EtcdCluster, type Server, serverMissing, startEtcdCluster } from '../../testing/servers/index.ts'
+import type { Lease } from '../lease.ts'
+import { createLocks, type Locks } from '../locks.ts'
+import { type EtcdLocksOptions, etcdLocks } from './engine.ts'
+
+const missing = serverMissing('etcd')
+const keys = ['a', 'b', 'c']
+
+function locksAt(url: string, options: EtcdLocksOptions = {}): Locks {
+  const locks = createLocks(etcdLocks({ url, ...options }), { ttlMs: 1_500, waitMs: 20_000 })
+  onTestFinished(() => locks.close())
+  return locks
+}
+
+/** Two callers for each key in each client. Some holders neither extend nor release, so that leases run out, too. */
+function load(clients: readonly Locks[]) {
+  const violations: string[] = []
+  const grants = clients.map(() => 0)
+  const last = new Map<string, Lease>()
+  let runs = true
+  const call = async (locks: Locks, place: number, key: string): Promise<void> => {
+    for (let turn = place; runs; turn++) {
+      try {
+        const leaves = turn % 10 === 9
+        const lease = await locks.acquire(key, leaves ? { ttlMs: 200, extend: false } : {})
+        const before = last.get(key)
+        // Between the grant and this line the process may have stood still for longer than the lease.
+        if (!lease.held) continue
+        if (before?.held === true) violations.push(`two holders of ${key}: ${before.token} and ${lease.token}`)
+        if (lease.token <= (before?.token ?? 0)) violations.push(`the token of ${key} went from ${before?.token} to ${lease.token}`)
+        last.set(key, lease)
+        grants[place] = (grants[place] ?? 0) + 1
+        await pause(2)
+        if (!leaves) await lease.release()
+      } catch (error) {
+        if (!isPassing(error)) violations.push(errorMessage(error))
+        await pause(10)
+      }
+    }
+  }
+  const callers = clients.flatMap((locks, place) => [...keys, ...keys].map((key) => call(locks, place, key)))
+  return {
+    /** Resolves when every client has got further locks. */
+    async served(): Promise<void> {
+      const before = [...grants]
+      await expect.poll(() => Math.min(...grants.map((count, place) => count - (before[place] ?? 0)))).toBeGreaterThan(30)
+    },
+    async stop(): Promise<string[]> {
+      runs = false
+      await Promise.all(clients.map((locks) => locks.close()))
+      await Promise.all(callers)
+      return violations
+    },
+  }
+}
+
+describe.skipIf(missing !== null)(`locks on three members of etcd${missing === null ? '' : ` (${missing})`}`, () => {
+  let cluster: EtcdCluster
+  beforeAll(async () => {
+    cluster = await startEtcdCluster()
+  })
+  afterAll(() => cluster.stop())
+
+  async function underLoad(fault: (leader: Server) => Promise<() => unknown>): Promise<void> {
+    const running = load(cluster.members.map((member) => locksAt(cluster.urlFrom(member))))
+    try {
+      await running.served()
+      const heal = await fault(await cluster.leader())
+      await running.served().finally(heal)
+      await running.served()
+    } finally {
+      expect(await running.stop()).toEqual([])
+    }
+  }
+
+  for (const [name, fault] of Object.entries(leaderFaults))
+    it(`have one holder, growing tokens, and serve every client while the leader is ${name}`, async () => {
+      for (let round = 0; round < rounds({ some: 1, all: 4 }); round++) await underLoad((leader) => fault(cluster, leader))
+    })
+
+  it('grant nothing without a majority, say why in bounded time, and serve again with one', async () => {
+    const [alone] = cluster.members as [Server]
+    const locks = locksAt(alone.url, { timeoutMs: 500 })
+    const heal = cluster.cutOff(alone)
+    try {
+      const tried = () => locks.tryAcquire('quorum').catch((error: unknown) => error)
+      await expect.poll(tried).toMatchObject({ code: 'engine-unavailable', message: expect.stringMatching(/no leader.*majority/) })
+      const from = performance.now()
+      await expect(locks.acquire('quorum', { waitMs: 1_000 })).rejects.toMatchObject({ retryable: true })
+      expect(performance.now() - from).toBeLessThan(15_000)
+    } finally {
+      heal()
+    }
+    await (await locks.acquire('quorum')).release()
+  })
+
+  it('have one holder, growing tokens, and serve every client when the leader is removed for good', async () => {
+    await underLoad((leader) => cluster.remove(leader).then(() => () => {}))
+  })
+})

@@ -1,0 +1,113 @@
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { relayTo } from '../../connections/etcd/relay-harness.ts'
+import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
+import { lockConformance } from '../conformance.ts'
+import type { LockEngine } from '../contract.ts'
+import { clientAt } from './client-harness.ts'
+import { etcdLocks } from './engine.ts'
+
+const missing = serverMissing('etcd')
+
+describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  beforeAll(async () => {
+    server = await startEtcd()
+  })
+  afterAll(() => server.stop())
+
+  // What etcd does after clientTtlMs; `faults.long.test.ts` waits for that.
+  const crash = async (engine: LockEngine): Promise<void> => {
+    await engine.close()
+    await etcdctl(server, 'del', `headrace/client/${engine.client}`)
+  }
+  lockConformance({ describe, it }, 'etcd', {
+    open: async (options) => etcdLocks({ url: server.url, timeoutMs: 20_000, clientTtlMs: 60_000, ...options }),
+    crash,
+  })
+
+  /** The next request about `key` is applied, and its answer is lost. */
+  async function unheard<T>(relay: Awaited<ReturnType<typeof relayTo>>, key: string, call: () => Promise<T>): Promise<T> {
+    const [catching, calling] = [relay.catch(key), call()]
+    const caught = await catching
+    await caught.deliver()
+    caught.cut()
+    return calling
+  }
+
+  it('tells the truth when the answer to taking or releasing is lost', async () => {
+    const relay = await relayTo(server.port)
+    const a = clientAt(relay.url)
+    const answer = await unheard(relay, 'unheard', () => a.take('unheard', 1))
+    expect((await a.engine.status?.('unheard'))?.holders).toMatchObject([{ token: (answer as { token: number }).token }])
+    expect(await unheard(relay, 'unheard', () => a.release('unheard', 1))).toMatchObject({ held: true })
+    expect(await a.engine.status?.('unheard')).toBe(null)
+  })
+
+  it('tells a gap when the answer to a grant to its own waiter is lost', async () => {
+    const relay = await relayTo(server.port)
+    const a = clientAt(relay.url)
+    await a.take('own', 1)
+    await a.take('own', 2)
+    await unheard(relay, 'lock/own', () => a.release('own', 1))
+    expect(a.heard).toContain('gap')
+  })
+
+  it('breaks no second holder when the answer to a break is lost', async () => {
+    const relay = await relayTo(server.port)
+    const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
+    await a.take('broken', 1)
+    await a.take('broken', 2)
+    await operator.engine.status?.('broken')
+    expect(await unheard(relay, 'lock/broken', () => operator.engine.break('broken'))).toBe(1)
+    expect((await a.engine.status?.('broken'))?.holders).toMatchObject([{ id: a.id(2) }])
+  })
+
+  it('voids a grant that is on its way when the waiter asks again, since the waiter counts its lease from then', async () => {
+    const relay = await relayTo(server.port)
+    const [a, b] = [clientAt(relay.url), clientAt(server.url)]
+    await a.take('late', 1)
+    await b.take('late', 1)
+    await a.engine.status?.('late')
+    const [catching, releasing] = [relay.catch('lock/late'), a.release('late', 1).catch(() => {})]
+    const caught = await catching
+    await Promise.all([a.engine.close(), releasing])
+    expect(await b.release('late', 2)).toEqual({ held: false, tokenBefore: null })
+    expect(await b.take('late', 1)).toMatchObject({ state: 'queued' })
+    await caught.deliver()
+    expect((await b.engine.status?.('late'))?.holders).toMatchObject([{ id: a.id(1) }])
+  })
+
+  it('lets a lease last as long as it says to a waiter that finds its grant by asking', async () => {
+    const [a, b] = [clientAt(server.url), clientAt(server.url)]
+    await a.take('found', 1)
+    await b.take('found', 1)
+    await a.release('found', 1)
+    const askedAt = performance.now()
+    const { remainingMs } = (await b.take('found', 1)) as { remainingMs: number }
+    const seen = await a.engine.status?.('found')
+    expect(performance.now() + (seen?.holders[0]?.remainingMs ?? 0)).toBeGreaterThanOrEqual(askedAt + remainingMs)
+  })
+
+  it('keeps a long queue small, and writes once for the calls that come together', async () => {
+    const a = clientAt(server.url)
+    await Promise.all(Array.from({ length: 1_001 }, (_, number) => a.take('long', number)))
+    const [{ value, version }] = JSON.parse(await etcdctl(server, 'get', 'headrace/lock/long', '-w', 'json')).kvs
+    expect(version).toBeLessThan(5)
+    expect(Buffer.from(value, 'base64').length).toBeLessThan(15_000)
+    expect(await clientAt(server.url).take('long', 1)).toEqual({ state: 'full' })
+  })
+
+  it('overwrites nothing that another program keeps under its prefix', async () => {
+    await etcdctl(server, 'put', 'shared/lock/key', '[1]')
+    await expect(clientAt(server.url, { prefix: 'shared/' }).take('key', 1)).rejects.toMatchObject({ code: 'engine-failed' })
+  })
+
+  it.each([
+    [{ urls: 'etcd://one' }, 'option-unknown'],
+    [{ prefix: '' }, 'option-invalid'],
+    [{ timeoutMs: 0 }, 'option-invalid'],
+    [{ waitersMax: 10_001 }, 'option-invalid'],
+  ])('refuses the option %o', (options, code) => {
+    expect(() => etcdLocks(options as object)).toThrow(expect.objectContaining({ code }))
+  })
+})

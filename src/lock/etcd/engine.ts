@@ -1,0 +1,163 @@
+/**
+ * Locks on etcd. The rules are in `state.ts`, the transactions in `store.ts`, the pushes in `wake.ts`.
+ *
+ * | key after the prefix | what | etcd deletes it |
+ * |---|---|---|
+ * | `lock/KEY` | the state of a key (`value.ts`) | when it has been idle for `tokenMemoryMs` (`key-leases.ts`) |
+ * | `client/CLIENT` | the inbox of a client that has waited | when the client has been silent for `clientTtlMs` |
+ *
+ * Calls for one key that come while a transaction is on its way share the next one.
+ */
+import {
+  type EtcdConnection,
+  type EtcdConnectionOptions,
+  etcdConnection,
+  etcdConnectionOptions,
+} from '../../connections/etcd/connection.ts'
+import { checkBounds, checkNames, numberOption } from '../../std/bounds.ts'
+import { clientName } from '../../std/client-name.ts'
+import { detach } from '../../std/detach.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { Rounds } from '../../std/rounds.ts'
+import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
+import type { Change } from './state.ts'
+import { LockStore, type Work } from './store.ts'
+import { EtcdLockWake } from './wake.ts'
+
+export interface EtcdLocksOptions extends EtcdConnectionOptions {
+  /** How many may wait for one key: 1 to 10000. Default: 1000. */
+  readonly waitersMax?: number | undefined
+  /** How long the last token of a key is kept after its last use, in milliseconds. Default: ten minutes. */
+  readonly tokenMemoryMs?: number | undefined
+  /** How long a process may be silent before its waiters lose their places, in milliseconds. Default: 5000. */
+  readonly clientTtlMs?: number | undefined
+}
+
+const boundTable = {
+  waitersMax: numberOption(1_000, 1, 10_000, 'How many may wait for one key.'),
+  tokenMemoryMs: numberOption(600_000, 1_000, 86_400_000, 'How long the last token of a key is kept.'),
+  clientTtlMs: numberOption(5_000, 2_000, 600_000, 'How long a process may be silent.'),
+}
+
+/** Calls that wait for the next transaction of one key. */
+const callsMax = 50_000
+
+/** The calls of one key. */
+interface Lane {
+  readonly calls: { readonly what: string; readonly work: Work }[]
+  readonly rounds: Rounds<Change>
+}
+
+/** Locks on etcd: `createLocks(etcdLocks({ url }))`. */
+export function etcdLocks(options: EtcdLocksOptions = {}): LockEngine {
+  return new EtcdLockEngine(options)
+}
+
+class EtcdLockEngine implements LockEngine {
+  readonly engine = 'etcd'
+  readonly client = clientName()
+  readonly tellsGaps = true
+  readonly #life = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to etcd is closed.'))
+  readonly #connection: EtcdConnection
+  readonly #wake: EtcdLockWake
+  readonly #store: LockStore
+  readonly #waitersMax: number
+  readonly #lanes = new Map<string, Lane>()
+
+  constructor(options: EtcdLocksOptions) {
+    checkNames('etcdLocks', options, [...etcdConnectionOptions, ...Object.keys(boundTable)])
+    const { waitersMax, tokenMemoryMs, clientTtlMs } = checkBounds(boundTable, options)
+    this.#waitersMax = waitersMax
+    this.#connection = etcdConnection(options)
+    this.#wake = new EtcdLockWake(this.#connection, this.#life, this.client, clientTtlMs)
+    this.#store = new LockStore(this.#connection, this.#wake, this.client, tokenMemoryMs)
+  }
+
+  listen(events: LockEvents): void {
+    this.#wake.listen(events)
+  }
+
+  async acquire(request: LockRequest): Promise<LockAnswer> {
+    let answer: LockAnswer = { state: 'full' }
+    await this.#inTurn('taking a lock', request.key, (change) => {
+      answer = change.acquire(request, this.#waitersMax)
+    })
+    return answer
+  }
+
+  async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
+    let end = { held: false, tokenBefore: 0 }
+    const done = await this.#inTurn('extending a lock', key, (change) => {
+      end = { tokenBefore: change.state.lastToken, held: change.extend(id, token, ttlMs) }
+    })
+    return vouched(end, done)
+  }
+
+  async release(key: string, id: string): Promise<LockEnd> {
+    let end = { held: false, tokenBefore: 0 }
+    let mayHaveEnded = false
+    const done = await this.#inTurn('releasing a lock', key, (change, mayBeDone) => {
+      // A release whose answer was lost finds nothing the second time, and its holder must not hear that the lease was lost.
+      mayHaveEnded ||= mayBeDone && end.held
+      end = { tokenBefore: change.state.lastToken, held: change.release(id) || mayHaveEnded }
+    })
+    return vouched(end, done)
+  }
+
+  async break(key: string, id?: string): Promise<number> {
+    let mayHaveBroken: readonly string[] | null = null
+    let holders: readonly string[] = []
+    await this.#inTurn('breaking a lock', key, (change, mayBeDone) => {
+      // A break whose answer was lost must not hit those who have got the lock by it.
+      if (mayBeDone) mayHaveBroken ??= holders
+      holders = mayHaveBroken ?? [...change.state.holders.keys()].filter((holder) => id === undefined || holder === id)
+      change.break(holders)
+    })
+    return holders.length
+  }
+
+  list(max: number): Promise<LockStatus[]> {
+    return this.#life.call(() => this.#store.list(max))
+  }
+
+  status(key: string): Promise<LockStatus | null> {
+    return this.#life.call(() => this.#store.status(key))
+  }
+
+  close(): Promise<void> {
+    return this.#life.close(async () => {
+      await this.#connection.close()
+      await this.#life.settled()
+    })
+  }
+
+  /** `work` runs again after each conflict; what it has found last is true. */
+  #inTurn(what: string, key: string, work: Work): Promise<Change> {
+    return this.#life.call(async () => {
+      const lane: Lane = this.#lanes.get(key) ?? { calls: [], rounds: new Rounds(() => this.#round(key, lane)) }
+      if (lane.calls.length >= callsMax)
+        throw new HeadraceError('lock-queue-full', `${callsMax} calls for the lock ${JSON.stringify(key)} wait for etcd already.`)
+      this.#lanes.set(key, lane)
+      lane.calls.push({ what, work })
+      return lane.rounds.next()
+    })
+  }
+
+  async #round(key: string, lane: Lane): Promise<Change> {
+    const calls = lane.calls.splice(0)
+    try {
+      const done = await this.#store.change(calls[0]?.what ?? 'serving a lock', key, (change, mayBeDone) => {
+        for (const { work } of calls) work(change, mayBeDone)
+      })
+      // If that fails, the waiters that are left ask again by themselves.
+      if (done.isUnfinished) detach(this.#inTurn('serving a lock', key, (change) => change.serve()).catch(() => {}))
+      return done
+    } finally {
+      if (lane.calls.length === 0) this.#lanes.delete(key)
+    }
+  }
+}
+
+/** Without a write, a grant that another client has worked out before this call may still follow it. */
+const vouched = (end: LockEnd, { mustWrite }: Change): LockEnd => (mustWrite ? end : { held: end.held, tokenBefore: null })

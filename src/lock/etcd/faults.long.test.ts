@@ -1,0 +1,130 @@
+/** Locks on etcd when time passes, clients die, connections break and data is lost. */
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { pause } from '../../std/backoff.ts'
+import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { createLocks } from '../locks.ts'
+import { clientAt } from './client-harness.ts'
+import { etcdLocks } from './engine.ts'
+
+const missing = serverMissing('etcd')
+
+describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  beforeAll(async () => {
+    server = await startEtcd()
+  })
+  afterAll(() => server.stop())
+
+  const keysUnder = async (prefix: string): Promise<string[]> =>
+    (await etcdctl(server, 'get', '--prefix', '--keys-only', prefix)).split('\n').filter((line) => line !== '')
+
+  async function proxied(): Promise<{ readonly proxy: TcpProxy; readonly url: string }> {
+    const proxy = await TcpProxy.to(server.port)
+    onTestFinished(() => proxy.close())
+    return { proxy, url: `etcd://127.0.0.1:${proxy.port}` }
+  }
+
+  it('leave no key behind, and keep a key whose lease outlasts the memory of tokens', async () => {
+    const options = { prefix: 'idle/', tokenMemoryMs: 1_000, clientTtlMs: 2_000 }
+    const a = clientAt(server.url, options)
+    await a.take('held', 1)
+    const { token } = (await a.take('released', 2, { ttlMs: 1_000 })) as { token: number }
+    await a.release('released', 2)
+    await a.take('left', 3, { ttlMs: 1_000 })
+    await a.take('left', 4, { waitMs: 1_000 })
+    await a.engine.close()
+    await expect.poll(() => keysUnder('idle/'), { interval: 500 }).toEqual(['idle/lock/held'])
+    const b = clientAt(server.url, options)
+    expect(((await b.take('released', 1)) as { token: number }).token).toBeGreaterThan(token)
+    expect(await b.take('held', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
+  })
+
+  it('give the key of a dead holder to a process that has just started, and not before the lease is over', async () => {
+    const ttlMs = 3_000
+    const a = clientAt(server.url)
+    // The lease of etcd that dates its writes is then older than the grant.
+    await a.take('earlier', 1)
+    await pause(2_500)
+    const from = performance.now()
+    await a.take('cron', 2, { ttlMs })
+    await a.engine.close()
+    const tryOnce = async (): Promise<string> => (await clientAt(server.url).take('cron', 1, { waitMs: 0 })).state
+    await expect.poll(tryOnce, { interval: 200, timeout: 30_000 }).toBe('granted')
+    expect(performance.now() - from).toBeGreaterThanOrEqual(ttlMs)
+  })
+
+  it('skip a waiter that has been silent for clientTtlMs, and take no lock from a silent holder', async () => {
+    const { proxy, url } = await proxied()
+    const [a, b, silent] = [clientAt(server.url), clientAt(server.url), clientAt(url, { clientTtlMs: 2_000 })]
+    await silent.take('kept', 1)
+    await a.take('skipped', 1)
+    await silent.take('skipped', 2)
+    await b.take('skipped', 1)
+    proxy.hold()
+    await expect.poll(() => keysUnder(`headrace/client/${silent.engine.client}`), { interval: 200 }).toEqual([])
+    await a.release('skipped', 1)
+    await expect.poll(() => b.heard).toContain(b.id(1))
+    expect(await a.take('kept', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
+
+    proxy.heal()
+    await expect.poll(() => silent.heard).toContain('gap')
+    await expect.poll(async () => (await silent.take('skipped', 2)).state).toBe('queued')
+    await expect.poll(() => keysUnder(`headrace/client/${silent.engine.client}`)).toHaveLength(1)
+  })
+
+  it('keep the place of a waiter for longer than clientTtlMs', async () => {
+    const [a, b] = [clientAt(server.url), clientAt(server.url, { clientTtlMs: 4_000 })]
+    await a.take('patient', 1)
+    await b.take('patient', 1)
+    await pause(5_500)
+    await a.release('patient', 1)
+    await expect.poll(() => b.heard).toContain(b.id(1))
+  })
+
+  it.each([
+    { what: 'push a grant that came while the watch was broken', isCompacted: false },
+    { what: 'tell a gap when that grant was compacted meanwhile', isCompacted: true },
+  ])('$what', async ({ what: key, isCompacted }) => {
+    const { proxy, url } = await proxied()
+    const [a, b] = [clientAt(server.url), clientAt(url)]
+    await a.take(key, 1)
+    await b.take(key, 1)
+    proxy.hold()
+    proxy.drop()
+    await a.release(key, 1)
+    await a.take(key, 2)
+    if (isCompacted)
+      await etcdctl(server, 'compact', String(JSON.parse(await etcdctl(server, 'put', 'x', 'x', '-w', 'json')).header.revision))
+    proxy.heal()
+    await expect.poll(() => b.heard).toContain(isCompacted ? 'gap' : b.id(1))
+    expect(await b.take(key, 1)).toMatchObject({ state: 'granted' })
+    await b.take(key, 2)
+    await b.release(key, 1)
+    await a.release(key, 2)
+    await expect.poll(() => b.heard).toContain(b.id(2))
+  })
+
+  it('let in the readers of more processes than one transaction can address', async () => {
+    const writer = clientAt(server.url)
+    await writer.take('crowd', 1)
+    const readers = Array.from({ length: 135 }, () => clientAt(server.url))
+    for (const reader of readers) await reader.take('crowd', 1, { permits: 1 })
+    await writer.release('crowd', 1)
+    await expect.poll(() => readers.filter(({ heard, id }) => !heard.includes(id(1))).length).toBe(0)
+  })
+
+  it('serve on with higher tokens when etcd has lost all data', async () => {
+    const [mine, theirs] = [1, 2].map(() => createLocks(etcdLocks({ url: server.url }), { ttlMs: 600_000, waitMs: 60_000 }))
+    onTestFinished(async () => {
+      await Promise.all([mine?.close(), theirs?.close()])
+    })
+    const old = await mine?.acquire('lost')
+    const waiting = theirs?.acquire('lost')
+    await expect.poll(() => theirs?.counts.waiting).toBe(1)
+    await server.restart({ hard: true, empty: true })
+    expect((await waiting)?.token).toBeGreaterThan(old?.token ?? Number.NaN)
+    await expect(old?.extend()).rejects.toMatchObject({ code: 'lease-lost' })
+    expect(await mine?.tryAcquire('another')).not.toBe(null)
+  })
+})

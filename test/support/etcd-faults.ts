@@ -1,0 +1,16 @@
+/** What happens to the leader of three members of etcd. Each fault returns what ends it. */
+import type { EtcdCluster, Server } from '../../src/testing/servers/index.ts'
+
+type Fault = (cluster: EtcdCluster, leader: Server) => Promise<() => unknown>
+
+export const leaderFaults: Readonly<Record<string, Fault>> = {
+  async 'killed'(_cluster, leader) {
+    await leader.kill()
+    return () => leader.restart()
+  },
+  async 'stopped'(_cluster, leader) {
+    leader.pause()
+    return () => leader.resume()
+  },
+  'cut off': async (cluster, leader) => cluster.cutOff(leader),
+}
