@@ -162,7 +162,8 @@ async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise
 }
 
 async function engineOf({ url: given, prefix, schema }: LockFlags): Promise<LockEngine> {
-  const { engine, url, file } = placeOf(given, 'locks', ['redis', 'postgres', 'sqlite'])
+  const { engine, url, file } = placeOf(given, 'locks', ['redis', 'postgres', 'etcd', 'sqlite'])
+  if (engine === 'etcd') return (await import('../lock/etcd/engine.ts')).etcdLocks({ url, prefix })
   if (engine === 'redis') {
     const { redisLocks } = await loaded('ioredis', () => import('../entries/redis.ts'))
     return redisLocks({ url, ...(prefix === undefined ? {} : { prefix }) })

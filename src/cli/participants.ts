@@ -9,7 +9,7 @@ import { Option } from 'commander'
 import { withMysqlPassword } from '../connections/mysql/url.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
-import type { ParticipantHandle } from '../databases/participant-contract.ts'
+import type { DecisionLog, ParticipantHandle } from '../databases/participant-contract.ts'
 import type { App } from '../app/contract.ts'
 import { appOf, importFile } from '../node/app-file.ts'
 import { CliError, exitCodes } from './exit.ts'
@@ -20,7 +20,12 @@ export interface DatabaseFlags {
   readonly url?: readonly string[]
   /** The data directory of the app, when it is not the one that the app names. */
   readonly data?: string
+  /** Of a log of decisions on etcd that a url names. */
+  readonly prefix?: string
 }
+
+/** A log of decisions outside of the databases. It connects with its first call. */
+export type GivenLog = DecisionLog & { close?(): Promise<void> }
 
 export interface GivenDatabases {
   /** Null when the file exports only databases, or none was given. */
@@ -29,6 +34,7 @@ export interface GivenDatabases {
   readonly participants: readonly ParticipantHandle[]
   /** Those that do not: SQLite files of an app, which belong to the node that opens them. */
   readonly others: readonly DatabaseHandle[]
+  readonly logs: readonly GivenLog[]
 }
 
 /** The flag for urls. Its value is only gathered here, and read by `givenDatabases`. */
@@ -54,8 +60,15 @@ const engines: Readonly<Record<string, 'postgres' | 'mysql'>> = {
 /** The options of the app that hold for another url of its database, too. */
 const ofTables: ReadonlySet<string> = new Set(['schema', 'headraceSchema'])
 
-/** Throws 'usage' when neither names a database, and what is wrong with a file or a url; never with the url in it. */
-export async function givenDatabases(file: string | undefined, urls: readonly string[] = []): Promise<GivenDatabases> {
+/**
+ * With `ofLogs`, a url may name a log of decisions, too. Throws 'usage' when neither names
+ * a database, and what is wrong with a file or a url; never with the url in it.
+ */
+export async function givenDatabases(
+  file: string | undefined,
+  urls: readonly string[] = [],
+  ofLogs?: Pick<DatabaseFlags, 'prefix'>,
+): Promise<GivenDatabases> {
   if (file === undefined && urls.length === 0)
     throw new CliError(exitCodes.usage, 'usage', 'Which databases?', 'Name the file of an app, or give --url NAME=postgres://… for each.')
   if (file !== undefined && URL.canParse(file) && file.includes('://'))
@@ -65,10 +78,15 @@ export async function givenDatabases(file: string | undefined, urls: readonly st
       'A url stands where the file of an app is expected.',
       'Give it with its name: --url stock=postgres://…',
     )
-  const { app, handles } = file === undefined ? { app: null, handles: [] } : await handlesOf(file)
+  const { app, handles, logs } = file === undefined ? { app: null, handles: [], logs: [] } : await handlesOf(file)
+  const logsByName = new Map(logs.map((log) => [log.name, log]))
   const byName = new Map(handles.map((handle) => [handle.name, handle]))
   for (const given of urls) {
     const { name, url } = splitUrl(given)
+    if (ofLogs !== undefined && /^\s*etcd:/i.test(url)) {
+      logsByName.set(name, (await import('../transaction/etcd/decisions.ts')).etcdDecisions(name, { url, prefix: ofLogs.prefix }))
+      continue
+    }
     const kept = Object.entries(byName.get(name)?.options ?? {}).filter(
       ([option, value]) => ofTables.has(option) && typeof value === 'string',
     )
@@ -76,7 +94,7 @@ export async function givenDatabases(file: string | undefined, urls: readonly st
   }
   const all = [...byName.values()]
   const takesPart = (handle: DatabaseHandle): handle is ParticipantHandle => isParticipant(handle, app !== null)
-  return { app, participants: all.filter(takesPart), others: all.filter((handle) => !takesPart(handle)) }
+  return { app, participants: all.filter(takesPart), others: all.filter((handle) => !takesPart(handle)), logs: [...logsByName.values()] }
 }
 
 /** Those that `only` names, or all. */
@@ -102,12 +120,12 @@ export function addressOf({ options: { url, address } }: DatabaseHandle): string
   return `${host}${pathname}`
 }
 
-/** The databases of the app that a file exports, or those that it exports itself. */
-async function handlesOf(file: string): Promise<{ readonly app: App | null; readonly handles: readonly DatabaseHandle[] }> {
+/** The databases of the app that a file exports, or those that it exports itself; and the logs that it exports. */
+async function handlesOf(file: string): Promise<Pick<GivenDatabases, 'app' | 'logs'> & { readonly handles: readonly DatabaseHandle[] }> {
   const exported = await importFile(file)
   const app = appOf(exported)
   const handles = app === null ? Object.values(exported).filter(isHandle) : app.definition.databases
-  if (app !== null || handles.length > 0) return { app, handles }
+  if (app !== null || handles.length > 0) return { app, handles, logs: Object.values(exported).filter(isLog) }
   throw new CliError(
     exitCodes.usage,
     'app-missing',
@@ -163,6 +181,10 @@ export async function loaded<Driver>(library: string, load: () => Promise<Driver
 
 function isHandle(value: unknown): value is DatabaseHandle {
   return typeof value === 'object' && value !== null && (value as { kind?: unknown }).kind === 'database'
+}
+
+function isLog(value: unknown): value is GivenLog {
+  return typeof value === 'object' && value !== null && typeof (value as Partial<DecisionLog>).beginDecision === 'function'
 }
 
 /** Files of an app belong to its home; those that are exported without one, to a coordinator. */

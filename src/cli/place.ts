@@ -14,6 +14,7 @@ const schemes = {
   mariadb: 'mysql',
   amqp: 'rabbitmq',
   amqps: 'rabbitmq',
+  etcd: 'etcd',
   sqlite: 'sqlite',
   file: 'sqlite',
 } as const
@@ -23,6 +24,7 @@ const examples = {
   postgres: 'postgres://…',
   mysql: 'mysql://…',
   rabbitmq: 'amqp://…',
+  etcd: 'etcd://…',
   sqlite: 'the path of a SQLite file',
 } as const
 

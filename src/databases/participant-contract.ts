@@ -219,7 +219,14 @@ export interface Participant {
 }
 
 /** Where decisions are kept: every participant that can decide is one, and so may be a log outside of the databases. */
-export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' | 'decisions' | 'forget'>
+export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' | 'decisions' | 'forget'> & {
+  /**
+   * Of a log that stores the decision to commit by itself, so that a commit needs no `decide`. Called before any branch is
+   * prepared. The function that it gives is called when all are, and resolves when 'commit' is durable. That throws
+   * 'transaction-unknown' when the decision may have been stored; after any other error it is not, and never will be.
+   */
+  beginDecision?(gid: string): Promise<(participants: readonly string[]) => Promise<void>>
+}
 
 export interface ConnectOptions {
   /** Branches at the same time, at most. Default: the pool of the handle. */

@@ -12,7 +12,7 @@ export interface DeploymentOptions {
   readonly deployment: string
   /** Handles are connected, and closed with the deployment; participants are closed by their owner. */
   readonly databases: readonly (ParticipantHandle | Participant)[]
-  /** Logs outside of the databases that keep decisions, such as the home of an app. */
+  /** Logs outside of the databases that keep decisions, such as `etcdDecisions` or the home of an app. Their owner closes them. */
   readonly logs?: readonly DecisionLog[] | undefined
 }
 

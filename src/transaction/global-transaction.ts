@@ -15,7 +15,7 @@
 import type { Database } from '../databases/contract.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
-import type { BranchEnd, Decision, PartitionEpoch } from '../databases/participant-contract.ts'
+import type { BranchEnd, Decision, DecisionLog, PartitionEpoch } from '../databases/participant-contract.ts'
 import { crashPoint } from '../std/crash-point.ts'
 import { detach } from '../std/detach.ts'
 import { aborted, unless } from '../std/within.ts'
@@ -149,7 +149,7 @@ export class OpenTransaction implements GlobalTransaction {
       const { name, canPrepare, canDecide } = deployment.participant(participant)
       return { name, wrote, canPrepare, canDecide }
     })
-    return planCommit({ branches, home: this.home, externalHome: this.home !== null && deployment.isExternal(this.home) })
+    return planCommit({ branches, home: this.home, externalHome: this.#callerDecides })
   }
 
   async commit<T = undefined>({ decide }: CommitOptions<T> = {}): Promise<CommitReceipt<T>> {
@@ -160,15 +160,19 @@ export class OpenTransaction implements GlobalTransaction {
     const { vote } = this.#branches
     if (vote !== null) return this.#fail(this.#why(vote.error), plan, [{ participant: vote.participant, kind: 'statement' }])
     if (plan.protocol === 'unavailable') return this.#fail(new HeadraceError('protocol-unavailable', plan.reasons.join(' ')), plan, [])
-    const external = this.home !== null && this.#parts.deployment.isExternal(this.home)
+    const external = this.#callerDecides
     if (external !== (decide !== undefined)) {
       const message = external
         ? `${this.home} keeps the decision outside of the databases: give commit() a decide function.`
-        : 'decide() needs a log outside of the databases as home: begin({ home }).'
+        : this.#log?.beginDecision === undefined
+          ? 'decide() needs a log outside of the databases as home: begin({ home }).'
+          : `${this.home} stores the decision by itself: call commit() without decide.`
       return this.#fail(new HeadraceError('option-invalid', message), plan, [])
     }
+    const isLogged = plan.prepare.length > 0 && this.#log?.beginDecision !== undefined
+    const deciding = isLogged ? await this.#beginDecision<T>(plan) : decide
     await this.#prepare(plan)
-    const decided = await this.#decide(plan, decide)
+    const decided = await this.#decide(plan, deciding)
     const { finished, finishing } = await this.#finish(plan)
     return { gid: this.gid, plan, decided, finished, finishing }
   }
@@ -192,6 +196,26 @@ export class OpenTransaction implements GlobalTransaction {
     this.#breaker.abort(reason)
     // A transaction of begin() may have been left by its caller.
     detach(this.abort(reason))
+  }
+
+  get #log(): DecisionLog | undefined {
+    return this.home === null ? undefined : this.#parts.deployment.logs.get(this.home)
+  }
+
+  /** Whether the decision is a commit of the caller's own, which is made whatever was written. */
+  get #callerDecides(): boolean {
+    return this.home !== null && this.#parts.deployment.isExternal(this.home) && this.#log?.beginDecision === undefined
+  }
+
+  /** The `decide` of a log that stores decisions by itself. When it throws, everything is undone. */
+  async #beginDecision<T>(plan: Plan): Promise<CommitOptions<T>['decide']> {
+    try {
+      const commit = await this.cutoff.unless(Promise.resolve(this.#log?.beginDecision?.(this.gid)))
+      if (commit === aborted || commit === undefined) throw this.cutoff.reason
+      return ({ participants }) => commit(participants) as Promise<T>
+    } catch (error) {
+      return this.#fail(error, plan, [])
+    }
   }
 
   #mustBeOpen(): void {
@@ -361,7 +385,7 @@ export class OpenTransaction implements GlobalTransaction {
 
   /** The engine reports only a conflict; when recovery of another process decided first, the error should say so. */
   async #whyRefused(error: unknown): Promise<unknown> {
-    const log = this.home === null ? undefined : this.#parts.deployment.logs.get(this.home)
+    const log = this.#log
     const decision = log === undefined ? null : await this.cutoff.unless(log.decision(this.gid)).catch(() => null)
     if (decision === aborted || decision?.verdict !== 'abort') return error
     return new HeadraceError('transaction-aborted', undefined, { details: { gid: this.gid }, cause: error })

@@ -2,30 +2,32 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LockEngine } from '../../src/lock/contract.ts'
+import { etcdLocks } from '../../src/entries/etcd.ts'
 import { postgresLocks } from '../../src/entries/postgres.ts'
 import { redisLocks } from '../../src/entries/redis.ts'
 import { sqliteLocks } from '../../src/entries/sqlite.ts'
 import { createLocks, type LockListing } from '../../src/lock/index.ts'
-import { type Server, serverMissing, startRedis } from '../../src/testing/servers/index.ts'
+import { type Server, serverMissing, startEtcd, startRedis } from '../../src/testing/servers/index.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { newDatabase, roleWithPassword } from '../support/shared-servers.ts'
 import { as, onPostgres, whereNothingAnswers } from './databases.ts'
 import { headrace, onlyDocument, temporaryFolder } from './headrace.ts'
 
-const missing = serverMissing('redis') ?? serverMissing('postgres')
+const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')
 const secret = 'geh3im'
 
 describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${missing})`}`, () => {
   const folder = temporaryFolder()
   const file = join(folder.path, 'locks.sqlite')
   let redis: Server
+  let etcd: Server
   let databaseUrl: string
 
   beforeAll(async () => {
-    ;[redis, databaseUrl] = await Promise.all([startRedis({ password: secret }), newDatabase('postgres')])
+    ;[redis, etcd, databaseUrl] = await Promise.all([startRedis({ password: secret }), startEtcd(), newDatabase('postgres')])
   })
   afterAll(async () => {
-    await redis?.stop()
+    await Promise.all([redis?.stop(), etcd?.stop()])
     folder.drop()
   })
 
@@ -42,6 +44,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
   const engines: Record<string, { url(): string; open(url: string): LockEngine }> = {
     'Redis': { url: () => redis.url, open: (url) => redisLocks({ url }) },
     'PostgreSQL': { url: () => databaseUrl, open: (url) => postgresLocks({ url }) },
+    'etcd': { url: () => etcd.url, open: (url) => etcdLocks({ url }) },
     'a SQLite file': { url: () => file, open: (path) => sqliteLocks({ file: path }) },
   }
 
@@ -130,7 +133,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
   it('ends in bounded time with 3 when nothing answers, be it gone or paused', async () => {
     const startedAt = performance.now()
     const all = await Promise.all([
-      ...[`redis://${nowhere}`, `postgres://u@${nowhere}/x`].map((url) => lock(['ls'], url)),
+      ...[`redis://${nowhere}`, `postgres://u@${nowhere}/x`, `etcd://${nowhere}`].map((url) => lock(['ls'], url)),
       ...[redis.url, databaseUrl].map((url) => whereNothingAnswers(url, (silent) => lock(['ls'], silent))),
     ])
     for (const ended of all) expect(ended.code, ended.stderr).toBe(3)

@@ -48,8 +48,8 @@ const faults: readonly Fault[] = [
     replacements: [
       {
         file: 'transaction/global-transaction.js',
-        from: 'const decided = await this.#decide(plan, decide);',
-        to: 'const early = await this.#finish(plan); const decided = await this.#decide(plan, decide);',
+        from: 'const decided = await this.#decide(plan, deciding);',
+        to: 'const early = await this.#finish(plan); const decided = await this.#decide(plan, deciding);',
       },
     ],
     crashAt: { name: 'transaction.before-decision', visit: 2 },

@@ -17,6 +17,7 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   memory: { parts: ['lock', 'databases', 'transaction'], packages: [] },
   sqlite: { parts: ['lock', 'queue', 'databases', 'transaction'], packages: ['@photostructure/sqlite', 'node-gyp-build'] },
   postgres: { parts: ['lock', 'queue', 'databases'], packages: ['pg'] },
+  etcd: { parts: ['lock', 'transaction'], packages: [] },
   mysql: { parts: ['lock', 'databases'], packages: [] },
   redis: { parts: ['lock', 'cache'], packages: ['ioredis'] },
   rabbitmq: { parts: ['queue'], packages: ['amqplib'] },

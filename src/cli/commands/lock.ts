@@ -6,8 +6,8 @@ import { wholeNumber } from '../flags.ts'
 import type { BreakFlags, ListFlags, LockFlags } from '../locks.ts'
 
 const help = `
-Where the locks are: redis://… (or rediss://), postgres://…, or the path of the
-SQLite file. Looking changes nothing there.
+Where the locks are: redis://… (or rediss://), postgres://…, etcd://…, or the
+path of the SQLite file. Looking changes nothing there.
 
 Breaking a lock gives it to the next waiter, with a higher token. The old holder
 is told at once if it can be reached, and at its next extension otherwise. Until
@@ -55,8 +55,10 @@ export function addLock(program: Command): void {
 
 function placed(command: Command): Command {
   return command
-    .addOption(new Option('--url <place>', 'where the locks are: redis://…, postgres://…, or a SQLite file').env('HEADRACE_LOCK_URL'))
-    .option('--prefix <text>', 'redis: what its keys begin with (headrace:lock:)')
+    .addOption(
+      new Option('--url <place>', 'where the locks are: redis://…, postgres://…, etcd://…, or a SQLite file').env('HEADRACE_LOCK_URL'),
+    )
+    .option('--prefix <text>', 'redis, etcd: what its keys begin with (headrace:lock:, headrace/)')
     .option('--schema <name>', 'postgres: the schema of its tables, if the program names it by the option schema')
     .option('--json', 'JSON on standard output, one lock a line')
 }

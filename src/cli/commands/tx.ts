@@ -22,7 +22,8 @@ databases back, and what somebody ended by hand otherwise than decided.
 
 The databases are those of an app file, or are given by name: a branch carries
 the name that its database has in the app. What an app commits is decided in its
-home, a SQLite file, which is read beside a node that runs.
+home, a SQLite file, which is read beside a node that runs. A log of decisions on
+etcd is given by its name, too: --url quorum=etcd://…, or exported by the file.
 
 --url stock=env:STOCK_URL takes a url from that variable, where others on the
 machine cannot see its password. PGPASSWORD and MYSQL_PWD work, too.
@@ -119,6 +120,7 @@ export function addTx(program: Command): void {
 function databases(command: Command): Command {
   return command
     .addOption(urlOption())
+    .option('--prefix <text>', 'etcd: what the keys of a log that --url names begin with (headrace/)')
     .option('--data <folder>', 'the data directory of the app, with its home (that of the app, or ./data)')
     .option('--json', 'as one JSON object')
 }

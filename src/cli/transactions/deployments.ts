@@ -8,7 +8,7 @@
  */
 import { resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors.ts'
-import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
+import type { DecisionLog, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { spareNotedMarkers } from '../../home/server-losses.ts'
 import { type Deployment, openDeployment } from '../../transaction/deployment.ts'
 import { type Doubt, listDoubts } from '../../transaction/doubts.ts'
@@ -49,7 +49,7 @@ export interface OpenOptions {
 
 /** Opens what the command line names. Throws 'databases-missing' when none of it is on a server. */
 export async function openDeployments(flags: DatabaseFlags, { deployment, toWrite = false }: OpenOptions = {}): Promise<Deployments> {
-  const given = await givenDatabases(flags.app, flags.url)
+  const given = await givenDatabases(flags.app, flags.url, flags)
   const { participants: handles, others } = given
   if (handles.length === 0)
     throw new CliError(
@@ -58,7 +58,7 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
       `There is no database on a server here, only ${others.map(({ name, engine }) => `${name} (${engine})`).join(', ') || 'none'}.`,
       'Nothing of SQLite files alone is ever in doubt after a start: home decides.',
     )
-  const closers: (() => Promise<void>)[] = []
+  const closers: (() => Promise<void>)[] = given.logs.map((log) => async () => log.close?.())
   const close = async (): Promise<void> => {
     await Promise.allSettled(closers.map((closer) => closer()))
   }
@@ -68,14 +68,18 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
     const opened = await openAll(handles)
     closers.push(...opened.map((each) => () => each.close()))
     if (home !== null) for (const each of opened) spareNotedMarkers(each, home.deployment, home.log)
-    const looked = await Promise.all(opened.map(look))
-    const away = looked.flatMap(({ away: each }) => (each === null ? [] : [each]))
-    const found = looked.flatMap(({ deployments }) => deployments)
+    const [looked, logs] = await Promise.all([Promise.all(opened.map(look)), Promise.all(given.logs.map(lookAtLog))])
+    const away = [...looked, ...logs].flatMap(({ away: each }) => (each === null ? [] : [each]))
+    const found = [...looked, ...logs].flatMap(({ deployments }) => deployments)
     if (home !== null && (await home.log.decisions(gidPrefix(home.deployment), 1)).length > 0) found.push(home.deployment)
     const databases = looked.map(({ participant }) => participant)
     const deployments = await Promise.all(
       (deployment === undefined ? [...new Set(found)].sort() : [deployment]).map((name) =>
-        openDeployment({ deployment: name, databases, logs: home?.deployment === name ? [home.log] : [] }),
+        openDeployment({
+          deployment: name,
+          databases,
+          logs: [...logs.map(({ log }) => log), ...(home?.deployment === name ? [home.log] : [])],
+        }),
       ),
     )
     return {
@@ -128,14 +132,30 @@ interface Look {
 async function look(participant: Participant): Promise<Look> {
   try {
     const [prepared, decisions] = await Promise.all([participant.prepared(''), participant.decisions('', decisionsMax)])
-    const deployments = [...prepared, ...decisions].flatMap(({ gid }) => parseGid(gid)?.deployment ?? [])
-    return { participant, deployments, away: null }
+    return { participant, deployments: deploymentsOf([...prepared, ...decisions]), away: null }
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
     const away = { name: participant.name, code: error.code, message: error.message }
     return { participant: awayParticipant(participant, error), deployments: [], away }
   }
 }
+
+async function lookAtLog(log: DecisionLog): Promise<Omit<Look, 'participant'> & { readonly log: DecisionLog }> {
+  try {
+    return { log, deployments: deploymentsOf(await log.decisions('', decisionsMax)), away: null }
+  } catch (error) {
+    if (!HeadraceError.is(error)) throw error
+    const { name } = log
+    const fail = (): Promise<never> => Promise.reject(error)
+    return {
+      log: { name, decision: fail, decideAbort: fail, decisions: fail, forget: fail },
+      deployments: [],
+      away: { name, code: error.code, message: error.message },
+    }
+  }
+}
+
+const deploymentsOf = (found: readonly { readonly gid: string }[]): string[] => found.flatMap(({ gid }) => parseGid(gid)?.deployment ?? [])
 
 /** The same by name; every call fails as the first one did, without waiting for it again. */
 function awayParticipant({ name, engine, canPrepare, canDecide }: Participant, error: HeadraceError): Participant {

@@ -3,18 +3,21 @@
  * argument says. It runs the build, and dies at the crash point that its
  * environment names.
  */
+import { etcdDecisions } from '../../../dist/entries/etcd.js'
 import { mysql } from '../../../dist/entries/mysql.js'
 import { postgres } from '../../../dist/entries/postgres.js'
 import { sqlite } from '../../../dist/entries/sqlite.js'
 import { createCoordinator } from '../../../dist/transaction/index.js'
 
-const { mode, databases, home, transfers = 0, from = 0, limits = {}, faulty } = JSON.parse(process.argv[2])
+const { mode, databases, home, transfers = 0, from = 0, limits = {}, faulty, etcdUrl } = JSON.parse(process.argv[2])
 const engines = { postgres, mysql, sqlite }
 const handles = databases.map(({ name, engine, url }) => engines[engine](name, engine === 'sqlite' ? { file: url } : { url }))
+const logs = etcdUrl === undefined ? [] : [etcdDecisions(home, { url: etcdUrl, timeoutMs: 20_000 })]
 const coordinator = await createCoordinator({
   deployment: 'crash',
   node: mode,
   databases: handles,
+  logs,
   recovery: false,
   graceMs: 0,
   forgetEveryMs: 1,
@@ -51,3 +54,4 @@ if (mode === 'work') {
   for (let pass = 0; pass < 3; pass += 1) say({ report: await coordinator.recover() })
 }
 await coordinator.close()
+for (const log of logs) await log.close()

@@ -1,0 +1,133 @@
+/** etcd as operators set it up: with users, with TLS, with few streams. */
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
+import { inspect } from 'node:util'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { temporaryFolder } from '../../../test/cli/headrace.ts'
+import { etcdDecisions, etcdLocks } from '../../entries/etcd.ts'
+import { createLocks, type Locks } from '../../lock/index.ts'
+import { pause } from '../../std/backoff.ts'
+import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
+
+const missing = serverMissing('etcd') ?? serverMissing('openssl')
+const password = 's3cr@t/#'
+
+function locksAt(url: string, prefix?: string): Locks {
+  const locks = createLocks(etcdLocks({ url, prefix, timeoutMs: 20_000 }), { waitMs: 30_000, ttlMs: 120_000 })
+  onTestFinished(() => locks.close())
+  return locks
+}
+
+async function started(...options: Parameters<typeof startEtcd>): Promise<Server> {
+  const server = await startEtcd(...options)
+  onTestFinished(() => server.stop())
+  return server
+}
+
+/** Needs all that locks use: leases, transactions, and a watch. */
+async function handOver(from: Locks, to: Locks): Promise<void> {
+  const lease = await from.acquire('key')
+  const waiting = to.acquire('key')
+  await expect.poll(() => to.counts.waiting).toBe(1)
+  const releasedAt = performance.now()
+  await lease.release()
+  await (await waiting).release()
+  expect(performance.now() - releasedAt, 'woken by a push').toBeLessThan(12_000)
+}
+
+/** The commands of docs/etcd.md. */
+async function addUser(run: (...args: string[]) => Promise<unknown>): Promise<void> {
+  await run('user', 'add', 'root:root')
+  await run('user', 'add', `app:${password}`)
+  await run('role', 'add', 'headrace')
+  await run('role', 'grant-permission', 'headrace', '--prefix=true', 'readwrite', 'headrace/')
+  await run('user', 'grant-role', 'app', 'headrace')
+  await run('auth', 'enable')
+}
+
+describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`}`, () => {
+  const folder = temporaryFolder()
+  const file = (name: string): string => join(folder.path, name)
+  const as = (server: Server, secret = password): string => server.url.replace('//', `//app:${encodeURIComponent(secret)}@`)
+
+  function certify(name: string, ...more: string[]): void {
+    const made = ['-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes', '-subj', `/CN=${name}`]
+    execFileSync('openssl', ['req', ...made, '-out', file(`${name}.crt`), '-keyout', file(`${name}.key`), ...more], { stdio: 'ignore' })
+  }
+
+  beforeAll(() => {
+    certify('authority')
+    const signed = ['-CA', file('authority.crt'), '-CAkey', file('authority.key'), '-addext', 'basicConstraints=CA:false']
+    certify('server', ...signed, '-addext', 'subjectAltName=IP:127.0.0.1')
+    certify('app', ...signed)
+    execFileSync('openssl', ['ec', '-in', file('app.key'), '-pubout', '-out', file('app.pub')], { stdio: 'ignore' })
+  })
+  afterAll(() => folder.drop())
+
+  it('with users refuses a wrong password, a missing one and a foreign prefix, and shows no password', async () => {
+    const server = await started()
+    await addUser((...args) => etcdctl(server, ...args))
+    for (const [locks, said] of [
+      [locksAt(as(server, 'wr0ng')), /refused the user or password/],
+      [locksAt(server.url), /asks for a user|denied the permission/],
+      [locksAt(as(server), 'other/'), /needs readwrite on the prefix/],
+    ] as const) {
+      const error: unknown = await locks.acquire('key').catch((thrown: unknown) => thrown)
+      expect(error).toMatchObject({ code: 'engine-refused', message: expect.stringMatching(said) })
+      expect(inspect(error, { depth: 9 })).not.toMatch(/wr0ng|s3cr/)
+    }
+    await using log = etcdDecisions('log', { url: as(server), timeoutMs: 20_000 })
+    await log.decideAbort('a_1', [])
+    expect(await log.decisions('', 10)).toHaveLength(1)
+    await log.forget(['a_1'])
+  })
+
+  it.each(['simple', 'jwt'])('with %s tokens serves on when they expire, when rights change, and after a restart', async (kind) => {
+    const jwt = `jwt,pub-key=${file('app.pub')},priv-key=${file('app.key')},sign-method=ES256,ttl=3s`
+    const server = await started({ args: kind === 'jwt' ? ['--auth-token', jwt] : ['--auth-token-ttl', '2'] })
+    const [one, other] = [locksAt(as(server)), locksAt(as(server))]
+    await handOver(one, other)
+    await addUser((...args) => etcdctl(server, ...args))
+    await handOver(one, other)
+    await pause(4_000)
+    await handOver(other, one)
+    await etcdctl(server, '--user', 'root:root', 'role', 'add', 'another')
+    await handOver(one, other)
+    await server.restart({ hard: true })
+    await handOver(one, other)
+  })
+
+  it('with TLS is checked, asks for a certificate of the client, and takes its name as the user', async () => {
+    const own = ['--cert-file', file('server.crt'), '--key-file', file('server.key')]
+    const server = await started({ secure: true, args: [...own, '--client-cert-auth', '--trusted-ca-file', file('authority.crt')] })
+    const trusted = `sslrootcert=${file('authority.crt')}`
+    const client = `sslcert=${file('app.crt')}&sslkey=${file('app.key')}`
+    const files = ['--cacert', file('authority.crt'), '--cert', file('app.crt'), '--key', file('app.key')]
+    await addUser((...args) => etcdctl(server, ...files, ...args))
+    const url = `${server.url}?${trusted}&${client}`
+    await handOver(locksAt(url), locksAt(url))
+    await expect(locksAt(url, 'other/').tryAcquire('key')).rejects.toMatchObject({ code: 'engine-refused' })
+    const byName = server.url.replace('127.0.0.1', 'localhost')
+    for (const [wrong, said] of [
+      [server.url, /add sslmode=require/],
+      [`${server.url}?${client}`, /not trusted here/],
+      [`${server.url}?${trusted}`, /sslcert=FILE/],
+      [`${byName}?${trusted}&${client}`, /certificate for another host/],
+    ] as const)
+      await expect(locksAt(wrong).tryAcquire('key'), wrong).rejects.toMatchObject({
+        code: 'engine-unavailable',
+        message: expect.stringMatching(said),
+      })
+    expect(await locksAt(`${byName}?${trusted}&${client}&sslmode=verify-ca`).tryAcquire('key')).not.toBe(null)
+  })
+
+  it('that takes four streams at once serves a thousand callers at once', async () => {
+    const server = await started({ args: ['--max-concurrent-streams', '4'] })
+    const locks = locksAt(server.url)
+    const leases = await Promise.all(Array.from({ length: 1_100 }, (_, key) => locks.tryAcquire(`key:${key}`)))
+    expect(leases).not.toContain(null)
+    // More than one page.
+    expect(await locks.list({ max: 2_000 })).toHaveLength(1_100)
+    await handOver(locks, locksAt(server.url))
+  })
+})

@@ -1,0 +1,6 @@
+/** `headrace/etcd`: locks, and the decisions of global transactions, on etcd. */
+export type { EtcdConnectionOptions } from '../connections/etcd/connection.ts'
+export { type EtcdLocksOptions, etcdLocks } from '../lock/etcd/engine.ts'
+export { type EtcdDecisions, type EtcdDecisionsOptions, etcdDecisions } from '../transaction/etcd/decisions.ts'
+export type { Decision, DecisionLog } from '../databases/participant-contract.ts'
+export type { LockEngine } from '../lock/contract.ts'

@@ -1,0 +1,158 @@
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { nowhere } from '../../../test/support/nowhere.ts'
+import { relayTo } from '../../connections/etcd/relay-harness.ts'
+import { memory } from '../../entries/memory.ts'
+import { type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
+import { createCoordinator } from '../coordinator.ts'
+import type { Transaction } from '../coordinator-contract.ts'
+import { type EtcdDecisions, etcdDecisions } from './decisions.ts'
+
+const missing = serverMissing('etcd')
+const dayMs = 86_400_000
+
+describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  beforeAll(async () => {
+    server = await startEtcd()
+  })
+  afterAll(() => server.stop())
+
+  function open(name: string, url = server.url): EtcdDecisions {
+    const log = etcdDecisions(name, { url, timeoutMs: 20_000 })
+    onTestFinished(() => log.close())
+    return log
+  }
+  const begun = async (log: EtcdDecisions, gid: string) => {
+    const commit = await log.beginDecision?.(gid)
+    return () => commit?.(['a', 'b']) ?? Promise.reject(new Error('it begins no decision'))
+  }
+  const gidsOf = async (log: EtcdDecisions, prefix = '', limit = 1_000) => (await log.decisions(prefix, limit)).map(({ gid }) => gid)
+
+  it('are made by whoever comes first', async () => {
+    const [coordinator, recovery] = [open('first'), open('first')]
+    await (await begun(coordinator, 'x_1'))()
+    expect(await recovery.decideAbort('x_1', ['a'])).toMatchObject({ gid: 'x_1', verdict: 'commit', participants: ['a', 'b'] })
+    expect(await recovery.decideAbort('x_2', ['a'])).toMatchObject({ verdict: 'abort' })
+    await expect((await begun(coordinator, 'x_2'))()).rejects.toMatchObject({ code: 'transaction-aborted' })
+    expect(await coordinator.decision('x_2')).toMatchObject({ verdict: 'abort' })
+    expect(await coordinator.decision('x_3')).toBe(null)
+  })
+
+  it('are listed by their prefix, oldest first, and dropped in any number', async () => {
+    const log = open('listed')
+    for (const gid of ['x_2', 'y_1', 'x_1', 'x_3']) await log.decideAbort(gid, [])
+    expect(await gidsOf(log, 'x_', 2)).toEqual(['x_2', 'x_1'])
+    expect(await gidsOf(open('list'))).toEqual([])
+    await log.forget(Array.from({ length: 300 }, (_, number) => `x_${299 - number}`))
+    expect(await gidsOf(log)).toEqual(['y_1'])
+  })
+
+  it('commit once when the answer is lost', async () => {
+    const relay = await relayTo(server.port)
+    const commit = await begun(open('lost', relay.url), 'x_1')
+    const [catching, committing] = [relay.catch('x_1'), commit()]
+    const caught = await catching
+    await caught.deliver()
+    caught.cut()
+    await expect(committing).resolves.toBeUndefined()
+  })
+
+  it('are unknown when the request was sent and never answered', async () => {
+    const relay = await relayTo(server.port)
+    const log = open('unknown', relay.url)
+    const commit = await begun(log, 'x_1')
+    const [catching, committing] = [relay.catch('x_1'), commit().catch((error: unknown) => error)]
+    await catching
+    await log.close()
+    expect(await committing).toMatchObject({ code: 'transaction-unknown', details: { gid: 'x_1' } })
+  })
+
+  it('do not come back by a request that arrives after they were dropped', async () => {
+    const relay = await relayTo(server.port)
+    const [log, other] = [open('late', relay.url), open('late')]
+    const [commit, commitOfOther] = [await begun(log, 'x_1'), await begun(other, 'x_2')]
+    const [catching, committing] = [relay.catch('x_1'), commit()]
+    const caught = await catching
+    caught.cut()
+    await committing
+    await log.forget(['x_1'])
+    await caught.deliver()
+    await commitOfOther()
+    expect(await gidsOf(log)).toEqual(['x_2'])
+  })
+
+  it('to abort are dropped when they are old, and still refuse the commit that they were made against', async () => {
+    const [coordinator, recovery] = [open('old'), open('old')]
+    const commit = await begun(coordinator, 'x_1')
+    const daysAgo = async (days: number, decide: () => Promise<unknown>): Promise<void> => {
+      const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - days * dayMs)
+      await decide().finally(() => clock.mockRestore())
+    }
+    const tidied = async (): Promise<string[]> => {
+      await gidsOf(recovery)
+      await recovery.forget(['x_9'])
+      return gidsOf(recovery)
+    }
+    await daysAgo(8, () => recovery.decideAbort('x_1', []))
+    await daysAgo(6, () => recovery.decideAbort('x_2', []))
+    await daysAgo(99, await begun(recovery, 'x_3'))
+    expect(await tidied()).toEqual(['x_1', 'x_2', 'x_3'])
+    await daysAgo(15, () => recovery.decideAbort('x_4', []))
+    expect(await tidied()).toEqual(['x_2', 'x_3'])
+    // Its own recovery learns of the drop; the commit that was begun before must not.
+    await gidsOf(coordinator)
+    await expect(commit()).rejects.toMatchObject({ code: 'transaction-aborted' })
+    await (await begun(coordinator, 'x_5'))()
+  })
+
+  it('to abort refuse their commit also when recovery has dropped them for a retired coordinator', async () => {
+    const [coordinator, recovery] = [open('retired'), open('retired')]
+    const commit = await begun(coordinator, 'x_1')
+    await recovery.decideAbort('x_1', [])
+    await recovery.forget(await gidsOf(recovery))
+    await expect(commit()).rejects.toMatchObject({ code: 'transaction-aborted' })
+  })
+
+  describe('for a coordinator', () => {
+    async function world(url: string) {
+      const log = open('quorum', url)
+      const databases = ['a', 'b'].map((name) => memory(name, { tables: { item: { key: 'id' } }, canDecide: false }))
+      const coordinator = await createCoordinator({ deployment: 'shop', databases, logs: [log], home: 'quorum', retriesMax: 1 })
+      onTestFinished(() => coordinator.close())
+      const write = async (tx: Pick<Transaction, 'database' | 'explain'>, ...names: string[]) => {
+        for (const name of names) await tx.database(name).insertMany('item', [{ id: 1 }])
+        return tx.explain().protocol
+      }
+      const rows = () =>
+        Promise.all(
+          ['a', 'b'].map(async (name) => (await coordinator.deployment.participant(name).reader.selectIn('item', 'id', [1])).length),
+        )
+      return { log, coordinator, write, rows }
+    }
+
+    it('decide a transaction over databases that cannot, and are dropped after it', async () => {
+      const { log, coordinator, write, rows } = await world(server.url)
+      const forget = vi.spyOn(log, 'forget')
+      expect(await coordinator.transaction({}, (tx) => write(tx, 'a', 'b'))).toBe('two-phase')
+      expect(await rows()).toEqual([1, 1])
+      await expect.poll(() => forget.mock.calls.length).toBe(1)
+      await expect.poll(() => gidsOf(log)).toEqual([])
+    })
+
+    it('undo everything while etcd is away, and are not needed where one database is written to', async () => {
+      const { coordinator, write, rows } = await world(`etcd://${nowhere}`)
+      await expect(coordinator.transaction({}, (tx) => write(tx, 'a', 'b'))).rejects.toMatchObject({ code: 'engine-unavailable' })
+      expect(await rows()).toEqual([0, 0])
+      expect(await coordinator.transaction({}, (tx) => write(tx, 'a'))).toBe('one-phase')
+      expect(await rows()).toEqual([1, 0])
+    })
+
+    it('take no decide function', async () => {
+      const { coordinator, write, rows } = await world(server.url)
+      const tx = await coordinator.begin()
+      await write(tx, 'a', 'b')
+      await expect(tx.commit({ decide: async () => {} })).rejects.toThrow(/without decide/)
+      expect(await rows()).toEqual([0, 0])
+    })
+  })
+})

@@ -1,0 +1,63 @@
+/** A transaction that etcd decides, with its log struck at every step, is in all of its databases or in none, and its caller is told the truth. */
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { sampled } from '../../../test/support/sample.ts'
+import { memory } from '../../entries/memory.ts'
+import { fieldOf } from '../../std/thrown.ts'
+import { atEveryStep, type Ending, type Scene, type Strike } from '../../testing/every-step.ts'
+import { type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
+import { createCoordinator } from '../coordinator.ts'
+import { etcdDecisions } from './decisions.ts'
+
+const missing = serverMissing('etcd')
+const names = ['a', 'b']
+const strikes: Strike[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+
+function sceneOf(server: Server, strike: Strike): Scene {
+  const databases = names.map((name) => memory(name, { tables: { item: { key: 'id' } }, canDecide: false }))
+  const shared = { deployment: `d${strikes.indexOf(strike)}`, databases, home: 'log', recovery: false }
+  let count = 0
+
+  const check = async (id: number, ending: Ending): Promise<void> => {
+    await using log = etcdDecisions('log', { url: server.url, timeoutMs: 20_000 })
+    await using next = await createCoordinator({ ...shared, logs: [log], graceMs: 0 })
+    await expect.poll(() => next.recover().then(() => next.doubts())).toEqual([])
+    const rows = names.map(async (name) => (await next.deployment.participant(name).reader.selectIn('item', 'id', [id])).length)
+    const [first, second] = await Promise.all(rows)
+    expect(second, 'all or none').toBe(first)
+    if (ending.status === 'fulfilled') expect(first, 'committed').toBe(1)
+    else if (fieldOf(ending.reason, 'code') !== 'transaction-unknown') expect(first, 'undone').toBe(0)
+  }
+
+  return {
+    port: server.port,
+    async open(port) {
+      const log = etcdDecisions('log', { url: `etcd://127.0.0.1:${port}`, timeoutMs: strike.startsWith('silence') ? 1_500 : 20_000 })
+      const coordinator = await createCoordinator({ ...shared, logs: [log], closeTimeoutMs: 0, settleWaitMs: 200, retriesMax: 0 })
+      const first = count + 1
+      return {
+        call(signal) {
+          const id = ++count
+          return coordinator.transaction({ signal }, (tx) =>
+            Promise.all(names.map((name) => tx.database(name).insertMany('item', [{ id }]))),
+          )
+        },
+        // The log first, which is the worse order.
+        close: () => Promise.all([log.close(), coordinator.close()]),
+        check: (ending) => check(first, ending),
+      }
+    },
+  }
+}
+
+describe.skipIf(missing !== null)(`a coordinator with its decisions on etcd${missing === null ? '' : ` (${missing})`}`, () => {
+  let server: Server
+  beforeAll(async () => {
+    server = await startEtcd()
+  })
+  afterAll(() => server.stop())
+
+  for (const strike of sampled(strikes, 1, 'src/transaction/etcd/every-step'))
+    it(`bears '${strike}' at every step`, { timeout: 900_000 }, async () => {
+      await atEveryStep(strike, sceneOf(server, strike))
+    })
+})

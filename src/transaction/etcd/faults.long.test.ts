@@ -1,0 +1,183 @@
+/** Transfers between PostgreSQL and MariaDB that three members of etcd decide, while the coordinator or the leader fails. */
+import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { headrace, onlyDocument, temporaryFolder } from '../../../test/cli/headrace.ts'
+import { leaderFaults } from '../../../test/support/etcd-faults.ts'
+import { nowhere } from '../../../test/support/nowhere.ts'
+import { rounds, sampled } from '../../../test/support/sample.ts'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { mysql } from '../../entries/mysql.ts'
+import { postgres } from '../../entries/postgres.ts'
+import { pause } from '../../std/backoff.ts'
+import { fieldOf } from '../../std/thrown.ts'
+import { type EtcdCluster, etcdctl, serverMissing, startEtcd, startEtcdCluster } from '../../testing/servers/index.ts'
+import { createCoordinator } from '../coordinator.ts'
+import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
+import type { Doubt } from '../doubts.ts'
+import { etcdDecisions } from './decisions.ts'
+
+const missing = serverMissing('etcd') ?? serverMissing('postgres') ?? serverMissing('mariadb')
+const file = 'src/transaction/etcd/faults'
+const schema = `create table if not exists account (name varchar(40) primary key, balance bigint not null);
+  create table if not exists entry (id varchar(40) primary key, amount bigint not null)`
+const names = ['p', 'm']
+/** The ids of XA transactions are those of the whole server. */
+const deployment = `e${randomBytes(4).toString('hex')}`
+
+describe.skipIf(missing !== null)(`transactions that etcd decides${missing === null ? '' : ` (${missing})`}`, () => {
+  let cluster: EtcdCluster
+  let urls: { readonly p: string; readonly m: string }
+  let count = 0
+  const handles = () => [postgres('p', { url: urls.p, schema }), mysql('m', { url: urls.m, schema })]
+
+  beforeAll(async () => {
+    cluster = await startEtcdCluster()
+    urls = { p: await newDatabase('postgres'), m: await newDatabase('mariadb') }
+    for (const handle of handles()) {
+      const participant = await handle.connect()
+      await participant.migrate()
+      const branch = await participant.begin({ gid: `setup${deployment}_${handle.name}`, statementTimeoutMs: 20_000 })
+      await branch.database.insertMany('account', [{ name: 'x', balance: 0 }])
+      await branch.commit()
+      await participant.close()
+    }
+  })
+  afterAll(() => cluster.stop())
+
+  async function coordinatorAt(url: string, options: Partial<CoordinatorOptions> = {}): Promise<Coordinator> {
+    const log = etcdDecisions('quorum', { url })
+    const coordinator = await createCoordinator({ deployment, databases: handles(), logs: [log], home: 'quorum', ...options })
+    onTestFinished(() => coordinator.close().then(() => log.close()))
+    return coordinator
+  }
+
+  const transfer = (coordinator: Coordinator, id: string): Promise<unknown> =>
+    coordinator.transaction({}, (tx) => Promise.all(names.map((name) => tx.database(name).insertMany('entry', [{ id, amount: 1 }]))))
+
+  /** Waits until nothing is in doubt and no commit is kept in etcd. Gives the ids that are in both databases; none may be in one alone. */
+  async function settled(coordinator: Coordinator): Promise<Set<string>> {
+    const { logs, prefix } = coordinator.deployment
+    const left = async (): Promise<unknown[]> => {
+      await coordinator.recover()
+      const kept = (await logs.get('quorum')?.decisions(prefix, 10_000)) ?? []
+      return [...(await coordinator.doubts()), ...kept.filter(({ verdict }) => verdict === 'commit')]
+    }
+    await expect.poll(left, { interval: 200 }).toEqual([])
+    const idsIn = async (name: string): Promise<string[]> =>
+      (await coordinator.deployment.participant(name).reader.sql<{ id: string }>`select id from entry`).map(({ id }) => id).sort()
+    const ids = await idsIn('p')
+    expect(await idsIn('m'), 'all or none').toEqual(ids)
+    return new Set(ids)
+  }
+
+  /** Gives the id of its one transfer. */
+  async function killedAt(point: string): Promise<string> {
+    const databases = [
+      { name: 'p', engine: 'postgres', url: urls.p },
+      { name: 'm', engine: 'mysql', url: urls.m },
+    ]
+    const spec = { mode: 'work', databases, home: 'quorum', etcdUrl: cluster.url, transfers: 1, from: ++count, limits: { deployment } }
+    const child = spawn(process.execPath, [fileURLToPath(new URL('../processes/worker.mjs', import.meta.url)), JSON.stringify(spec)], {
+      stdio: ['ignore', 'ignore', 'inherit'],
+      env: { ...process.env, HEADRACE_CRASH_POINT: `transaction.${point}:1` },
+    })
+    expect((await once(child, 'exit'))[1]).toBe('SIGKILL')
+    return `t${spec.from}`
+  }
+
+  const points = [
+    ['before-decision', false],
+    ['after-decision', true],
+    ...sampled([['between-prepares', false] as const, ['between-commits', true] as const, ['before-forget', true] as const], 1, file),
+  ] as const
+  it.each(points)('are ended by recovery when the coordinator is killed at %s', async (point, isCommitted) => {
+    const id = await killedAt(point)
+    const ids = await settled(await coordinatorAt(cluster.url, { graceMs: 0, forgetEveryMs: 10 }))
+    expect(ids.has(id)).toBe(isCommitted)
+  })
+
+  it('are shown and resolved by headrace tx', async () => {
+    const id = await killedAt('after-decision')
+    const given = ['--url', `p=${urls.p}`, '--url', `m=${urls.m}`]
+    const list = async (...args: string[]) => {
+      const ended = await headrace(['tx', 'ls', ...args, '--deployment', deployment, '--json'])
+      return { code: ended.code, ...onlyDocument<{ doubts: Doubt[] }>(ended) }
+    }
+    const folder = temporaryFolder()
+    onTestFinished(() => folder.drop())
+    const exporting = join(folder.path, 'databases.ts')
+    writeFileSync(
+      exporting,
+      `import { etcdDecisions } from 'headrace/etcd'
+      import { postgres } from 'headrace/postgres'
+      export const p = postgres('p', { url: '${urls.p}' })
+      export const quorum = etcdDecisions('quorum', { url: '${cluster.url}' })`,
+    )
+    const decided = { code: 1, doubts: [{ state: 'unfinished', home: 'quorum', verdict: 'commit' }] }
+    expect(await list(exporting, '--url', `m=${urls.m}`)).toMatchObject(decided)
+    expect(await list(...given, '--url', `quorum=etcd://${nowhere}`)).toMatchObject({ code: 3, away: [{ name: 'quorum' }] })
+    const all = [...given, '--url', `quorum=${cluster.url}`]
+    const listed = await list(...all)
+    expect(listed).toMatchObject(decided)
+    const resolve = (verdict: string) => headrace(['tx', 'resolve', listed.doubts[0]?.gid ?? '', verdict, ...all, '--yes'])
+    expect((await resolve('abort')).stderr).toContain("decided 'commit'")
+    expect((await resolve('commit')).code).toBe(0)
+    expect(await settled(await coordinatorAt(cluster.url, { graceMs: 0 }))).toContain(id)
+  })
+
+  for (const [name, fault] of sampled(Object.entries(leaderFaults), 1, file))
+    it(`are whole, and their callers are told the truth, while the leader is ${name}`, async () => {
+      // Short, so that each undoes transactions of the others while those wait for etcd.
+      const limits = { graceMs: 300, recoveryIntervalMs: 200, transactionsMax: 3 }
+      const coordinators = await Promise.all(cluster.members.map((member) => coordinatorAt(cluster.urlFrom(member), limits)))
+      const told = new Map<string, boolean>()
+      const commits = coordinators.map(() => 0)
+      let runs = true
+      const callers = [...coordinators.entries(), ...coordinators.entries()].map(async ([place, coordinator]) => {
+        for (; runs; await pause(5)) {
+          const id = `t${++count}`
+          const end = await transfer(coordinator, id).then(
+            () => 'committed',
+            (error: unknown) =>
+              fieldOf(error, 'code') === 'transaction-unknown'
+                ? coordinator.ended(String(fieldOf(fieldOf(error, 'details'), 'gid')))
+                : 'aborted',
+          )
+          if (end !== 'unknown') told.set(id, end === 'committed')
+          if (end === 'committed') commits[place] = (commits[place] ?? 0) + 1
+        }
+      })
+      const served = async (): Promise<void> => {
+        const before = [...commits]
+        await expect.poll(() => Math.min(...commits.map((done, place) => done - (before[place] ?? 0)))).toBeGreaterThan(10)
+      }
+      try {
+        for (let round = 0; round < rounds({ some: 1, all: 3 }); round++) {
+          await served()
+          const heal = await fault(cluster, await cluster.leader())
+          await served().finally(heal)
+        }
+        await served()
+      } finally {
+        runs = false
+        await Promise.all(callers)
+      }
+      const ids = await settled(coordinators[0] as Coordinator)
+      expect([...told].filter(([id, isCommitted]) => ids.has(id) !== isCommitted)).toEqual([])
+    })
+
+  it('are refused by an etcd that is full, and leave nothing prepared', async () => {
+    const full = await startEtcd({ args: ['--quota-backend-bytes', '65536'] })
+    onTestFinished(() => full.stop())
+    const fill = () => etcdctl(full, 'put', 'filler', 'x'.repeat(60_000)).catch((error: unknown) => fieldOf(error, 'stderr'))
+    await expect.poll(fill).toMatch(/space exceeded/)
+    const coordinator = await coordinatorAt(full.url, { recovery: false, phase2WaitMs: 20_000 })
+    await expect(transfer(coordinator, 'full')).rejects.toMatchObject({ code: 'engine-refused', message: expect.stringMatching(/Compact/) })
+    expect(await coordinator.doubts()).toEqual([])
+  })
+})
