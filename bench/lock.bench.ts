@@ -1,7 +1,7 @@
 /**
- * Locks on Redis against libraries that poll. `npm run bench -- lock`.
+ * Locks on Redis against libraries that poll, and on etcd against its bare calls. `npm run bench -- lock`.
  *
- * All contenders of a comparison use one server and one process; each has
+ * On Redis, all contenders of a comparison use one server and one process; each has
  * a connection of its own.
  */
 import { spawn } from 'node:child_process'
@@ -11,6 +11,7 @@ import { redisLocks } from 'headrace/redis'
 import { createLocks } from 'headrace/lock'
 import { bench, comparison, type Opening, perSecond, recordLatencies, type Sample } from './harness.ts'
 import { type BenchLocks, contenders, type OpenLocks, sharedRedis } from './lock/contenders.ts'
+import { onEtcd } from './lock/etcd.ts'
 
 const sectionMs = 1
 const holderTtlMs = 1_000
@@ -159,5 +160,5 @@ const stall = comparison({
 
 export default bench('lock', {
   libraries: ['redis-semaphore', 'redlock-universal', 'ioredis'],
-  comparisons: [uncontended(1), uncontended(32), contended(50, 3_000), contended(500, 4_000), stall],
+  comparisons: [uncontended(1), uncontended(32), contended(50, 3_000), contended(500, 4_000), stall, onEtcd(1), onEtcd(32)],
 })

@@ -1,17 +1,18 @@
 /** What a page shows compiles in a new project, runs, and prints what the page says. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import path from 'node:path'
-import { type Server, type ServerKind, serverMissing, startMemcached, startRedis } from '../../src/testing/servers/index.ts'
+import { type Server, type ServerKind, serverMissing, startEtcd, startMemcached, startRedis } from '../../src/testing/servers/index.ts'
 import { type Node, startNode } from '../cli/headrace.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import { type CompiledPage, compile, run } from './run.ts'
 
 /** Each page, with the environment variables in which its programs look for servers; 'app' is the app.ts of the page. */
-const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'app'>>>> = {
+const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd' | 'app'>>>> = {
   'README.md': {},
   'docs/project.md': { POSTS_URL: 'postgres' },
   'docs/lock.md': { DATABASE_URL: 'postgres', REDIS_URL: 'redis' },
   'docs/cache.md': { REDIS_URL: 'redis', MEMCACHED_URL: 'memcached' },
+  'docs/etcd.md': { ETCD_URL: 'etcd', STOCK_URL: 'postgres', WALLET_URL: 'mariadb' },
   'docs/commands.md': {},
   'docs/overload.md': {},
   'docs/databases.md': {},
@@ -32,15 +33,15 @@ afterAll(async () => {
 })
 
 /** The address of a server, or of a place on a shared one, that nobody else uses. */
-async function addressOf(kind: ServerKind | 'app', folder: string): Promise<string> {
+async function addressOf(kind: ServerKind | 'etcd' | 'app', folder: string): Promise<string> {
   if (kind === 'app') {
     const node = await startNode(path.join(folder, 'app.ts'), path.join(folder, 'data'))
     started.push(node)
     return node.url
   }
   if (kind === 'rabbitmq') return newVirtualHost()
-  if (kind !== 'redis' && kind !== 'memcached') return newDatabase(kind)
-  const server = await (kind === 'redis' ? startRedis() : startMemcached())
+  if (kind === 'postgres' || kind === 'mariadb') return newDatabase(kind)
+  const server = await { redis: startRedis, memcached: startMemcached, etcd: startEtcd }[kind]()
   started.push(server)
   return server.url
 }

@@ -1,0 +1,102 @@
+/** A lock on etcd, taken and given back, beside the two transactions that any lock there needs, sent on a bare HTTP/2 connection. */
+import { connect } from 'node:http2'
+import { etcdLocks } from 'headrace/etcd'
+import { createLocks } from 'headrace/lock'
+import { etcdctl, type Server, startEtcd } from '../../src/testing/servers/index.ts'
+import { comparison, type Opening, perSecond, recordLatencies } from '../harness.ts'
+import type { BenchLocks } from './contenders.ts'
+
+/** A field of protobuf with a length, of fewer than 16384 bytes. */
+function field(number: number, ...parts: readonly (string | Buffer)[]): Buffer {
+  const bytes = Buffer.concat(parts.map((part) => Buffer.from(part)))
+  const length = bytes.length < 128 ? [bytes.length] : [(bytes.length % 128) + 128, bytes.length >> 7]
+  return Buffer.concat([Buffer.from([number * 8 + 2, ...length]), bytes])
+}
+
+function varint(number: number, value: bigint): Buffer {
+  const bytes = [number * 8]
+  let rest = value
+  for (; rest > 127n; rest >>= 7n) bytes.push(Number(rest & 127n) + 128)
+  return Buffer.from([...bytes, Number(rest)])
+}
+
+/** Creates the key under a lease if it is absent; deletes it if it is still ours. */
+async function bare(server: Server): Promise<BenchLocks> {
+  const lease = BigInt(`0x${(await etcdctl(server, 'lease', 'grant', '3600')).split(' ')[1]}`)
+  const session = connect(`http://127.0.0.1:${server.port}`)
+  const transaction = (...parts: readonly Buffer[]): Promise<void> =>
+    new Promise((resolve, reject) => {
+      const frame = Buffer.concat([Buffer.alloc(5), ...parts])
+      frame.writeUInt32BE(frame.length - 5, 1)
+      const pieces: Buffer[] = []
+      session
+        .request({ ':method': 'POST', ':path': '/etcdserverpb.KV/Txn', 'content-type': 'application/grpc', 'te': 'trailers' })
+        .on('data', (piece: Buffer) => pieces.push(piece))
+        .on('error', reject)
+        .on('end', () => {
+          // After the frame's head and the header of the answer stands its field 2, `succeeded`.
+          const answer = Buffer.concat(pieces)
+          if (answer[7 + (answer[6] ?? 0)] === 2 * 8) resolve()
+          else reject(new Error('a bare transaction has failed'))
+        })
+        .end(frame)
+    })
+  return {
+    async take(name) {
+      const key = `bare/${name}`
+      const isAbsent = field(1, varint(2, 1n), field(3, key), varint(5, 0n))
+      await transaction(isAbsent, field(2, field(2, field(1, key), field(2, 'holder'), varint(3, lease))))
+      return () => transaction(field(1, varint(2, 3n), field(3, key), field(7, 'holder')), field(2, field(3, field(1, key))))
+    },
+    close: async () => session.destroy(),
+  }
+}
+
+async function headrace({ url }: Server): Promise<BenchLocks> {
+  const locks = createLocks(etcdLocks({ url }))
+  return {
+    async take(key) {
+      const lease = await locks.acquire(key)
+      return () => lease.release()
+    },
+    close: () => locks.close(),
+  }
+}
+
+/** Each caller takes and gives back keys of its own. Each contender has one member, which syncs to the disk of the repository. */
+export function onEtcd(callers: number) {
+  const opening =
+    (open: (server: Server) => Promise<BenchLocks>): Opening =>
+    async ({ directory }) => {
+      const server = await startEtcd({ args: ['--wal-dir', `${directory}/wal`] })
+      const locks = await open(server)
+      return {
+        async run({ quick }) {
+          const turns = Math.ceil((quick ? 100 : callers === 1 ? 2_000 : 10_000) / callers)
+          const latencies = recordLatencies()
+          const one = async (caller: number): Promise<void> => {
+            for (let turn = 0; turn < turns; turn++) {
+              const start = performance.now()
+              const give = await locks.take(`free:${caller}:${turn % 100}`)
+              await give()
+              latencies.record(performance.now() - start)
+            }
+          }
+          const value = await perSecond(turns * callers, () => Promise.all(Array.from({ length: callers }, (_, caller) => one(caller))))
+          return { value, ...latencies.percentiles() }
+        },
+        async close() {
+          await locks.close()
+          await server.stop()
+        },
+      }
+    }
+  return comparison({
+    unit: 'acquire and release/s',
+    contenders: { headrace: opening(headrace), bare: opening(bare) },
+    figures: [
+      { name: `etcd, ${callers} at once`, of: 'headrace' },
+      { name: `etcd, ${callers} at once, time over that of the bare calls`, ratio: ['bare', 'headrace'], goal: { atMost: 1.3 } },
+    ],
+  })
+}
