@@ -1,3 +1,7 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { createServer as createHttp2Server } from 'node:http2'
+import type { AddressInfo, Server as NetServer } from 'node:net'
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { nowhere } from '../../../test/support/nowhere.ts'
@@ -39,6 +43,20 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     expect(error).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining(`etcd at ${nowhere} cannot be reached`) })
     expect(mayBeApplied(error)).toBe(false)
     expect(inspect(error, { depth: 9 })).not.toContain('s3cret')
+  })
+
+  it.each<[string, () => NetServer, string]>([
+    ['HTTP/1', () => createServer(), 'engine-unavailable'],
+    ['HTTP/2', () => createHttp2Server((_, response) => response.writeHead(404).end('Not found')), 'engine-failed'],
+    ['HTTP/2 that answers everything', () => createHttp2Server((_, response) => response.end('<html></html>')), 'engine-failed'],
+  ])('says to correct the url when it names a server of %s', async (_, create, code) => {
+    const other = create().listen(0, '127.0.0.1')
+    onTestFinished(() => {
+      other.close()
+    })
+    await once(other, 'listening')
+    const url = `etcd://127.0.0.1:${(other.address() as AddressInfo).port}`
+    await expect(write(open(url))).rejects.toMatchObject({ code, message: expect.stringContaining('its url') })
   })
 
   it('passes over a member that is dead and one that is silent, and leaves the connection to the silent one', async () => {

@@ -141,9 +141,14 @@ export class EtcdConnection {
   #run<Answer>(what: string, send: Send<Answer>): Promise<Answered<Answer>> {
     return this.#life.call(async () => {
       const deadline = performance.now() + this.timeoutMs
+      const waits = this.#turns.taken >= callsMax
       if (this.#turns.waiting >= waitingMax) throw unsent(`${waitingMax} calls wait for etcd already: there is no room for ${what}.`)
       // The wait for a turn needs no limit of its own: that of each call in front comes earlier.
-      return this.#turns.use(() => this.#insist(what, send, deadline))
+      return this.#turns.use(() => {
+        // A try with almost no time would take a member for silent that is only busy.
+        if (!waits || deadline - performance.now() >= Math.min(firstTryMs, this.timeoutMs) / 2) return this.#insist(what, send, deadline)
+        throw unsent(`${callsMax} earlier calls kept etcd busy for ${this.timeoutMs} ms (timeoutMs): there was no turn for ${what}.`)
+      })
     })
   }
 

@@ -107,18 +107,18 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
     const url = `${server.url}?${trusted}&${client}`
     await handOver(locksAt(url), locksAt(url))
     await expect(locksAt(url, 'other/').tryAcquire('key')).rejects.toMatchObject({ code: 'engine-refused' })
-    const byName = server.url.replace('127.0.0.1', 'localhost')
+    const { url: misnamed } = await started({ secure: true, args: ['--cert-file', file('app.crt'), '--key-file', file('app.key')] })
     for (const [wrong, said] of [
       [server.url, /add sslmode=require/],
       [`${server.url}?${client}`, /not trusted here/],
       [`${server.url}?${trusted}`, /sslcert=FILE/],
-      [`${byName}?${trusted}&${client}`, /certificate for another host/],
+      [`${misnamed}?${trusted}&${client}`, /certificate for another host/],
     ] as const)
       await expect(locksAt(wrong).tryAcquire('key'), wrong).rejects.toMatchObject({
         code: 'engine-unavailable',
         message: expect.stringMatching(said),
       })
-    expect(await locksAt(`${byName}?${trusted}&${client}&sslmode=verify-ca`).tryAcquire('key')).not.toBe(null)
+    expect(await locksAt(`${misnamed}?${trusted}&${client}&sslmode=verify-ca`).tryAcquire('key')).not.toBe(null)
   })
 
   it('that takes four streams at once serves a thousand callers at once', async () => {

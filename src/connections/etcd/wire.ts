@@ -19,25 +19,28 @@ const unreadable = (what: string): HeadraceError =>
   new HeadraceError('engine-failed', `An answer of etcd cannot be read: ${what}. Check that its url names the client port of etcd.`)
 
 export function encode(fields: readonly Field[]): Buffer {
-  const parts: Buffer[] = []
+  let room = 0
+  for (const [, value] of fields) room += 2 * varintBytesMax + (isBytes(value) ? Buffer.byteLength(value) : 0)
+  const bytes = Buffer.allocUnsafe(room)
+  let at = 0
   for (const [number, value] of fields) {
     if (value === undefined) continue
-    if (typeof value === 'string' || typeof value === 'object') {
-      const bytes = typeof value === 'string' ? Buffer.from(value) : value
-      parts.push(varints(number * 8 + wireTypes.bytes, bytes.length), bytes)
-    } else parts.push(varints(number * 8 + wireTypes.varint, value))
+    at = writeVarint(bytes, at, number * 8 + (isBytes(value) ? wireTypes.bytes : wireTypes.varint))
+    at = writeVarint(bytes, at, isBytes(value) ? Buffer.byteLength(value) : value)
+    if (isBytes(value)) at += typeof value === 'string' ? bytes.write(value, at) : value.copy(bytes, at)
   }
-  return Buffer.concat(parts)
+  return bytes.subarray(0, at)
 }
 
-function varints(...values: readonly (bigint | number | boolean)[]): Buffer {
-  const bytes: number[] = []
-  for (const value of values) {
-    let rest = BigInt.asUintN(64, BigInt(value))
-    for (; rest > 127n; rest >>= 7n) bytes.push(Number(rest & 127n) | 128)
-    bytes.push(Number(rest))
-  }
-  return Buffer.from(bytes)
+const isBytes = (value: Field[1]): value is string | Buffer => typeof value === 'string' || typeof value === 'object'
+
+/** Returns where it ends. */
+function writeVarint(bytes: Buffer, from: number, value: bigint | number | boolean): number {
+  if (typeof value === 'number' && value >= 0 && value < 128) return bytes.writeUInt8(value, from)
+  let at = from
+  let rest = BigInt.asUintN(64, BigInt(value))
+  for (; rest > 127n; rest >>= 7n) bytes[at++] = Number(rest & 127n) | 128
+  return bytes.writeUInt8(Number(rest), at)
 }
 
 /** One message, read. A field that is absent, or has another wire type, has its default: 0, or nothing. */

@@ -83,9 +83,9 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
   })
 
   it.each([
-    { what: 'push a grant that came while the watch was broken', isCompacted: false },
-    { what: 'tell a gap when that grant was compacted meanwhile', isCompacted: true },
-  ])('$what', async ({ what: key, isCompacted }) => {
+    ['push a grant that came while the watch was broken', false],
+    ['tell a gap when such a grant was compacted meanwhile', true],
+  ])('%s', async (key, isCompacted) => {
     const { proxy, url } = await proxied()
     const [a, b] = [clientAt(server.url), clientAt(url)]
     await a.take(key, 1)

@@ -40,9 +40,9 @@ export async function etcdctl(member: Pick<Server, 'port'>, ...args: readonly st
 
 /** Starts a cluster of one member. */
 export function startEtcd({ secure = false, args = [] }: EtcdServerOptions = {}): Promise<Server> {
-  // Nobody calls its port for peers. It elects itself after a few ticks, so those are short.
-  const alone = ['--listen-peer-urls', urlAt(0), '--heartbeat-interval', '20', '--election-timeout', '200']
-  return startMember('default', secure, [...alone, ...args])
+  const noPeers = ['--listen-peer-urls', urlAt(0), '--initial-advertise-peer-urls', urlAt(0), '--initial-cluster', `alone=${urlAt(0)}`]
+  // It elects itself after a few ticks, so those are short.
+  return startMember('alone', secure, [...noPeers, '--heartbeat-interval', '20', '--election-timeout', '200', ...args])
 }
 
 function startMember(name: string, secure: boolean, args: readonly string[]): Promise<Server> {

@@ -190,8 +190,9 @@ class EtcdDecisionLog implements EtcdDecisions {
     if (strays > this.#voided) writes.push(put(this.#keys.repeats, ''))
     if (gids.some((gid) => this.#aborts.has(gid))) writes.push(put(this.#keys.aborts, ''))
     const { succeeded } = await this.#connection.call('dropping decisions', transaction(comparisons, writes))
-    if (succeeded) this.#voided = Math.max(this.#voided, strays)
     if (writes.length > gids.length) this.#marks = null
+    if (!succeeded) return
+    this.#voided = Math.max(this.#voided, strays)
     for (const gid of gids) this.#aborts.delete(gid)
   }
 
