@@ -114,6 +114,18 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     await expect.poll(() => readers.filter(({ heard, id }) => !heard.includes(id(1))).length).toBe(0)
   })
 
+  it('take a new lease of etcd at once when theirs is gone', async () => {
+    const { proxy, url } = await proxied()
+    const a = clientAt(url)
+    await a.take('revoked', 1)
+    const [, lease = ''] = /"lease":(\d+)/.exec(await etcdctl(server, 'get', 'headrace/lock/revoked', '-w', 'json')) ?? []
+    await etcdctl(server, 'lease', 'revoke', BigInt(lease).toString(16))
+    let pieces = 0
+    proxy.beforeEachPiece(() => pieces++)
+    expect(await a.take('not revoked', 2)).toMatchObject({ state: 'granted' })
+    expect(pieces).toBeLessThan(100)
+  })
+
   it('serve on with higher tokens when etcd has lost all data', async () => {
     const [mine, theirs] = [1, 2].map(() => createLocks(etcdLocks({ url: server.url }), { ttlMs: 600_000, waitMs: 60_000 }))
     onTestFinished(async () => {
