@@ -99,7 +99,12 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     proxy.heal()
     await expect.poll(() => b.heard).toContain(isCompacted ? 'gap' : b.id(1))
     expect(await b.take(key, 1)).toMatchObject({ state: 'granted' })
-    await b.take(key, 2)
+    // etcd tells of the compaction only after it has set the watch up. Then the inbox is written a third time, by its opening.
+    const writesToInbox = async (): Promise<number> => {
+      await b.take(key, 2)
+      return JSON.parse(await etcdctl(server, 'get', `headrace/client/${b.engine.client}`, '-w', 'json')).kvs[0].version
+    }
+    await expect.poll(writesToInbox).toBeGreaterThanOrEqual(isCompacted ? 3 : 2)
     await b.release(key, 1)
     await a.release(key, 2)
     await expect.poll(() => b.heard).toContain(b.id(2))
