@@ -14,8 +14,8 @@ export interface CommitOptions<T> {
    * the gid. Called once, when all branches are prepared. When `decide` throws,
    * everything is undone; after 'transaction-unknown' the log is asked first, as it
    * is when `decide` outlasts the time of the transaction by `settleWaitMs`. Needed
-   * when home is a log outside of the databases that does not store decisions by
-   * itself, as etcd does; refused otherwise.
+   * when home is a log outside of the databases, and refused otherwise. A log that
+   * stores decisions by itself, such as `etcdDecisions`, refuses it, too.
    */
   readonly decide?: ((prepared: PreparedTransaction) => Promise<T>) | undefined
 }

@@ -49,6 +49,7 @@ export class Channel {
     this.#account = account
     const socket = tls === null ? connectPlain(port, host) : connectSecure(tls)
     this.#socket = socket
+    // Node only parses this url: the socket is ours, so that it can be destroyed while it connects.
     this.#session = connect(`${tls === null ? 'http' : 'https'}://localhost`, {
       createConnection: () => socket,
       maxSessionMemory: sessionMegabytesMax,
