@@ -10,7 +10,7 @@ import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { type EtcdConnection, etcdConnection } from './connection.ts'
 import { mayBeApplied } from './errors.ts'
 import { relayTo } from './relay-harness.ts'
-import { put, transaction } from './requests.ts'
+import { put, transaction, when } from './requests.ts'
 
 const missing = serverMissing('etcd')
 
@@ -96,6 +96,16 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     await connection.close()
     expect(await writing).toMatchObject({ code: 'engine-unavailable', details: { mayBeApplied: true } })
     expect(await failureOf(write(connection))).toMatchObject({ code: 'engine-unavailable', details: { mayBeApplied: false } })
+  })
+
+  it('hears the answer to a try after it has begun the next', async () => {
+    const [relay, silent] = [await relayTo(server.port), await proxied()]
+    silent.hold()
+    const connection = open(`${relay.url},127.0.0.1:${silent.port}`)
+    await write(connection)
+    relay.delay(1_500)
+    const onlyOnce = transaction([when.revisionIs('slow', 0n)], [put('slow', '')])
+    expect(await connection.write('writing', onlyOnce)).toMatchObject({ answer: { succeeded: true } })
   })
 
   it('takes a password before etcd asks for one', async () => {

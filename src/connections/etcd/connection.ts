@@ -6,11 +6,13 @@
  * - A call ends within `timeoutMs`, with its answer or an error of the table.
  * - A request is sent again when its answer is missing: a request to a leader that has
  *   died is answered by nobody. So each request must be one that may be applied twice,
- *   or late, by what it compares.
+ *   or late, by what it compares. The answer to an earlier try still counts: its repeat may
+ *   fail only because that try was applied.
  * - An error tells whether the call may have been applied (`mayBeApplied` of `errors.ts`).
  */
 import { checkBounds, numberOption } from '../../std/bounds.ts'
 import { deferred } from '../../std/deferred.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { insist } from '../../std/insist.ts'
 import { Lifetime } from '../../std/lifetime.ts'
@@ -38,22 +40,28 @@ const boundTable = { timeoutMs: numberOption(5_000, 10, 60_000, 'Longest time of
 /** Requests on their way at once, and those that wait for their turn. */
 const callsMax = 128
 const waitingMax = 50_000
-/** How long the first try waits for its answer. Each silence doubles it, so that a slow cluster is still heard. */
+/** How long the first try waits for its answer. Each silence doubles it. After a slow answer it begins higher. */
 const firstTryMs = 1_000
 const retryBaseMs = 10
 const retryMaxMs = 200
 
 export interface Answered<Answer> {
   readonly answer: Answer
-  /** An earlier try had no answer: it may have been applied, or may still be. */
+  /** Another try had no answer: it may have been applied, or may still be. */
   readonly wasRepeated: boolean
 }
 
 type Send<Answer> = (channel: Channel, token: string | null) => Promise<Answer>
 
 /** What the tries of one call have found so far. */
-interface Tries {
+interface Tries<Answer> {
   readonly deadline: number
+  /** The call has ended; a try that is still on its way is the last. */
+  isOver: boolean
+  /** Leave the channels on which a late answer may come. */
+  readonly leaves: (() => void)[]
+  /** Takes the answer to a try that was given up; null when that is worth nothing. */
+  readonly hearLate: ((answer: Answer) => void) | null
   /** How long the next one waits for its answer. */
   nextMs: number
   /** Places of members. When it has them all, the call fails at once. */
@@ -79,6 +87,9 @@ const unsent = (message: string): HeadraceError =>
 
 const closed = { reason: 'closed', error: () => unsent('The connection to etcd is closed.') }
 
+/** Ends a try that has waited for its channel while another was answered. */
+const needless = new Error('The call is over.')
+
 export class EtcdConnection {
   readonly prefix: string
   readonly timeoutMs: number
@@ -88,6 +99,8 @@ export class EtcdConnection {
   /** By the place of the member in the url. */
   readonly #channels: (Channel | undefined)[] = []
   #place = 0
+  /** How long the last answer took. */
+  #answerMs = 0
 
   constructor(cluster: Cluster, prefix: string, timeoutMs: number) {
     this.#cluster = cluster
@@ -109,12 +122,12 @@ export class EtcdConnection {
 
   /** As `call`, for a caller that must know whether the request was sent more than once. */
   write<Answer>(what: string, request: Request<Answer>): Promise<Answered<Answer>> {
-    return this.#run(what, (channel, token) => channel.ask(request, token))
+    return this.#run(what, 'any', (channel, token) => channel.ask(request, token))
   }
 
   /** Resolves when etcd has set the watch up. `hear` gets every answer, also the first. The watch ends with its member. */
   async watch(what: string, key: string, after: bigint, hear: (answer: WatchAnswer) => void): Promise<Stream> {
-    const watched = await this.#run(what, async (channel, token) => {
+    const watched = await this.#run(what, 'last', async (channel, token) => {
       const first = deferred<Failure | null>()
       const stream = channel.listen(watchKey(key, after), token, (answer) => {
         const isRefused = answer.ended !== null && !answer.isCompacted
@@ -138,7 +151,8 @@ export class EtcdConnection {
     return this.#life.close()
   }
 
-  #run<Answer>(what: string, send: Send<Answer>): Promise<Answered<Answer>> {
+  /** `heard`: the tries whose answer counts. A watch is of no use on a channel that was retired for its silence. */
+  #run<Answer>(what: string, heard: 'any' | 'last', send: Send<Answer>): Promise<Answered<Answer>> {
     return this.#life.call(async () => {
       const deadline = performance.now() + this.timeoutMs
       const waits = this.#turns.taken >= callsMax
@@ -146,22 +160,32 @@ export class EtcdConnection {
       // The wait for a turn needs no limit of its own: that of each call in front comes earlier.
       return this.#turns.use(() => {
         // A try with almost no time would take a member for silent that is only busy.
-        if (!waits || deadline - performance.now() >= Math.min(firstTryMs, this.timeoutMs) / 2) return this.#insist(what, send, deadline)
+        if (!waits || deadline - performance.now() >= Math.min(firstTryMs, this.timeoutMs) / 2)
+          return this.#insist(what, heard, send, deadline)
         throw unsent(`${callsMax} earlier calls kept etcd busy for ${this.timeoutMs} ms (timeoutMs): there was no turn for ${what}.`)
       })
     })
   }
 
-  async #insist<Answer>(what: string, send: Send<Answer>, deadline: number): Promise<Answered<Answer>> {
-    const tries: Tries = { deadline, nextMs: firstTryMs, unreachable: new Set(), unanswered: false, mayBeApplied: false, telling: null }
+  async #insist<Answer>(what: string, heard: 'any' | 'last', send: Send<Answer>, deadline: number): Promise<Answered<Answer>> {
+    const first = deferred<Answer>()
+    const tries: Tries<Answer> = {
+      deadline,
+      isOver: false,
+      leaves: [],
+      hearLate: heard === 'any' ? first.resolve : null,
+      nextMs: Math.max(firstTryMs, Math.min(2 * this.#answerMs, this.timeoutMs / 2)),
+      unreachable: new Set(),
+      unanswered: false,
+      mayBeApplied: false,
+      telling: null,
+    }
+    const passes = (failure: unknown): boolean =>
+      !tries.isOver && isInstance(failure, Failure) && failure.passes && tries.unreachable.size < this.#cluster.members.length
+    const how = { passes, signal: this.#life.signal, patienceMs: deadline - performance.now(), baseMs: retryBaseMs, maxMs: retryMaxMs }
+    detach(insist(() => this.#try(send, tries), how).then(first.resolve, first.reject))
     try {
-      const answer = await insist(() => this.#try(send, tries), {
-        passes: (failure) => isInstance(failure, Failure) && failure.passes && tries.unreachable.size < this.#cluster.members.length,
-        signal: this.#life.signal,
-        patienceMs: deadline - performance.now(),
-        baseMs: retryBaseMs,
-        maxMs: retryMaxMs,
-      })
+      const answer = await first.promise
       return { answer, wasRepeated: tries.unanswered }
     } catch (thrown) {
       if (!this.#life.isOver && !isInstance(thrown, Failure)) throw thrown
@@ -169,10 +193,13 @@ export class EtcdConnection {
       const { code, message, details } = error(what)
       const { unanswered, mayBeApplied } = tries
       throw new HeadraceError(code, message, { details: { ...details, reason, unanswered, mayBeApplied } })
+    } finally {
+      tries.isOver = true
+      for (const leave of tries.leaves) leave()
     }
   }
 
-  async #try<Answer>(send: Send<Answer>, tries: Tries): Promise<Answer> {
+  async #try<Answer>(send: Send<Answer>, tries: Tries<Answer>): Promise<Answer> {
     this.#life.check()
     const place = this.#place
     const channel = this.#channelAt(place)
@@ -184,12 +211,20 @@ export class EtcdConnection {
     let isSent = false
     const leave = channel.enter()
     try {
-      const asking = channel.withToken((token) => {
+      const asking = channel.withToken(async (token) => {
+        if (tries.isOver) throw needless
         isSent = true
-        return send(channel, token)
+        const sentAt = performance.now()
+        const answer = await send(channel, token)
+        this.#answerMs = performance.now() - sentAt
+        return answer
       })
       const answer = await within(asking, Math.min(tries.nextMs, leftMs))
       if (answer !== late) return answer
+      if (isSent && !tries.isOver && tries.hearLate !== null) {
+        tries.leaves.push(channel.enter())
+        detach(asking.then(tries.hearLate, () => {}))
+      }
       tries.nextMs *= 2
       channel.retire()
       throw silent(channel.where, this.timeoutMs)
@@ -213,7 +248,7 @@ export class EtcdConnection {
   }
 }
 
-function note(tries: Tries, failure: Failure, place: number, isSent: boolean): void {
+function note<Answer>(tries: Tries<Answer>, failure: Failure, place: number, isSent: boolean): void {
   tries.unanswered ||= isSent && failure.reason === 'unanswered'
   tries.mayBeApplied ||= isSent && failure.mayBeApplied
   if (failure.reason === 'unreachable') tries.unreachable.add(place)

@@ -1,4 +1,4 @@
-/** Passes connections on to etcd, and can catch one request: to lose its answer, or to deliver it when its sender has given up. */
+/** Passes connections on to etcd, and can catch one request: to lose its answer, or to deliver it when its sender has given up. It can be slow, too. */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { onTestFinished } from 'vitest'
@@ -15,11 +15,14 @@ export interface Relay {
   readonly url: string
   /** Catches the next request that has this text in it. */
   catch(text: string): Promise<Caught>
+  /** From now on, all that etcd sends takes this long. Only ever raise it: pieces must keep their order. */
+  delay(ms: number): void
 }
 
 /** Ends with the test. */
 export async function relayTo(port: number): Promise<Relay> {
   let wanted: { readonly text: string; readonly caught: Deferred<Caught> } | null = null
+  let delayMs = 0
   const sockets: Socket[] = []
   const server = createServer((sender) => {
     const etcd = connect(port, '127.0.0.1')
@@ -28,7 +31,11 @@ export async function relayTo(port: number): Promise<Relay> {
       sockets.push(socket.setNoDelay(true).on('error', () => {}))
       socket.on('close', () => isCaught || [sender.destroy(), etcd.destroy()])
     }
-    etcd.on('data', (piece) => isCaught || sender.write(piece))
+    etcd.on('data', (piece) => {
+      if (isCaught) return
+      if (delayMs === 0) sender.write(piece)
+      else setTimeout(() => sender.write(piece), delayMs).unref()
+    })
     sender.on('data', (piece) => {
       if (isCaught) return
       if (wanted === null || !piece.includes(wanted.text)) return etcd.write(piece)
@@ -47,6 +54,9 @@ export async function relayTo(port: number): Promise<Relay> {
     catch(text) {
       wanted = { text, caught: deferred() }
       return wanted.caught.promise
+    },
+    delay(ms) {
+      delayMs = ms
     },
   }
 }

@@ -1,5 +1,6 @@
 /** Locks on etcd when time passes, clients die, connections break and data is lost. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { relayTo } from '../../connections/etcd/relay-harness.ts'
 import { pause } from '../../std/backoff.ts'
 import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
@@ -117,6 +118,16 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     for (const reader of readers) await reader.take('crowd', 1, { permits: 1 })
     await writer.release('crowd', 1)
     await expect.poll(() => readers.filter(({ heard, id }) => !heard.includes(id(1))).length).toBe(0)
+  })
+
+  it('are granted and extended while every answer takes longer than a second', async () => {
+    const relay = await relayTo(server.port)
+    const a = clientAt(relay.url, { timeoutMs: 10_000 })
+    await a.take('quick', 1)
+    relay.delay(1_200)
+    const { token } = (await a.take('slow', 2)) as { token: number }
+    expect(await a.engine.extend('slow', a.id(2), token, 120_000)).toMatchObject({ held: true })
+    expect(JSON.parse(await etcdctl(server, 'get', 'headrace/lock/slow', '-w', 'json')).kvs[0].version).toBe(2)
   })
 
   it('take a new lease of etcd at once when theirs is gone', async () => {
