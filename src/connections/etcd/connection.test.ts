@@ -1,10 +1,11 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import { createServer as createHttp2Server } from 'node:http2'
+import { connect as connectHttp2, createServer as createHttp2Server } from 'node:http2'
 import type { AddressInfo, Server as NetServer } from 'node:net'
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { nowhere } from '../../../test/support/nowhere.ts'
+import { late, within } from '../../std/within.ts'
 import { type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { type EtcdConnection, etcdConnection } from './connection.ts'
@@ -106,6 +107,26 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     relay.delay(1_500)
     const onlyOnce = transaction([when.revisionIs('slow', 0n)], [put('slow', '')])
     expect(await connection.write('writing', onlyOnce)).toMatchObject({ answer: { succeeded: true } })
+  })
+
+  it('ends a watch on a member that its requests have left, where nobody would notice silence', async () => {
+    const etcd = connectHttp2(`http://127.0.0.1:${server.port}`).on('error', () => {})
+    const onlyWatches = createHttp2Server().listen(0, '127.0.0.1')
+    onlyWatches.on('stream', (stream, headers) => {
+      stream.on('error', () => {})
+      if (headers[':path']?.endsWith('/Watch') !== true) return stream.respond({ ':status': 503 }, { endStream: true })
+      stream.respond({ ':status': 200 })
+      stream.pipe(etcd.request(headers).on('error', () => {})).pipe(stream)
+    })
+    onTestFinished(() => {
+      etcd.destroy()
+      onlyWatches.close()
+    })
+    await once(onlyWatches, 'listening')
+    const connection = open(`etcd://127.0.0.1:${(onlyWatches.address() as AddressInfo).port},127.0.0.1:${server.port}`)
+    const { ended } = await connection.watch('watching', 'watched', 0n, () => {})
+    await write(connection)
+    expect(await within(ended, 10_000)).not.toBe(late)
   })
 
   it('takes a password before etcd asks for one', async () => {

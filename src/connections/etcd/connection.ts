@@ -8,6 +8,7 @@
  *   died is answered by nobody. So each request must be one that may be applied twice,
  *   or late, by what it compares. The answer to an earlier try still counts: its repeat may
  *   fail only because that try was applied.
+ * - A watch is on the member that gets the requests, since only they notice its silence.
  * - An error tells whether the call may have been applied (`mayBeApplied` of `errors.ts`).
  */
 import { checkBounds, numberOption } from '../../std/bounds.ts'
@@ -98,6 +99,8 @@ export class EtcdConnection {
   readonly #turns = new Permits(callsMax)
   /** By the place of the member in the url. */
   readonly #channels: (Channel | undefined)[] = []
+  /** What ends each watch, and its channel. */
+  readonly #watches = new Map<() => void, Channel>()
   #place = 0
   /** How long the last answer took. */
   #answerMs = 0
@@ -125,7 +128,7 @@ export class EtcdConnection {
     return this.#run(what, 'any', (channel, token) => channel.ask(request, token))
   }
 
-  /** Resolves when etcd has set the watch up. `hear` gets every answer, also the first. The watch ends with its member. */
+  /** Resolves when etcd has set the watch up. `hear` gets every answer, also the first. The watch ends when its member fails or is left. */
   async watch(what: string, key: string, after: bigint, hear: (answer: WatchAnswer) => void): Promise<Stream> {
     const watched = await this.#run(what, 'last', async (channel, token) => {
       const first = deferred<Failure | null>()
@@ -141,8 +144,11 @@ export class EtcdConnection {
       })
       const failure = await first.promise
       if (failure !== null) throw failure
+      this.#watches.set(stream.cancel, channel)
+      detach(ended.then(() => this.#watches.delete(stream.cancel)))
       return { ...stream, ended }
     })
+    this.#endStrayWatches()
     return watched.answer
   }
 
@@ -231,12 +237,18 @@ export class EtcdConnection {
     } catch (failure) {
       if (!isInstance(failure, Failure)) throw failure
       note(tries, failure, place, isSent)
-      if (failure.passes && failure.reason !== 'token-expired' && this.#place === place)
+      if (failure.passes && failure.reason !== 'token-expired' && this.#place === place) {
         this.#place = (place + 1) % this.#cluster.members.length
+        this.#endStrayWatches()
+      }
       throw failure
     } finally {
       leave()
     }
+  }
+
+  #endStrayWatches(): void {
+    for (const [cancel, channel] of this.#watches) if (channel !== this.#channels[this.#place]) cancel()
   }
 
   #channelAt(place: number): Channel {
