@@ -130,6 +130,24 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(JSON.parse(await etcdctl(server, 'get', 'headrace/lock/slow', '-w', 'json')).kvs[0].version).toBe(2)
   })
 
+  it('let no row of new processes stretch the lease of a dead holder, or the wait of a dead waiter', async () => {
+    const dead = clientAt(server.url)
+    const from = performance.now()
+    await dead.take('stretched', 1, { ttlMs: 2_000 })
+    await dead.take('stretched', 2, { waitMs: 2_000, ttlMs: 1_000 })
+    await dead.engine.close()
+    // Each counts from its own reading, and writes what is left.
+    const visit = async (): Promise<string> => {
+      const { take, release, engine } = clientAt(server.url)
+      const { state } = await take('stretched', 1)
+      await release('stretched', 1)
+      await engine.close()
+      return state
+    }
+    await expect.poll(visit, { interval: 700, timeout: 15_000 }).toBe('granted')
+    expect(performance.now() - from).toBeGreaterThanOrEqual(2_000)
+  })
+
   it('take a new lease of etcd at once when theirs is gone', async () => {
     const { proxy, url } = await proxied()
     const a = clientAt(url)

@@ -6,12 +6,22 @@
  * it was written, and each client counts that down on its own monotonic clock, from the
  * moment at which it read the value. `endsAt` is therefore never earlier than the true end,
  * and a holder, which counts from before the write, always gives up first. Clocks need not
- * agree; they must only run alike.
+ * agree; they must only run alike. Each client that writes what is left adds the age that the
+ * value had when it read it, so an entry also keeps its `origin`, which no rewrite changes.
  */
 import type { LockAnswer, LockRequest, LockStatus } from '../contract.ts'
 
 /** Holders of one key at once; further readers queue. With `waitersMax` it keeps a value below etcd's limit of a request. */
 const holdersMax = 10_000
+
+/** The end of an entry as its first writer knew it. */
+export interface Origin {
+  /** A lease of etcd, and when it was asked for on the wall clock of that writer. No promise rests on that clock. */
+  readonly lease: bigint
+  readonly askedWallMs: number
+  /** The entry is over, at the latest, when the lease is so old. */
+  readonly endAgeMs: number
+}
 
 export interface Entry {
   readonly permits: number
@@ -19,6 +29,8 @@ export interface Entry {
   readonly endsAt: number
   /** Another one for each grant, extension and place in the queue: an entry with the same serial has the same end. */
   readonly serial: number
+  /** Null when this process has set the end. */
+  readonly origin: Origin | null
 }
 
 export interface Holder extends Entry {
@@ -95,7 +107,7 @@ export class Change {
     const mine = state.holders.get(id)
     if (mine !== undefined) {
       // Nobody knows how much of the lease is left at least, so it is made to last for what the answer says.
-      state.holders.set(id, { ...mine, endsAt: Math.max(mine.endsAt, now + ttlMs), serial: this.#serial() })
+      state.holders.set(id, { ...mine, endsAt: Math.max(mine.endsAt, now + ttlMs), serial: this.#serial(), origin: null })
       return { state: 'granted', token: mine.token, remainingMs: ttlMs }
     }
     if (!state.queue.has(id)) {
@@ -105,7 +117,7 @@ export class Change {
         return { state: 'granted', token: this.#grant(id, permits, ttlMs), remainingMs: ttlMs }
       if (waitMs === 0) return { state: 'refused', endsInMs: this.#endsInMs(), tokenBefore }
       if (state.queue.size >= waitersMax) return { state: 'full' }
-      state.queue.set(id, { permits, ttlMs, endsAt: now + waitMs, serial: this.#serial() })
+      state.queue.set(id, { permits, ttlMs, endsAt: now + waitMs, serial: this.#serial(), origin: null })
     }
     // A waiter counts its lease from this call. The write voids a grant that another client has worked out earlier.
     this.mustWrite = true
@@ -116,7 +128,7 @@ export class Change {
   extend(id: string, token: number, ttlMs: number): boolean {
     const holder = this.state.holders.get(id)
     if (holder?.token !== token) return false
-    this.state.holders.set(id, { ...holder, endsAt: this.#given.now + ttlMs, serial: this.#serial() })
+    this.state.holders.set(id, { ...holder, endsAt: this.#given.now + ttlMs, serial: this.#serial(), origin: null })
     return true
   }
 
@@ -165,7 +177,7 @@ export class Change {
   #grant(id: string, permits: number, ttlMs: number): number {
     const token = Math.max(this.state.lastToken + 1, this.#given.wallUs)
     this.state.lastToken = token
-    this.state.holders.set(id, { permits, token, endsAt: this.#given.now + ttlMs, serial: this.#serial() })
+    this.state.holders.set(id, { permits, token, endsAt: this.#given.now + ttlMs, serial: this.#serial(), origin: null })
     this.#used += permits
     return token
   }

@@ -23,7 +23,7 @@ import {
 } from '../../connections/etcd/requests.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockStatus } from '../contract.ts'
-import { ageMsOf, type KeyLease, KeyLeases } from './key-leases.ts'
+import { type KeyLease, KeyLeases } from './key-leases.ts'
 import { Change, type Entry, freeState, type LockState, statusOf } from './state.ts'
 import { readValue, writeValue } from './value.ts'
 import { type EtcdLockWake, inboxOf } from './wake.ts'
@@ -34,6 +34,8 @@ const rememberedMax = 10_000
 const pageKeys = 1_000
 /** etcd is not asked for the age of a value that seems younger than this: it tells only whole seconds. */
 const freshMs = 1_000
+/** Leases whose age one reading asks for, for the holders and for the waiters; those in front go first. */
+const originsMax = 16
 /** A change begins no further request after so many times `timeoutMs`. */
 const timeoutsMax = 2
 /** Beside the two comparisons of the key itself. */
@@ -130,8 +132,7 @@ export class LockStore {
       .filter(([client]) => client !== this.#client)
       .map(([client, pushes]) => ({ client, pushes, inbox: inboxOf(this.#connection.prefix, client) }))
     const writes = others.flatMap(({ inbox, pushes }) => (pushes.length === 0 ? [] : [put(inbox, JSON.stringify(pushes), 'same')]))
-    if (lease !== undefined)
-      writes.push(put(name, writeValue(change.state, now, { leaseAgeMs: ageMsOf(lease, now), wallMs: Date.now() }), lease.id))
+    if (lease !== undefined) writes.push(put(name, writeValue(change.state, now, lease), lease.id))
     // The lease, too: after a loss of data, etcd gives the same revisions again.
     const unchanged = [when.revisionIs(name, seen.revision), when.leaseIs(name, seen.lease)]
     const request = transaction([...unchanged, ...others.map(({ inbox }) => when.exists(inbox))], writes, [
@@ -160,7 +161,7 @@ export class LockStore {
     return { seen: await this.#read(what, key, item, performance.now()), mayBeDone: wasRepeated }
   }
 
-  /** Each end is the earliest of those that are safe: by this reading, by the age of the value, and by earlier readings. */
+  /** Each end is the earliest of those that are safe: by this reading, by the age of the value, by earlier readings, and by its origin. */
   async #read(what: string, key: string, item: KeyValue | undefined, readAt: number): Promise<Seen> {
     if (item === undefined) {
       this.#seen.delete(key)
@@ -173,7 +174,25 @@ export class LockStore {
     const before = (this.#seen.get(key) ?? absent).state
     keepEarlierEnds(state.holders, before.holders, (one, other) => one.token === other.token)
     keepEarlierEnds(state.queue, before.queue, () => true)
+    await this.#keepFirstEnds(what, state.holders)
+    await this.#keepFirstEnds(what, state.queue)
     return this.#remember(key, { revision: item.revision, lease: item.lease, state })
+  }
+
+  /** The wall clock only tells which ends are worth a question to etcd. */
+  async #keepFirstEnds<E extends Entry>(what: string, entries: Map<string, E>): Promise<void> {
+    const wallAheadMs = Date.now() - performance.now()
+    const doubtful = new Set<bigint>()
+    for (const { origin, endsAt } of entries.values())
+      if (origin !== null && Math.abs(endsAt + wallAheadMs - origin.askedWallMs - origin.endAgeMs) >= freshMs) doubtful.add(origin.lease)
+    if (doubtful.size === 0) return
+    const asking = [...doubtful].slice(0, originsMax).map(async (lease) => [lease, await this.#leases.begunAt(what, lease)] as const)
+    const begun = new Map(await Promise.all(asking))
+    for (const [id, entry] of entries) {
+      if (entry.origin === null) continue
+      const endsAt = (begun.get(entry.origin.lease) ?? Number.POSITIVE_INFINITY) + entry.origin.endAgeMs
+      if (endsAt < entry.endsAt) entries.set(id, { ...entry, endsAt })
+    }
   }
 
   #remember(key: string, seen: Seen): Seen {

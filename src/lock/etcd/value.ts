@@ -4,18 +4,23 @@
  */
 import { deflateSync, inflateSync } from 'node:zlib'
 import { HeadraceError } from '../../std/errors.ts'
+import { ageMsOf, type KeyLease } from './key-leases.ts'
 import { type Entry, leftMs, type LockState } from './state.ts'
 
 const format = 1
 const plainBytesMax = 1_024
 const inflatedBytesMax = 8 * 1024 * 1024
 
-/** The last number is the token of a holder, or the `ttlMs` of a waiter. */
-type Row = readonly [id: string, permits: number, leftMs: number, serial: number, own: number]
+/**
+ * `own` is the token of a holder, or the `ttlMs` of a waiter. The last two are its origin: a place among
+ * the leases, and `endAgeMs` less `leftMs`, which is nearly the same for all of one lease and so compresses well.
+ */
+type Row = readonly [id: string, permits: number, leftMs: number, serial: number, own: number, place: number, ageMs: number]
+type LeaseRow = readonly [lease: string, askedWallMs: number]
 type Head = readonly [format: number, leaseAgeMs: number, wallMs: number, limit: number, lastToken: number, lastSerial: number]
 
 /** When a value was written. */
-export interface Stamp {
+interface Stamp {
   /** How old the etcd lease of the key was then, at most. */
   readonly leaseAgeMs: number
   /** By the wall clock of the writer; no promise rests on it. */
@@ -28,23 +33,37 @@ export interface Value extends Stamp {
   stateFrom(writtenAt: number): LockState
 }
 
-export function writeValue({ limit, lastToken, lastSerial, holders, queue }: LockState, now: number, stamp: Stamp): Buffer {
-  const row = (id: string, { permits, endsAt, serial }: Entry, own: number): Row => [id, permits, leftMs(endsAt, now), serial, own]
-  const head: Head = [format, stamp.leaseAgeMs, stamp.wallMs, limit, lastToken, lastSerial]
+/** `lease` is the one that the key is attached to. */
+export function writeValue({ limit, lastToken, lastSerial, holders, queue }: LockState, now: number, lease: KeyLease): Buffer {
+  const leaseAgeMs = ageMsOf(lease, now)
+  const leases: LeaseRow[] = []
+  const places = new Map<bigint, number>()
+  const row = (id: string, { permits, endsAt, serial, origin }: Entry, own: number): Row => {
+    const left = leftMs(endsAt, now)
+    const from = origin ?? { lease: lease.id, askedWallMs: lease.askedWallMs, endAgeMs: leaseAgeMs + left }
+    const place = places.get(from.lease) ?? leases.push([String(from.lease), from.askedWallMs]) - 1
+    places.set(from.lease, place)
+    return [id, permits, left, serial, own, place, from.endAgeMs - left]
+  }
+  const head: Head = [format, leaseAgeMs, Date.now(), limit, lastToken, lastSerial]
   const rows = [[...holders].map(([id, each]) => row(id, each, each.token)), [...queue].map(([id, each]) => row(id, each, each.ttlMs))]
-  const plain = Buffer.from(JSON.stringify([head, ...rows]))
+  const plain = Buffer.from(JSON.stringify([head, ...rows, leases]))
   return plain.length <= plainBytesMax ? plain : deflateSync(plain, { level: 1 })
 }
 
 /** Throws 'engine-failed' for what no lock of this version has written. */
 export function readValue(name: string, bytes: Buffer): Value {
   const parts = parsed(bytes)
-  if (!Array.isArray(parts) || !isHead(parts[0]) || !areRows(parts[1]) || !areRows(parts[2]))
+  if (!Array.isArray(parts) || !isHead(parts[0]) || !areLeases(parts[3]) || !areRows(parts[1], parts[3]) || !areRows(parts[2], parts[3]))
     throw new HeadraceError(
       'engine-failed',
       `The key ${JSON.stringify(name)} in etcd is not a lock of this version of Headrace. Give the locks a prefix of their own.`,
     )
-  const [[, leaseAgeMs, wallMs, limit, lastToken, lastSerial], holders, queue] = parts as [Head, Row[], Row[]]
+  const [[, leaseAgeMs, wallMs, limit, lastToken, lastSerial], holders, queue, leases] = parts as [Head, Row[], Row[], LeaseRow[]]
+  const entryOf = ([, permits, ms, serial, , place, ageMs]: Row, writtenAt: number): Entry => {
+    const [lease, askedWallMs] = leases[place] as LeaseRow
+    return { permits, endsAt: writtenAt + ms, serial, origin: { lease: BigInt(lease), askedWallMs, endAgeMs: ageMs + ms } }
+  }
   return {
     leaseAgeMs,
     wallMs,
@@ -53,8 +72,8 @@ export function readValue(name: string, bytes: Buffer): Value {
       limit,
       lastToken,
       lastSerial,
-      holders: new Map(holders.map(([id, permits, ms, serial, token]) => [id, { permits, endsAt: writtenAt + ms, serial, token }])),
-      queue: new Map(queue.map(([id, permits, ms, serial, ttlMs]) => [id, { permits, endsAt: writtenAt + ms, serial, ttlMs }])),
+      holders: new Map(holders.map((row) => [row[0], { ...entryOf(row, writtenAt), token: row[4] }])),
+      queue: new Map(queue.map((row) => [row[0], { ...entryOf(row, writtenAt), ttlMs: row[4] }])),
     }),
   }
 }
@@ -69,6 +88,17 @@ function parsed(bytes: Buffer): unknown {
 
 const isHead = (head: unknown): boolean => Array.isArray(head) && head.length === 6 && head[0] === format && head.every(Number.isFinite)
 
-const areRows = (rows: unknown): boolean =>
+const areLeases = (rows: unknown): rows is LeaseRow[] =>
   Array.isArray(rows) &&
-  rows.every((row) => Array.isArray(row) && row.length === 5 && typeof row[0] === 'string' && row.slice(1).every(Number.isFinite))
+  rows.every((row) => Array.isArray(row) && typeof row[0] === 'string' && /^-?\d{1,20}$/.test(row[0]) && Number.isFinite(row[1]))
+
+const areRows = (rows: unknown, leases: readonly LeaseRow[]): boolean =>
+  Array.isArray(rows) &&
+  rows.every(
+    (row) =>
+      Array.isArray(row) &&
+      row.length === 7 &&
+      typeof row[0] === 'string' &&
+      row.slice(1).every(Number.isFinite) &&
+      leases[row[5] as number] !== undefined,
+  )
