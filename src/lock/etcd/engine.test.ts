@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { relayTo } from '../../connections/etcd/relay-harness.ts'
+import { type Relay, relayTo } from '../../connections/etcd/relay-harness.ts'
 import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
 import { lockConformance } from '../conformance.ts'
 import type { LockEngine } from '../contract.ts'
@@ -25,8 +25,8 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     crash,
   })
 
-  /** The next request about `key` is applied, and its answer is lost. */
-  async function unheard<T>(relay: Awaited<ReturnType<typeof relayTo>>, key: string, call: () => Promise<T>): Promise<T> {
+  /** The next request with `key` in it is applied, and its answer is lost. */
+  async function unheard<T>(relay: Relay, key: string, call: () => Promise<T>): Promise<T> {
     const [catching, calling] = [relay.catch(key), call()]
     const caught = await catching
     await caught.deliver()
@@ -57,8 +57,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
     await a.take('broken', 1)
     await a.take('broken', 2)
-    await operator.engine.status?.('broken')
-    expect(await unheard(relay, 'lock/broken', () => operator.engine.break('broken'))).toBe(1)
+    expect(await unheard(relay, a.id(2), () => operator.engine.break('broken'))).toBe(1)
     expect((await a.engine.status?.('broken'))?.holders).toMatchObject([{ id: a.id(2) }])
   })
 
@@ -86,6 +85,46 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     const { remainingMs } = (await b.take('found', 1)) as { remainingMs: number }
     const seen = await a.engine.status?.('found')
     expect(performance.now() + (seen?.holders[0]?.remainingMs ?? 0)).toBeGreaterThanOrEqual(askedAt + remainingMs)
+  })
+
+  /** The next request about `key` never arrives, and is sent again. */
+  async function cutOff<T>(relay: Relay, key: string, call: () => Promise<T>): Promise<T> {
+    const [catching, calling] = [relay.catch(key), call()]
+    ;(await catching).cut()
+    return calling
+  }
+
+  it.each(['nothing', 'an earlier holder'])('breaks the holder when a request is cut off and the operator remembers %s', async (key) => {
+    const relay = await relayTo(server.port)
+    const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
+    await a.take(key, 1)
+    if (key !== 'nothing') await operator.engine.status?.(key)
+    await a.engine.break(key)
+    await a.take(key, 2)
+    expect(await cutOff(relay, `lock/${key}`, () => operator.engine.break(key))).toBe(1)
+    expect(await a.engine.status?.(key)).toBe(null)
+  })
+
+  it('breaks the next holder when its write never arrived and the first has left', async () => {
+    const relay = await relayTo(server.port)
+    const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
+    await a.take('next', 1)
+    await a.take('next', 2)
+    const [catching, breaking] = [relay.catch(a.id(2)), operator.engine.break('next')]
+    const caught = await catching
+    const { held } = await a.release('next', 1)
+    caught.cut()
+    expect(await breaking).toBe(1)
+    // On a machine that stands still, the repeat may come before the release.
+    expect((await a.engine.status?.('next')) === null).toBe(held)
+  })
+
+  it('does not say that a broken lease was held when its release is sent twice', async () => {
+    const relay = await relayTo(server.port)
+    const [a, operator] = [clientAt(relay.url), clientAt(server.url)]
+    await a.take('was broken', 1)
+    await operator.engine.break('was broken')
+    expect(await cutOff(relay, 'lock/was broken', () => a.release('was broken', 1))).toMatchObject({ held: false })
   })
 
   it('keeps a long queue small, and writes once for the calls that come together', async () => {

@@ -21,7 +21,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { Rounds } from '../../std/rounds.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
-import type { Change } from './state.ts'
+import type { Change, LockState } from './state.ts'
 import { LockStore, type Work } from './store.ts'
 import { EtcdLockWake } from './wake.ts'
 
@@ -42,6 +42,8 @@ const boundTable = {
 
 /** Calls that wait for the next transaction of one key. */
 const callsMax = 50_000
+
+type Counts = Pick<LockState, 'lastSerial' | 'breaks'>
 
 /** The calls of one key. */
 interface Lane {
@@ -96,25 +98,35 @@ class EtcdLockEngine implements LockEngine {
 
   async release(key: string, id: string): Promise<LockEnd> {
     let end = { held: false, tokenBefore: 0 }
-    let mayHaveEnded = false
+    let tried: Counts | null = null
+    let unheard: Counts | null = null
     const done = await this.#inTurn('releasing a lock', key, (change, mayBeDone) => {
-      // A release whose answer was lost finds nothing the second time, and its holder must not hear that the lease was lost.
-      mayHaveEnded ||= mayBeDone && end.held
-      end = { tokenBefore: change.state.lastToken, held: change.release(id) || mayHaveEnded }
+      const { lastToken, lastSerial, breaks } = change.state
+      if (mayBeDone) unheard = tried ?? unheard
+      const wasThere = change.release(id)
+      tried = wasThere ? { lastSerial, breaks } : null
+      // A release whose answer was lost finds nothing the second time. That is its own doing, unless a break or a loss of data came between.
+      const hasEnded = unheard !== null && breaks === unheard.breaks && lastSerial >= unheard.lastSerial
+      end = { tokenBefore: lastToken, held: wasThere || hasEnded }
     })
     return vouched(end, done)
   }
 
   async break(key: string, id?: string): Promise<number> {
-    let mayHaveBroken: readonly string[] | null = null
-    let holders: readonly string[] = []
+    // On a state from before this call, an earlier break would pass for this one.
+    await this.status(key)
+    let tried = { holders: [] as readonly string[], breaks: 0 }
+    let unheard: typeof tried | null = null
+    let broken: readonly string[] | null = null
     await this.#inTurn('breaking a lock', key, (change, mayBeDone) => {
+      const { holders, breaks } = change.state
+      if (mayBeDone && tried.holders.length > 0) unheard = tried
       // A break whose answer was lost must not hit those who have got the lock by it.
-      if (mayBeDone) mayHaveBroken ??= holders
-      holders = mayHaveBroken ?? [...change.state.holders.keys()].filter((holder) => id === undefined || holder === id)
-      change.break(holders)
+      if (unheard !== null && breaks !== unheard.breaks) broken ??= unheard.holders
+      tried = { holders: broken ?? [...holders.keys()].filter((holder) => id === undefined || holder === id), breaks }
+      change.break(tried.holders)
     })
-    return holders.length
+    return tried.holders.length
   }
 
   list(max: number): Promise<LockStatus[]> {

@@ -45,6 +45,8 @@ export interface LockState {
   limit: number
   lastToken: number
   lastSerial: number
+  /** How often holders were broken. By it, a call whose answer was lost tells its own doing from that of others. */
+  breaks: number
   readonly holders: Map<string, Holder>
   /** In order of arrival. */
   readonly queue: Map<string, Waiter>
@@ -53,7 +55,7 @@ export interface LockState {
 /** An id and its token; without a token, its lease was broken. */
 export type Push = readonly [id: string, token?: number]
 
-export const freeState = (): LockState => ({ limit: 0, lastToken: 0, lastSerial: 0, holders: new Map(), queue: new Map() })
+export const freeState = (): LockState => ({ limit: 0, lastToken: 0, lastSerial: 0, breaks: 0, holders: new Map(), queue: new Map() })
 
 const clientOf = (id: string): string => id.slice(0, id.lastIndexOf('/'))
 
@@ -141,6 +143,7 @@ export class Change {
 
   break(ids: readonly string[]): void {
     const broken = ids.filter((id) => this.#end(id))
+    if (broken.length > 0) this.state.breaks += 1
     this.serve()
     // A holder that is not told finds out at its next extension.
     for (const id of broken) if (!this.#given.dead.has(clientOf(id))) this.#address(id)?.push([id])

@@ -17,7 +17,15 @@ const inflatedBytesMax = 8 * 1024 * 1024
  */
 type Row = readonly [id: string, permits: number, leftMs: number, serial: number, own: number, place: number, ageMs: number]
 type LeaseRow = readonly [lease: string, askedWallMs: number]
-type Head = readonly [format: number, leaseAgeMs: number, wallMs: number, limit: number, lastToken: number, lastSerial: number]
+type Head = readonly [
+  format: number,
+  leaseAgeMs: number,
+  wallMs: number,
+  limit: number,
+  lastToken: number,
+  lastSerial: number,
+  breaks: number,
+]
 
 /** When a value was written. */
 interface Stamp {
@@ -34,7 +42,7 @@ export interface Value extends Stamp {
 }
 
 /** `lease` is the one that the key is attached to. */
-export function writeValue({ limit, lastToken, lastSerial, holders, queue }: LockState, now: number, lease: KeyLease): Buffer {
+export function writeValue({ limit, lastToken, lastSerial, breaks, holders, queue }: LockState, now: number, lease: KeyLease): Buffer {
   const leaseAgeMs = ageMsOf(lease, now)
   const leases: LeaseRow[] = []
   const places = new Map<bigint, number>()
@@ -45,7 +53,7 @@ export function writeValue({ limit, lastToken, lastSerial, holders, queue }: Loc
     places.set(from.lease, place)
     return [id, permits, left, serial, own, place, from.endAgeMs - left]
   }
-  const head: Head = [format, leaseAgeMs, Date.now(), limit, lastToken, lastSerial]
+  const head: Head = [format, leaseAgeMs, Date.now(), limit, lastToken, lastSerial, breaks]
   const rows = [[...holders].map(([id, each]) => row(id, each, each.token)), [...queue].map(([id, each]) => row(id, each, each.ttlMs))]
   const plain = Buffer.from(JSON.stringify([head, ...rows, leases]))
   return plain.length <= plainBytesMax ? plain : deflateSync(plain, { level: 1 })
@@ -59,7 +67,7 @@ export function readValue(name: string, bytes: Buffer): Value {
       'engine-failed',
       `The key ${JSON.stringify(name)} in etcd is not a lock of this version of Headrace. Give the locks a prefix of their own.`,
     )
-  const [[, leaseAgeMs, wallMs, limit, lastToken, lastSerial], holders, queue, leases] = parts as [Head, Row[], Row[], LeaseRow[]]
+  const [[, leaseAgeMs, wallMs, limit, lastToken, lastSerial, breaks], holders, queue, leases] = parts as [Head, Row[], Row[], LeaseRow[]]
   const entryOf = ([, permits, ms, serial, , place, ageMs]: Row, writtenAt: number): Entry => {
     const [lease, askedWallMs] = leases[place] as LeaseRow
     return { permits, endsAt: writtenAt + ms, serial, origin: { lease: BigInt(lease), askedWallMs, endAgeMs: ageMs + ms } }
@@ -72,6 +80,7 @@ export function readValue(name: string, bytes: Buffer): Value {
       limit,
       lastToken,
       lastSerial,
+      breaks,
       holders: new Map(holders.map((row) => [row[0], { ...entryOf(row, writtenAt), token: row[4] }])),
       queue: new Map(queue.map((row) => [row[0], { ...entryOf(row, writtenAt), ttlMs: row[4] }])),
     }),
@@ -86,7 +95,7 @@ function parsed(bytes: Buffer): unknown {
   }
 }
 
-const isHead = (head: unknown): boolean => Array.isArray(head) && head.length === 6 && head[0] === format && head.every(Number.isFinite)
+const isHead = (head: unknown): boolean => Array.isArray(head) && head.length === 7 && head[0] === format && head.every(Number.isFinite)
 
 const areLeases = (rows: unknown): rows is LeaseRow[] =>
   Array.isArray(rows) &&
