@@ -127,6 +127,23 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(await cutOff(relay, 'lock/was broken', () => a.release('was broken', 1))).toMatchObject({ held: false })
   })
 
+  it('keeps a waiter that has asked again since its inbox was found gone', async () => {
+    const relay = await relayTo(server.port)
+    const [a, b] = [clientAt(relay.url), clientAt(server.url)]
+    await a.take('back', 1)
+    await b.take('back', 1)
+    await a.engine.status?.('back')
+    await etcdctl(server, 'del', `headrace/client/${b.engine.client}`)
+    await expect.poll(() => b.heard).toContain('gap')
+    // The write that leaves neither holder nor waiter.
+    const [catching, releasing] = [relay.catch('],[],[]'), a.release('back', 1)]
+    const caught = await catching
+    await b.take('back', 1)
+    caught.cut()
+    await releasing
+    expect((await b.engine.status?.('back'))?.holders).toMatchObject([{ id: b.id(1) }])
+  })
+
   it('keeps a long queue small, and writes once for the calls that come together', async () => {
     const a = clientAt(server.url)
     await Promise.all(Array.from({ length: 1_001 }, (_, number) => a.take('long', number)))

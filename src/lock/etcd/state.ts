@@ -27,7 +27,7 @@ export interface Entry {
   readonly permits: number
   /** When the lease, or the wait, is over at the latest, on the clock of this process. */
   readonly endsAt: number
-  /** Another one for each grant, extension and place in the queue: an entry with the same serial has the same end. */
+  /** Another one for each grant, extension and call of a waiter: an entry with the same serial has the same end. */
   readonly serial: number
   /** Null when this process has set the end. */
   readonly origin: Origin | null
@@ -68,12 +68,21 @@ export function statusOf(key: string, { limit, lastToken, holders, queue }: Lock
   return { key, limit, lastToken, holders: listed, waiting }
 }
 
+/** Clients that are known not to listen, each with the last serial of the key when that was found. */
+export type Dead = Map<string, number>
+
+/** Takes those out of `dead` that have asked since, and all when etcd has lost data. */
+export function revive(dead: Dead, { queue, lastSerial }: LockState): void {
+  if (dead.size === 0) return
+  for (const [client, foundAt] of dead) if (lastSerial < foundAt) dead.delete(client)
+  for (const [id, { serial }] of queue) if (serial > (dead.get(clientOf(id)) ?? serial)) dead.delete(clientOf(id))
+}
+
 export interface Circumstances {
   readonly now: number
   /** Microseconds since 1970. */
   readonly wallUs: number
-  /** Clients that are known not to listen. */
-  readonly dead: ReadonlySet<string>
+  readonly dead: Dead
   /** Clients that one write can address. */
   readonly clientsMax: number
 }
@@ -112,7 +121,11 @@ export class Change {
       state.holders.set(id, { ...mine, endsAt: Math.max(mine.endsAt, now + ttlMs), serial: this.#serial(), origin: null })
       return { state: 'granted', token: mine.token, remainingMs: ttlMs }
     }
-    if (!state.queue.has(id)) {
+    const waiter = state.queue.get(id)
+    // A waiter counts its lease from this call. The write voids a grant that another client has worked out earlier,
+    // and the serial tells a client that has found the inbox gone that the waiter is back.
+    if (waiter !== undefined) state.queue.set(id, { ...waiter, serial: this.#serial() })
+    else {
       if (state.holders.size === 0 && state.queue.size === 0) state.limit = limit
       if (state.limit !== limit) return { state: 'limit-differs', limit: state.limit }
       if (state.queue.size === 0 && this.#fits(permits))
@@ -121,8 +134,6 @@ export class Change {
       if (state.queue.size >= waitersMax) return { state: 'full' }
       state.queue.set(id, { permits, ttlMs, endsAt: now + waitMs, serial: this.#serial(), origin: null })
     }
-    // A waiter counts its lease from this call. The write voids a grant that another client has worked out earlier.
-    this.mustWrite = true
     this.hasQueued = true
     return { state: 'queued', endsInMs: this.#endsInMs(), tokenBefore }
   }

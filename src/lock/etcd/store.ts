@@ -24,7 +24,7 @@ import {
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockStatus } from '../contract.ts'
 import { type KeyLease, KeyLeases } from './key-leases.ts'
-import { Change, type Entry, freeState, type LockState, statusOf } from './state.ts'
+import { Change, type Dead, type Entry, freeState, type LockState, revive, statusOf } from './state.ts'
 import { readValue, writeValue } from './value.ts'
 import { type EtcdLockWake, inboxOf } from './wake.ts'
 
@@ -72,9 +72,10 @@ export class LockStore {
   /** Runs `work` until its change is true, and returns that change. One at a time for a key. */
   async change(what: string, key: string, work: Work): Promise<Change> {
     const deadline = performance.now() + timeoutsMax * this.#connection.timeoutMs
-    const dead = new Set<string>()
+    const dead: Dead = new Map()
     let seen = this.#seen.get(key) ?? absent
     for (let mayBeDone = false; ; ) {
+      revive(dead, seen.state)
       const now = performance.now()
       const change = new Change(seen.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
       work(change, mayBeDone)
@@ -124,7 +125,7 @@ export class LockStore {
     key: string,
     seen: Seen,
     change: Change,
-    { now, lease, dead }: { readonly now: number; readonly lease: KeyLease | undefined; readonly dead: Set<string> },
+    { now, lease, dead }: { readonly now: number; readonly lease: KeyLease | undefined; readonly dead: Dead },
   ): Promise<'done' | { readonly seen: Seen; readonly mayBeDone: boolean }> {
     const name = this.#prefix + key
     const own = change.clients.get(this.#client) ?? []
@@ -156,9 +157,10 @@ export class LockStore {
       return 'done'
     }
     const [[item] = [], ...inboxes] = answer.found
-    for (const [index, { client }] of others.entries()) if (inboxes[index]?.length === 0) dead.add(client)
     if (wasRepeated && own.length > 0) this.#wake.tellGap()
-    return { seen: await this.#read(what, key, item, performance.now()), mayBeDone: wasRepeated }
+    const found = await this.#read(what, key, item, performance.now())
+    for (const [index, { client }] of others.entries()) if (inboxes[index]?.length === 0) dead.set(client, found.state.lastSerial)
+    return { seen: found, mayBeDone: wasRepeated }
   }
 
   /** Each end is the earliest of those that are safe: by this reading, by the age of the value, by earlier readings, and by its origin. */
