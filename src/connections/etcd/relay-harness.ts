@@ -17,14 +17,21 @@ export interface Relay {
   catch(text: string): Promise<Caught>
   /** From now on, all that etcd sends takes this long. Only ever raise it: pieces must keep their order. */
   delay(ms: number): void
+  /** The connections there are go on. */
+  refuseNew(): void
 }
 
 /** Ends with the test. */
 export async function relayTo(port: number): Promise<Relay> {
   let wanted: { readonly text: string; readonly caught: Deferred<Caught> } | null = null
   let delayMs = 0
+  let refuses = false
   const sockets: Socket[] = []
   const server = createServer((sender) => {
+    if (refuses) {
+      sender.destroy()
+      return
+    }
     const etcd = connect(port, '127.0.0.1')
     let isCaught = false
     for (const socket of [sender, etcd]) {
@@ -57,6 +64,9 @@ export async function relayTo(port: number): Promise<Relay> {
     },
     delay(ms) {
       delayMs = ms
+    },
+    refuseNew() {
+      refuses = true
     },
   }
 }

@@ -144,6 +144,30 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect((await b.engine.status?.('back'))?.holders).toMatchObject([{ id: b.id(1) }])
   })
 
+  it('extends and releases beside a waiter whose inbox cannot be opened', async () => {
+    const relay = await relayTo(server.port)
+    const a = clientAt(relay.url)
+    const { token } = (await a.take('deaf', 1, { permits: 1 })) as { token: number }
+    await a.take('deaf', 2, { permits: 1 })
+    // The inbox needs a connection of its own.
+    relay.refuseNew()
+    const calls = [a.take('deaf', 3), a.engine.extend('deaf', a.id(1), token, 120_000), a.release('deaf', 2)]
+    expect(await Promise.allSettled(calls)).toMatchObject([
+      { reason: { code: 'engine-unavailable' } },
+      { value: { held: true } },
+      { value: { held: true } },
+    ])
+  })
+
+  it('lets nobody overtake a waiter whose inbox is being opened', async () => {
+    const a = clientAt(server.url)
+    await a.take('opening', 1, { permits: 1 })
+    const answers = await Promise.all([a.take('opening', 2), a.take('opening', 3, { permits: 1 })])
+    expect(answers).toMatchObject([{ state: 'queued' }, { state: 'queued' }])
+    await a.release('opening', 1)
+    expect((await a.engine.status?.('opening'))?.holders).toMatchObject([{ id: a.id(2) }])
+  })
+
   it('keeps a long queue small, and writes once for the calls that come together', async () => {
     const a = clientAt(server.url)
     await Promise.all(Array.from({ length: 1_001 }, (_, number) => a.take('long', number)))

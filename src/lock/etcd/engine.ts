@@ -1,12 +1,11 @@
 /**
  * Locks on etcd. The rules are in `state.ts`, the transactions in `store.ts`, the pushes in `wake.ts`.
+ * `lanes.ts` gathers the calls of a key.
  *
  * | key after the prefix | what | etcd deletes it |
  * |---|---|---|
  * | `lock/KEY` | the state of a key (`value.ts`) | when it has been idle for `tokenMemoryMs` (`key-leases.ts`) |
  * | `client/CLIENT` | the inbox of a client that has waited | when the client has been silent for `clientTtlMs` |
- *
- * Calls for one key that come while a transaction is on its way share the next one.
  */
 import {
   type EtcdConnection,
@@ -16,13 +15,12 @@ import {
 } from '../../connections/etcd/connection.ts'
 import { checkBounds, checkNames, numberOption } from '../../std/bounds.ts'
 import { clientName } from '../../std/client-name.ts'
-import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
-import { Rounds } from '../../std/rounds.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
+import { Lanes, type Work } from './lanes.ts'
 import type { Change, LockState } from './state.ts'
-import { LockStore, type Work } from './store.ts'
+import { LockStore } from './store.ts'
 import { EtcdLockWake } from './wake.ts'
 
 export interface EtcdLocksOptions extends EtcdConnectionOptions {
@@ -40,16 +38,7 @@ const boundTable = {
   clientTtlMs: numberOption(5_000, 2_000, 600_000, 'How long a process may be silent.'),
 }
 
-/** Calls that wait for the next transaction of one key. */
-const callsMax = 50_000
-
 type Counts = Pick<LockState, 'lastSerial' | 'breaks'>
-
-/** The calls of one key. */
-interface Lane {
-  readonly calls: { readonly what: string; readonly work: Work }[]
-  readonly rounds: Rounds<Change>
-}
 
 /** Locks on etcd: `createLocks(etcdLocks({ url }))`. */
 export function etcdLocks(options: EtcdLocksOptions = {}): LockEngine {
@@ -65,7 +54,7 @@ class EtcdLockEngine implements LockEngine {
   readonly #wake: EtcdLockWake
   readonly #store: LockStore
   readonly #waitersMax: number
-  readonly #lanes = new Map<string, Lane>()
+  readonly #lanes: Lanes
 
   constructor(options: EtcdLocksOptions) {
     checkNames('etcdLocks', options, [...etcdConnectionOptions, ...Object.keys(boundTable)])
@@ -74,6 +63,7 @@ class EtcdLockEngine implements LockEngine {
     this.#connection = etcdConnection(options)
     this.#wake = new EtcdLockWake(this.#connection, this.#life, this.client, clientTtlMs)
     this.#store = new LockStore(this.#connection, this.#wake, this.client, tokenMemoryMs)
+    this.#lanes = new Lanes(this.#store, this.#wake)
   }
 
   listen(events: LockEvents): void {
@@ -82,8 +72,10 @@ class EtcdLockEngine implements LockEngine {
 
   async acquire(request: LockRequest): Promise<LockAnswer> {
     let answer: LockAnswer = { state: 'full' }
-    await this.#inTurn('taking a lock', request.key, (change) => {
-      answer = change.acquire(request, this.#waitersMax)
+    await this.#inTurn('taking a lock', request.key, (change, _, mayQueue) => {
+      const found = change.acquire(request, this.#waitersMax, mayQueue)
+      if (found !== null) answer = found
+      return found === null ? 'must-listen' : 'answered'
     })
     return answer
   }
@@ -92,6 +84,7 @@ class EtcdLockEngine implements LockEngine {
     let end = { held: false, tokenBefore: 0 }
     const done = await this.#inTurn('extending a lock', key, (change) => {
       end = { tokenBefore: change.state.lastToken, held: change.extend(id, token, ttlMs) }
+      return 'answered'
     })
     return vouched(end, done)
   }
@@ -108,6 +101,7 @@ class EtcdLockEngine implements LockEngine {
       // A release whose answer was lost finds nothing the second time. That is its own doing, unless a break or a loss of data came between.
       const hasEnded = unheard !== null && breaks === unheard.breaks && lastSerial >= unheard.lastSerial
       end = { tokenBefore: lastToken, held: wasThere || hasEnded }
+      return 'answered'
     })
     return vouched(end, done)
   }
@@ -125,6 +119,7 @@ class EtcdLockEngine implements LockEngine {
       if (unheard !== null && breaks !== unheard.breaks) broken ??= unheard.holders
       tried = { holders: broken ?? [...holders.keys()].filter((holder) => id === undefined || holder === id), breaks }
       change.break(tried.holders)
+      return 'answered'
     })
     return tried.holders.length
   }
@@ -144,30 +139,8 @@ class EtcdLockEngine implements LockEngine {
     })
   }
 
-  /** `work` runs again after each conflict; what it has found last is true. */
   #inTurn(what: string, key: string, work: Work): Promise<Change> {
-    return this.#life.call(async () => {
-      const lane: Lane = this.#lanes.get(key) ?? { calls: [], rounds: new Rounds(() => this.#round(key, lane)) }
-      if (lane.calls.length >= callsMax)
-        throw new HeadraceError('lock-queue-full', `${callsMax} calls for the lock ${JSON.stringify(key)} wait for etcd already.`)
-      this.#lanes.set(key, lane)
-      lane.calls.push({ what, work })
-      return lane.rounds.next()
-    })
-  }
-
-  async #round(key: string, lane: Lane): Promise<Change> {
-    const calls = lane.calls.splice(0)
-    try {
-      const done = await this.#store.change(calls[0]?.what ?? 'serving a lock', key, (change, mayBeDone) => {
-        for (const { work } of calls) work(change, mayBeDone)
-      })
-      // If that fails, the waiters that are left ask again by themselves.
-      if (done.isUnfinished) detach(this.#inTurn('serving a lock', key, (change) => change.serve()).catch(() => {}))
-      return done
-    } finally {
-      if (lane.calls.length === 0) this.#lanes.delete(key)
-    }
+    return this.#life.call(() => this.#lanes.run(what, key, work))
   }
 }
 

@@ -94,12 +94,12 @@ export class Change {
   readonly clients = new Map<string, Push[]>()
   /** False when the answers are true without a write. */
   mustWrite = false
-  /** A caller was told that it is queued, so this client must listen. */
-  hasQueued = false
   /** Waiters that fit are left, because of `clientsMax`. */
   isUnfinished = false
   readonly #given: Circumstances
   #used = 0
+  /** An acquisition will queue as soon as this client listens; later ones must not overtake it. */
+  #isOnePutOff = false
 
   constructor(before: LockState, given: Circumstances) {
     const live = <E extends Entry>(entries: Map<string, E>): Map<string, E> =>
@@ -109,7 +109,8 @@ export class Change {
     for (const { permits } of this.state.holders.values()) this.#used += permits
   }
 
-  acquire({ id, permits, limit, ttlMs, waitMs, tokenFloor }: LockRequest, waitersMax: number): LockAnswer {
+  /** Null when it would have to queue, and may not. */
+  acquire({ id, permits, limit, ttlMs, waitMs, tokenFloor }: LockRequest, waitersMax: number, mayQueue: boolean): LockAnswer | null {
     const { state } = this
     const { now } = this.#given
     const tokenBefore = state.lastToken
@@ -122,19 +123,19 @@ export class Change {
       return { state: 'granted', token: mine.token, remainingMs: ttlMs }
     }
     const waiter = state.queue.get(id)
-    // A waiter counts its lease from this call. The write voids a grant that another client has worked out earlier,
-    // and the serial tells a client that has found the inbox gone that the waiter is back.
-    if (waiter !== undefined) state.queue.set(id, { ...waiter, serial: this.#serial() })
-    else {
+    if (waiter === undefined) {
       if (state.holders.size === 0 && state.queue.size === 0) state.limit = limit
       if (state.limit !== limit) return { state: 'limit-differs', limit: state.limit }
-      if (state.queue.size === 0 && this.#fits(permits))
+      if (state.queue.size === 0 && !this.#isOnePutOff && this.#fits(permits))
         return { state: 'granted', token: this.#grant(id, permits, ttlMs), remainingMs: ttlMs }
       if (waitMs === 0) return { state: 'refused', endsInMs: this.#endsInMs(), tokenBefore }
       if (state.queue.size >= waitersMax) return { state: 'full' }
-      state.queue.set(id, { permits, ttlMs, endsAt: now + waitMs, serial: this.#serial(), origin: null })
     }
-    this.hasQueued = true
+    this.#isOnePutOff ||= !mayQueue
+    if (this.#isOnePutOff) return null
+    // A waiter counts its lease from this call. The write voids a grant that another client has worked out earlier,
+    // and the serial tells a client that has found the inbox gone that the waiter is back.
+    state.queue.set(id, { ...(waiter ?? { permits, ttlMs, endsAt: now + waitMs, origin: null }), serial: this.#serial() })
     return { state: 'queued', endsInMs: this.#endsInMs(), tokenBefore }
   }
 

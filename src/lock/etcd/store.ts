@@ -51,7 +51,7 @@ interface Seen {
 const absent: Seen = { revision: 0n, lease: 0n, state: freeState() }
 
 /** Makes its calls on a change. `mayBeDone`: the change that it made before may have been written, although etcd did not say so. */
-export type Work = (change: Change, mayBeDone: boolean) => void
+type Work = (change: Change, mayBeDone: boolean) => void
 
 export class LockStore {
   readonly #connection: EtcdConnection
@@ -82,8 +82,7 @@ export class LockStore {
       mayBeDone = false
       const lastsMs = lastEndOf(change.state, now) - now
       const lease = change.mustWrite ? this.#leases.lasting(lastsMs, now) : undefined
-      if (change.hasQueued && !this.#wake.isListening) await this.#wake.open()
-      else if (lease === null) await this.#leases.grant(what, lastsMs)
+      if (lease === null) await this.#leases.grant(what, lastsMs)
       else {
         const tried = await this.#try(what, key, seen, change, { now, lease, dead })
         if (tried === 'done') return change

@@ -60,6 +60,7 @@ export class EtcdLockWake {
   }
 
   open(): Promise<void> {
+    if (this.#isListening) return Promise.resolve()
     this.#opening ??= this.#life
       .call(() => this.#open())
       .finally(() => {
