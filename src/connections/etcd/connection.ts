@@ -111,6 +111,11 @@ export class EtcdConnection {
     this.timeoutMs = timeoutMs
   }
 
+  /** Aborts at `close()`. */
+  get signal(): AbortSignal {
+    return this.#life.signal
+  }
+
   /** Another connection to the same cluster, which begins at the member that serves this one. */
   another(): EtcdConnection {
     const another = new EtcdConnection(this.#cluster, this.prefix, this.timeoutMs)

@@ -45,6 +45,23 @@ export const when = {
       [3, key],
       [6, revision],
     ]),
+  /** Every key from `key` to before `end`. */
+  allAbsent: (key: string, end: string): Buffer =>
+    encode([
+      [2, 2],
+      [3, key],
+      [6, 0],
+      [64, end],
+    ]),
+  /** There are keys from `key` to before `end`, and each was changed after this revision. */
+  allChangedAfter: (key: string, end: string, revision: bigint): Buffer =>
+    encode([
+      [1, 1],
+      [2, 2],
+      [3, key],
+      [6, revision],
+      [64, end],
+    ]),
   leaseIs: (key: string, lease: bigint): Buffer =>
     encode([
       [2, 4],

@@ -5,6 +5,7 @@
  * | key after the prefix | what | etcd deletes it |
  * |---|---|---|
  * | `lock/KEY` | the state of a key (`value.ts`) | when it has been idle for `tokenMemoryMs` (`key-leases.ts`) |
+ * | `claim/LENGTH/KEY/CLIENT` | a claim to the next write of a busy key (`claims.ts`) | as an idle key, unless a client has removed it |
  * | `client/CLIENT` | the inbox of a client that has waited | when the client has been silent for `clientTtlMs` |
  */
 import {

@@ -1,12 +1,15 @@
 /** Locks on etcd when time passes, clients die, connections break and data is lost. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { etcdConnection } from '../../connections/etcd/connection.ts'
 import { relayTo } from '../../connections/etcd/relay-harness.ts'
 import { pause } from '../../std/backoff.ts'
 import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { createLocks } from '../locks.ts'
+import { Claims } from './claims.ts'
 import { clientAt } from './client-harness.ts'
 import { etcdLocks } from './engine.ts'
+import { KeyLeases } from './key-leases.ts'
 
 const missing = serverMissing('etcd')
 
@@ -146,6 +149,49 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     }
     await expect.poll(visit, { interval: 700, timeout: 15_000 }).toBe('granted')
     expect(performance.now() - from).toBeGreaterThanOrEqual(2_000)
+  })
+
+  it('serve distant processes while a near one keeps the key busy', async () => {
+    const relay = await relayTo(server.port)
+    const [near, reader, writer] = [
+      clientAt(server.url),
+      clientAt(relay.url, { timeoutMs: 5_000 }),
+      clientAt(relay.url, { timeoutMs: 5_000 }),
+    ]
+    const { token } = (await reader.take('busy', 1, { permits: 1 })) as { token: number }
+    relay.delay(100)
+    let runs = true
+    const keepBusy = async (): Promise<void> => {
+      for (let number = 0; runs; number++) {
+        await near.take('busy', number, { permits: 1 })
+        await near.release('busy', number)
+      }
+    }
+    const busy = keepBusy()
+    try {
+      expect(await writer.take('busy', 1, { waitMs: 0 })).toMatchObject({ state: 'refused' })
+      const calls = [reader.engine.extend('busy', reader.id(1), token, 120_000), writer.take('busy', 2)]
+      expect(await Promise.all(calls)).toMatchObject([{ held: true }, { state: 'queued' }])
+      await reader.release('busy', 1)
+      await expect.poll(() => writer.heard).toContain(writer.id(2))
+    } finally {
+      runs = false
+      await busy
+    }
+  })
+
+  it('pass over a process that has died with a claim to the next write, and leave no claim behind', async () => {
+    const connection = etcdConnection({ url: server.url, prefix: 'claimed/', timeoutMs: 20_000 })
+    onTestFinished(() => connection.close())
+    await new Claims(connection, new KeyLeases(connection, 600_000), 'dead').wait('claiming', 'key', 'claimed/lock/key', {
+      claim: null,
+      tripMs: 0,
+      deadline: Number.POSITIVE_INFINITY,
+    })
+    const from = performance.now()
+    expect(await clientAt(server.url, { prefix: 'claimed/' }).take('key', 1)).toMatchObject({ state: 'granted' })
+    expect(performance.now() - from).toBeGreaterThanOrEqual(250)
+    expect(await keysUnder('claimed/')).toEqual(['claimed/lock/key'])
   })
 
   it('take a new lease of etcd at once when theirs is gone', async () => {

@@ -3,6 +3,7 @@
  *
  * A change is first tried on the state that this client saw last, so a lock that nobody else
  * uses takes one request. When the comparison fails, its answer brings the state of now.
+ * A client that fails again takes its place in the line of `claims.ts`.
  *
  * What must hold:
  * - every answer is confirmed by a transaction, also one that changes nothing;
@@ -23,6 +24,7 @@ import {
 } from '../../connections/etcd/requests.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockStatus } from '../contract.ts'
+import { Claims, type Turn } from './claims.ts'
 import { type KeyLease, KeyLeases } from './key-leases.ts'
 import { Change, type Dead, type Entry, freeState, type LockState, revive, statusOf } from './state.ts'
 import { readValue, writeValue } from './value.ts'
@@ -38,14 +40,25 @@ const freshMs = 1_000
 const originsMax = 16
 /** A change begins no further request after so many times `timeoutMs`. */
 const timeoutsMax = 2
-/** Beside the two comparisons of the key itself. */
-const clientsMax = operationsMax - 2
+/** Failed comparisons after which a change claims its turn. The first may only mean that the remembered state was old. */
+const lossesMax = 2
+/** Beside the two comparisons of the key itself, and that of its claims. */
+const clientsMax = operationsMax - 3
 
 /** A key as this client saw it. */
 interface Seen {
   readonly revision: bigint
   readonly lease: bigint
   readonly state: LockState
+}
+
+interface Attempt {
+  readonly now: number
+  /** Without one it only confirms. */
+  readonly lease: KeyLease | undefined
+  /** Gets those who are found not to listen. */
+  readonly dead: Dead
+  readonly claim: bigint | null
 }
 
 const absent: Seen = { revision: 0n, lease: 0n, state: freeState() }
@@ -59,6 +72,7 @@ export class LockStore {
   readonly #client: string
   readonly #prefix: string
   readonly #leases: KeyLeases
+  readonly #claims: Claims
   readonly #seen = new Map<string, Seen>()
 
   constructor(connection: EtcdConnection, wake: EtcdLockWake, client: string, tokenMemoryMs: number) {
@@ -67,6 +81,7 @@ export class LockStore {
     this.#client = client
     this.#prefix = `${connection.prefix}lock/`
     this.#leases = new KeyLeases(connection, tokenMemoryMs)
+    this.#claims = new Claims(connection, this.#leases, client)
   }
 
   /** Runs `work` until its change is true, and returns that change. One at a time for a key. */
@@ -74,19 +89,32 @@ export class LockStore {
     const deadline = performance.now() + timeoutsMax * this.#connection.timeoutMs
     const dead: Dead = new Map()
     let seen = this.#seen.get(key) ?? absent
+    let claim: bigint | null = null
+    let losses = 0
     for (let mayBeDone = false; ; ) {
       revive(dead, seen.state)
       const now = performance.now()
       const change = new Change(seen.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
       work(change, mayBeDone)
       mayBeDone = false
+      // The state was read within this call. Whether the first waiter listens is left to those who keep the key busy.
+      if (!change.mustWrite && claim === null && losses > (change.clients.size === 0 ? 0 : lossesMax)) return change
       const lastsMs = lastEndOf(change.state, now) - now
       const lease = change.mustWrite ? this.#leases.lasting(lastsMs, now) : undefined
       if (lease === null) await this.#leases.grant(what, lastsMs)
       else {
-        const tried = await this.#try(what, key, seen, change, { now, lease, dead })
+        const deadBefore = dead.size
+        const tried = await this.#try(what, key, seen, change, { now, lease, dead, claim })
         if (tried === 'done') return change
         ;({ seen, mayBeDone } = tried)
+        if (tried.isLost) losses += 1
+        const tripMs = performance.now() - now
+        // A client that was found dead is reason enough for a failure.
+        if ((change.mustWrite || claim !== null) && losses >= lossesMax && dead.size === deadBefore) {
+          const turn: Turn | null = await this.#claims.wait(what, key, this.#prefix + key, { claim, tripMs, deadline })
+          claim = turn?.claim ?? null
+          if (turn !== null) seen = await this.#read(what, key, turn.item, performance.now())
+        }
       }
       if (performance.now() > deadline)
         throw new HeadraceError('engine-timeout', `etcd is too slow for ${what}, or too many processes change that lock at once.`)
@@ -118,14 +146,14 @@ export class LockStore {
     }
   }
 
-  /** One transaction. Without `lease` it only confirms. Adds to `dead` whom it finds not to listen. */
+  /** One transaction. `isLost`: its comparison failed, and `seen` is what it has read. */
   async #try(
     what: string,
     key: string,
     seen: Seen,
     change: Change,
-    { now, lease, dead }: { readonly now: number; readonly lease: KeyLease | undefined; readonly dead: Dead },
-  ): Promise<'done' | { readonly seen: Seen; readonly mayBeDone: boolean }> {
+    { now, lease, dead, claim }: Attempt,
+  ): Promise<'done' | { readonly seen: Seen; readonly mayBeDone: boolean; readonly isLost: boolean }> {
     const name = this.#prefix + key
     const own = change.clients.get(this.#client) ?? []
     const others = [...change.clients]
@@ -135,6 +163,8 @@ export class LockStore {
     if (lease !== undefined) writes.push(put(name, writeValue(change.state, now, lease), lease.id))
     // The lease, too: after a loss of data, etcd gives the same revisions again.
     const unchanged = [when.revisionIs(name, seen.revision), when.leaseIs(name, seen.lease)]
+    if (lease !== undefined) unchanged.push(this.#claims.allow(key, claim))
+    if (claim !== null) writes.push(this.#claims.removal(key))
     const request = transaction([...unchanged, ...others.map(({ inbox }) => when.exists(inbox))], writes, [
       get(name),
       ...others.map(({ inbox }) => get(inbox)),
@@ -147,7 +177,7 @@ export class LockStore {
       if (own.length > 0 && mayBeApplied(error)) this.#wake.tellGap()
       if (lease === undefined || !failedFor('lease-unknown', error)) throw error
       this.#leases.drop(lease)
-      return { seen, mayBeDone: mayBeApplied(error) }
+      return { seen, mayBeDone: mayBeApplied(error), isLost: false }
     }
     const { answer, wasRepeated } = sent
     if (answer.succeeded) {
@@ -159,7 +189,7 @@ export class LockStore {
     if (wasRepeated && own.length > 0) this.#wake.tellGap()
     const found = await this.#read(what, key, item, performance.now())
     for (const [index, { client }] of others.entries()) if (inboxes[index]?.length === 0) dead.set(client, found.state.lastSerial)
-    return { seen: found, mayBeDone: wasRepeated }
+    return { seen: found, mayBeDone: wasRepeated, isLost: true }
   }
 
   /** Each end is the earliest of those that are safe: by this reading, by the age of the value, by earlier readings, and by its origin. */
