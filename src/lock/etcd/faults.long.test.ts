@@ -194,6 +194,20 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(await keysUnder('claimed/')).toEqual(['claimed/lock/key'])
   })
 
+  it('fail the calls of a key together that wait behind one on a silent cluster', async () => {
+    const { proxy, url } = await proxied()
+    const a = clientAt(url, { timeoutMs: 500 })
+    proxy.hold()
+    const from = performance.now()
+    const calls: Promise<unknown>[] = []
+    for (let number = 0; number < 40; number++) {
+      calls.push(a.take('silent', number).catch((error: unknown) => error))
+      await pause(5)
+    }
+    for (const error of await Promise.all(calls)) expect(error).toMatchObject({ code: 'engine-timeout' })
+    expect(performance.now() - from).toBeLessThan(15_000)
+  })
+
   it('take a new lease of etcd at once when theirs is gone', async () => {
     const { proxy, url } = await proxied()
     const a = clientAt(url)
