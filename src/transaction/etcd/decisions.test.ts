@@ -2,13 +2,18 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'v
 import { nowhere } from '../../../test/support/nowhere.ts'
 import { relayTo } from '../../connections/etcd/relay-harness.ts'
 import { memory } from '../../entries/memory.ts'
+import { HeadraceError } from '../../std/errors.ts'
 import { type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
 import { createCoordinator } from '../coordinator.ts'
 import type { Transaction } from '../coordinator-contract.ts'
 import { type EtcdDecisions, etcdDecisions } from './decisions.ts'
 
 const missing = serverMissing('etcd')
-const dayMs = 86_400_000
+
+async function yearAgo<T>(work: () => Promise<T>): Promise<T> {
+  const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - 365 * 86_400_000)
+  return work().finally(() => clock.mockRestore())
+}
 
 describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
@@ -81,36 +86,61 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await gidsOf(log)).toEqual(['x_2'])
   })
 
-  it('to abort are dropped when they are old, and still refuse the commit that they were made against', async () => {
+  it('to abort stay at any age, and no commit starts over for one that is dropped', async () => {
     const [coordinator, recovery] = [open('old'), open('old')]
     const commit = await begun(coordinator, 'x_1')
-    const daysAgo = async (days: number, decide: () => Promise<unknown>): Promise<void> => {
-      const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - days * dayMs)
-      await decide().finally(() => clock.mockRestore())
-    }
-    const tidied = async (): Promise<string[]> => {
-      await gidsOf(recovery)
-      await recovery.forget(['x_9'])
-      return gidsOf(recovery)
-    }
-    await daysAgo(8, () => recovery.decideAbort('x_1', []))
-    await daysAgo(6, () => recovery.decideAbort('x_2', []))
-    await daysAgo(99, await begun(recovery, 'x_3'))
-    expect(await tidied()).toEqual(['x_1', 'x_2', 'x_3'])
-    await daysAgo(15, () => recovery.decideAbort('x_4', []))
-    expect(await tidied()).toEqual(['x_2', 'x_3'])
-    // Its own recovery learns of the drop; the commit that was begun before must not.
-    await gidsOf(coordinator)
-    await expect(commit()).rejects.toMatchObject({ code: 'transaction-aborted' })
-    await (await begun(coordinator, 'x_5'))()
+    await yearAgo(() => Promise.all(['x_2', 'y_1'].map((gid) => recovery.decideAbort(gid, []))))
+    await gidsOf(recovery)
+    await recovery.forget(['x_2'])
+    expect(await gidsOf(recovery)).toEqual(['y_1'])
+    await commit()
   })
 
-  it('to abort refuse their commit also when recovery has dropped them for a retired coordinator', async () => {
-    const [coordinator, recovery] = [open('retired'), open('retired')]
-    const commit = await begun(coordinator, 'x_1')
-    await recovery.decideAbort('x_1', [])
-    await recovery.forget(await gidsOf(recovery))
-    await expect(commit()).rejects.toMatchObject({ code: 'transaction-aborted' })
+  describe('that the recovery of another process finishes and drops', () => {
+    /** The coordinator drops nothing itself. Recovery has dropped one of its decisions, and so declared it over. */
+    async function world(name: string, url: string) {
+      const [log, logOfOther] = [open(name, url), open(name)]
+      const handles = ['a', 'b'].map((each) => memory(each, { tables: { item: { key: 'id' } }, canDecide: false }))
+      const databases = await Promise.all(handles.map((handle) => handle.connect()))
+      const shared = { deployment: 'shop', databases, home: name, recovery: false, timeoutMs: 60_000, settleWaitMs: 20_000 }
+      const coordinator = await createCoordinator({ ...shared, logs: [log], forgetEveryMs: 60_000 })
+      const other = await createCoordinator({ ...shared, logs: [logOfOther], graceMs: 0, forgetEveryMs: 10 })
+      onTestFinished(async () => {
+        await Promise.all([coordinator.close(), other.close()])
+        await Promise.all(databases.map((database) => database.close()))
+      })
+      let runs = 0
+      const run = () =>
+        coordinator.transaction({}, (tx) => {
+          const id = ++runs
+          return Promise.all(['a', 'b'].map((each) => tx.database(each).insertMany('item', [{ id }])))
+        })
+      const commits = async () => (await logOfOther.decisions('', 100)).filter(({ verdict }) => verdict === 'commit')
+      const recovered = () => expect.poll(() => other.recover().then(commits)).toEqual([])
+      const rows = () => Promise.all(databases.map(async ({ reader }) => (await reader.selectIn('item', 'id', [1, 2, 3])).length))
+      await run()
+      const decideAbort = logOfOther.decideAbort.bind(logOfOther)
+      vi.spyOn(logOfOther, 'decideAbort').mockImplementationOnce((...given) => yearAgo(() => decideAbort(...given)))
+      await recovered()
+      return { log, logOfOther, other, run, commits, recovered, rows }
+    }
+
+    it('commit once when the answer is lost, however long ago their coordinator was declared over', async () => {
+      const { log, logOfOther, run, recovered, rows } = await world('twice', server.url)
+      await logOfOther.forget(['shop_1'])
+      await gidsOf(log)
+      const begin = log.beginDecision?.bind(log)
+      vi.spyOn(log as Required<EtcdDecisions>, 'beginDecision').mockImplementationOnce(async (gid) => {
+        const commit = await begin?.(gid)
+        return async (participants) => {
+          await commit?.(participants)
+          await recovered()
+          throw new HeadraceError('transaction-unknown', 'The answer is lost.')
+        }
+      })
+      await expect(run()).rejects.toMatchObject({ code: 'transaction-unknown' })
+      expect(await rows()).toEqual([2, 2])
+    })
   })
 
   describe('for a coordinator', () => {
