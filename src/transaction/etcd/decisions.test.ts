@@ -1,9 +1,10 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { nowhere } from '../../../test/support/nowhere.ts'
-import { relayTo } from '../../connections/etcd/relay-harness.ts'
+import { type Caught, type Relay, relayTo } from '../../connections/etcd/relay-harness.ts'
 import { memory } from '../../entries/memory.ts'
+import { detach } from '../../std/detach.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
+import { etcdctl, type Server, serverMissing, startEtcd } from '../../testing/servers/index.ts'
 import { createCoordinator } from '../coordinator.ts'
 import type { Transaction } from '../coordinator-contract.ts'
 import { type EtcdDecisions, etcdDecisions } from './decisions.ts'
@@ -13,6 +14,24 @@ const missing = serverMissing('etcd')
 async function yearAgo<T>(work: () => Promise<T>): Promise<T> {
   const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - 365 * 86_400_000)
   return work().finally(() => clock.mockRestore())
+}
+
+/** Catches a request and each of its repetitions, until `release` lets the next one pass. `deliver` is that of the first. */
+async function hold(relay: Relay, text: string): Promise<{ deliver(): Promise<void>; release(): void }> {
+  const first = await relay.catch(text)
+  const all: Caught[] = []
+  const keep = async (caught: Caught): Promise<void> => {
+    all.push(caught)
+    return keep(await relay.catch(text))
+  }
+  detach(keep(first))
+  return {
+    deliver: first.deliver,
+    release() {
+      detach(relay.catch('a text that no request has'))
+      for (const caught of all) caught.cut()
+    },
+  }
 }
 
 describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` (${missing})`}`, () => {
@@ -86,6 +105,41 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await gidsOf(log)).toEqual(['x_2'])
   })
 
+  it('are not made again by a repeated request when a log that has written nothing has dropped them', async () => {
+    const relay = await relayTo(server.port)
+    const [log, other] = [open('repeated', relay.url), open('repeated')]
+    const commit = await begun(log, 'x_1')
+    const [holding, committing] = [hold(relay, '"commit"'), commit().catch((error: unknown) => error)]
+    const held = await holding
+    await held.deliver()
+    await other.forget(['x_1'])
+    held.release()
+    expect(await committing).toMatchObject({ code: 'transaction-unknown' })
+    expect(await gidsOf(other)).toEqual([])
+  })
+
+  it('refuse a commit that arrives after the abort of its dead coordinator was dropped', async () => {
+    const relay = await relayTo(server.port)
+    const [dead, recovery, next] = [open('dead', relay.url), open('dead'), open('dead')]
+    const commit = await begun(dead, 'x_1')
+    const [catching, committing] = [relay.catch('"commit"'), commit().catch(() => {})]
+    const caught = await catching
+    await dead.close()
+    await committing
+    await recovery.decideAbort('x_1', [])
+    await next.forget(['x_1'])
+    await caught.deliver()
+    expect(await gidsOf(next)).toEqual([])
+  })
+
+  it('cost other processes no try when they are dropped by the log that had their answer', async () => {
+    const log = open('plain')
+    await (await begun(log, 'x_1'))()
+    await begun(log, 'x_2')
+    await log.forget(['x_1', 'x_2'])
+    expect(await etcdctl(server, 'get', 'headrace/decision/plain/repeats')).toBe('')
+  })
+
   it('to abort stay at any age, and no commit starts over for one that is dropped', async () => {
     const [coordinator, recovery] = [open('old'), open('old')]
     const commit = await begun(coordinator, 'x_1')
@@ -116,7 +170,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
           return Promise.all(['a', 'b'].map((each) => tx.database(each).insertMany('item', [{ id }])))
         })
       const commits = async () => (await logOfOther.decisions('', 100)).filter(({ verdict }) => verdict === 'commit')
-      const recovered = () => expect.poll(() => other.recover().then(commits)).toEqual([])
+      const recovered = () => other.recover().then(() => expect.poll(commits).toEqual([]))
       const rows = () => Promise.all(databases.map(async ({ reader }) => (await reader.selectIn('item', 'id', [1, 2, 3])).length))
       await run()
       const decideAbort = logOfOther.decideAbort.bind(logOfOther)
@@ -140,6 +194,21 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
       })
       await expect(run()).rejects.toMatchObject({ code: 'transaction-unknown' })
       expect(await rows()).toEqual([2, 2])
+    })
+
+    it('are not made again by the repeated request of their coordinator', async () => {
+      const relay = await relayTo(server.port)
+      const { log, other, run, commits, recovered, rows } = await world('again', relay.url)
+      await gidsOf(log)
+      const [holding, running] = [hold(relay, '"commit"'), run().catch((error: unknown) => error)]
+      const held = await holding
+      await held.deliver()
+      await recovered()
+      held.release()
+      expect(await running).toMatchObject({ code: 'transaction-unknown' })
+      expect(await commits()).toEqual([])
+      expect(await rows()).toEqual([2, 2])
+      await expect.poll(() => other.doubts()).toEqual([])
     })
   })
 

@@ -4,13 +4,17 @@
  * | key after `PREFIX` `decision/NAME/` | what |
  * |---|---|
  * | `gid/GID` | a decision, as JSON |
- * | `repeats` | written with a `forget` after a request was sent twice |
+ * | `repeats` | written with a `forget` of a decision for which a request may still come |
  *
  * Nothing is dropped by age: an *abort* refuses a commit, or says that an incarnation is over, for as long as
  * its coordinator may live, and no clock tells how long that is.
  *
- * A key that is dropped could be created again by a request that had no answer, and arrives when its
- * transaction is over. So each write compares the revision of `repeats`.
+ * A key that is dropped could be created again by a request that is late or repeated. What must hold:
+ *
+ * - Each write compares the revision of `repeats`, and a drop changes it. The only drop that need not is
+ *   that of a transaction which was begun here, and whose requests all had their answer.
+ * - A commit that may have been applied is never sent with a later revision: a missing key may mean that
+ *   recovery has finished and dropped it. Its end is unknown here, and the coordinator asks.
  */
 import {
   type EtcdConnection,
@@ -36,11 +40,20 @@ export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
 const dropsMax = operationsMax - 1
 /** Tries of one write that finds `repeats` changed. */
 const triesMax = 10
+/** Gids that are remembered as answered. The drop of an older one costs each other process a try. */
+const answeredMax = 20_000
 
 /** Keys, and the revision of `repeats` at the same moment. */
 interface Found {
   readonly items: readonly KeyValue[]
   readonly repeats: bigint
+}
+
+/** What one request to create a key has found. */
+interface Tried {
+  /** Null when there is none, and `repeats` has changed. */
+  readonly holds: Decision | null
+  readonly wasRepeated: boolean
 }
 
 /** A log of decisions on etcd: `createCoordinator({ logs: [etcdDecisions('quorum', { url })], home: 'quorum', … })`. */
@@ -54,9 +67,8 @@ class EtcdDecisionLog implements EtcdDecisions {
   readonly #keys: { readonly gid: string; readonly repeats: string }
   /** The revision of `repeats`, as last seen. One that is too old costs a try. */
   #repeats: bigint | null = null
-  /** How many writes may still be on their way, and how many of them a write to `repeats` has made void. */
-  #strays = 0
-  #voided = 0
+  /** Gids that were begun here, and of which no request is on its way. */
+  readonly #answered = new Set<string>()
 
   constructor(name: string, options: EtcdDecisionsOptions) {
     if (typeof name !== 'string' || !/^[\w-]{1,64}$/.test(name))
@@ -70,13 +82,17 @@ class EtcdDecisionLog implements EtcdDecisions {
 
   async beginDecision(gid: string): Promise<(participants: readonly string[]) => Promise<void>> {
     if (this.#repeats === null) await this.#read('beginning a decision', [])
+    this.#noteAnswered(gid)
     return (participants) => this.#commit({ gid, verdict: 'commit', participants, decidedAt: Date.now() })
   }
 
   async decideAbort(gid: string, participants: readonly string[]): Promise<Decision> {
-    // Recovery asks this before it drops the decisions of a dead coordinator, whose requests may be on their way.
-    this.#strays += 1
-    return this.#insert({ gid, verdict: 'abort', participants, decidedAt: Date.now() }, { wasRepeated: false })
+    const decision: Decision = { gid, verdict: 'abort', participants, decidedAt: Date.now() }
+    for (let tries = 1; tries <= triesMax; tries++) {
+      const { holds } = await this.#insert(decision, this.#repeats ?? 0n)
+      if (holds !== null) return holds
+    }
+    throw crowded()
   }
 
   async decision(gid: string): Promise<Decision | null> {
@@ -104,61 +120,59 @@ class EtcdDecisionLog implements EtcdDecisions {
 
   async #commit(decision: Decision): Promise<void> {
     const { gid } = decision
-    const sent = { wasRepeated: false }
-    const unknown = (why: string, cause?: unknown): HeadraceError =>
-      new HeadraceError('transaction-unknown', `It is not known whether etcd has the decision of '${gid}': ${why}`, {
-        details: { gid, home: this.name },
-        cause,
-      })
-    let holds: Decision
-    try {
-      holds = await this.#insert(decision, sent)
-    } catch (error) {
-      if (!sent.wasRepeated && !mayBeApplied(error)) throw error
-      // A full etcd takes no abort either, so the branches would stay prepared. But it has answered, and can be read.
-      const isOver = !sent.wasRepeated && failedFor('full', error)
-      const found = isOver ? await this.decision(gid).catch(() => undefined) : undefined
-      if (found === undefined) throw unknown(errorMessage(error), error)
-      if (found === null) throw error
-      holds = found
+    for (let tries = 1; tries <= triesMax; tries++) {
+      const repeats = this.#repeats ?? 0n
+      const { holds, wasRepeated } = await this.#insert(decision, repeats).catch((error: unknown) =>
+        this.#afterFailure(gid, repeats, error),
+      )
+      if (!wasRepeated) this.#noteAnswered(gid)
+      if (holds?.verdict === 'commit') return
+      if (wasRepeated) throw this.#unknown(gid, 'an answer was lost.')
+      if (holds !== null) throw new HeadraceError('transaction-aborted', undefined, { details: { gid } })
     }
-    if (holds.verdict === 'commit') return
-    // The first request may have committed it, and recovery may have finished and dropped that since.
-    if (sent.wasRepeated) throw unknown('an answer was lost.')
-    throw new HeadraceError('transaction-aborted', undefined, { details: { gid } })
+    throw crowded()
   }
 
-  /** Gives the decision that holds. */
-  async #insert(decision: Decision, sent: { wasRepeated: boolean }): Promise<Decision> {
-    const key = this.#keys.gid + decision.gid
-    for (let tries = 1; tries <= triesMax; tries++) {
-      const comparisons = [when.revisionIs(key, 0n), when.revisionIs(this.#keys.repeats, this.#repeats ?? 0n)]
-      const request = transaction(comparisons, [put(key, JSON.stringify(decision))], [get(this.#keys.repeats), get(key)])
-      const stray = (): void => {
-        sent.wasRepeated = true
-        this.#strays += 1
-      }
-      const { answer, wasRepeated } = await this.#connection.write('writing a decision', request).catch((error: unknown) => {
-        if (isUnanswered(error)) stray()
-        throw error
-      })
-      if (wasRepeated) stray()
-      if (answer.succeeded) return decision
-      const { items } = this.#take(answer.found)
-      if (items[0] !== undefined) return decisionOf(items[0])
-    }
-    throw new HeadraceError('engine-unavailable', `etcd has refused a decision ${triesMax} times, while other processes were recovering.`, {
-      details: { mayBeApplied: false },
+  /** Gives the decision if it can be read; throws the error itself only when the commit is not stored, and never will be. */
+  async #afterFailure(gid: string, repeats: bigint, error: unknown): Promise<Tried> {
+    if (!mayBeApplied(error)) throw error
+    // A full etcd takes no abort either, so the branches would stay prepared. But it has answered, and can be read.
+    const isOver = failedFor('full', error) && !isUnanswered(error)
+    const found = isOver ? await this.#read('reading a decision', [get(this.#keys.gid + gid)]).catch(() => undefined) : undefined
+    if (found?.items[0] !== undefined) return { holds: decisionOf(found.items[0]), wasRepeated: false }
+    throw found?.repeats === repeats ? error : this.#unknown(gid, errorMessage(error), error)
+  }
+
+  #unknown(gid: string, why: string, cause?: unknown): HeadraceError {
+    return new HeadraceError('transaction-unknown', `It is not known whether etcd has the decision of '${gid}': ${why}`, {
+      details: { gid, home: this.name },
+      cause,
     })
   }
 
+  async #insert(decision: Decision, repeats: bigint): Promise<Tried> {
+    const key = this.#keys.gid + decision.gid
+    const comparisons = [when.revisionIs(key, 0n), when.revisionIs(this.#keys.repeats, repeats)]
+    const request = transaction(comparisons, [put(key, JSON.stringify(decision))], [get(this.#keys.repeats), get(key)])
+    this.#answered.delete(decision.gid)
+    const { answer, wasRepeated } = await this.#connection.write('writing a decision', request)
+    if (answer.succeeded) return { holds: decision, wasRepeated }
+    const [item] = this.#take(answer.found).items
+    return { holds: item === undefined ? null : decisionOf(item), wasRepeated }
+  }
+
+  #noteAnswered(gid: string): void {
+    this.#answered.add(gid)
+    if (this.#answered.size > answeredMax) this.#answered.delete(this.#answered.values().next().value as string)
+  }
+
   async #drop(gids: readonly string[]): Promise<void> {
-    const strays = this.#strays
+    const mayComeAgain = gids.some((gid) => !this.#answered.has(gid))
     const writes = gids.map((gid) => remove(this.#keys.gid + gid))
-    if (strays > this.#voided) writes.push(put(this.#keys.repeats, ''))
+    if (mayComeAgain) writes.push(put(this.#keys.repeats, ''))
     const { revision } = await this.#connection.call('dropping decisions', transaction([], writes))
-    if (writes.length > gids.length) this.#repeats = revision
-    this.#voided = Math.max(this.#voided, strays)
+    if (mayComeAgain) this.#repeats = revision
+    for (const gid of gids) this.#answered.delete(gid)
   }
 
   async #read(what: string, gets: readonly Buffer[]): Promise<Found> {
@@ -170,6 +184,11 @@ class EtcdDecisionLog implements EtcdDecisions {
     return { items, repeats: this.#repeats }
   }
 }
+
+const crowded = (): HeadraceError =>
+  new HeadraceError('engine-unavailable', `etcd has refused a decision ${triesMax} times, while other processes were recovering.`, {
+    details: { mayBeApplied: false },
+  })
 
 function decisionOf({ key, value }: KeyValue): Decision {
   let found: unknown = null
