@@ -12,6 +12,7 @@ import { HeadraceError } from '../std/errors.ts'
 import type { DecisionLog, ParticipantHandle } from '../databases/participant-contract.ts'
 import type { App } from '../app/contract.ts'
 import { appOf, importFile } from '../node/app-file.ts'
+import type { EtcdDecisions } from '../transaction/etcd/decisions.ts'
 import { CliError, exitCodes } from './exit.ts'
 
 export interface DatabaseFlags {
@@ -20,12 +21,12 @@ export interface DatabaseFlags {
   readonly url?: readonly string[]
   /** The data directory of the app, when it is not the one that the app names. */
   readonly data?: string
-  /** Of a log of decisions on etcd that a url names. */
+  /** Of a log of decisions on etcd that a url names. Default: that of the log of this name which the file exports. */
   readonly prefix?: string
 }
 
 /** A log of decisions outside of the databases. It connects with its first call. */
-export type GivenLog = DecisionLog & { close?(): Promise<void> }
+export type GivenLog = DecisionLog & Partial<Pick<EtcdDecisions, 'prefix' | 'close'>>
 
 export interface GivenDatabases {
   /** Null when the file exports only databases, or none was given. */
@@ -84,7 +85,8 @@ export async function givenDatabases(
   for (const given of urls) {
     const { name, url } = splitUrl(given)
     if (ofLogs !== undefined && /^\s*etcd:/i.test(url)) {
-      logsByName.set(name, (await import('../transaction/etcd/decisions.ts')).etcdDecisions(name, { url, prefix: ofLogs.prefix }))
+      const prefix = ofLogs.prefix ?? logsByName.get(name)?.prefix
+      logsByName.set(name, (await import('../transaction/etcd/decisions.ts')).etcdDecisions(name, { url, prefix }))
       continue
     }
     const kept = Object.entries(byName.get(name)?.options ?? {}).filter(

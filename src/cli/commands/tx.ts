@@ -120,7 +120,7 @@ export function addTx(program: Command): void {
 function databases(command: Command): Command {
   return command
     .addOption(urlOption())
-    .option('--prefix <text>', 'etcd: what the keys of a log that --url names begin with (headrace/)')
+    .option('--prefix <text>', 'etcd: what the keys of a log that --url names begin with (as in the file, or headrace/)')
     .option('--data <folder>', 'the data directory of the app, with its home (that of the app, or ./data)')
     .option('--json', 'as one JSON object')
 }

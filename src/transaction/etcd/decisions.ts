@@ -33,6 +33,8 @@ export type EtcdDecisionsOptions = EtcdConnectionOptions
 
 /** Close it after the coordinators that use it. */
 export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
+  /** What its keys start with. */
+  readonly prefix: string
   close(): Promise<void>
 }
 
@@ -63,6 +65,7 @@ export function etcdDecisions(name: string, options: EtcdDecisionsOptions = {}):
 
 class EtcdDecisionLog implements EtcdDecisions {
   readonly name: string
+  readonly prefix: string
   readonly #connection: EtcdConnection
   readonly #keys: { readonly gid: string; readonly repeats: string }
   /** The revision of `repeats`, as last seen. One that is too old costs a try. */
@@ -76,7 +79,8 @@ class EtcdDecisionLog implements EtcdDecisions {
     checkNames('etcdDecisions', options, etcdConnectionOptions)
     this.name = name
     this.#connection = etcdConnection(options)
-    const root = `${this.#connection.prefix}decision/${name}/`
+    this.prefix = this.#connection.prefix
+    const root = `${this.prefix}decision/${name}/`
     this.#keys = { gid: `${root}gid/`, repeats: `${root}repeats` }
   }
 

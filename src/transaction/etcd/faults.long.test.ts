@@ -14,6 +14,7 @@ import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { pause } from '../../std/backoff.ts'
+import { deferred } from '../../std/deferred.ts'
 import { fieldOf } from '../../std/thrown.ts'
 import { type EtcdCluster, etcdctl, serverMissing, startEtcd, startEtcdCluster } from '../../testing/servers/index.ts'
 import { createCoordinator } from '../coordinator.ts'
@@ -128,6 +129,49 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     expect((await resolve('abort')).stderr).toContain("decided 'commit'")
     expect((await resolve('commit')).code).toBe(0)
     expect(await settled(await coordinatorAt(cluster.url, { graceMs: 0 }))).toContain(id)
+  })
+
+  /** A transfer whose coordinator stands still after it has decided, in a log with the prefix 'shop/' that `exporting` exports. */
+  async function decidedUnderPrefix() {
+    const log = etcdDecisions('quorum', { url: cluster.url, prefix: 'shop/', timeoutMs: 20_000 })
+    const [decided, goesOn] = [deferred<string>(), deferred<void>()]
+    const begin = log.beginDecision?.bind(log)
+    log.beginDecision = async (gid) => {
+      const commit = await begin?.(gid)
+      return async (participants) => {
+        await commit?.(participants)
+        decided.resolve(gid)
+        await goesOn.promise
+      }
+    }
+    const own = `${deployment}${(++count).toString(36)}`
+    const limits = { recovery: false, timeoutMs: 120_000, phase2WaitMs: 20_000 }
+    const coordinator = await createCoordinator({ deployment: own, databases: handles(), logs: [log], home: 'quorum', ...limits })
+    const transferring = transfer(coordinator, `t${count}`)
+    const folder = temporaryFolder()
+    onTestFinished(async () => {
+      goesOn.resolve()
+      await transferring
+      await coordinator.close()
+      await log.close()
+      folder.drop()
+    })
+    const exporting = join(folder.path, 'databases.ts')
+    writeFileSync(
+      exporting,
+      `import { etcdDecisions } from 'headrace/etcd'
+      import { postgres } from 'headrace/postgres'
+      export const p = postgres('p', { url: '${urls.p}' })
+      export const quorum = etcdDecisions('quorum', { url: 'etcd://${nowhere}', prefix: 'shop/' })`,
+    )
+    return { gid: await decided.promise, own, exporting, given: ['--url', `m=${urls.m}`, '--url', `quorum=${cluster.url}`] }
+  }
+
+  it('are looked for under the prefix of the exported log when headrace tx is given another url for it', async () => {
+    const { gid, exporting, given } = await decidedUnderPrefix()
+    const shown = await headrace(['tx', 'show', gid, exporting, ...given, '--json'])
+    expect(onlyDocument(shown)).toMatchObject({ state: 'unfinished', verdict: 'commit' })
+    expect((await headrace(['tx', 'resolve', gid, 'abort', exporting, ...given, '--yes'])).stderr).toContain("decided 'commit'")
   })
 
   for (const [name, fault] of sampled(Object.entries(leaderFaults), 1, file))
