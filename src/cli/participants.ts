@@ -26,7 +26,7 @@ export interface DatabaseFlags {
 }
 
 /** A log of decisions outside of the databases. It connects with its first call. */
-export type GivenLog = DecisionLog & Partial<Pick<EtcdDecisions, 'prefix' | 'close'>>
+export type GivenLog = DecisionLog & Partial<Pick<EtcdDecisions, 'prefix' | 'wasUsedBy' | 'close'>>
 
 export interface GivenDatabases {
   /** Null when the file exports only databases, or none was given. */

@@ -4,17 +4,18 @@
  * What must hold: a database that is away is asked once, so a command ends
  * within the time of one refused connection; and it keeps its name, so that what
  * waits for it says so. The home of an app keeps the decisions of its own
- * deployment alone: it knows nothing about the transactions of another.
+ * deployment alone: it knows nothing about the transactions of another. A log
+ * that cannot be the one of a prepared transaction is refused: that would look undecided.
  */
 import { resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors.ts'
-import type { DecisionLog, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
+import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { spareNotedMarkers } from '../../home/server-losses.ts'
 import { type Deployment, openDeployment } from '../../transaction/deployment.ts'
 import { type Doubt, listDoubts } from '../../transaction/doubts.ts'
-import { gidPrefix, parseGid } from '../../transaction/gid.ts'
+import { gidPrefix, homeTag, parseGid } from '../../transaction/gid.ts'
 import { CliError, exitCodes } from '../exit.ts'
-import { type DatabaseFlags, type GivenDatabases, givenDatabases } from '../participants.ts'
+import { type DatabaseFlags, type GivenDatabases, type GivenLog, givenDatabases } from '../participants.ts'
 import { type AppHome, ownHome, readHome } from './home.ts'
 
 /** Decisions of one database that are looked through for names of deployments. */
@@ -47,7 +48,7 @@ export interface OpenOptions {
   readonly toWrite?: boolean
 }
 
-/** Opens what the command line names. Throws 'databases-missing' when none of it is on a server. */
+/** Opens what the command line names. Throws 'databases-missing' when none of it is on a server, and 'log-unused' for a wrong log. */
 export async function openDeployments(flags: DatabaseFlags, { deployment, toWrite = false }: OpenOptions = {}): Promise<Deployments> {
   const given = await givenDatabases(flags.app, flags.url, flags)
   const { participants: handles, others } = given
@@ -69,6 +70,8 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
     closers.push(...opened.map((each) => () => each.close()))
     if (home !== null) for (const each of opened) spareNotedMarkers(each, home.deployment, home.log)
     const [looked, logs] = await Promise.all([Promise.all(opened.map(look)), Promise.all(given.logs.map(lookAtLog))])
+    const prepared = looked.flatMap((each) => each.prepared)
+    for (const { log } of logs) await mustBeUsed(log, prepared, deployment)
     const away = [...looked, ...logs].flatMap(({ away: each }) => (each === null ? [] : [each]))
     const found = [...looked, ...logs].flatMap(({ deployments }) => deployments)
     if (home !== null && (await home.log.decisions(gidPrefix(home.deployment), 1)).length > 0) found.push(home.deployment)
@@ -125,6 +128,8 @@ async function closeAll(participants: readonly Participant[]): Promise<void> {
 interface Look {
   /** As it is, or one that says at once that it is away. */
   readonly participant: Participant
+  /** The gids of its prepared branches. */
+  readonly prepared: readonly string[]
   readonly deployments: readonly string[]
   readonly away: Away | null
 }
@@ -132,15 +137,15 @@ interface Look {
 async function look(participant: Participant): Promise<Look> {
   try {
     const [prepared, decisions] = await Promise.all([participant.prepared(''), participant.decisions('', decisionsMax)])
-    return { participant, deployments: deploymentsOf([...prepared, ...decisions]), away: null }
+    return { participant, prepared: prepared.map(({ gid }) => gid), deployments: deploymentsOf([...prepared, ...decisions]), away: null }
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
     const away = { name: participant.name, code: error.code, message: error.message }
-    return { participant: awayParticipant(participant, error), deployments: [], away }
+    return { participant: awayParticipant(participant, error), prepared: [], deployments: [], away }
   }
 }
 
-async function lookAtLog(log: DecisionLog): Promise<Omit<Look, 'participant'> & { readonly log: DecisionLog }> {
+async function lookAtLog(log: GivenLog): Promise<Pick<Look, 'deployments' | 'away'> & { readonly log: GivenLog }> {
   try {
     return { log, deployments: deploymentsOf(await log.decisions('', decisionsMax)), away: null }
   } catch (error) {
@@ -152,6 +157,21 @@ async function lookAtLog(log: DecisionLog): Promise<Omit<Look, 'participant'> & 
       deployments: [],
       away: { name, code: error.code, message: error.message },
     }
+  }
+}
+
+/** A deployment enters its log before it prepares, so the log is asked after the branches were listed. `only`: the deployment that was asked for. */
+async function mustBeUsed(log: GivenLog, prepared: readonly string[], only: string | undefined): Promise<void> {
+  const home = homeTag(log.name)
+  const names = prepared.map(parseGid).flatMap((parts) => (parts?.home === home ? [parts.deployment] : []))
+  for (const name of new Set(names)) {
+    if ((only !== undefined && name !== only) || (await log.wasUsedBy?.(name)) !== false) continue
+    throw new CliError(
+      exitCodes.usage,
+      'log-unused',
+      `The deployment '${name}' has prepared transactions, but has never used the log '${log.name}' with the prefix '${log.prefix}' in this etcd.`,
+      'Give the url and the --prefix that its coordinators have, or list another with --deployment. If its log is lost for good, give only the databases, by --url.',
+    )
   }
 }
 

@@ -71,6 +71,18 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await gidsOf(log)).toEqual(['y_1'])
   })
 
+  it('tell of each deployment whether it has begun one, also when none is kept', async () => {
+    const [log, other] = [open('used'), open('used')]
+    await log.decideAbort('shop_n_abcdefgh_abcdef_1', [])
+    expect(await other.wasUsedBy('shop')).toBe(false)
+    await begun(log, 'shop_n_abcdefgh_abcdef_2')
+    expect([await other.wasUsedBy('shop'), await other.wasUsedBy('sho'), await open('unused').wasUsedBy('shop')]).toEqual([
+      true,
+      false,
+      false,
+    ])
+  })
+
   it('commit once when the answer is lost', async () => {
     const relay = await relayTo(server.port)
     const commit = await begun(open('lost', relay.url), 'x_1')

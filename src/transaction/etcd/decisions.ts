@@ -4,6 +4,7 @@
  * | key after `PREFIX` `decision/NAME/` | what |
  * |---|---|
  * | `gid/GID` | a decision, as JSON |
+ * | `deployment/DEPLOYMENT` | written before a deployment prepares its first branch: a log without it is the wrong one |
  * | `repeats` | written with a `forget` of a decision for which a request may still come |
  *
  * Nothing is dropped by age: an *abort* refuses a commit, or says that an incarnation is over, for as long as
@@ -28,6 +29,7 @@ import type { Decision, DecisionLog } from '../../databases/participant-contract
 import { checkNames } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage, fieldOf } from '../../std/thrown.ts'
+import { parseGid } from '../gid.ts'
 
 export type EtcdDecisionsOptions = EtcdConnectionOptions
 
@@ -35,6 +37,8 @@ export type EtcdDecisionsOptions = EtcdConnectionOptions
 export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
   /** What its keys start with. */
   readonly prefix: string
+  /** False proves that no transaction of the deployment was prepared for this log, with this prefix, in this cluster. */
+  wasUsedBy(deployment: string): Promise<boolean>
   close(): Promise<void>
 }
 
@@ -67,11 +71,13 @@ class EtcdDecisionLog implements EtcdDecisions {
   readonly name: string
   readonly prefix: string
   readonly #connection: EtcdConnection
-  readonly #keys: { readonly gid: string; readonly repeats: string }
+  readonly #keys: { readonly gid: string; readonly deployment: string; readonly repeats: string }
   /** The revision of `repeats`, as last seen. One that is too old costs a try. */
-  #repeats: bigint | null = null
+  #repeats = 0n
   /** Gids that were begun here, and of which no request is on its way. */
   readonly #answered = new Set<string>()
+  /** Deployments whose key this log has written or found. */
+  readonly #deployments = new Set<string>()
 
   constructor(name: string, options: EtcdDecisionsOptions) {
     if (typeof name !== 'string' || !/^[\w-]{1,64}$/.test(name))
@@ -81,11 +87,12 @@ class EtcdDecisionLog implements EtcdDecisions {
     this.#connection = etcdConnection(options)
     this.prefix = this.#connection.prefix
     const root = `${this.prefix}decision/${name}/`
-    this.#keys = { gid: `${root}gid/`, repeats: `${root}repeats` }
+    this.#keys = { gid: `${root}gid/`, deployment: `${root}deployment/`, repeats: `${root}repeats` }
   }
 
   async beginDecision(gid: string): Promise<(participants: readonly string[]) => Promise<void>> {
-    if (this.#repeats === null) await this.#read('beginning a decision', [])
+    const deployment = parseGid(gid)?.deployment ?? ''
+    if (!this.#deployments.has(deployment)) await this.#enter(deployment)
     this.#noteAnswered(gid)
     return (participants) => this.#commit({ gid, verdict: 'commit', participants, decidedAt: Date.now() })
   }
@@ -93,7 +100,7 @@ class EtcdDecisionLog implements EtcdDecisions {
   async decideAbort(gid: string, participants: readonly string[]): Promise<Decision> {
     const decision: Decision = { gid, verdict: 'abort', participants, decidedAt: Date.now() }
     for (let tries = 1; tries <= triesMax; tries++) {
-      const { holds } = await this.#insert(decision, this.#repeats ?? 0n)
+      const { holds } = await this.#insert(decision, this.#repeats)
       if (holds !== null) return holds
     }
     throw crowded()
@@ -114,6 +121,10 @@ class EtcdDecisionLog implements EtcdDecisions {
     for (let from = 0; from < gids.length; from += dropsMax) await this.#drop(gids.slice(from, from + dropsMax))
   }
 
+  async wasUsedBy(deployment: string): Promise<boolean> {
+    return (await this.#read('looking for a deployment', [get(this.#keys.deployment + deployment)])).items.length > 0
+  }
+
   close(): Promise<void> {
     return this.#connection.close()
   }
@@ -122,10 +133,17 @@ class EtcdDecisionLog implements EtcdDecisions {
     return this.close()
   }
 
+  async #enter(deployment: string): Promise<void> {
+    const [key, repeats] = [this.#keys.deployment + deployment, get(this.#keys.repeats)]
+    const request = transaction([when.revisionIs(key, 0n)], [repeats, put(key, '')], [repeats])
+    this.#take((await this.#connection.call('beginning a decision', request)).found)
+    this.#deployments.add(deployment)
+  }
+
   async #commit(decision: Decision): Promise<void> {
     const { gid } = decision
     for (let tries = 1; tries <= triesMax; tries++) {
-      const repeats = this.#repeats ?? 0n
+      const repeats = this.#repeats
       const { holds, wasRepeated } = await this.#insert(decision, repeats).catch((error: unknown) =>
         this.#afterFailure(gid, repeats, error),
       )

@@ -174,6 +174,18 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     expect((await headrace(['tx', 'resolve', gid, 'abort', exporting, ...given, '--yes'])).stderr).toContain("decided 'commit'")
   })
 
+  it('are neither listed nor undone by headrace tx with a log that their deployment has never used', async () => {
+    const { gid, own, exporting, given } = await decidedUnderPrefix()
+    const byUrls = ['--url', `p=${urls.p}`, ...given]
+    for (const words of [
+      ['resolve', gid, 'abort', ...byUrls, '--yes'],
+      ['ls', exporting, ...given, '--prefix', 'other/', '--deployment', own],
+    ])
+      expect(await headrace(['tx', ...words])).toMatchObject({ code: 2, stderr: expect.stringContaining('has never used') })
+    const shown = await headrace(['tx', 'show', gid, ...byUrls, '--prefix', 'shop/', '--json'])
+    expect(onlyDocument(shown)).toMatchObject({ verdict: 'commit', branches: [{ state: 'prepared' }, { state: 'prepared' }] })
+  })
+
   for (const [name, fault] of sampled(Object.entries(leaderFaults), 1, file))
     it(`are whole, and their callers are told the truth, while the leader is ${name}`, async () => {
       // Short, so that each undoes transactions of the others while those wait for etcd.
@@ -216,12 +228,20 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     })
 
   it('are refused by an etcd that is full, and leave nothing prepared', async () => {
-    const full = await startEtcd({ args: ['--quota-backend-bytes', '65536'] })
+    const full = await startEtcd({ args: ['--quota-backend-bytes', '262144'] })
     onTestFinished(() => full.stop())
+    const limits = { recovery: false, phase2WaitMs: 20_000 }
+    // One meets it in its commit, the other before its first prepare.
+    const [running, starting] = [await coordinatorAt(full.url, limits), await coordinatorAt(full.url, limits)]
+    await transfer(running, 'room')
     const fill = () => etcdctl(full, 'put', 'filler', 'x'.repeat(60_000)).catch((error: unknown) => fieldOf(error, 'stderr'))
     await expect.poll(fill).toMatch(/space exceeded/)
-    const coordinator = await coordinatorAt(full.url, { recovery: false, phase2WaitMs: 20_000 })
-    await expect(transfer(coordinator, 'full')).rejects.toMatchObject({ code: 'engine-refused', message: expect.stringMatching(/Compact/) })
-    expect(await coordinator.doubts()).toEqual([])
+    for (const coordinator of [running, starting]) {
+      await expect(transfer(coordinator, 'full')).rejects.toMatchObject({
+        code: 'engine-refused',
+        message: expect.stringMatching(/Compact/),
+      })
+      expect(await coordinator.doubts()).toEqual([])
+    }
   })
 })
