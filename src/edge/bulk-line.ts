@@ -1,6 +1,6 @@
 /** One line of a bulk request: `{"id": "…", "input": …}`. */
 import { HeadraceError } from '../std/errors.ts'
-import { parseBody } from './body.ts'
+import { parseBody } from '../std/json-body.ts'
 import { checkId } from './headers.ts'
 
 const severalRemedy = 'Put each command on its own line, and end all lines in the same way.'

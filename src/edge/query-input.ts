@@ -7,12 +7,12 @@
  * - `$input=…`: as JSON what cannot be parameters: an input that is no object, or the fields with odd names.
  *
  * No value stands in the address twice, or elsewhere than under its name, so a hook or proxy
- * that checks a parameter has checked what the query gets. JSON is held to the rules of a body (`body.ts`).
+ * that checks a parameter has checked what the query gets. JSON is held to the rules of a body (`std/json-body.ts`).
  */
 import { HeadraceError } from '../std/errors.ts'
 import { jsonText } from '../std/json.ts'
 import { isBareText, isFitName } from '../std/parameter-text.ts'
-import { parseBody } from './body.ts'
+import { parseBody } from '../std/json-body.ts'
 
 type Parameters = Readonly<Record<string, unknown>>
 

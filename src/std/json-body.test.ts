@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { utf8Of } from '../std/encoding.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { jsonDepth, jsonText } from '../std/json.ts'
-import { bodyText, parseBody, tooDeep } from './body.ts'
+import { utf8Of } from './encoding.ts'
+import { HeadraceError } from './errors.ts'
+import { jsonDepth, jsonText } from './json.ts'
+import { bodyText, parseBody, tooDeep } from './json-body.ts'
 
 function codeOf(body: string | Buffer, depthMax = 32): string {
   try {

@@ -9,10 +9,10 @@
  * - `__proto__` as a key, and `prototype` inside of `constructor`, are refused:
  *   they poison prototypes as soon as somebody copies the value key by key.
  */
-import { utf8Of } from '../std/encoding.ts'
-import { HeadraceError } from '../std/errors.ts'
-import { checkUtf8, type JsonSource, parseJson } from '../std/json-input.ts'
-import { jsonText } from '../std/json.ts'
+import { utf8Of } from './encoding.ts'
+import { HeadraceError } from './errors.ts'
+import { checkUtf8, type JsonSource, parseJson } from './json-input.ts'
+import { jsonText } from './json.ts'
 
 const quote = 0x22
 const backslash = 0x5c
@@ -82,9 +82,9 @@ const flatObject = new RegExp(`^\\{(?:${flatName}(?:${flatValue})(?:,(?=")|(?=\\
  * A flat object is only recognised, and parsed once, by the owner. To parse it and write
  * it again here is a tenth of what an order costs an edge.
  */
-export function bodyText(bytes: Buffer, depthMax: number): string {
+export function bodyText(bytes: Buffer, depthMax: number, source: JsonSource = body): string {
   const text = bytes.length <= flatBytesMax ? bytes.toString('latin1') : ''
-  return flatObject.test(text) ? text : jsonText(parseBody(utf8Of(bytes), depthMax))
+  return flatObject.test(text) ? text : jsonText(parseBody(utf8Of(bytes), depthMax, source))
 }
 
 /** Parses UTF-8: a body, or a line of one. Throws 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
