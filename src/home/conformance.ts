@@ -329,6 +329,27 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(await Promise.all(passed.map(([after, spanMax]) => home.passEvents(['a', 'b'], after, spanMax))), [3, 2, 3, 5, 7, 7])
     })
 
+    onStore(
+      'keeps the positions of a log, and its messages that are set aside, with the commit that has them and no other',
+      async (open) => {
+        const event = { topic: 'placed', key: 'k', id: 'e', headers: '{}', body: '1', at: 1 }
+        const letter = { ...event, id: 'letter', refusal: { code: 'body-not-json', message: 'No.', diedAt: 2 } }
+        const first = await open()
+        assert.equal(await first.positions(), null)
+        await commitOf(first, { positions: 'old' })
+        await commitOf(first, { positions: '{"ü/0":"1"}', events: [event], setAside: [letter] })
+        await commitOf(first, { events: [event] })
+        const { events, deadEvents } = await first.counts()
+        assert.deepEqual([events, deadEvents], [2, 1])
+        await first.close()
+        const second = await open()
+        assert.equal(await second.positions(), '{"ü/0":"1"}')
+        assert.deepEqual(await second.deadEvents({ after: 0, limit: 9 }), [
+          { position: 2, topic: 'placed', key: 'k', id: 'letter', ...letter.refusal },
+        ])
+      },
+    )
+
     onStore('keeps events that are set aside in their places, over a restart too, until they wait again or are dropped', async (open) => {
       const event = (id: string) => ({ topic: 'placed', key: ',"headers":', id, headers: '{}', body: '{"refusal":1}', at: 1 })
       const refusal = { code: 'message-too-large', message: 'It is "too" large.', diedAt: 2 }

@@ -117,6 +117,11 @@ export interface QueuedEvent extends StoredEvent {
   readonly refusal?: Refusal | undefined
 }
 
+/** A message of a log that is no command. It is kept as an event that is set aside, so that a redrive publishes it again. */
+export interface SetAsideEvent extends StoredEvent {
+  readonly refusal: Refusal
+}
+
 /** A key whose commands are parked: they wait in home until the first of them may be tried again. */
 export interface BlockedKey {
   readonly key: string
@@ -155,6 +160,10 @@ export interface BatchRecord {
   readonly events: readonly StoredEvent[]
   /** Keys of cached answers that the batch makes old: other nodes on the same home hear of them. */
   readonly stale: readonly string[]
+  /** How far the log beside the path is read from now on, as a text of the owner. Without it that stays as it is. */
+  readonly positions?: string | undefined
+  /** Messages before those positions that are no commands. */
+  readonly setAside?: readonly SetAsideEvent[] | undefined
 }
 
 export interface Committed {
@@ -290,6 +299,8 @@ export interface Home {
   waiting(id: string): Promise<KnownId | null>
   /** Costs the same however much waits. */
   counts(): Promise<HomeCounts>
+  /** As the last commit that had `positions` gave them; null when none had. */
+  positions(): Promise<string | null>
   /** Reads every parked command: for the start. */
   blockedKeys(): Promise<BlockedKey[]>
 

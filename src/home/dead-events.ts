@@ -14,7 +14,7 @@ export const isDeadIn = (column: string): string => `substr(${column}, 1, ${mark
 export const headOf = (topic: string): string => `{"topic":${JSON.stringify(topic)}`
 
 /** What an event is kept as. The fields before `headers` are those that operators see. */
-export const keptEvent = ({ refusal, topic, key, id, headers, body, at }: QueuedEvent): Omit<QueuedEvent, 'n'> => ({
+export const keptEvent = ({ refusal, topic, key, id, headers, body, at }: Omit<QueuedEvent, 'n'>): Omit<QueuedEvent, 'n'> => ({
   refusal,
   topic,
   key,

@@ -24,10 +24,10 @@ const rightsQuery = `select wanted.name, format('%I.%I', $3::text, wanted.name) 
 from unnest($1::text[], $2::text[]) with ordinality as wanted (name, rights, place)
 left join pg_class c on c.relname = wanted.name and c.relnamespace = (select oid from pg_namespace where nspname = $3::text) order by place`
 
-/** A row when home lacks step 2. */
+/** A row when home lacks a step. */
 const stepsQuery = `select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'create') as may_take from pg_class c
 where relname = 'headrace_home' and relnamespace = (select oid from pg_namespace where nspname = $1::text)
-  and not exists (select from pg_attribute where attrelid = c.oid and attname = 'newer_owner')`
+  and not exists (select from pg_attribute where attrelid = c.oid and attname = 'positions')`
 
 /** Reading counts, too: home has the secret of its nodes. Default privileges reach the tables that an upgrade adds. */
 const exposureQuery = `select ${defaultSchema} as apart, quote_ident($2::text) as schema,

@@ -2,7 +2,7 @@
  * The tables of a home in PostgreSQL (`src/home/postgres`). Migration makes them
  * in every database: one that is not home leaves them empty.
  *
- * - headrace_home: one row, which says who owns home. Every commit of home changes it.
+ * - headrace_home: one row, which says who owns home, and how far a log is read. Every commit of home changes it.
  * - headrace_outcome_3 to 7: ids and outcomes, in five tables that are used in turn.
  *   Tables 0 to 2 are those of version 1: they are read until their outcomes have expired.
  * - headrace_id_page: the fingerprints of those ids once more, for a new owner to read quickly.

@@ -18,14 +18,19 @@ const participantTablesSql = ownTablesSql({
   options: ' with (fillfactor = 50)',
 })
 
+const ofHome: Readonly<Record<number, string>> = {
+  2: "insert into headrace_meta (name, value) values ('home', 2);",
+  3: "update headrace_meta set value = 3 where name = 'home';",
+}
+
 /**
- * Step 2 is noted in a row of its own, which 65c8e7d does not read. So its nodes may start and
- * take over until a newer one has owned home; from then on a constraint of that step refuses them.
+ * The steps of home are noted in a row of their own, which 65c8e7d does not read. So its nodes may start
+ * and take over until a newer one has owned home; from then on a constraint of step 2 refuses them.
  */
 const inMeta: VersionRecord = {
   ...versionInMeta,
   read: "(select max(value) from headrace_meta where name in ('tables', 'home'))",
-  write: (version) => (version === 2 ? "insert into headrace_meta (name, value) values ('home', 2);" : versionInMeta.write(version)),
+  write: (version) => ofHome[version] ?? versionInMeta.write(version),
 }
 
 export const ownTables: Tables = {
@@ -34,11 +39,12 @@ export const ownTables: Tables = {
   steps: [
     { version: 1, sql: homeTablesSql + participantTablesSql },
     { version: 2, sql: waitingIndexesSql + locatedOutcomesSql },
+    { version: 3, sql: 'alter table headrace_home add column positions text;' },
   ],
   record: inMeta,
 }
 
-/** By the row 'tables', which step 2 leaves at 1: a database that is not home works with and without that step. */
+/** By the row 'tables', which the steps of home leave at 1: a database that is not home works with and without them. */
 export const ownTablesFor = (found: number): Tables => (found === 1 ? { ...ownTables, steps: ownTables.steps.slice(0, 1) } : ownTables)
 
 export const ownPlace: Placed = { name: ownTables.name, table: 'headrace_meta', column: 'name', option: 'headraceSchema' }

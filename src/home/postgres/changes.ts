@@ -1,6 +1,7 @@
 /** What one commit changes in home: its statements, and what they change in the numbers that the owner keeps. */
 import type { Part, Result } from '../../connections/postgres/flight.ts'
 import type { BatchRecord, DeadLetter, Entry, QueuedEvent } from '../contract.ts'
+import { keptEvent } from '../dead-events.ts'
 import * as sql from './statements.ts'
 import type { Turns } from './turns.ts'
 
@@ -29,7 +30,7 @@ export class Changes {
     for (const [place, effect] of this.#effects) effect(results[place] as Result)
   }
 
-  record({ done, parked, blocked, dead, events }: BatchRecord): void {
+  record({ done, parked, blocked, dead, events, positions, setAside = [] }: BatchRecord): void {
     this.take(parked.map(({ position }) => position))
     this.park(parked)
     // Of several entries for one key the last counts.
@@ -37,12 +38,14 @@ export class Changes {
     if (this.#counts.parked > 0) this.freeKeys([], done)
     this.take(done)
     this.bury(dead)
-    if (events.length > 0) {
-      this.#add(sql.insertEvents(this.#counts.lastEvent + 1, events), () => {
-        this.#counts.lastEvent += events.length
+    if (events.length + setAside.length > 0) {
+      this.#add(sql.insertEvents(this.#counts.lastEvent + 1, [...events, ...setAside.map(keptEvent)]), () => {
+        this.#counts.lastEvent += events.length + setAside.length
         this.#counts.events += events.length
+        this.#counts.deadEvents += setAside.length
       })
     }
+    if (positions !== undefined) this.#add(sql.keepPositions(positions))
   }
 
   /** Commands that are new to home, or that were taken out by the same commit. */

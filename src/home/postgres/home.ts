@@ -234,6 +234,11 @@ export class PostgresHome implements Home {
     return { ...counts, oldestAcceptedAt: sql.entriesIn(first)[0]?.acceptedAt ?? null }
   }
 
+  async positions(): Promise<string | null> {
+    const [[row]] = await this.#read(sql.positions())
+    return (row?.['positions'] ?? null) as string | null
+  }
+
   blockedKeys(): Promise<BlockedKey[]> {
     return readPatiently(async () => {
       this.#hold.mustWork()

@@ -118,6 +118,10 @@ export const raiseEpoch = (owner: string, epoch: number): Part =>
 export const ownedBy = (owner: string): Part =>
   ask("select owner from headrace.headrace_home where owner = $1 and current_setting('transaction_read_only') = 'off'", owner)
 
+export const positions = (): Part => ask('select positions from headrace.headrace_home where one')
+
+export const keepPositions = (text: string): Part => write('update headrace.headrace_home set positions = $1 where one', text)
+
 // Commands that wait.
 
 /**

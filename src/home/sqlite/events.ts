@@ -1,6 +1,6 @@
 /** Events that commands emitted, until their queue has them; in the order of the commits. */
 import type { DeadItem } from '../../queue/feed-contract.ts'
-import type { QueuedEvent, StoredEvent } from '../contract.ts'
+import type { QueuedEvent, SetAsideEvent, StoredEvent } from '../contract.ts'
 import { type DeadEvent, deadItemOf, headOf, isDeadIn, keptEvent } from '../dead-events.ts'
 import { sealed, unsealed } from './checked.ts'
 import type { AppFile } from './file.ts'
@@ -28,14 +28,15 @@ export class Events {
     this.#last = last
   }
 
-  insert(events: readonly StoredEvent[]): void {
-    if (events.length === 0) return
+  insert(events: readonly StoredEvent[], setAside: readonly SetAsideEvent[] = []): void {
+    if (events.length + setAside.length === 0) return
     this.#file.insertRows(
       'insert into headrace_event (n, event, crc)',
-      events.map((event) => [++this.#last, ...sealed(event)]),
+      [...events, ...setAside.map(keptEvent)].map((event) => [++this.#last, ...sealed(event)]),
     )
     this.#file.afterCommit(() => {
       this.size += events.length
+      this.deadSize += setAside.length
     })
   }
 

@@ -108,6 +108,10 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.counts())
   }
 
+  async positions(): Promise<string | null> {
+    return this.#commits.read(() => this.#records.positions())
+  }
+
   async blockedKeys(): Promise<BlockedKey[]> {
     return this.#commits.read(() => this.#records.commands.blockedKeys())
   }

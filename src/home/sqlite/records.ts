@@ -7,6 +7,7 @@ import type { Decision } from '../../databases/participant-contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BatchRecord, DeadLetter, Entry, HomeCounts, KnownId, Redriven } from '../contract.ts'
 import { planRedrive, sortOut } from '../entries.ts'
+import { sealed, unsealed } from './checked.ts'
 import { Commands } from './commands.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { Events } from './events.ts'
@@ -22,9 +23,11 @@ export class Records {
   readonly events: Events
   readonly redo: RedoLog
   readonly decisions: DecisionTable
+  readonly #file: AppFile
 
   /** Reads what it keeps in memory. Without `findsOutcomes` that is little, as for a copy. Throws 'data-corrupt'. */
   constructor(file: AppFile, { home, openMs }: Mark, findsOutcomes = true) {
+    this.#file = file
     this.commands = new Commands(file, home)
     this.outcomes = new Outcomes(file, home, openMs ?? 0, findsOutcomes)
     this.dead = new DeadLetters(file)
@@ -33,14 +36,20 @@ export class Records {
     this.decisions = new DecisionTable(file)
   }
 
-  commit({ outcomes, done, parked, blocked, dead, events }: BatchRecord, openMs: number): void {
+  commit({ outcomes, done, parked, blocked, dead, events, positions, setAside = [] }: BatchRecord, openMs: number): void {
     this.outcomes.insert(outcomes, openMs)
     const left = this.commands.take([...done, ...parked.map(({ position }) => position)])
     this.#park(parked)
     for (const { key, retryAt } of blocked) this.commands.block(key, retryAt)
     this.dead.insert(dead)
-    this.events.insert(events)
+    this.events.insert(events, setAside)
+    if (positions !== undefined) this.#file.run('replace into headrace_position values (1, ?, ?)').run(...sealed(positions))
     for (const key of new Set(left.flatMap((taken) => (taken.parked === 1 ? [taken.entry.key] : [])))) this.commands.freeIfEmpty(key)
+  }
+
+  positions(): string | null {
+    const row = this.#file.run('select positions, crc from headrace_position').get() as { positions: string; crc: number } | undefined
+    return row === undefined ? null : unsealed<string>(this.#file, 'the position in the log', row.positions, row.crc)
   }
 
   append(entries: readonly Entry[]): KnownId[] {

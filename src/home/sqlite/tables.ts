@@ -73,6 +73,10 @@ export const homeTables: Tables = {
     { version: 1, sql: markOfVersion1 + recordsOfVersion1 },
     // New pages have longer fingerprints (id-pages.ts).
     { version: 2, sql: `alter table headrace_id_page add column bits integer;${waitingIndexes}` },
+    {
+      version: 3,
+      sql: 'create table headrace_position (one integer primary key check (one = 1), positions text not null, crc integer not null);',
+    },
   ],
   record: inMark,
   newerCode: 'data-version',
