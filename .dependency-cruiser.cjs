@@ -12,6 +12,7 @@ const mayImport = {
   lock: ['connections'],
   cache: ['connections', 'deprecated/cache'],
   queue: ['connections', 'deprecated/queue'],
+  log: ['connections'],
   databases: ['connections'],
   transaction: ['connections', 'models', 'deprecated/transaction'],
   app: ['queue', 'deprecated/app'],
@@ -25,7 +26,7 @@ const mayImport = {
   edge: ['admin', 'app', 'link', 'node', 'observe', 'deprecated/edge'],
   balance: ['admin', 'connections'],
   node: ['app', 'home', 'link', 'nodes', 'observe', 'owner', 'cli/queues', 'deprecated/node'],
-  entries: ['connections', 'lock', 'cache', 'queue', 'databases', 'transaction', 'testing', 'observe', 'deprecated/testing'],
+  entries: ['connections', 'lock', 'cache', 'queue', 'log', 'databases', 'transaction', 'testing', 'observe', 'deprecated/testing'],
   // The old names of each folder. No part reaches another through them.
   'deprecated/app': ['app', 'cache'],
   'deprecated/cache': ['cache', 'models'],
@@ -46,6 +47,8 @@ const clients = {
   redis: 'ioredis',
   rabbitmq: 'amqplib',
   memcached: 'memcache-client',
+  kafka: '@platformatic/kafka',
+  rocketmq: 'rocketmq-client-nodejs',
 }
 
 const engines = ['memory', 'etcd', ...Object.keys(clients)].join('|')
@@ -75,9 +78,9 @@ module.exports = {
       comment:
         'An engine imports the contract that it serves, never the policy or another engine. What the SQL engines share is in databases/sql.',
       severity: 'error',
-      from: { path: `^src/(lock|cache|queue|databases)/(${engines})/`, pathNot: forTests },
+      from: { path: `^src/(lock|cache|queue|log|databases)/(${engines})/`, pathNot: forTests },
       to: {
-        path: '^src/(?:lock|cache|queue|databases)/',
+        path: '^src/(?:lock|cache|queue|log|databases)/',
         pathNot: [
           '^src/$1/$2/',
           '^src/cache/l2/record.ts',

@@ -184,7 +184,7 @@ groups:
         keep_firing_for: 30s
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.app_name }} has events that can never go out: {{ $value }}."
+          summary: "{{ $labels.app_name }} has events or messages of a log that are set aside: {{ $value }}."
           action: "Read the reasons with headrace dlq ls --events, mend the cause, then redrive or drop them."
 
       - alert: HeadraceDeadMessages
@@ -206,6 +206,14 @@ groups:
         annotations:
           summary: "Messages of the topic {{ $labels.topic }} wait, and the group {{ $labels.group }} has no consumer."
           action: "Start a consumer of that group, or pause the group with headrace queue pause if it may wait."
+
+      - alert: HeadraceLogUnread
+        expr: max by (job, app_name) (headrace_log_trouble_seconds * on (job, instance) group_left (app_name) headrace:owner) > 30
+        keep_firing_for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Commands of {{ $labels.app_name }} wait in Kafka or RocketMQ, and are not read."
+          action: "See the cause with headrace doctor --url, and remove it before the retention of the topic deletes commands."
 
       - alert: HeadraceEventsWait
         expr: max by (job, app_name) (headrace_waiting_events * on (job, instance) group_left (app_name) headrace:owner) > 10000

@@ -6,6 +6,7 @@ import { errorTable } from '../src/std/error-table.ts'
 import { environmentName, flagName, limitTable } from '../src/app/options.ts'
 import { edgeTable, serverTable } from '../src/edge/options.ts'
 import type { NumberOption } from '../src/std/bounds.ts'
+import { enginesPage } from './engines-page.ts'
 
 export interface Page {
   /** Below the root of the repository. */
@@ -17,6 +18,7 @@ export interface Page {
 export function pages(): Page[] {
   return [
     { file: 'docs/errors.md', text: errorsPage() },
+    { file: 'docs/engines.md', text: `${notice('src/entries and the capabilities of the engines')}\n\n${enginesPage(table)}` },
     { file: 'docs/options.md', text: optionsPage() },
   ]
 }

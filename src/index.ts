@@ -27,7 +27,7 @@ export type {
   Submitted,
 } from './app/command.ts'
 export { accept, command, reject } from './app/command.ts'
-export type { AppDefinition, EventOptions, EventTopic } from './app/definition.ts'
+export type { AppDefinition, EventOptions, EventTopic, LogEventOptions } from './app/definition.ts'
 export type { CallerRequest, IdentifyOptions } from './app/identify.ts'
 export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/options.ts'
 export type { AnyQuery, Query, QueryDefinition } from './app/query.ts'

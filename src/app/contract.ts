@@ -2,6 +2,7 @@
 import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/app/contract.ts'
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
+import type { LogEngine } from '../log/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import type { AnyCommand, Command } from './command.ts'
 import type { Definition } from './definition.ts'
@@ -65,7 +66,7 @@ export interface DeadLetterBox {
 export interface StartOptions {
   readonly dataDir?: string | undefined
   /** Instead of the queue of the definition; 'none' leaves the one that home was used with, and what waits there. The app closes it. */
-  readonly queue?: QueueEngine | 'none' | undefined
+  readonly queue?: QueueEngine | LogEngine | 'none' | undefined
 }
 
 /** The type parameters carry the commands and queries to a typed client, which imports the type of the app alone. */

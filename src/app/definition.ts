@@ -1,5 +1,6 @@
 /** The definition of an app: what `defineApp` is given, checked as a whole. */
 import type { DatabaseHandle } from '../databases/contract.ts'
+import { isLog, type LogEngine } from '../log/contract.ts'
 import { checkQueueName, checkTopic, type QueueEngine } from '../queue/contract.ts'
 import { checkNames } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -18,8 +19,13 @@ export interface EventTopic {
 
 export interface EventOptions {
   readonly topics: Readonly<Record<string, EventTopic>>
-  /** Default: the queue that the commands of the app go through. */
+  /** Default: `queue` of the app. */
   readonly queue?: QueueEngine | undefined
+}
+
+/** Events that may go to a log, such as `kafkaLog({ url })`. */
+export interface LogEventOptions extends Pick<EventOptions, 'topics'> {
+  readonly queue: QueueEngine | LogEngine
 }
 
 export interface AppDefinition<
@@ -39,10 +45,13 @@ export interface AppDefinition<
    * for a new app its only SQLite file or its only PostgreSQL database, or else `home.sqlite` in the data directory.
    */
   readonly home?: DatabaseHandle | undefined
-  /** The queue that commands go through, such as `rabbitmqQueue({ url })`; without it they wait in home. The app closes it. */
-  readonly queue?: QueueEngine | undefined
+  /**
+   * The queue that all commands go through, such as `rabbitmqQueue({ url })`; without it they wait in home.
+   * Or a log from which other programs send commands, such as `kafkaLog({ url })`. The app closes it.
+   */
+  readonly queue?: QueueEngine | LogEngine | undefined
   /** Topics that commands emit to, and the queue that has them. */
-  readonly events?: EventOptions | undefined
+  readonly events?: EventOptions | LogEventOptions | undefined
 }
 
 export interface Definition {
@@ -60,7 +69,11 @@ export interface Definition {
   /** False when the app leaves the choice: then `home` is that of a new app, and data that has another one keeps it. */
   readonly namesHome?: boolean
   readonly queue: QueueEngine | null
+  /** In place of `queue`. */
+  readonly log?: LogEngine | null
   readonly events: EventOptions | null
+  /** In place of `events.queue`. */
+  readonly eventLog?: LogEngine | null
 }
 
 /** Throws 'app-invalid', 'option-unknown', 'option-invalid' and 'topic-invalid'. */
@@ -86,8 +99,8 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
     databases,
     home: homeOf(databases, home),
     namesHome: home !== undefined,
-    queue: queue === undefined ? null : checkedQueue(queue),
-    events: events === undefined ? null : checkedEvents(events),
+    ...sourceOf(queue === undefined ? 'none' : queue),
+    ...(events === undefined ? { events: null } : checkedEvents(events)),
   })
 }
 
@@ -109,23 +122,30 @@ function isOnePostgres(databases: readonly DatabaseHandle[]): boolean {
   return places.size === 1 && databases.every(({ engine }) => engine === 'postgres')
 }
 
-/** Throws 'option-invalid'. */
-export function checkedQueue(queue: QueueEngine): QueueEngine {
-  if (typeof queue?.declare === 'function') return queue
+/** Where commands come from, as a definition has it. Throws 'option-invalid'. */
+export function sourceOf(given: QueueEngine | LogEngine | 'none'): Required<Pick<Definition, 'queue' | 'log'>> {
+  if (given === 'none') return { queue: null, log: null }
+  checkEngine(given)
+  return isLog(given) ? { queue: null, log: given } : { queue: given, log: null }
+}
+
+function checkEngine(engine: QueueEngine | LogEngine): void {
+  if (isLog(engine) || typeof engine?.declare === 'function') return
   throw new HeadraceError('option-invalid', "The queue of an app must be an engine, such as rabbitmqQueue({ url }), or 'none'.")
 }
 
-function checkedEvents(events: EventOptions): EventOptions {
+function checkedEvents(events: EventOptions | LogEventOptions): Pick<Definition, 'events' | 'eventLog'> {
   checkNames('events', events, ['topics', 'queue'])
-  if (events.queue !== undefined) checkedQueue(events.queue)
+  if (events.queue !== undefined) checkEngine(events.queue)
   for (const [name, topic] of Object.entries(events.topics ?? {})) {
     checkQueueName('topic', name)
     checkNames(`The topic '${name}' of events`, topic, ['partitions', 'groups', 'messagesMax'])
     const { partitions = 1, groups = ['default'], messagesMax = 1 } = topic
     checkTopic({ name, partitions, groups, messagesMax })
   }
-  if (Object.keys(events.topics ?? {}).length > 0) return events
-  throw new HeadraceError('option-invalid', "events needs topics: { 'order.placed': {} }.")
+  const { topics, queue } = events
+  if (Object.keys(topics ?? {}).length === 0) throw new HeadraceError('option-invalid', "events needs topics: { 'order.placed': {} }.")
+  return isLog(queue) ? { events: { topics }, eventLog: queue } : { events: { topics, queue } }
 }
 
 function uniqueByName<T extends { readonly kind: string; readonly name: string }>(

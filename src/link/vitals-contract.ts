@@ -16,6 +16,14 @@ export interface LimitVitals {
   readonly isNear: boolean
 }
 
+/** Of the log that commands come from. */
+export interface LogVitals {
+  /** Messages that wait there; null while that is not known, and where the log does not tell. */
+  readonly behind: number | null
+  /** For how long they cannot be read, in milliseconds; 0 while they can. */
+  readonly troubleMs: number
+}
+
 export interface OwnerVitals {
   /** For how long the work in hand has not come to a commit, all tries counted, in milliseconds; 0 while there is none. */
   readonly batchMs: number
@@ -33,6 +41,8 @@ export interface OwnerVitals {
   readonly greediest: readonly { readonly tenant: string; readonly takenPerSecond: number; readonly refusedPerSecond: number }[]
   /** An owner of an earlier release does not tell them. */
   readonly limits?: readonly LimitVitals[]
+  /** Only with a log beside the path. */
+  readonly log?: LogVitals
 }
 
 /** Of a node among those that share a home. */

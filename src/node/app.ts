@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import type { Command } from '../app/command.ts'
 import type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions } from '../app/contract.ts'
-import { checkedQueue, type Definition } from '../app/definition.ts'
+import { type Definition, sourceOf } from '../app/definition.ts'
 import { callerText, identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
 import { inputText } from '../app/input.ts'
 import type { Query } from '../app/query.ts'
@@ -112,7 +112,7 @@ export class HeadraceApp implements App {
 
   async #start({ dataDir: named, queue }: StartOptions): Promise<Running> {
     const dataDir = named ?? this.definition.options.dataDir
-    const definition = queue === undefined ? this.definition : { ...this.definition, queue: queue === 'none' ? null : checkedQueue(queue) }
+    const definition = queue === undefined ? this.definition : { ...this.definition, ...sourceOf(queue) }
     const { databases, options } = definition
     const { now, seen } = this.#parts
     this.#dataDir = dataDir

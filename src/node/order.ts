@@ -1,7 +1,9 @@
 /** The app that the processes of a node are told to load. */
 import { resolve } from 'node:path'
-import type { Definition } from '../app/definition.ts'
+import { type Definition, sourceOf } from '../app/definition.ts'
 import { flagName, type Limits } from '../app/options.ts'
+import type { LogEngine } from '../log/contract.ts'
+import type { QueueEngine } from '../queue/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { makeFolder } from '../std/private-files.ts'
 import { errorMessage } from '../std/thrown.ts'
@@ -35,7 +37,7 @@ export async function loadOrdered({ file, dataDir, queue, limits = {} }: AppOrde
   const folder = resolve(dataDir ?? definition.options.dataDir)
   if (queue === undefined) return { definition, dataDir: folder, leaveQueue: false }
   return {
-    definition: { ...definition, queue: queue === 'none' ? null : await queueFrom(queue, folder) },
+    definition: { ...definition, ...sourceOf(queue === 'none' ? queue : await queueFrom(queue, folder)) },
     dataDir: folder,
     leaveQueue: queue === 'none',
   }
@@ -44,12 +46,12 @@ export async function loadOrdered({ file, dataDir, queue, limits = {} }: AppOrde
 /** A node consumes every partition: together they may hold this many times their number. */
 const partitionPrefetch = 1_000
 
-async function queueFrom(url: string, dataDir: string): Promise<Definition['queue']> {
+async function queueFrom(url: string, dataDir: string): Promise<QueueEngine | LogEngine> {
   // A file of the queue may be meant to live there.
   makeFolder(dataDir)
-  const { queueEngineFromUrl } = await import('../cli/queues/engine.ts')
+  const { logFromUrl, queueEngineFromUrl } = await import('../cli/queues/engine.ts')
   try {
-    return await queueEngineFromUrl(url, { make: true, prefetch: partitionPrefetch })
+    return (await logFromUrl(url)) ?? (await queueEngineFromUrl(url, { make: true, prefetch: partitionPrefetch }))
   } catch (error) {
     if (HeadraceError.is(error)) throw error
     throw new HeadraceError('option-invalid', errorMessage(error))

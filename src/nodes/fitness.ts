@@ -9,7 +9,7 @@
  */
 import type { Definition } from '../app/definition.ts'
 import type { SharedHome } from '../home/nodes-contract.ts'
-import { commandTopic } from '../owner/queue/message.ts'
+import { commandTopic } from '../log/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import { backoffMs } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'

@@ -95,6 +95,13 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
     { name: 'headrace_oldest_unparked_age_seconds', help: 'Age of the oldest waiting command whose key is not blocked; 0 without one.' },
     ({ owner }) => one(owner?.unparkedMs, 1_000),
   )
+  gauge({ name: 'headrace_log_behind_messages', help: 'Messages that wait in the log beside the path.' }, ({ owner }) =>
+    one(owner?.log?.behind),
+  )
+  gauge(
+    { name: 'headrace_log_trouble_seconds', help: 'For how long no commands can be taken from the log, or from a part of it.' },
+    ({ owner }) => one(owner?.log?.troubleMs, 1_000),
+  )
   gauge(
     { name: 'headrace_refused_commands_per_second', help: 'Commands that the owner has lately refused since it had no room.' },
     ({ owner }) => one(owner?.refusedPerSecond),

@@ -67,8 +67,8 @@ export class Load {
   }
 
   /** Why a command of so many bytes is refused now: 'overloaded', 'queue-full' or 'queue-slow', each with a pause. Null when it may come in. */
-  refusal(bytes: number): HeadraceError | null {
-    const { inFlightMax, waitingCommandsMax, waitingBytesMax, expectedWaitMsMax, eventsMax, outcomesMax } = this.#limits
+  refusal(bytes: number, outcomesMax = this.#limits.outcomesMax): HeadraceError | null {
+    const { inFlightMax, waitingCommandsMax, waitingBytesMax, expectedWaitMsMax, eventsMax } = this.#limits
     const { callers, bytesInHome, events, outcomes, expectedWaitMs } = this
     const waiting = this.inHome + this.inQueue
     const refused = (code: 'overloaded' | 'queue-full' | 'queue-slow', message: string): HeadraceError =>

@@ -20,6 +20,7 @@ import type { Callers } from './callers.ts'
 import type { Command } from './command.ts'
 import { callHandlers, Culprits, type Failure, type HandlerContext, type Inputs, type Work } from './handlers.ts'
 import { isOfStorage, isRowLocked, type Judged, postponed } from './judgement.ts'
+import type { LogRecord } from './log/lanes.ts'
 import { segmentsOf } from './segments.ts'
 import type { Stalls } from './stalls.ts'
 import { whole } from './strays.ts'
@@ -68,6 +69,8 @@ export function decidedIn({ outcomes, repeated }: Pick<BatchResult, 'outcomes' |
 export interface BatchContext extends HandlerContext {
   readonly home: Home
   readonly stalls: Stalls
+  /** Null without a log beside the path. */
+  readonly log: { recordWith(commands: readonly Command[]): LogRecord | null } | null
   /** Of `Waiting`. */
   readonly waiting: { readonly position: number; readonly callers: Pick<Callers, 'committing'> }
   readonly signs: Pick<BatchSigns, 'alive' | 'waitsForDisk'>
@@ -109,8 +112,11 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     context.stalls.step('commit')
     const committing = performance.now()
     const record = recordOf(context.waiting.position, { work, outcomes, parked: [...parked.values()], verdicts })
+    // A command that was decided before may be another one under the same id: that is known only when its caller is told.
+    const read = context.log?.recordWith([...work.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
     crashPoint('apply.before-commit')
-    const committed = await batch.commit(record)
+    const committed = await batch.commit(read === null ? record : { ...record, ...read.record })
+    read?.committed()
     crashPoint('acknowledge.before')
     if (neighbours.areAbout) neighbours.committed()
 

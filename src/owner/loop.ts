@@ -7,6 +7,7 @@
  *   apply   what waits is one batch (apply.ts); when it is committed, cached
  *           answers that are old are dropped, and then the outcomes go out
  *   parked  keys whose time has come have a batch of their own
+ *   log     positions that no batch has taken along are committed alone
  *
  * No timers: an idle loop adds no wait, a busy one gathers bigger batches.
  */
@@ -21,13 +22,14 @@ import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { within } from '../std/within.ts'
 import { type ApplyContext, applyCommands } from './apply.ts'
-import { type BatchResult, decidedIn } from './batch.ts'
+import { applyBatch, type BatchResult, decidedIn } from './batch.ts'
 import { BatchSigns } from './batch-signs.ts'
 import type { Answer } from './callers.ts'
 import type { Command } from './command.ts'
 import { crowded } from './crowd.ts'
 import type { Impairment } from './impairment.ts'
 import { isClosed, isOutage } from './judgement.ts'
+import type { CommandLog } from './log/command-log.ts'
 import { Neighbours } from './neighbours.ts'
 import { askHomeMs, Outage, refusalAfter } from './outage.ts'
 import { callerId } from './outcome.ts'
@@ -76,7 +78,8 @@ export class Loop {
       signs: this.#signs,
       neighbours: new Neighbours(definition.name, definition.options.handlerTimeoutMs, parts.stalls),
       stalls: parts.stalls,
-      hasQueue: queues.commands !== null,
+      hasQueue: queues.commands !== null || queues.log !== null,
+      log: queues.log,
       violations: new Violations(),
       givenUpAt: new Map(),
       stopped: this.#life.signal,
@@ -95,12 +98,12 @@ export class Loop {
   }
 
   async #run(): Promise<void> {
-    const { waiting, impairment, fail } = this.#parts
+    const { waiting, impairment, queues, fail } = this.#parts
     const living = new Lifetime()
     this.#signs.repeatDuring(living)
     try {
       while (!this.#life.isOver) {
-        await waiting.work()
+        if (queues.log?.hasNews !== true) await waiting.work()
         // Whatever else this turn of the event loop brings belongs in the batch.
         await new Promise(setImmediate)
         this.#refuseTooMany()
@@ -108,11 +111,13 @@ export class Loop {
         await this.#readBack()
         await this.#apply(waiting.takeBatch(), false)
         await this.#applyParked()
+        if (queues.log !== null) await this.#keepPositions(queues.log)
         this.#parts.stalls.ended()
         waiting.turnEnded(impairment.failure !== null)
       }
       await this.#keep()
       for (let rest = waiting.takeBatch(); rest.length > 0; rest = waiting.takeBatch()) await this.#apply(rest, false)
+      if (queues.log !== null) await this.#keepPositions(queues.log)
     } catch (error) {
       // What was not applied is left in its order, to the next owner and to those who send it again.
       if (this.#life.isOver && (isOutage(error) || isClosed(error))) return
@@ -185,6 +190,20 @@ export class Loop {
     const [first] = commands
     if (first?.entry.suspect === true) await this.#patient(() => home.trying(first.entry.position))
     await this.#apply(commands, true)
+  }
+
+  /** A batch of no commands, unless one with commands follows. */
+  async #keepPositions(log: CommandLog): Promise<void> {
+    if (!log.hasNews || this.#parts.waiting.load.ready > 0) return
+    this.#parts.stalls.begins('begin', 0)
+    try {
+      await applyBatch(this.#context, { ready: [], held: [], aside: [], failed: [], kept: new Map(), calling: () => undefined })
+    } catch (error) {
+      if (!isOutage(error)) throw error
+      log.rest()
+    } finally {
+      this.#signs.ended()
+    }
   }
 
   /** Nothing can go on without what is asked here: a home on a server that is away is waited for. */

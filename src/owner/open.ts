@@ -3,9 +3,9 @@ import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
 import type { Home, HomeOptions, OpenHome } from '../home/contract.ts'
 import { awayMsMax, type PastOwner } from '../link/contract.ts'
+import { commandTopic } from '../log/contract.ts'
 import { Owner, type OwnerParts } from './owner.ts'
 import type { Queries } from './queries.ts'
-import { commandTopic } from './queue/message.ts'
 import { openQueues } from './queue/open.ts'
 import { Waiting } from './waiting.ts'
 
@@ -31,9 +31,9 @@ export function homeOptions({
   stopping,
   past,
 }: Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'past'>): HomeOptions {
-  const { name, options, home, queue } = definition
+  const { name, options, home, queue, log } = definition
   const databases = withTimeForHandlers(definition)
-  const from = queue === null ? null : `${queue.engine}, topic '${commandTopic(name)}'`
+  const from = queue === null ? (log?.engine ?? null) : `${queue.engine}, topic '${commandTopic(name)}'`
   return { ...options, app: name, dataDir, databases, home, stopping, isRestart: past !== null, queue: { name: from, leave: leaveQueue } }
 }
 

@@ -168,6 +168,7 @@ export class Owner implements Link {
       room,
       impairment: this.#impairment,
       relay: parts.queues.relay,
+      log: parts.queues.log,
     })
     TroubleLog.watch(definition.name, this.#life, () => troubles.sight())
     this.operations = {
@@ -307,7 +308,10 @@ export class Owner implements Link {
       this.#parts.queues.commands?.oldestPublishedAt ?? null,
       (this.#parts.now ?? Date.now)(),
     )
-    const owner = hasOwner ? { ...ownerVitals(this.stalls, this.tenants, unparkedMs), limits: this.#room.vitals } : null
+    const { log } = this.#parts.queues
+    const owner = hasOwner
+      ? { ...ownerVitals(this.stalls, this.tenants, unparkedMs), limits: this.#room.vitals, ...(log && { log: log.vitals }) }
+      : null
     return { hasOwner, troubles, owner, shared: null }
   }
 
@@ -321,7 +325,7 @@ export class Owner implements Link {
     const { definition, queues, queries } = this.#parts
     const { stopTimeoutMs } = definition.options
     const startedAt = performance.now()
-    queues.commands?.stop()
+    queues.stop()
     await this.#loop.stop(stopTimeoutMs)
     this.#close(stoppingError())
     await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
@@ -363,7 +367,8 @@ export class Owner implements Link {
 
   #cleanUp(): Promise<void> {
     const { queues, definition } = this.#parts
-    const mayForget = (): boolean => this.#state === 'ready' && (queues.commands?.mayForget(definition.options.outcomeRetentionMs) ?? true)
+    const mayForget = (): boolean =>
+      this.#state === 'ready' && ((queues.commands ?? queues.log)?.mayForget(definition.options.outcomeRetentionMs) ?? true)
     return cleanUp({ home: this.#home, load: this.#waiting.load, mayForget, signal: this.#life.signal })
   }
 
@@ -405,7 +410,7 @@ export class Owner implements Link {
       ),
     )
     // What is still taken from a queue or from home would be applied, and nobody would hear of it.
-    queues.commands?.stop()
+    queues.stop()
     detach(this.#loop.stop(definition.options.stopTimeoutMs))
   }
 }

@@ -11,6 +11,7 @@ import { whoHolds } from './database-looks.ts'
 import type { HeldTopic } from '../queue/relay.ts'
 import type { Impairment } from './impairment.ts'
 import { groupsOf, keyFindings, type Letters, letterFindings, namedKeys, readLetters } from './key-findings.ts'
+import type { CommandLog } from './log/command-log.ts'
 import type { EventRelay } from './queue/event-relay.ts'
 import type { RoomWatch } from './room/watch.ts'
 import type { HeldKey, Stalls, Step, WorkInHand } from './stalls.ts'
@@ -35,6 +36,7 @@ export interface TroubleSources {
   readonly room: Pick<RoomWatch, 'sight' | 'carried'>
   readonly impairment: Pick<Impairment, 'full' | 'away'>
   readonly relay: Pick<EventRelay, 'held'>
+  readonly log?: Pick<CommandLog, 'trouble'> | null
 }
 
 const waitsFor: Readonly<Record<Step, string>> = {
@@ -87,6 +89,9 @@ export class Troubles {
 
     const doubts = (home.inDoubt?.() ?? []).filter(({ ms }) => ms >= troubleMsMin)
     if (doubts.length > 0) see('in-doubt', () => [ofDoubts(doubts)])
+
+    const unread = this.#sources.log?.trouble ?? null
+    if (unread !== null && unread.ms >= troubleMsMin) see('log', () => [ofLog(unread)])
 
     const cleanUp = home.heldCleanUp?.() ?? null
     if (cleanUp !== null) see('clean-up', async () => [await this.#ofCleanUp(cleanUp)])
@@ -197,6 +202,11 @@ function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] 
       { topic, code: error.code, ms: Math.round(ms), count: events },
     ),
   ]
+}
+
+function ofLog({ reason, ms }: NonNullable<CommandLog['trouble']>): Finding {
+  const found = `Commands have waited in their log for ${span(ms)}. ${sentence(reason)}`
+  return finding('log', 'error', found, 'Remove that cause before the retention of the topic deletes them.', { ms: Math.round(ms) })
 }
 
 function ofAway({ name, reason }: Impairment['away'][number]): Finding {

@@ -23,6 +23,7 @@ import type { InboxEngine, Transact } from './inbox.ts'
 import { newMessage, type PublishOptions } from './message.ts'
 import { queueLimitTable } from './options.ts'
 import { OutboxFeed, type OutboxItem, outboxTable as table } from './outbox-feed.ts'
+import { Outlet } from './outlet.ts'
 import { Relay } from './relay.ts'
 import { outboxTables } from './tables-contract.ts'
 
@@ -83,9 +84,9 @@ export class OutboxRelay implements AsyncDisposable {
     checkWhole('pollMs', pollMs, 1, 60_000)
     checkWhole('leaseTtlMs', leaseTtlMs, 100, 3_600_000)
     this.#feed = new OutboxFeed(transact, { batch, pollMs, leaseTtlMs })
-    this.#relay = new Relay(
+    this.#relay = new Relay<OutboxItem>(
       this.#feed,
-      { refusal: refusalOfName, open: (name) => openTopic(engine, name) },
+      (closed) => new Outlet({ refusal: refusalOfName, open: (name) => openTopic(engine, name) }, closed),
       {
         held: (topic, cause) => {
           if (cause.code === 'queue-closed') detach(this.close())

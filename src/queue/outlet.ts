@@ -58,6 +58,12 @@ interface Letter<Item> {
   readonly bytes: number
 }
 
+/** What a relay sends through. */
+export interface Sender<Item> {
+  /** One call for a topic at a time. Never rejects. */
+  send(topic: string, items: readonly Item[], until?: number): Promise<Sent<Item>>
+}
+
 export class Outlet {
   readonly #topics: Topics
   readonly #closed: AbortSignal
@@ -68,7 +74,7 @@ export class Outlet {
     this.#closed = closed
   }
 
-  /** One call for a topic at a time. Only the first append begins after `until` of the items' page. Never rejects. */
+  /** As of a `Sender`. Only the first append begins after `until` of the items' page. */
   async send<Item extends FeedItem>(name: string, items: readonly Item[], until = Number.POSITIVE_INFINITY): Promise<Sent<Item>> {
     const sent: Sent<Item> = { published: [], refused: [], obstacle: null }
     const refusal = this.#topics.refusal(name)
@@ -160,7 +166,7 @@ function culpritOf<Item>(call: readonly Letter<Item>[], why: HeadraceError): Let
   return suspects.length === 1 ? suspects[0] : undefined
 }
 
-const refusedFor = <Item>(item: Item, why: HeadraceError): Refused<Item> => ({
+export const refusedFor = <Item>(item: Item, why: HeadraceError): Refused<Item> => ({
   item,
   refusal: { code: why.code, message: errorMessage(why, reasonCharactersMax), diedAt: Date.now() },
 })

@@ -1,5 +1,5 @@
 /** Where a message goes: the same partition in every client, on every engine. */
-import { hash32 } from '../std/hash.ts'
+import { hash32, partitionHash } from '../std/hash.ts'
 import { type MessageHeaders, type QueueTopic, sharedPartition, sharedPartitions } from './contract.ts'
 
 /**
@@ -8,7 +8,7 @@ import { type MessageHeaders, type QueueTopic, sharedPartition, sharedPartitions
  * Changing this moves keys, and with them their order.
  */
 export function partitionOf(key: string, partitions: number): number {
-  return (murmur2(Buffer.from(key)) & 0x7fffffff) % partitions
+  return partitionHash(key) % partitions
 }
 
 /** The partitions of messages without a key. */
@@ -53,23 +53,4 @@ const { high, normal, low } = sharedPartitions
 export function takeOrder(turn: number): readonly number[] {
   if (turn % 16 === 15) return [low, high, normal]
   return turn % 4 === 3 ? [normal, high, low] : [high, normal, low]
-}
-
-/** MurmurHash2 (A. Appleby, 2008) with Kafka's seed. https://github.com/apache/kafka, Utils.murmur2 */
-function murmur2(bytes: Buffer): number {
-  const m = 0x5bd1e995
-  const { length } = bytes
-  let hash = 0x9747b28c ^ length
-  let at = 0
-  for (; at + 4 <= length; at += 4) {
-    const k = Math.imul(bytes.readInt32LE(at), m)
-    hash = Math.imul(hash, m) ^ Math.imul(k ^ (k >>> 24), m)
-  }
-  const left = length - at
-  if (left > 0) {
-    for (let index = left - 1; index >= 0; index--) hash ^= (bytes[at + index] as number) << (8 * index)
-    hash = Math.imul(hash, m)
-  }
-  hash = Math.imul(hash ^ (hash >>> 13), m)
-  return hash ^ (hash >>> 15)
 }

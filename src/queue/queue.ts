@@ -14,6 +14,7 @@ import {
 } from '../deprecated/queue/options.ts'
 import { renamedWithWarning } from '../std/deprecation.ts'
 import { listen, tell } from '../std/diagnostics.ts'
+import { isLog } from '../log/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { detach } from '../std/detach.ts'
 import { Lifetime } from '../std/lifetime.ts'
@@ -151,6 +152,8 @@ class MessageQueue implements Queue {
   readonly #looks = new DepthLooks()
 
   constructor(options: QueueOptions) {
+    if (isLog(options?.engine))
+      throw new HeadraceError('option-invalid', 'createQueue does not run on Kafka or RocketMQ. Give a log to defineApp, as its queue.')
     if (typeof options?.engine?.declare !== 'function')
       throw new HeadraceError('option-invalid', 'createQueue needs an engine, such as sqliteQueue({ file }).')
     checkNames('createQueue', renamedWithWarning('of createQueue', options, oldQueueOptions), queueNames)

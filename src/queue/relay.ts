@@ -20,7 +20,7 @@ import { endOfTurn } from '../std/rounds.ts'
 import { Wakeup } from '../std/wakeup.ts'
 import { within } from '../std/within.ts'
 import type { Feed, FeedItem, Refused } from './feed-contract.ts'
-import { Outlet, type Topics } from './outlet.ts'
+import type { Sender } from './outlet.ts'
 
 /** What a relay tells. None of these throws. */
 export interface RelayReports {
@@ -62,7 +62,7 @@ export interface HeldTopic {
 
 export class Relay<Item extends FeedItem> {
   readonly #feed: Feed<Item>
-  readonly #outlet: Outlet
+  readonly #outlet: Sender<Item>
   readonly #reports: RelayReports
   readonly #life = new Lifetime()
   readonly #running: Promise<void>
@@ -75,9 +75,10 @@ export class Relay<Item extends FeedItem> {
   /** Wakes when a topic is done with its items, and need not be passed over any more. */
   #freed = new Wakeup()
 
-  constructor(feed: Feed<Item>, topics: Topics, reports: RelayReports) {
+  /** `outletOf` gets the signal of the close. */
+  constructor(feed: Feed<Item>, outletOf: (closed: AbortSignal) => Sender<Item>, reports: RelayReports) {
     this.#feed = feed
-    this.#outlet = new Outlet(topics, this.#life.signal)
+    this.#outlet = outletOf(this.#life.signal)
     this.#reports = reports
     this.#running = this.#run()
   }

@@ -46,6 +46,11 @@ export const queueCrashPointNames = ['queue.delivered', 'queue.before-acknowledg
 
 export type QueueCrashPointName = (typeof queueCrashPointNames)[number]
 
+/** Places of a log beside the path: commands that were read, and a page of events before and after the log has decided it. */
+export const logCrashPointNames = ['log.delivered', 'log.after-commit', 'log.before-page', 'log.after-page'] as const
+
+export type LogCrashPointName = (typeof logCrashPointNames)[number]
+
 /** Places where a home on a server gets another owner. */
 export const ownerCrashPointNames = ['take.before-commit', 'take.after-commit', 'leave.before-commit', 'leave.after-commit'] as const
 
@@ -92,6 +97,7 @@ type AnyCrashPointName =
   | TransactionCrashPointName
   | SagaCrashPointName
   | QueueCrashPointName
+  | LogCrashPointName
   | OwnerCrashPointName
   | CopyCrashPointName
   | JournalCrashPointName

@@ -367,6 +367,12 @@ export const errorTable = Object.freeze({
     'The engine of the queue cannot do this',
     'Give the queue what the message names, or use another engine.',
   ),
+  'log-gap': entry(
+    500,
+    false,
+    'The log lacks commands that were not read',
+    'Find out what the message names as missing. To go on without it, start with the passGap that it gives.',
+  ),
   'queue-closed': entry(503, true, 'The queue is closed', 'Do not use a queue after close().'),
 
   // Balancers in front of nodes.

@@ -33,3 +33,25 @@ export function hash53(text: string, seed = 0): number {
 
 /** Six characters for a name. They are stored, so they never change. */
 export const nameTag = (name: string): string => (hash53(name) % 36 ** 6).toString(36).padStart(6, '0')
+
+/** What Java's producer for Kafka divides by the number of partitions. */
+export const partitionHash = (key: string): number => murmur2(Buffer.from(key)) & 0x7fffffff
+
+/** MurmurHash2 (A. Appleby, 2008) with Kafka's seed. https://github.com/apache/kafka, Utils.murmur2 */
+function murmur2(bytes: Buffer): number {
+  const m = 0x5bd1e995
+  const { length } = bytes
+  let hash = 0x9747b28c ^ length
+  let at = 0
+  for (; at + 4 <= length; at += 4) {
+    const k = Math.imul(bytes.readInt32LE(at), m)
+    hash = Math.imul(hash, m) ^ Math.imul(k ^ (k >>> 24), m)
+  }
+  const left = length - at
+  if (left > 0) {
+    for (let index = left - 1; index >= 0; index--) hash ^= (bytes[at + index] as number) << (8 * index)
+    hash = Math.imul(hash, m)
+  }
+  hash = Math.imul(hash ^ (hash >>> 13), m)
+  return hash ^ (hash >>> 15)
+}

@@ -133,6 +133,8 @@ function inFolder(definition: Definition, folder: string): Definition {
     databases: databases.map(({ name, options: { schema } }) => sqlite(name, schema === undefined ? {} : ({ schema } as SqliteOptions))),
     options: { ...options, retryBaseMs: retryMs, retryMaxMs: retryMs },
     queue: null,
+    log: null,
+    eventLog: null,
     events: events === null ? null : { ...events, queue: sqliteQueue({ file: join(folder, 'events.queue') }) },
   }
 }

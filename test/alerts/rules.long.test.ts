@@ -200,6 +200,7 @@ const stories: readonly Story[] = [
     rings: 'HeadraceDeadLetters',
     during: (seconds) => all({}, { headrace_dead_letters: Number(seconds < 59 || seconds >= 74) }),
   },
+  { name: 'log', rings: 'HeadraceLogUnread', during: (seconds) => all({}, { headrace_log_trouble_seconds: seconds }) },
   { name: 'dead-event', rings: 'HeadraceDeadEvents', during: overTakeOver(() => ({ headrace_dead_events: 1 })) },
   {
     name: 'dead-message',

@@ -36,7 +36,7 @@ const faults: readonly Fault[] = [
     replacements: [
       {
         file: 'owner/batch.js',
-        from: 'const committed = await batch.commit(record);',
+        from: 'const committed = await batch.commit(read === null ? record : { ...record, ...read.record });',
         to: `const committed = { version: 1, shown: null }; setTimeout(() => batch.commit(record), ${earlyMs});`,
       },
     ],

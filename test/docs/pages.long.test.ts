@@ -25,6 +25,7 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd'
   'docs/path-queue.md': { QUEUE_URL: 'postgres' },
   'docs/queue.md': { QUEUE_URL: 'postgres' },
   'docs/rabbitmq.md': { AMQP_URL: 'rabbitmq' },
+  'docs/rocketmq.md': {},
 }
 
 const started: (Server | Node)[] = []

@@ -21,6 +21,9 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   mysql: { parts: ['lock', 'databases'], packages: [] },
   redis: { parts: ['lock', 'cache'], packages: ['ioredis'] },
   rabbitmq: { parts: ['queue'], packages: ['amqplib'] },
+  // It loads its client at the first call.
+  kafka: { parts: [], packages: [] },
+  rocketmq: { parts: [], packages: ['rocketmq-client-nodejs'] },
   memcached: { parts: ['cache'], packages: ['memcache-client'] },
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
   // It is the whole app.

@@ -9,7 +9,7 @@ import { publicTypes } from './public-types.ts'
 
 /** Only Headrace calls their members. */
 const engines = [
-  ...['LockEngine', 'QueueEngine', 'RabbitmqQueueEngine', 'InboxEngine', 'CacheStore', 'CacheBus', 'SagaLog', 'DecisionLog'],
+  ...['LockEngine', 'LogEngine', 'QueueEngine', 'RabbitmqQueueEngine', 'InboxEngine', 'CacheStore', 'CacheBus', 'SagaLog', 'DecisionLog'],
   ...['DatabaseHandle', 'ParticipantHandle', 'Participant', 'RunDefinition', 'Deployment'],
   ...['MemoryStore', 'MemoryParticipant', 'MemoryLockStore', 'MemorySagaStore', 'MemorySagaLog'],
 ]

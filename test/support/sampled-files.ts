@@ -27,6 +27,8 @@ export function filesLeftOut(): string[] {
         'src/owner/troubles.long.test.ts',
       ],
     },
+    // Each starts brokers or members again and again.
+    { oneOf: 2, files: ['src/log/rocketmq/faults.long.test.ts', 'src/lock/etcd/cluster.long.test.ts'] },
     // Many variants of what short tests show once.
     {
       oneOf: 2,
@@ -37,8 +39,10 @@ export function filesLeftOut(): string[] {
       ],
     },
   ]
-  return groups.flatMap(({ oneOf, files }) => {
+  const notTaken = groups.flatMap(({ oneOf, files }) => {
     const taken = sampled(files.toSorted(), Math.ceil(files.length / oneOf), '.long.test.ts')
     return files.filter((file) => !taken.includes(file))
   })
+  // They need a newer Node.js, which `npm run test:kafka` brings.
+  return [...notTaken, ...longIn('test/kafka')]
 }

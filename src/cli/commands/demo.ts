@@ -23,7 +23,9 @@ of them. Kills hit the node that applies the orders and one that stands by, in t
 With --rolling-restart each node is then drained and started again while orders come.
 
 With --queue the orders go through RabbitMQ, PostgreSQL or a SQLite file of its
-own before they are applied.
+own before they are applied. With --queue kafka they are published to a broker
+of the sale, and only their outcomes are asked for over HTTP. That needs Node.js
+22.22, Java 17 and Maven.
 
 Examples:
   headrace demo flash-sale
@@ -58,7 +60,7 @@ export function addDemo(program: Command): void {
       'where the databases are: sqlite, postgres, mariadb or urls, with commas between (sqlite; postgres for several nodes)',
     )
     .option('--kill-databases <n>', 'how often a database server of the sale is killed with SIGKILL', wholeNumber(0, 1_000), 0)
-    .option('--queue <place>', 'the queue that orders go through: sqlite, postgres, rabbitmq or a url (none)')
+    .option('--queue <place>', 'the queue that orders go through: sqlite, postgres, rabbitmq, kafka or a url (none)')
     .option('--kill-queue <n>', 'how often the server of the queue is killed with SIGKILL', wholeNumber(0, 1_000), 0)
     .option('--seed <n>', 'seed of orders, repeats and kills (random)', wholeNumber(0, 2 ** 32 - 1))
     .option('--data <folder>', 'where the databases live; must be new or empty (a temporary folder)')

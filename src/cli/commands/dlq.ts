@@ -32,8 +32,9 @@ ls groups dead letters by error; # stands for an id or a number. With --each,
 --after, --limit or --json it lists each letter. So it does into a pipe or a
 file, and the groups of the listed letters go to standard error.
 
-An event that can never be published is set aside. With --events, ls, redrive
-and drop are about those.
+An event that can never be published is set aside, and so is a message of Kafka
+or RocketMQ that is no command. With --events, ls, redrive and drop are about
+those.
 
 Examples:
   headrace dlq ls

@@ -56,7 +56,7 @@ export function addStart(program: Command): void {
     .addOption(
       new Option(
         '--queue <url>',
-        "queue that commands go through: amqp://…, postgres://… or sqlite:file; 'none' leaves the one used before",
+        "queue that commands go through (amqp://…, postgres://…, sqlite:file), or log that they come from (kafka://…, rocketmq://…); 'none' leaves the one used before",
       ).env('HEADRACE_QUEUE'),
     )
     .addOption(

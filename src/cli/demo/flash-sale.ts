@@ -7,7 +7,7 @@ import { createRandom } from '../../std/random.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import type { Answered } from '../load/answer.ts'
 import { type LoadEnd, runLoad } from '../load/engine.ts'
-import { bulkSender, singleSender } from '../load/sender.ts'
+import { bulkSender, type Sender, singleSender } from '../load/sender.ts'
 import { type LoadSummary, Tally } from '../load/tally.ts'
 import { createTransport, type Transport } from '../load/transport.ts'
 import { readSale, type SaleState } from './databases.ts'
@@ -15,7 +15,8 @@ import { inTurn, type Kill, Killer } from './killer.ts'
 import { isOnePostgres, openPlaces, type Places, startsServers } from './places.ts'
 import type { NodeProcess } from './node-process.ts'
 import { checkOutcomes, resolvePending } from './outcome-check.ts'
-import { openQueuePlace, type QueuePlace, startsQueueServer } from './queue-place.ts'
+import { openQueuePlace, startsQueueServer } from './queue-place.ts'
+import type { QueuePlace } from './queue-place-contract.ts'
 import { orderId, orderInput, planSale, type SaleOptions, type SalePlan } from './plan.ts'
 import { SaleRecord } from './record.ts'
 import { RollingRestart } from './rolling-restart.ts'
@@ -129,7 +130,8 @@ export async function runFlashSale(options: FlashSaleOptions, steps: FlashSaleSt
     const restart = options.rollingRestart ? new RollingRestart({ nodes, leaveOut, at: killedUntil, calm, signal }) : null
     steps.ordering({ nodes, tally, killer, databaseKiller, queueKiller, restart })
     const { connections, seed } = options
-    const end = await order({ transport, plan, record, tally, killers, restart, signal, connections, seed })
+    const sender = queue.sender?.(transport) ?? singleSender(transport, { command: 'order.buy' })
+    const end = await order({ sender, plan, record, tally, killers, restart, signal, connections, seed })
     await calm()
     await restart?.settled()
     steps.ordered()
@@ -234,7 +236,7 @@ async function putAll(transport: Transport, signal: AbortSignal, command: string
 }
 
 interface Ordering {
-  readonly transport: Transport
+  readonly sender: Sender
   readonly plan: SalePlan
   readonly record: SaleRecord
   readonly tally: Tally
@@ -245,9 +247,9 @@ interface Ordering {
   readonly seed: number
 }
 
-function order({ transport, plan, record, tally, killers, restart, signal, connections, seed }: Ordering): Promise<LoadEnd> {
+function order({ sender, plan, record, tally, killers, restart, signal, connections, seed }: Ordering): Promise<LoadEnd> {
   return runLoad({
-    sender: singleSender(transport, { command: 'order.buy' }),
+    sender,
     next: (index) => {
       const input = JSON.stringify(orderInput(plan, index))
       return restart?.next(plan.orders - index)?.then(() => input) ?? input

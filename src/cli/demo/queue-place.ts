@@ -6,25 +6,15 @@
  */
 import { join } from 'node:path'
 import { CliError, exitCodes } from '../exit.ts'
-import type { Mortal } from './killer.ts'
 import { mortal } from './places.ts'
-
-export interface QueuePlace {
-  /** For the node; null without a queue. */
-  readonly url: string | null
-  /** For people. */
-  readonly about: string
-  /** The server, when it belongs to the sale and may be killed. */
-  readonly server: Mortal | null
-  close(): Promise<void>
-}
+import type { QueuePlace } from './queue-place-contract.ts'
 
 const isKind = (name: string): name is 'postgres' | 'rabbitmq' => name === 'postgres' || name === 'rabbitmq'
 
 /** Whether a server is started for the sale alone, which may be killed. */
-export const startsQueueServer = (given: string | undefined): boolean => given !== undefined && isKind(given)
+export const startsQueueServer = (given: string | undefined): boolean => given === 'kafka' || (given !== undefined && isKind(given))
 
-/** Opens what `given` names: 'sqlite', 'postgres', 'rabbitmq', or a url. Throws 'usage' and 'server-missing'. */
+/** Opens what `given` names: 'sqlite', 'postgres', 'rabbitmq', 'kafka', or a url. Throws 'usage' and 'server-missing'. */
 export async function openQueuePlace(given: string | undefined, dataDir: string): Promise<QueuePlace> {
   const close = async (): Promise<void> => undefined
   if (given === undefined) return { url: null, about: 'the data folder', server: null, close }
@@ -32,6 +22,7 @@ export async function openQueuePlace(given: string | undefined, dataDir: string)
     const file = join(dataDir, 'queue.sqlite')
     return { url: `sqlite:${file}`, about: file, server: null, close }
   }
+  if (given === 'kafka') return (await import('./kafka-orders.ts')).openKafkaPlace()
   if (/^(postgres|postgresql|amqp|amqps):\/\//.test(given)) return { url: given, about: new URL(given).host, server: null, close }
   if (!isKind(given))
     throw new CliError(
@@ -39,7 +30,7 @@ export async function openQueuePlace(given: string | undefined, dataDir: string)
       'usage',
       // It may be a url with a password.
       'The --queue is not known.',
-      'Name sqlite, postgres or rabbitmq, or give a url: amqp://… or postgres://…',
+      'Name sqlite, postgres, rabbitmq or kafka, or give a url: amqp://… or postgres://…',
     )
   const { programMissing, startPostgres, startRabbitmq } = await import('../../testing/servers/index.ts')
   const missing = programMissing(given)

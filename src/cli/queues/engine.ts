@@ -1,5 +1,6 @@
 /** The engine of a message queue that a url names, and what a command of the command line opens there. */
 import { HeadraceError } from '../../std/errors.ts'
+import type { LogEngine } from '../../log/contract.ts'
 import type { QueueEngine, QueueTopic } from '../../queue/contract.ts'
 import { CliError, exitCodes } from '../exit.ts'
 import { loaded } from '../participants.ts'
@@ -50,6 +51,14 @@ export async function queueEngineFromUrl(given: string | undefined, options: Que
     )
   const { sqliteQueue } = await import('../../queue/sqlite/engine.ts')
   return sqliteQueue({ file, ...bounds })
+}
+
+/** The log that a url names; null when it names none. Throws as `queueEngineFromUrl` does. */
+export async function logFromUrl(url: string): Promise<LogEngine | null> {
+  if (/^\s*kafka:/i.test(url)) return (await import('../../entries/kafka.ts')).kafkaLog({ url })
+  if (/^\s*rocketmq:/i.test(url))
+    return (await loaded('rocketmq-client-nodejs', () => import('../../entries/rocketmq.ts'))).rocketmqLog({ url })
+  return null
 }
 
 /** Opens the engine that the flags name, where it is there already, and closes it afterwards. */

@@ -26,7 +26,7 @@ export const hopeless: readonly ErrorCode[] = [
 ]
 
 /** As `check` of accept.ts; throws 'handler-died', too. */
-export type Checker = (message: QueueMessage, command: CommandMessage) => Checked | Promise<Checked>
+export type Checker = (message: Pick<QueueMessage, 'id'>, command: CommandMessage) => Checked | Promise<Checked>
 
 /** `wasChecked` tells by the id of a command whether this process has checked it before. */
 export function checker({ commands, options }: Definition, watch: QueueWatch | undefined, wasChecked: (id: string) => boolean): Checker {

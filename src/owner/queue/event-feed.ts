@@ -10,7 +10,7 @@ import type { Home, QueuedEvent } from '../../home/contract.ts'
 import type { Feed, Page, Refused } from '../../queue/feed-contract.ts'
 
 /** Events in one read, and how long their bodies are together, about, in characters. */
-const readMax = 500
+const usualReadMax = 500
 const readCharactersMax = 4 * 1024 ** 2
 /** The same for what one topic has in memory. */
 const lineMax = 1_000
@@ -18,7 +18,7 @@ const lineCharactersMax = 4 * 1024 ** 2
 /** Events that are passed at once. */
 const passMax = 10_000
 
-export type EventHome = Pick<Home, 'events' | 'passEvents' | 'forgetEvents' | 'markEvents'>
+export type EventHome = Pick<Home, 'events' | 'passEvents' | 'forgetEvents' | 'markEvents' | 'isOwned'>
 
 /** Hears how many more events wait, and how many more are set aside; or fewer. */
 export type Counted = (waiting: number, setAside: number) => void
@@ -40,11 +40,15 @@ export class EventFeed implements Feed<QueuedEvent> {
   readonly #redriven: Pick<QueuedEvent, 'n' | 'topic'>[] = []
   /** The last event that was read. */
   #read = 0
-  #readMax = readMax
+  readonly #readLimit: number
+  #readMax: number
   /** The last read has found as many events as it has asked for. */
   #hasBacklog = false
 
-  constructor(home: EventHome, declared: ReadonlySet<string>, counted: Counted) {
+  /** With `wholePages` one read fills a page: for a log, where each page costs a transaction. */
+  constructor(home: EventHome, declared: ReadonlySet<string>, counted: Counted, wholePages = false) {
+    this.#readLimit = wholePages ? lineMax : usualReadMax
+    this.#readMax = this.#readLimit
     this.#home = home
     this.#declared = declared
     this.#counted = counted
@@ -127,7 +131,7 @@ export class EventFeed implements Feed<QueuedEvent> {
     const events = await this.#home.events(this.#readMax, n)
     const characters = charactersOf(events)
     if (characters > readCharactersMax) this.#readMax = Math.max(1, Math.floor(this.#readMax / 2))
-    else if (characters < readCharactersMax / 4) this.#readMax = Math.min(readMax, this.#readMax * 2)
+    else if (characters < readCharactersMax / 4) this.#readMax = Math.min(this.#readLimit, this.#readMax * 2)
     return events
   }
 

@@ -4,10 +4,11 @@
  */
 import type { EventOptions } from '../../app/definition.ts'
 import type { QueuedEvent } from '../../home/contract.ts'
+import { isLog, type LogEngine } from '../../log/contract.ts'
 import { type GroupCounts, type QueueEngine, type QueueTopic, standardGroup } from '../../queue/contract.ts'
 import { DepthLooks } from '../../queue/depth-looks.ts'
 import { topicLimitTable } from '../../queue/options.ts'
-import type { OpenTopic } from '../../queue/outlet.ts'
+import { type OpenTopic, Outlet, type Sender } from '../../queue/outlet.ts'
 import { type HeldTopic, Relay } from '../../queue/relay.ts'
 import { checkBounds } from '../../std/bounds.ts'
 import { listen, tell } from '../../std/diagnostics.ts'
@@ -15,6 +16,7 @@ import { HeadraceError, isTlsFailure } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
+import { LogOutlet } from '../log/outlet.ts'
 import { type Counted, EventFeed, type EventHome } from './event-feed.ts'
 
 /** Longest wait for the topics before commands are applied, in milliseconds. */
@@ -25,7 +27,9 @@ const closeMsMax = 500
 export interface EventQueue {
   readonly app: string
   /** Null for an app that emits nothing: an earlier version of it may have left events. */
-  readonly target: { readonly engine: QueueEngine; readonly topics: EventOptions['topics'] } | null
+  readonly target: { readonly engine: QueueEngine | LogEngine; readonly topics: EventOptions['topics'] } | null
+  /** The log that commands come from. Its messages that were set aside go back to it when they are redriven. */
+  readonly source?: LogEngine | null
   /** This is the start of an app that no other node runs: somebody sees it fail. */
   readonly mayRefuse: boolean
 }
@@ -41,6 +45,7 @@ export class EventRelay {
   /** Those that were declared. */
   readonly #topics = new Map<string, QueueTopic>()
   readonly #looks = new DepthLooks()
+  readonly #logs: LogOutlet
   readonly #feed: EventFeed
   readonly #relay: Relay<QueuedEvent>
 
@@ -55,7 +60,8 @@ export class EventRelay {
       throw new HeadraceError('engine-timeout')
     }
     try {
-      if (queue.target !== null) await within(Promise.all(relay.#declaring.values()), declareMsMax, late)
+      const opening = Object.keys(queue.target?.topics ?? {}).map((name) => relay.#declaring.get(name) ?? relay.#logs.open(name))
+      if (opening.length > 0) await within(Promise.all(opening), declareMsMax, late)
     } catch (error) {
       if (queue.mayRefuse && !(HeadraceError.is(error) && error.retryable && !isTlsFailure(error))) {
         await relay.close()
@@ -66,47 +72,59 @@ export class EventRelay {
     return relay
   }
 
-  private constructor({ app, target }: EventQueue, home: EventHome, counted: Counted) {
+  private constructor({ app, target, source = null }: EventQueue, home: EventHome, counted: Counted) {
     this.#app = app
     this.#home = home
-    if (target !== null)
-      for (const [name, options] of Object.entries(target.topics)) {
-        const { partitions, messagesMax } = checkBounds(topicLimitTable, options)
-        this.#declare.set(name, async () => {
-          const topic = await target.engine.declare({ name, partitions, groups: options.groups ?? [standardGroup], messagesMax })
-          this.#topics.set(name, topic)
-          return topic
-        })
+    const logs = new Map<string, LogEngine>()
+    if (source !== null) for (const name of source.commandTopics(app)) logs.set(name, source)
+    if (target !== null) {
+      const { engine, topics } = target
+      if (!isLog(engine)) this.#declareAll(engine, topics)
+      for (const name of Object.keys(topics))
+        if (isLog(engine)) logs.set(name, engine)
+        else logs.delete(name)
+    }
+    this.#logs = new LogOutlet(app, home, logs)
+    this.#feed = new EventFeed(home, new Set([...this.#declare.keys(), ...logs.keys()]), counted, isLog(target?.engine))
+    this.#relay = new Relay(this.#feed, (closed) => this.#outlet(closed), {
+      held: (topic, { message }) => this.#tell('warn', `Events cannot be published to '${topic}', and wait: ${message}`),
+      setAside: (count, { item, refusal }) =>
+        this.#tell('error', `Events of '${item.topic}' were set aside (${count}): ${refusal.message} See headrace dlq ls --events.`),
+      failed: ({ message }, failures) => {
+        if (failures === 2 && !this.#life.isOver) this.#tell('warn', `Events cannot be read, and wait: ${message}`)
+      },
+    })
+  }
+
+  #declareAll(engine: QueueEngine, topics: EventOptions['topics']): void {
+    for (const [name, options] of Object.entries(topics)) {
+      const { partitions, messagesMax } = checkBounds(topicLimitTable, options)
+      const declare = async (): Promise<QueueTopic> => {
+        const topic = await engine.declare({ name, partitions, groups: options.groups ?? [standardGroup], messagesMax })
+        this.#topics.set(name, topic)
+        return topic
       }
-    // Their consumers may be in no process that is scraped, or nowhere.
-    if (target !== null)
-      this.#life.atClose(
-        listen('headrace:queue-look', ({ add }) => {
-          for (const [name, topic] of this.#topics)
-            add(
-              target.engine.engine,
-              this.#looks.at(name, () => this.#counts(name, topic)),
-            )
-        }),
-      )
-    for (const [name, declare] of this.#declare) {
       const declaring = declare()
+      this.#declare.set(name, declare)
       this.#declaring.set(name, declaring)
       declaring.catch(() => this.#declaring.delete(name))
     }
-    this.#feed = new EventFeed(home, new Set(this.#declare.keys()), counted)
-    this.#relay = new Relay(
-      this.#feed,
-      { refusal: (name) => (this.#declare.has(name) ? null : undeclared(name)), open: (name) => this.#open(name) },
-      {
-        held: (topic, { message }) => this.#tell('warn', `Events cannot be published to '${topic}', and wait: ${message}`),
-        setAside: (count, { item, refusal }) =>
-          this.#tell('error', `Events of '${item.topic}' were set aside (${count}): ${refusal.message} See headrace dlq ls --events.`),
-        failed: ({ message }, failures) => {
-          if (failures === 2 && !this.#life.isOver) this.#tell('warn', `Events cannot be read, and wait: ${message}`)
-        },
-      },
+    // Their consumers may be in no process that is scraped, or nowhere.
+    this.#life.atClose(
+      listen('headrace:queue-look', ({ add }) => {
+        for (const [name, topic] of this.#topics)
+          add(
+            engine.engine,
+            this.#looks.at(name, () => this.#counts(name, topic)),
+          )
+      }),
     )
+  }
+
+  #outlet(closed: AbortSignal): Sender<QueuedEvent> {
+    const refusal = (name: string): HeadraceError | null => (this.#declare.has(name) ? null : undeclared(name))
+    const queues = new Outlet({ refusal, open: (name) => this.#open(name) }, closed)
+    return { send: (topic, events, until) => (this.#logs.has(topic) ? this.#logs.send(topic, events) : queues.send(topic, events, until)) }
   }
 
   get held(): HeldTopic[] {
@@ -126,7 +144,10 @@ export class EventRelay {
 
   /** Publishes nothing more. What is not forgotten is published by the next start, under the same ids. */
   close(): Promise<void> {
-    return this.#life.close(() => within(this.#relay.close(), closeMsMax))
+    return this.#life.close(async () => {
+      await within(this.#relay.close(), closeMsMax)
+      await within(this.#logs.close(), closeMsMax)
+    })
   }
 
   async #counts(name: string, topic: QueueTopic): Promise<GroupCounts[]> {

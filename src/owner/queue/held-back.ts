@@ -3,40 +3,49 @@
  * behind it of the same key: they are tried again in their order, while other
  * keys go on.
  */
-import type { QueueMessage } from '../../queue/contract.ts'
 import { backoffMs, pause } from '../../std/backoff.ts'
 import { Deque } from '../../std/deque.ts'
 
-export interface HeldBackContext {
+interface Held {
+  readonly key: string
+  readonly headers: Readonly<Record<string, string>>
+  readonly body: { readonly length: number }
+}
+
+export interface HeldBackContext<Message> {
   readonly retryBaseMs: number
   readonly retryMaxMs: number
   /** Rejects while the message cannot be admitted. */
-  readonly admit: (message: QueueMessage) => Promise<void>
+  readonly admit: (message: Message) => Promise<void>
   /** Looks whether a message behind the first one has the same trouble. */
-  readonly probe: (message: QueueMessage) => Promise<void>
+  readonly probe: (message: Message) => Promise<void>
 }
 
-export class HeldBack {
-  readonly #context: HeldBackContext
-  readonly #keys = new Map<string, Deque<QueueMessage>>()
+export class HeldBack<Message extends Held> {
+  readonly #context: HeldBackContext<Message>
+  readonly #keys = new Map<string, Deque<Message>>()
   /** Of all that is held back, about. */
   bytes = 0
 
-  constructor(context: HeldBackContext) {
+  constructor(context: HeldBackContext<Message>) {
     this.#context = context
   }
 
+  get keys(): ReadonlySet<string> {
+    return new Set(this.#keys.keys())
+  }
+
   /** Puts a message behind an earlier one of its key that is held back; false when there is none. */
-  follows(message: QueueMessage): boolean {
+  follows(message: Message): boolean {
     const before = this.#keys.size === 0 ? undefined : this.#keys.get(message.key)
     if (before !== undefined) this.#push(before, message)
     return before !== undefined
   }
 
   /** Holds back a message that could not be admitted, until it can be, or the signal aborts. */
-  async hold(first: QueueMessage, signal: AbortSignal): Promise<void> {
+  async hold(first: Message, signal: AbortSignal): Promise<void> {
     const { retryBaseMs, retryMaxMs, admit, probe } = this.#context
-    const waiting = new Deque<QueueMessage>()
+    const waiting = new Deque<Message>()
     this.#keys.set(first.key, waiting)
     this.#push(waiting, first)
     for (let failures = 1, head = waiting.peek(); head !== undefined; head = waiting.peek()) {
@@ -56,23 +65,23 @@ export class HeldBack {
     this.#keys.delete(first.key)
   }
 
-  #push(waiting: Deque<QueueMessage>, message: QueueMessage): void {
+  #push(waiting: Deque<Message>, message: Message): void {
     waiting.push(message)
     this.bytes += bytesOf(message)
   }
 }
 
-interface Messages {
+interface Messages<Message> {
   readonly length: number
-  at(index: number): QueueMessage | undefined
+  at(index: number): Message | undefined
 }
 
 /** The newest message of the same command behind the one at `index`. */
-export function alikeBehind(messages: Messages, index: number): QueueMessage | undefined {
+export function alikeBehind<Message extends Held>(messages: Messages<Message>, index: number): Message | undefined {
   const type = messages.at(index)?.headers['type']
   for (let last = messages.length - 1; last > index; last--) if (messages.at(last)?.headers['type'] === type) return messages.at(last)
   return undefined
 }
 
 /** With what a message takes beside its body. */
-const bytesOf = ({ body }: QueueMessage): number => body.length + 500
+const bytesOf = ({ body }: Held): number => body.length + 500

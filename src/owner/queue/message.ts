@@ -34,8 +34,6 @@ import { scopedId } from '../outcome.ts'
 /** The group that applies commands. */
 export const commandGroup = 'apply'
 
-export const commandTopic = (app: string): string => `${app}.commands`
-
 export function messageOf({ key, id, digest }: Checked, message: CommandMessage, topic: Partitioning): NewMessage {
   const { command, tenant, caller, input, traceparent } = message
   return {
@@ -67,21 +65,28 @@ const messageIdOf = (id: string, digest: string): string => digestOf(`${id}\n${d
 
 /** What a message says, before the schema has seen it. Throws 'message-invalid', 'body-not-json' and 'body-too-deep' for what cannot be a command. */
 export function commandIn(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
-  const { headers, body, malformed } = message
+  const { body, malformed } = message
   if (malformed !== null) throw new HeadraceError('message-invalid', malformed)
-  const { type, tenant = 'default', id = message.id, caller = '' } = headers
+  return commandWith(message, () => {
+    const value = parseJson(body, { name: 'The body' })
+    if (jsonDepth(value, jsonDepthMax) > jsonDepthMax)
+      throw new HeadraceError('body-too-deep', `The input is nested more than ${jsonDepthMax} levels deep.`)
+    return jsonText(value)
+  })
+}
+
+/** The command that the headers of a message name. Throws 'message-invalid', and then what `input` throws. */
+export function commandWith({ id: own, headers }: Pick<QueueMessage, 'id' | 'headers'>, input: () => string): CommandMessage {
+  const { type, tenant = 'default', id = own, caller = '' } = headers
   if (type === undefined) throw new HeadraceError('message-invalid', "The header 'type' must be the name of a command.")
   if (caller !== '') checkCaller(caller)
-  const value = parseJson(body, { name: 'The body' })
-  if (jsonDepth(value, jsonDepthMax) > jsonDepthMax)
-    throw new HeadraceError('body-too-deep', `The input is nested more than ${jsonDepthMax} levels deep.`)
   const traceparent = traceparentIn(headers['traceparent'])
   return {
     command: type,
     tenant,
     id,
     caller: caller.trim(),
-    input: jsonText(value),
+    input: input(),
     traceparent,
     patient: false,
     prompt: false,

@@ -102,7 +102,7 @@ interface Turn {
   readonly lease: QueueLease
   readonly progress: Progress
   readonly life: Lifetime
-  readonly heldBack: HeldBack
+  readonly heldBack: HeldBack<QueueMessage>
   /** When it began, on the monotonic clock. */
   readonly since: number
   /** Messages that were admitted, and have not ended. */

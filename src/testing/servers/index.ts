@@ -1,5 +1,6 @@
 /** Real servers for tests: started on free ports in temporary folders, gone afterwards. */
 export { programMissing, type ServerKind, serverMissing, skipped } from './binaries.ts'
+export { kafkaMissing, startKafka, startKafkaCluster } from './kafka.ts'
 export { type EtcdCluster, etcdctl, startEtcd, startEtcdCluster } from './etcd.ts'
 export { startMariadb } from './mariadb.ts'
 export { startBalancerProgram } from './balancers.ts'
@@ -10,4 +11,5 @@ export { startPostgres } from './postgres.ts'
 export { startPrometheus } from './prometheus.ts'
 export { type RabbitmqServer, startRabbitmq } from './rabbitmq.ts'
 export { startRedis } from './redis.ts'
+export { type RocketmqServer, startRocketmq, startRocketmqProxy } from './rocketmq.ts'
 export { freePort, type Server } from './server-process.ts'

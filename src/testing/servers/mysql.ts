@@ -7,9 +7,9 @@ import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, mkdtempSync, realpathSync, renameSync, statSync } from 'node:fs'
 import { cp, rm } from 'node:fs/promises'
-import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { testCache } from './cache.ts'
 
 /** The program that is started for "mariadb"; null: MariaDB. */
 export const mysqld = (): string | null => process.env['HEADRACE_MYSQLD'] || null
@@ -31,7 +31,7 @@ export const mysqldArgs: readonly string[] = [
 export async function copyMysqlData(program: string, data: string, args: readonly string[]): Promise<void> {
   const path = realpathSync(program)
   const { size, mtimeMs } = statSync(path)
-  const cache = join(process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache'), 'headrace-tests')
+  const cache = testCache()
   const first = join(cache, `mysql-${createHash('sha256').update(`${path} ${size} ${mtimeMs}`).digest('hex').slice(0, 16)}`)
   if (!existsSync(first)) {
     mkdirSync(cache, { recursive: true })

@@ -56,6 +56,8 @@ export interface ServerSpec {
   readonly stopSignal: 'SIGTERM' | 'SIGINT'
   /** Longest time until it is ready, in milliseconds. Default: 30000. */
   readonly startTimeoutMs?: number
+  /** Longest time until it has ended after a signal, in milliseconds. Default: 10000. */
+  readonly stopTimeoutMs?: number
   url(port: number): string
 }
 
@@ -168,11 +170,8 @@ class ServerProcess implements Server {
     if (child?.pid === undefined) return
     const family = signal === 'SIGKILL' ? [child.pid, ...descendants(child.pid)] : [child.pid]
     for (const pid of family) send(pid, signal)
-    await bounded(
-      this.#ended,
-      stopTimeoutMs,
-      () => `${this.#spec.name} did not end within ${stopTimeoutMs} ms of ${signal}:\n${this.#output}`,
-    )
+    const timeoutMs = this.#spec.stopTimeoutMs ?? stopTimeoutMs
+    await bounded(this.#ended, timeoutMs, () => `${this.#spec.name} did not end within ${timeoutMs} ms of ${signal}:\n${this.#output}`)
     forgetProcess(child.pid)
     this.#child = null
   }

@@ -187,14 +187,16 @@ export class Comparison {
     const lost = names.filter((name) => !membersOf(now).some((type) => this.#checker.isTypeAssignableTo(name, type)))
     const found = given.flatMap((type) => {
       if (taken.includes(type) || (type.isStringLiteral() && (flow === 'in' || names.length > 1))) return []
-      const tries = taken.map((other) => ({
-        other,
-        breaks: flow === 'out' ? this.of(other, type, flow, place) : this.of(type, other, flow, place),
-      }))
+      const breaksWith = (other: ts.Type): string[] =>
+        flow === 'out' ? this.of(other, type, flow, place) : this.of(type, other, flow, place)
+      const isNamesake = (other: ts.Type): boolean => other.getSymbol()?.name === type.getSymbol()?.name
+      // First, since a try with a stranger would note flows within it that no value takes.
+      if (taken.some((other) => isNamesake(other) && breaksWith(other).length === 0)) return []
+      const tries = taken.map((other) => ({ other, breaks: breaksWith(other) }))
       if (tries.some(({ breaks }) => breaks.length === 0)) return []
       const isLone = !isEmpty(type) && !oldRest.isUnion() && !nowRest.isUnion()
       const akin = tries.filter(({ other }) => (isLone ? !isEmpty(other) : this.#areAkin(type, other)))
-      const namesakes = akin.filter(({ other }) => other.getSymbol()?.name === type.getSymbol()?.name)
+      const namesakes = akin.filter(({ other }) => isNamesake(other))
       return akin.length === 0 ? unfit(type) : shortest((namesakes.length > 0 ? namesakes : akin).map(({ breaks }) => breaks))
     })
     // A program that compares with a name that is gone no longer compiles.

@@ -1,0 +1,69 @@
+/** The flash sale on a Kafka of its own: orders are published as another program would do it, and their outcomes are asked for over HTTP. */
+import { commandTopic } from '../../log/contract.ts'
+import { pause } from '../../std/backoff.ts'
+import { PlainProducer } from '../../testing/kafka-producer.ts'
+import { kafkaMissing, startKafka } from '../../testing/servers/index.ts'
+import { CliError, exitCodes } from '../exit.ts'
+import { answerIn } from '../load/answer.ts'
+import type { Sender } from '../load/sender.ts'
+import type { Transport } from '../load/transport.ts'
+import { errorMessage } from '../../std/thrown.ts'
+import { unless } from '../../std/within.ts'
+import { mortal } from './places.ts'
+import type { QueuePlace } from './queue-place-contract.ts'
+
+const topic = commandTopic('flash-sale')
+const partitions = 8
+/** Orders that are published together. */
+const ordersMax = 10
+/** Between two questions for an outcome, in milliseconds. */
+const pollMs = 25
+
+/** Throws 'server-missing'. */
+export async function openKafkaPlace(): Promise<QueuePlace> {
+  const missing = kafkaMissing()
+  if (missing !== null) throw new CliError(exitCodes.unavailable, 'server-missing', `${missing}.`, 'Or take another queue: --queue sqlite')
+  const server = await startKafka().catch((error: unknown) => {
+    throw new CliError(exitCodes.unavailable, 'server-missing', errorMessage(error))
+  })
+  let producer: PlainProducer | undefined
+  const close = async (): Promise<void> => {
+    producer?.close()
+    await server.stop()
+  }
+  try {
+    const opened = await PlainProducer.open(server.url)
+    producer = opened
+    await opened.makeTopic(topic, partitions)
+    const sender = (transport: Transport): Sender => throughKafka(opened, transport)
+    return { url: `${server.url}?topics=${topic}`, about: `kafka (port ${server.port})`, server: mortal(server), sender, close }
+  } catch (error) {
+    await close()
+    throw error
+  }
+}
+
+function throughKafka(producer: PlainProducer, transport: Transport): Sender {
+  return {
+    commandsMax: ordersMax,
+    async send(jobs, { timeoutMs, signal, onAnswer }) {
+      const messages = jobs.map(({ id, input }) => ({
+        key: (JSON.parse(input) as { sku: string }).sku,
+        headers: { type: 'order.buy', id },
+        body: input,
+      }))
+      const until = performance.now() + timeoutMs
+      await unless(producer.send(topic, messages), signal)
+      for (const job of jobs) {
+        const ask = async () => answerIn(await transport.look(`/outcomes/order.buy/${job.id}`))
+        let answer = await ask()
+        // No node knows an order before it has read it.
+        while (!['committed', 'rejected', 'failed'].includes(answer.kind) && performance.now() < until && signal?.aborted !== true) {
+          await pause(pollMs, signal)
+          answer = await ask()
+        }
+        onAnswer(answer, job)
+      }
+    },
+  }
+}

@@ -1,0 +1,89 @@
+/** What a broker or the way to it fails with, as errors of Headrace. None has an error of the client as its cause: those hold requests. */
+import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage, fieldOf } from '../../std/thrown.ts'
+import { tlsFailure } from '../tls.ts'
+import type { Client } from './client.ts'
+import type { KafkaUrl } from './url.ts'
+
+/** Codes of the protocol that are dealt with by name. */
+export const codes = Object.freeze({
+  offsetOutOfRange: 1,
+  unknownTopic: 3,
+  leaderNotAvailable: 5,
+  messageTooLarge: 10,
+  recordListTooLarge: 18,
+  topicNotAllowed: 29,
+  topicExists: 36,
+  notAttempted: 55,
+  invalidRecord: 87,
+})
+
+/** After these a new writer gets on, though the client calls them final. */
+const fenced = ['PRODUCER_FENCED', 'INVALID_PRODUCER_EPOCH']
+const ofOneWriter = ['INVALID_TXN_STATE', 'INVALID_PRODUCER_ID_MAPPING', 'OUT_OF_ORDER_SEQUENCE_NUMBER', 'UNKNOWN_PRODUCER_ID']
+
+/** A call as errors tell of it: "read the topic 'orders'", and the rights that it needs. */
+export interface Attempt {
+  readonly what: string
+  readonly rights: string
+}
+
+/** The error for a code in an answer. */
+export function refusalOf(client: Client, code: number, { what, rights }: Attempt): HeadraceError {
+  const id = client.protocolErrorsCodesById[code] ?? `error ${code}`
+  const known = client.protocolErrors[id]
+  const details = { kafka: id }
+  if (id.endsWith('_AUTHORIZATION_FAILED'))
+    return new HeadraceError('engine-refused', `Kafka does not allow this user to ${what} (${id}). Grant ${rights}.`, { details })
+  if (fenced.includes(id))
+    return new HeadraceError(
+      'engine-unavailable',
+      `Kafka could not ${what}: a newer writer has fenced this one, or it took too long (${id}).`,
+      {
+        details,
+      },
+    )
+  const passes = known?.canRetry === true || ofOneWriter.includes(id)
+  return new HeadraceError(
+    passes ? 'engine-unavailable' : 'engine-failed',
+    `Kafka could not ${what} (${id}). ${known?.message ?? ''}`.trim(),
+    {
+      details,
+    },
+  )
+}
+
+/** The error for a call that has no answer. */
+export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaUrl): HeadraceError {
+  if (HeadraceError.is(error)) return error
+  const causes = causesOf(error)
+  const said = causes.map((each) => errorMessage(each, 300))
+  const has = (pattern: RegExp): boolean => said.some((text) => pattern.test(text))
+  const where = `Kafka at ${address}`
+  if (has(/suitable SASL mechanism/) && causes.some((each) => fieldOf(each, 'response') !== undefined)) {
+    const offered = causes.flatMap((each) => fieldOf(fieldOf(each, 'response'), 'mechanisms') ?? []).join(', ')
+    const remedy = offered === '' ? 'It asks for no user at this port.' : `Name one that it offers by ?mechanism= in the url: ${offered}.`
+    return new HeadraceError('engine-refused', `${where} does not take the mechanism ${sasl?.mechanism}. ${remedy}`)
+  }
+  if (has(/SASL authentication failed/))
+    return new HeadraceError('engine-refused', `${where} refuses the user or the password, by ${sasl?.mechanism}. Correct the url.`)
+  const last = said.at(-1) ?? ''
+  const ofTls = tls === undefined ? null : tlsFailure(where, last)
+  if (ofTls !== null) return ofTls
+  // A broker hangs up without a word on whoever does not speak as its port asks.
+  const lacks = [...(tls === undefined ? ['TLS (sslmode=verify-full)'] : []), ...(sasl === undefined ? ['a user and a password'] : [])]
+  const hangsUp =
+    lacks.length > 0 && has(/^Connection (closed|error)|requires TLS/)
+      ? ` If that is so each time, it may ask for ${lacks.join(', or ')}.`
+      : ''
+  const hint = has(/TLS handshake failed/) ? ' It may take no encrypted connections at this port.' : hangsUp
+  return new HeadraceError('engine-unavailable', `${where} is not reached: ${last.replace(/\.$/, '')}.${hint}`)
+}
+
+/** An error, and its causes to the deepest. A name with several addresses fails with a list. */
+function causesOf(error: unknown): unknown[] {
+  const causes: unknown[] = []
+  for (let each = error; each !== undefined && causes.length < 8; each = fieldOf(each, 'cause') ?? fieldOf(fieldOf(each, 'errors'), '0'))
+    causes.push(each)
+  return causes
+}

@@ -1,0 +1,73 @@
+import fc from 'fast-check'
+import { expect, it } from 'vitest'
+import { kafkaLog } from '../../entries/kafka.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { nodeUnfit } from './client.ts'
+import { kafkaUrl } from './url.ts'
+
+it('names brokers as people write them', () => {
+  expect(kafkaUrl(' KAFKA://one, two.internal:9093,[::1]:9094/\r\n', [])).toEqual({
+    brokers: [
+      { host: 'one', port: 9092 },
+      { host: 'two.internal', port: 9093 },
+      { host: '::1', port: 9094 },
+    ],
+    sasl: undefined,
+    tls: undefined,
+    parameters: new Map(),
+  })
+})
+
+it('takes a password with slashes and at signs as it is, and escapes too', () => {
+  const { sasl, tls, brokers } = kafkaUrl('kafka://me%40shop:a/b+c@d:e%3F@one:1?mechanism=SCRAM_SHA_256&ssl=true', [])
+  expect(sasl).toEqual({ mechanism: 'SCRAM-SHA-256', username: 'me@shop', password: 'a/b+c@d:e?' })
+  expect([tls?.check, brokers]).toEqual(['name', [{ host: 'one', port: 1 }]])
+})
+
+it.each([
+  [undefined, /must be like kafka:/],
+  ['one:9092', /must be like kafka:/],
+  ['kafka://', /host:port/],
+  ['kafka://one:99999', /host:port/],
+  ['kafka://one;two', /host:port/],
+  ['kafka://one/orders', /has a path/],
+  ['kafka://me@one', /both a user and a password/],
+  ['kafka://one?mechanism=plain', /both a user and a password/],
+  ['kafka://me:x@one?mechanism=gssapi', /one of plain, scram-sha-256, scram-sha-512/],
+  ['kafka://me:100%@one', /%25/],
+  ['kafka://me:1#2@one', /%23/],
+  ['kafka://one?topic=orders', /Did you mean 'topics'/],
+  ['kafka://one?topics=a,a', /has 'a' twice/],
+  ['kafka://one?topics=a b', /letters, digits/],
+  ['kafka://one?topics=orders:', /no name of a command/],
+])('refuses %s with the cause', (url, said) => {
+  expect(() => kafkaLog({ url })).toThrow(said)
+})
+
+it('reads or refuses any text, and never shows a password or takes it for a host', () => {
+  const pieces = fc.array(fc.constantFrom(...':/?#@&=,%[] 1a'.split(''), 'secret', 'sslmode=require'), { maxLength: 6 })
+  const password = fc.tuple(pieces, pieces).map(([before, after]) => `${before.join('')}secret${after.join('')}`)
+  const check = (text: string): void => {
+    try {
+      expect(kafkaUrl(`kafka://me:${text}@one`, []).brokers).toEqual([{ host: 'one', port: 9092 }])
+    } catch (error) {
+      if (!HeadraceError.is(error)) throw error
+      expect(error.message).not.toContain('secret')
+    }
+  }
+  fc.assert(fc.property(password, check), { seed: 34, numRuns: 3_000 })
+})
+
+it('says which Node.js the client needs', () => {
+  expect(['20.20.2', '22.21.0', '22.22.0', '23.11.0', '24.5.0', '24.6.0', '26.0.0'].filter((each) => nodeUnfit(each) === null)).toEqual([
+    '22.22.0',
+    '24.6.0',
+    '26.0.0',
+  ])
+})
+
+const onNewer = nodeUnfit() === null ? ' (skipped: only before Node.js 22.22)' : ''
+
+it.skipIf(onNewer)(`is refused on an older one${onNewer}`, () => {
+  expect(() => kafkaLog({ url: 'kafka://one' })).toThrow(/^Kafka needs Node.js 22.22 .* This is Node.js \d/)
+})

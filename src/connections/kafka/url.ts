@@ -1,0 +1,57 @@
+/** The url of a Kafka cluster: `kafka://user:password@host:9092,other:9092?mechanism=scram-sha-512&sslmode=verify-full`. */
+import { HeadraceError } from '../../std/errors.ts'
+import type { Tls } from '../tls.ts'
+import { readUrl } from '../url.ts'
+
+export interface Broker {
+  readonly host: string
+  readonly port: number
+}
+
+const mechanisms = ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] as const
+
+export interface KafkaUrl {
+  readonly brokers: readonly Broker[]
+  readonly sasl: { readonly mechanism: (typeof mechanisms)[number]; readonly username: string; readonly password: string } | undefined
+  readonly tls: Tls | undefined
+  /** Those of `others` that it has. */
+  readonly parameters: ReadonlyMap<string, string>
+}
+
+const defaultPort = 9092
+
+const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `The url of Kafka ${why}.`)
+
+export const addressOf = ({ host, port }: Broker): string => `${host.includes(':') ? `[${host}]` : host}:${port}`
+
+/** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
+export function kafkaUrl(given: unknown, others: readonly string[]): KafkaUrl {
+  if (typeof given !== 'string' || !/^\s*kafka:\/\//i.test(given)) throw invalid('must be like kafka://host:9092,other:9092')
+  const { url, parameters, tls } = readUrl('Kafka', given, { parameters: ['mechanism', ...others] })
+  // The rest of a password with ? or # would be taken for parameters, and its start for a host.
+  if (/[?#].*@/s.test(given.replace(/sslpassword=[^&]*/i, ''))) throw invalid('has ? or # before its @: in a password, write %3F and %23')
+  const [, login, hosts = ''] = /^kafka:\/\/(?:([^?]*)@)?([^?]*?)\/?(?:\?|$)/is.exec(url) ?? []
+  return { brokers: hosts.split(',').map(brokerOf), sasl: saslOf(login, parameters.get('mechanism')), tls: tls || undefined, parameters }
+}
+
+function brokerOf(text: string): Broker {
+  if (/^[^/]+\/[^/]/.test(text)) throw invalid('has a path: name topics by ?topics=one,other')
+  const [, inBrackets, name, port = defaultPort] = /^(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d{1,5}))?$/i.exec(text.trim()) ?? []
+  const host = inBrackets ?? name
+  if (host === undefined || Number(port) < 1 || Number(port) > 65_535)
+    throw invalid('must name its brokers as host:port, with commas between them')
+  return { host, port: Number(port) }
+}
+
+function saslOf(login: string | undefined, named: string | undefined): KafkaUrl['sasl'] {
+  const mechanism = mechanisms.find((each) => each === (named ?? 'plain').toUpperCase().replaceAll('_', '-'))
+  if (mechanism === undefined) throw invalid(`has a mechanism that is not known: write one of ${mechanisms.join(', ').toLowerCase()}`)
+  if (login === undefined && named === undefined) return undefined
+  const [, username, password] = /^([^:]+):(.+)$/s.exec(login ?? '') ?? []
+  if (username === undefined || password === undefined) throw invalid('needs both a user and a password: kafka://user:password@host')
+  try {
+    return { mechanism, username: decodeURIComponent(username), password: decodeURIComponent(password) }
+  } catch {
+    throw invalid('has a % in its user or password that begins no escape: write %25')
+  }
+}

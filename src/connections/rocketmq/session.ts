@@ -1,0 +1,187 @@
+/**
+ * The one way to RocketMQ: calls of its proxy, each within a time limit, with the messages of the client library.
+ * Its producer and consumer are not used: after a lost connection their timers outlive `shutdown()`.
+ *
+ * Each reader and each writer has a *session*: a name, and connections of its own, which end with it.
+ */
+import { randomUUID } from 'node:crypto'
+import { isIP } from 'node:net'
+import * as client from 'rocketmq-client-nodejs/dist/util/index.js'
+import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
+import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
+import { clientName } from '../../std/client-name.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { groupBy } from '../../std/group-by.ts'
+import { Lifetime } from '../../std/lifetime.ts'
+import { errorMessage, fieldOf } from '../../std/thrown.ts'
+import { within } from '../../std/within.ts'
+import { tlsFailure } from '../tls.ts'
+import { GrpcConnection } from './grpc.ts'
+import { type Address, type RocketmqUrl, textOf } from './url.ts'
+
+const { AddressScheme, Code, MessageType, Permission } = definition
+
+/** The status of gRPC for a call that is wrong. */
+export const invalidArgument = 3
+
+export const closed = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to RocketMQ is closed.')
+
+export interface Call<Answer> {
+  readonly method: string
+  readonly request: { serializeBinary(): Uint8Array }
+  readonly answer: { deserializeBinary(bytes: Uint8Array): Answer }
+  /** For how long the proxy may hold it, in milliseconds. */
+  readonly holdMs?: number
+}
+
+/** The queues that one broker has of a topic. */
+export interface Route {
+  readonly broker: string
+  /** Any of these reaches the broker. */
+  readonly proxies: readonly Address[]
+  readonly queues: readonly [definition.MessageQueue, ...definition.MessageQueue[]]
+}
+
+export class Session {
+  readonly life = new Lifetime(closed)
+  readonly #url: RocketmqUrl
+  readonly #timeoutMs: number
+  readonly #name = clientName()
+  /** By address: the one that takes new calls. */
+  readonly #connections = new Map<string, GrpcConnection>()
+  /** By address. Of several proxies, the one that has failed longest ago is called. */
+  readonly #failedAt = new Map<string, number>()
+
+  constructor(url: RocketmqUrl, timeoutMs: number) {
+    this.#url = url
+    this.#timeoutMs = timeoutMs
+  }
+
+  /** The caller looks at the status in the answers. */
+  async call<Answer>(proxies: readonly Address[], { method, request, answer, holdMs = 0 }: Call<Answer>): Promise<Answer[]> {
+    this.life.check()
+    const failedAt = (each: Address): number => this.#failedAt.get(textOf(each)) ?? 0
+    const address = proxies.reduce((best, each) => (failedAt(each) < failedAt(best) ? each : best))
+    const where = `RocketMQ at ${textOf(address)}`
+    const ms = this.#timeoutMs + holdMs
+    try {
+      const connection = this.#connectionTo(address)
+      const silent = (): never => {
+        connection.destroy()
+        throw new HeadraceError('engine-timeout', `${where} did not answer within ${ms} ms.`)
+      }
+      const path = `/apache.rocketmq.v2.MessagingService/${method}`
+      const calling = connection.call(path, this.#headers(ms), request.serializeBinary(), method === 'Telemetry')
+      return (await within(this.life.during(calling), ms, silent)).map((bytes) => answer.deserializeBinary(bytes))
+    } catch (error) {
+      this.#failedAt.set(textOf(address), performance.now())
+      throw this.#failure(where, error)
+    }
+  }
+
+  /** Throws 'engine-refused' for a topic that keeps no order. Asks one proxy after the other until one answers. */
+  async routes(topic: string, use: 'read' | 'write'): Promise<Route[]> {
+    const { proxies } = this.#url
+    const request = new service.QueryRouteRequest().setTopic(client.createResource(topic)).setEndpoints(endpointsOf(proxies))
+    const ask = (left: number): Promise<service.QueryRouteResponse[]> =>
+      this.call(proxies, { method: 'QueryRoute', request, answer: service.QueryRouteResponse }).catch((error: unknown) =>
+        left > 1 ? ask(left - 1) : Promise.reject(error),
+      )
+    const [answer] = await ask(proxies.length)
+    check(answer?.getStatus(), `find the topic '${topic}'`)
+    const permitted = [use === 'read' ? Permission.READ : Permission.WRITE, Permission.READ_WRITE]
+    const all = answer?.getMessageQueuesList() ?? []
+    const queues = all.filter(
+      (queue) => queue.getBroker()?.getId() === client.MASTER_BROKER_ID && permitted.includes(queue.getPermission()),
+    )
+    if (queues.length === 0) throw new HeadraceError('engine-unavailable', `RocketMQ has no queue of the topic '${topic}' to ${use} now.`)
+    if (!queues.every((queue) => queue.getAcceptMessageTypesList().includes(MessageType.FIFO)))
+      throw new HeadraceError('engine-refused', `The topic '${topic}' of RocketMQ keeps no order. Make it with -a +message.type=FIFO.`)
+    // A proxy inside a broker reaches only that broker. Where all have the same proxies, the url knows better how to reach them.
+    const differ = new Set(all.map((queue) => proxiesOf(queue).map(textOf).join())).size > 1
+    return [...groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
+      .map(([broker, own]) => ({ broker, proxies: differ ? proxiesOf(own[0]) : proxies, queues: own }))
+      .sort((a, b) => (a.broker < b.broker ? -1 : 1))
+  }
+
+  #connectionTo(address: Address): GrpcConnection {
+    const known = this.#connections.get(textOf(address))
+    if (known?.isOpen === true) return known
+    const connection = new GrpcConnection(address, this.#url.tls, () => forget())
+    const forget = this.life.atClose(() => connection.destroy())
+    this.#connections.set(textOf(address), connection)
+    return connection
+  }
+
+  #headers(ms: number): Record<string, string> {
+    const { login } = this.#url
+    const now = client.getRequestDateTime()
+    return {
+      'grpc-timeout': `${ms}m`,
+      'x-mq-protocol': 'v2',
+      'x-mq-client-id': this.#name,
+      'x-mq-request-id': randomUUID(),
+      'x-mq-date-time': now,
+      // As the client says: older proxies refuse the name of Node.js.
+      'x-mq-language': 'HTTP',
+      ...(login && {
+        authorization: `MQv2-HMAC-SHA1 Credential=${login.accessKey}, SignedHeaders=x-mq-date-time, Signature=${client.sign(login.secret, now)}`,
+      }),
+    }
+  }
+
+  #failure(where: string, error: unknown): HeadraceError {
+    if (HeadraceError.is(error)) return error
+    // A name with several addresses fails with a list.
+    const cause = fieldOf(error, 'cause') ?? error
+    const said = errorMessage(fieldOf(fieldOf(cause, 'errors'), '0') ?? cause, 300).replace(/[.\s]+$/, '')
+    const grpc = fieldOf(error, 'grpcStatus')
+    if (grpc !== undefined) {
+      const { login } = this.#url
+      const words = login === undefined ? said : said.replaceAll(login.accessKey, '***')
+      const code = grpc === invalidArgument ? 'engine-refused' : 'engine-unavailable'
+      return new HeadraceError(code, `${where} answers with gRPC status ${grpc}: ${words}.`, { details: { grpc } })
+    }
+    const hint = 'The url must name the gRPC port of a proxy, and ask for TLS if the proxy does.'
+    const ofTls = this.#url.tls === undefined ? null : tlsFailure(where, said)
+    return ofTls ?? new HeadraceError('engine-unavailable', `${where} is not reached: ${said}. ${hint}`)
+  }
+}
+
+/** Throws unless the status says that all is well. `what` is the call as errors tell of it: "read the topic 'orders'". */
+export function check(status: definition.Status | undefined, what: string): void {
+  const code = status?.getCode() ?? Code.CODE_UNSPECIFIED
+  if (code === Code.OK) return
+  const name = Object.entries(Code).find(([, value]) => value === code)?.[0] ?? `code ${code}`
+  const options = { details: { rocketmq: name } }
+  const failed = `RocketMQ could not ${what} (${name})`
+  // Its own words have the access key.
+  if (code === Code.UNAUTHORIZED)
+    throw new HeadraceError(
+      'engine-refused',
+      `${failed}. Correct the access key and secret in the url, or the rights of that key.`,
+      options,
+    )
+  // It says the same of a topic whose brokers are away, so this may pass.
+  if (code === Code.TOPIC_NOT_FOUND)
+    throw new HeadraceError(
+      'engine-unavailable',
+      `${failed}. Make it by mqadmin updateTopic, with -a +message.type=FIFO, or start its broker.`,
+      options,
+    )
+  const passes = code >= Code.INTERNAL_ERROR || [Code.TOO_MANY_REQUESTS, Code.REQUEST_TIMEOUT, Code.CODE_UNSPECIFIED].includes(code)
+  throw new HeadraceError(
+    passes ? 'engine-unavailable' : 'engine-failed',
+    `${failed}: ${status?.getMessage().slice(0, 300) ?? 'no answer'}`,
+    options,
+  )
+}
+
+function endpointsOf(proxies: readonly Address[]): definition.Endpoints {
+  const schemes: Record<number, definition.AddressScheme> = { 4: AddressScheme.IPV4, 6: AddressScheme.IPV6 }
+  return new definition.Endpoints()
+    .setScheme(schemes[isIP(proxies[0]?.host ?? '')] ?? AddressScheme.DOMAIN_NAME)
+    .setAddressesList(proxies.map(({ host, port }) => new definition.Address().setHost(host).setPort(port)))
+}
+
+const proxiesOf = (queue: definition.MessageQueue): Address[] => queue.getBroker()?.getEndpoints()?.toObject().addressesList ?? []

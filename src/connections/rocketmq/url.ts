@@ -1,0 +1,58 @@
+/** The url of RocketMQ's proxies: `rocketmq://key:secret@host:8081,other:8081?sslmode=verify-full`. */
+import { HeadraceError } from '../../std/errors.ts'
+import type { Tls } from '../tls.ts'
+import { readUrl } from '../url.ts'
+
+export interface Address {
+  readonly host: string
+  readonly port: number
+}
+
+export interface RocketmqUrl {
+  readonly proxies: readonly Address[]
+  readonly login: { readonly accessKey: string; readonly secret: string } | undefined
+  readonly tls: Tls | undefined
+  /** Those of `others` that it has. */
+  readonly parameters: ReadonlyMap<string, string>
+}
+
+const defaultPort = 8081
+
+const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `The url of RocketMQ ${why}.`)
+
+export const textOf = ({ host, port }: Address): string => `${host.includes(':') ? `[${host}]` : host}:${port}`
+
+/** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
+export function rocketmqUrl(given: unknown, others: readonly string[]): RocketmqUrl {
+  if (typeof given !== 'string' || !/^\s*rocketmq:\/\//i.test(given)) throw invalid('must be like rocketmq://host:8081,other:8081')
+  // The rest of a secret with ? or # would be taken for parameters, and its start for a host.
+  if (/[?#].*@/s.test(given.replace(/sslpassword=[^&]*/i, ''))) throw invalid('has ? or # before its @: in a secret, write %3F and %23')
+  const { url, parameters, tls } = readUrl('RocketMQ', given, { parameters: others })
+  const [, login, hosts = ''] = /^rocketmq:\/\/(?:([^?]*)@)?([^?]*?)\/?(?:\?|$)/is.exec(url) ?? []
+  return { proxies: hosts.split(',').map(addressOf), login: loginOf(login), tls: tls || undefined, parameters }
+}
+
+function addressOf(text: string): Address {
+  const [, inBrackets, name, port = defaultPort] = /^(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d{1,5}))?$/i.exec(text.trim()) ?? []
+  const host = inBrackets ?? name
+  if (host === undefined || Number(port) < 1 || Number(port) > 65_535)
+    throw invalid('must name its proxies as host:port, with commas between them, and have no path')
+  return { host, port: Number(port) }
+}
+
+function loginOf(text: string | undefined): RocketmqUrl['login'] {
+  if (text === undefined) return undefined
+  const [accessKey, secret] = (/^([^:]+):(.+)$/s.exec(text) ?? []).slice(1).map(unescaped)
+  if (accessKey === undefined || secret === undefined) throw invalid('needs both an access key and its secret: rocketmq://key:secret@host')
+  // It stands in a header, between commas.
+  if (/[^!-~]|,/.test(accessKey)) throw invalid('has an access key with a comma, a space or a character outside of ASCII')
+  return { accessKey, secret }
+}
+
+function unescaped(text: string): string {
+  try {
+    return decodeURIComponent(text)
+  } catch {
+    throw invalid('has a % in its access key or secret that begins no escape: write %25')
+  }
+}

@@ -1,0 +1,26 @@
+/** Another program, with RocketMQ's own producer and consumer: sends a command without an id, and prints its event. */
+import { Producer, SimpleConsumer } from 'rocketmq-client-nodejs'
+
+const [, , url, app] = process.argv
+const { host, username, password } = new URL(url)
+const options = {
+  endpoints: host,
+  namespace: '',
+  requestTimeout: 30_000,
+  sessionCredentials: { accessKey: username, accessSecret: password },
+  logger: { info() {}, warn() {}, error() {} },
+}
+
+const producer = new Producer({ ...options, topic: `${app}_commands` })
+await producer.startup()
+const body = Buffer.from('{"name":"ann","n":1}')
+const properties = new Map([['type', 'counter.add']])
+const { messageId } = await producer.send({ topic: `${app}_commands`, messageGroup: 'ann', properties, body })
+
+const subscriptions = new Map([[`${app}_events`, '*']])
+const consumer = new SimpleConsumer({ ...options, consumerGroup: `${app}-events`, subscriptions, awaitDuration: 5_000 })
+await consumer.startup()
+let event
+while (event === undefined) [event] = await consumer.receive(1, 10_000)
+console.log(JSON.stringify({ messageId, group: event.messageGroup, body: JSON.parse(event.body), hasId: event.properties.has('id') }))
+process.exit(0)

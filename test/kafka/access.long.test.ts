@@ -1,0 +1,146 @@
+/** Passwords, TLS, and the rights of an ordinary user. */
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { inspect } from 'node:util'
+import { afterAll, describe, expect, it } from 'vitest'
+import { pause } from '../../src/std/backoff.ts'
+import { freePort } from '../../src/testing/servers/index.ts'
+import { errorOf, heard } from '../support/apps.ts'
+import { allPublished, expectOnceInOrder, Scene, skipped, steps, useKafka } from './harness.ts'
+
+const password = 'p@ss/w?rd'
+/** Of the protocol. */
+const types = { topic: 2, transactionalId: 5 }
+const operations = { Read: 3, Write: 4, Create: 5, DescribeConfigs: 10 }
+const [literal, allow] = [3, 3]
+
+describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
+  const ports = { SASL: 0, SECURE: 0, MUTUAL: 0 }
+  let folder = ''
+  const file = (name: string): string => join(folder, name)
+  const kafka = useKafka(async () => {
+    folder = mkdtempSync(join(tmpdir(), 'headrace-kafka-'))
+    for (const name of ['broker', 'app']) {
+      const made = ['-x509', '-newkey', 'rsa:2048', '-nodes', '-subj', `/CN=${name}`, '-addext', 'subjectAltName=IP:127.0.0.1']
+      execFileSync('openssl', ['req', ...made, '-out', file(`${name}.crt`), '-keyout', file(`${name}.key`)], { stdio: 'ignore' })
+    }
+    writeFileSync(file('broker.pem'), readFileSync(file('broker.key'), 'utf8') + readFileSync(file('broker.crt'), 'utf8'))
+    for (const name of ['SASL', 'SECURE', 'MUTUAL'] as const) ports[name] = await freePort()
+    const module = (name: string): string => `org.apache.kafka.common.security.${name}LoginModule required`
+    return {
+      listeners: {
+        SASL: { protocol: 'SASL_PLAINTEXT', port: ports.SASL },
+        SECURE: { protocol: 'SASL_SSL', port: ports.SECURE },
+        MUTUAL: { protocol: 'SSL', port: ports.MUTUAL },
+      },
+      formatArgs: ['--add-scram', `SCRAM-SHA-512=[name=app,password=${password}]`],
+      settings: {
+        'authorizer.class.name': 'org.apache.kafka.metadata.authorizer.StandardAuthorizer',
+        'super.users': 'User:ANONYMOUS',
+        'listener.name.sasl.sasl.enabled.mechanisms': 'PLAIN',
+        'listener.name.sasl.plain.sasl.jaas.config': `${module('plain.Plain')} user_app="${password}";`,
+        'listener.name.sasl.plain.connections.max.reauth.ms': 2_000,
+        'listener.name.secure.sasl.enabled.mechanisms': 'SCRAM-SHA-512',
+        'listener.name.secure.scram-sha-512.sasl.jaas.config': `${module('scram.Scram')};`,
+        'listener.name.mutual.ssl.client.auth': 'required',
+        'ssl.principal.mapping.rules': 'RULE:^CN=(.*)$/$1/',
+        'ssl.keystore.type': 'PEM',
+        'ssl.keystore.location': file('broker.pem'),
+        'ssl.truststore.type': 'PEM',
+        'ssl.truststore.location': file('app.crt'),
+      },
+    }
+  })
+  afterAll(() => rmSync(folder, { recursive: true, force: true }))
+
+  const user = `app:${encodeURIComponent(password)}@`
+  const urls = {
+    plain: () => `kafka://${user}127.0.0.1:${ports.SASL}`,
+    scram: () => `kafka://${user}127.0.0.1:${ports.SECURE}?mechanism=scram-sha-512&sslrootcert=${file('broker.crt')}`,
+    certificate: () =>
+      `kafka://127.0.0.1:${ports.MUTUAL}?sslrootcert=${file('broker.crt')}&sslcert=${file('app.crt')}&sslkey=${file('app.key')}`,
+  }
+
+  type Right = readonly [keyof typeof operations, keyof typeof types, string]
+  /** As docs/kafka.md lists them. */
+  const rightsOf = ({ name, commands, events }: Scene): Right[] => [
+    ['Write', 'topic', events],
+    ['Read', 'topic', `${name}.receipts`],
+    ['Create', 'topic', `${name}.receipts`],
+    ['Write', 'transactionalId', `${name}.${events}`],
+    ['Read', 'topic', commands],
+    ['Write', 'topic', `${name}.receipts`],
+    ['DescribeConfigs', 'topic', commands],
+  ]
+
+  async function grant(rights: readonly Right[]): Promise<void> {
+    const acls = rights.map(([operation, type, resourceName]) => ({
+      ...{ resourceType: types[type], resourceName, resourcePatternType: literal },
+      ...{ principal: 'User:app', host: '*', operation: operations[operation], permissionType: allow },
+    }))
+    await kafka.producer.session.callAny((client, connection) => client.createAclsV3.api.async(connection, acls as never))
+  }
+
+  it.each(Object.keys(urls) as (keyof typeof urls)[])(
+    'with the rights on the page takes commands and publishes events: %s',
+    async (way) => {
+      const scene = await Scene.open(kafka)
+      await grant(rightsOf(scene))
+      const notices = heard('headrace:notice')
+      const app = await scene.start({ emits: true, log: { url: urls[way]() } })
+      // With PLAIN, longer than the broker lets a login last.
+      for (let from = 0; from < 100; from += 10) {
+        await scene.send(steps(from, from + 10))
+        await pause(way === 'plain' ? 500 : 0)
+      }
+      await scene.reaches(100)
+      await allPublished(app)
+      await expect.poll(async () => (await scene.published()).length).toBe(100)
+      expectOnceInOrder(await scene.published(), 100)
+      expect(notices.filter(({ message }) => !message.includes('did not answer in time'))).toEqual([])
+    },
+  )
+
+  it('is told each right that it lacks', async () => {
+    const scene = await Scene.open(kafka)
+    const rights = rightsOf(scene)
+    const start = () => scene.start({ emits: true, log: { url: urls.plain() } })
+    for (const right of rights.slice(0, 5)) {
+      expect(await errorOf(start())).toMatchObject({
+        code: 'engine-refused',
+        message: expect.stringMatching(`'${right[2]}'.*Grant .*${right[0]}`),
+      })
+      await grant([right])
+    }
+    const notices = heard('headrace:notice')
+    const app = await start()
+    await scene.send(steps(0, 1))
+    await expect
+      .poll(() => notices.map(({ message }) => message).join('\n'))
+      .toMatch(/Grant DescribeConfigs.*\n.*Grant Write on it, and on '.*receipts'/)
+    await grant(rights.slice(5))
+    await allPublished(app)
+  })
+
+  it('is told what is wrong with its url, and never its password', async () => {
+    const scene = await Scene.open(kafka)
+    const cases: [url: string, said: RegExp][] = [
+      [urls.plain().replace('app:', 'app:wrong-secret'), /refuses the user or the password, by PLAIN/],
+      [urls.scram().replace('app:', 'app:wrong-secret'), /refuses the user or the password, by SCRAM-SHA-512/],
+      [urls.scram().replace('mechanism=scram-sha-512&', ''), /does not take the mechanism PLAIN.*SCRAM-SHA-512/],
+      [`kafka://${user}127.0.0.1:${kafka.server.port}`, /asks for no user at this port/],
+      [urls.plain().replace(user, ''), /may ask for .*a user and a password/],
+      [urls.scram().replace(/&.*/, ''), /may ask for TLS/],
+      [urls.scram().replace(/&.*/, '&sslmode=require'), /certificate that is not trusted here/],
+      [`${urls.plain()}?sslmode=require`, /no encrypted connections/],
+      [urls.certificate().replace(/&.*/, ''), /refuses the TLS handshake/],
+    ]
+    for (const [url, said] of cases) {
+      const error = await errorOf(scene.start({ log: { url } }))
+      expect.soft(error.message).toMatch(said)
+      expect(inspect(error, { depth: 9, showHidden: true })).not.toMatch(/wrong-secret|p@ss|p%40ss/)
+    }
+  })
+})

@@ -1,0 +1,216 @@
+/** What the tests of Kafka share: a broker for each file, an app with topics of its own for each test, and `kcat` as the other program. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
+import { afterAll, beforeAll, beforeEach, expect } from 'vitest'
+import { z } from 'zod'
+import { type KafkaLogOptions, kafkaLog } from '../../src/entries/kafka.ts'
+import { postgres } from '../../src/entries/postgres.ts'
+import { sqlite } from '../../src/entries/sqlite.ts'
+import { type App, type AppOptions, accept, command, defineApp } from '../../src/index.ts'
+import { type PlainMessage, PlainProducer } from '../../src/testing/kafka-producer.ts'
+import { programPath } from '../../src/testing/servers/binaries.ts'
+import { kafkaMissing, programMissing, type Server, startKafka } from '../../src/testing/servers/index.ts'
+import { type KafkaServerOptions, kafkaArtifacts } from '../../src/testing/servers/kafka.ts'
+import { onPostgres } from '../cli/databases.ts'
+import { afterTest, rowsOf, temporaryFolder } from '../support/apps.ts'
+import { brokerSkipped } from '../support/java-brokers.ts'
+import { newDatabase } from '../support/shared-servers.ts'
+
+export const skipped = await brokerSkipped(kafkaMissing() ?? programMissing('kcat'), kafkaArtifacts)
+
+export interface Kafka {
+  readonly server: Server
+  readonly producer: PlainProducer
+}
+
+/** A broker for the tests of a `describe`. */
+export function useKafka(options: () => Promise<KafkaServerOptions> = async () => ({})): Kafka {
+  const kafka = {} as { server: Server; producer: PlainProducer }
+  beforeAll(async () => {
+    kafka.server = await startKafka(await options())
+    kafka.producer = await PlainProducer.open(kafka.server.url)
+  })
+  beforeEach(({ onTestFailed }) => onTestFailed(() => console.error(kafka.server.log().slice(-4_000))))
+  afterAll(async () => {
+    kafka.producer?.close()
+    await kafka.server?.kill()
+    await kafka.server?.stop()
+  })
+  return kafka
+}
+
+export interface Step {
+  readonly key: string
+  readonly n: number
+}
+
+/** Steps `from` to `to - 1` over some keys, each with its number as its id. */
+export function steps(from: number, to: number, keys = 7): PlainMessage[] {
+  return Array.from({ length: to - from }, (_, index) => {
+    const step: Step = { key: `k${(from + index) % keys}`, n: from + index }
+    return { key: step.key, headers: { type: 'step', id: `s${step.n}` }, body: JSON.stringify(step) }
+  })
+}
+
+/** Each number below `count` is there once, and those of a key rise. */
+export function expectOnceInOrder(found: readonly Step[], count: number): void {
+  const last = new Map<string, number>()
+  const wrong = found.filter(({ key, n }) => {
+    const before = last.get(key) ?? -1
+    last.set(key, n)
+    return n <= before || n >= count
+  })
+  expect({ count: found.length, wrong: wrong.slice(0, 5) }).toEqual({ count, wrong: [] })
+}
+
+export const stepTable = (engine: string): string =>
+  `create table if not exists step (line ${engine === 'sqlite' ? 'integer' : 'serial'} primary key, id text not null, key text not null, n integer not null)`
+
+export interface Settings extends AppOptions {
+  readonly log?: Partial<KafkaLogOptions>
+  /** Each step emits itself to `events`. */
+  readonly emits?: boolean
+  /** Asked by the schema, which waits for it. */
+  readonly check?: (step: Step) => Promise<void>
+  /** Each batch waits for it. */
+  readonly saving?: () => Promise<void>
+}
+
+let scenes = 0
+
+/** The topics and the database of one test. */
+export class Scene {
+  readonly name = `app-${process.pid}-${++scenes}`
+  readonly commands = `${this.name}.commands`
+  readonly events = `${this.name}.done`
+  readonly dataDir = temporaryFolder()
+  readonly kafka: Kafka
+  readonly database: string | null
+
+  static async open(kafka: Kafka, { home = 'sqlite', partitions = 3, eventSettings = {} } = {}): Promise<Scene> {
+    const scene = new Scene(kafka, home === 'sqlite' ? null : await newDatabase('postgres'))
+    await kafka.producer.makeTopic(scene.commands, partitions)
+    await kafka.producer.makeTopic(scene.events, partitions, eventSettings)
+    if (scene.database !== null) {
+      const participant = await postgres('book', { url: scene.database, schema: stepTable('postgres') }).connect()
+      await participant.migrate()
+      await participant.close()
+    }
+    return scene
+  }
+
+  private constructor(kafka: Kafka, database: string | null) {
+    this.kafka = kafka
+    this.database = database
+  }
+
+  async start({ log, emits = false, check, saving, ...options }: Settings = {}): Promise<App> {
+    const book = this.database === null ? sqlite('book', { schema: stepTable('sqlite') }) : postgres('book', { url: this.database })
+    const plain = z.object({ key: z.string(), n: z.number(), padding: z.number().optional() })
+    const validate = async (given: unknown) => {
+      await check?.(given as Step)
+      return plain['~standard'].validate(given)
+    }
+    const step = command('step', {
+      input: check === undefined ? plain : { '~standard': { ...plain['~standard'], validate } },
+      key: ({ key }) => key,
+      databases: { book },
+      retries: 2,
+      timeoutMs: 30_000,
+      load: async () => null,
+      decide: (_, { key, n, padding = 0 }) => {
+        return accept(n, { emit: emits ? [{ topic: this.events, message: { key, n, padding: 'x'.repeat(padding) } }] : [] })
+      },
+      async save(_, accepted, databases) {
+        await saving?.()
+        await databases.book.insertMany(
+          'step',
+          accepted.map(({ id, input: { key, n } }) => ({ id, key, n })),
+        )
+      },
+    })
+    const app = defineApp({
+      name: this.name,
+      commands: [step],
+      dataDir: this.dataDir,
+      queue: kafkaLog({ url: this.kafka.server.url, ...log }),
+      ...(emits && { events: { topics: { [this.events]: {} } } }),
+      ...options,
+    })
+    afterTest(() => app.stop())
+    await app.start()
+    return app
+  }
+
+  async send(messages: readonly PlainMessage[]): Promise<void> {
+    for (let at = 0; at < messages.length; at += 2_000) await this.kafka.producer.send(this.commands, messages.slice(at, at + 2_000))
+  }
+
+  async ask<Row>(text: string): Promise<Row[]> {
+    return this.database === null
+      ? rowsOf<Row>(join(this.dataDir, 'book.sqlite'), text)
+      : ((await onPostgres(this.database, text)) as Row[])
+  }
+
+  applied(): Promise<(Step & { readonly id: string })[]> {
+    return this.ask('select id, key, n from step order by line')
+  }
+
+  async count(): Promise<number> {
+    return Number((await this.ask<{ n: number }>('select count(*) as n from step'))[0]?.n)
+  }
+
+  /** Waits for so many rows. */
+  async reaches(count: number): Promise<void> {
+    await expect.poll(() => this.count(), { timeout: 150_000 }).toBeGreaterThanOrEqual(count)
+  }
+
+  /** The events as `kcat` reads them, partition by partition. */
+  async published(isolation = 'read_committed'): Promise<Step[]> {
+    const text = await kcat(this.kafka.server, [
+      '-C',
+      '-e',
+      '-q',
+      '-t',
+      this.events,
+      '-X',
+      `isolation.level=${isolation}`,
+      '-X',
+      'fetch.wait.max.ms=20',
+    ])
+    return text.split('\n').flatMap((line) => (line === '' ? [] : [JSON.parse(line) as Step]))
+  }
+}
+
+/** Waits until home has no event left. A failure shows what holds them up. */
+export async function allPublished(app: App): Promise<void> {
+  const left = async (): Promise<string> => {
+    const { events } = (await app.status()).counts
+    const troubles = events === 0 ? [] : await app.link.operations.troubles?.()
+    return `${events} ${troubles?.find(({ check }) => check === 'events')?.found ?? 'left'}`
+  }
+  await expect.poll(left, { timeout: 150_000, interval: 100 }).toBe('0 left')
+}
+
+export const setAside = async (app: App) => (await app.link.operations.deadEvents?.({ after: 0, limit: 100 })) ?? []
+
+export const logVitals = async (app: App) => (await app.link.operations.vitals?.())?.owner?.log
+
+export function spawnKcat(server: Server, args: readonly string[]) {
+  const child = spawn(programPath('kcat'), ['-b', `127.0.0.1:${server.port}`, ...args])
+  afterTest(() => child.kill('SIGKILL'))
+  return child
+}
+
+/** What it prints. Throws when it fails. */
+export async function kcat(server: Server, args: readonly string[], input: string | Buffer = ''): Promise<string> {
+  const child = spawnKcat(server, args)
+  const [out, errors]: [Buffer[], Buffer[]] = [[], []]
+  child.stdout.on('data', (chunk: Buffer) => out.push(chunk))
+  child.stderr.on('data', (chunk: Buffer) => errors.push(chunk))
+  child.stdin.end(input)
+  const [code] = await once(child, 'close')
+  if (code !== 0) throw new Error(`kcat ended with ${code}: ${Buffer.concat(errors)}`)
+  return Buffer.concat(out).toString()
+}

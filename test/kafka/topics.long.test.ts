@@ -1,0 +1,178 @@
+/** Topics of commands that grow, are cut, or are made anew. */
+import { cpSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { leaderOf, describe as partitionsOf, partitionsIn } from '../../src/log/kafka/topics.ts'
+import { pause } from '../../src/std/backoff.ts'
+import { heard, next, take } from '../support/apps.ts'
+import { expectOnceInOrder, logVitals, Scene, type Settings, skipped, steps, useKafka } from './harness.ts'
+
+describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
+  const kafka = useKafka()
+
+  async function deleteBefore(topic: string, offset: number, index = 0): Promise<void> {
+    const { session } = kafka.producer
+    const partition = partitionsIn(await partitionsOf(session, [topic]), topic)[index]
+    const topics = [{ name: topic, partitions: [{ partitionIndex: index, offset: BigInt(offset) }] }]
+    await session.call(leaderOf(partition as never), (client, connection) => client.deleteRecordsV2.api.async(connection, topics, 10_000))
+  }
+
+  const grow = (name: string, count: number) =>
+    kafka.producer.session.callAny((client, connection) =>
+      client.createPartitionsV3.api.async(connection, [{ name, count, assignments: null as never }], 10_000, false),
+    )
+
+  const nextGap = async (): Promise<{ readonly message: string; readonly passGap: string }> => {
+    const { message, details } = await next('headrace:notice', (notice) => notice.details?.['code'] === 'log-gap')
+    return { message, passGap: details?.['passGap'] as string }
+  }
+
+  /** Starts the app, sees it stop reading, and stops it. */
+  async function gapAtStart(scene: Scene, settings: Settings = {}): ReturnType<typeof nextGap> {
+    const [gap, app] = await Promise.all([nextGap(), scene.start(settings)])
+    await take(app, 'step', { key: 'over http', n: -1 }, { id: 'over-http' }).outcome
+    await expect.poll(async () => (await logVitals(app))?.troubleMs).toBeGreaterThan(300)
+    await app.stop()
+    return gap
+  }
+
+  async function readUpTo(scene: Scene, count: number): Promise<void> {
+    const app = await scene.start()
+    await scene.reaches(count)
+    await app.stop()
+  }
+
+  const numbers = async (scene: Scene): Promise<number[]> => (await scene.applied()).flatMap(({ n }) => (n < 0 ? [] : [n]))
+  const to = (partition: number, from: number, end: number) => steps(from, end).map((each) => ({ ...each, partition }))
+
+  it('is read from what is left of it at the first start', async () => {
+    const scene = await Scene.open(kafka, { partitions: 1 })
+    await scene.send(steps(0, 5))
+    await deleteBefore(scene.commands, 3)
+    await readUpTo(scene, 2)
+    expect(await numbers(scene)).toEqual([3, 4])
+  })
+
+  it('is read in its new partitions when it grows', async () => {
+    const scene = await Scene.open(kafka, { partitions: 1 })
+    await scene.start()
+    await scene.send(steps(0, 10))
+    await scene.reaches(10)
+    await grow(scene.commands, 3)
+    await scene.send([...to(1, 10, 11), ...to(2, 11, 12)])
+    await scene.reaches(12)
+    expectOnceInOrder(await scene.applied(), 12)
+  })
+
+  it('may lose what was read', async () => {
+    const scene = await Scene.open(kafka, { partitions: 1 })
+    await scene.send(steps(0, 5))
+    await readUpTo(scene, 5)
+    await deleteBefore(scene.commands, 5)
+    await scene.send(steps(5, 7))
+    await readUpTo(scene, 7)
+  })
+
+  it('that has lost unread commands stops the reader with from and to, until an operator passes that one gap', async () => {
+    const scene = await Scene.open(kafka, { partitions: 1 })
+    await scene.send(steps(0, 3))
+    await readUpTo(scene, 3)
+    await scene.send(steps(3, 10))
+    await deleteBefore(scene.commands, 8)
+    const { message, passGap } = await gapAtStart(scene)
+    expect(message).toBe(
+      `Reading from Kafka has stopped. Offsets 3 to 7 of ${scene.commands}/0 were deleted before they were read. To go on without what is missing, start with passGap=${passGap} in the url.`,
+    )
+    expect((await gapAtStart(scene, { log: { passGap: 'another' } })).passGap).toBe(passGap)
+    expect(await numbers(scene)).toEqual([0, 1, 2])
+
+    const notices = heard('headrace:notice')
+    const log = { url: `${kafka.server.url}?passGap=${passGap}` }
+    const app = await scene.start({ log })
+    await expect.poll(() => numbers(scene)).toEqual([0, 1, 2, 8, 9])
+    expect(notices).toMatchObject([{ level: 'error', message: expect.stringMatching(/^Offsets 3 to 7 .* as passGap says/) }])
+    await app.stop()
+
+    await scene.send(steps(10, 12))
+    await deleteBefore(scene.commands, 11)
+    expect((await gapAtStart(scene, { log })).message).toContain('Offsets 10 to 10 ')
+  })
+
+  it('has a gap passed by the first error that named it, though other partitions were read since', async () => {
+    const scene = await Scene.open(kafka, { partitions: 2 })
+    await scene.send([...to(0, 0, 1), ...to(1, 1, 2)])
+    await readUpTo(scene, 2)
+    await scene.send(to(0, 2, 4))
+    await deleteBefore(scene.commands, 2)
+    const { passGap } = await gapAtStart(scene)
+    await scene.send(to(1, 4, 5))
+    await gapAtStart(scene)
+    await scene.start({ log: { passGap } })
+    await expect.poll(async () => (await numbers(scene)).sort(), { timeout: 15_000 }).toEqual([0, 1, 3, 4])
+  })
+
+  it('shows a gap in a partition that was empty, and in one that came while no node ran', async () => {
+    const scene = await Scene.open(kafka, { partitions: 1 })
+    const app = await scene.start()
+    await expect.poll(async () => (await logVitals(app))?.behind).toBe(0)
+    await app.stop()
+    await grow(scene.commands, 2)
+    await scene.send([...to(0, 0, 2), ...to(1, 2, 5)])
+    await Promise.all([deleteBefore(scene.commands, 1, 0), deleteBefore(scene.commands, 2, 1)])
+    const { message, passGap } = await gapAtStart(scene)
+    expect(message).toMatch(/Offsets 0 to 0 of \S+\/0 .* Offsets 0 to 1 of \S+\/1 /)
+    await scene.start({ log: { passGap } })
+    await expect.poll(async () => (await numbers(scene)).sort()).toEqual([1, 4])
+  })
+
+  it('that is made anew stops the reader, and is read from its start when that is passed', async () => {
+    const scene = await Scene.open(kafka, { partitions: 2 })
+    const app = await scene.start()
+    await scene.send([...to(0, 0, 3), ...to(1, 3, 4)])
+    await scene.reaches(4)
+    const gap = nextGap()
+    await kafka.producer.session.callAny((client, connection) =>
+      client.deleteTopicsV6.api.async(connection, [{ name: scene.commands }], 10_000),
+    )
+    await kafka.producer.makeTopic(scene.commands, 1)
+    await scene.send(to(0, 4, 10))
+    const { message, passGap } = await gap
+    expect(message).toMatch(/was made anew. Whatever the old one had in \S+\/0 from offset 3, \S+\/1 from offset 1 to its end/)
+    await pause(500)
+    await app.stop()
+    expect(await scene.count()).toBe(4)
+    const passing = await scene.start({ log: { passGap } })
+    await scene.reaches(10)
+    await passing.stop()
+    await grow(scene.commands, 2)
+    await scene.send(to(1, 10, 11))
+    await readUpTo(scene, 11)
+    expectOnceInOrder(await scene.applied(), 11)
+  })
+
+  it('that has lost its end stops the reader, also when it has grown past the position again', async () => {
+    const scenes = [await Scene.open(kafka, { partitions: 1 }), await Scene.open(kafka, { partitions: 1 })] as const
+    const folderOf = ({ commands }: Scene): string => join(kafka.server.directory, 'data', `${commands}-0`)
+    const withoutIds = (from: number, end: number) => steps(from, end).map((each) => ({ ...each, headers: { type: 'step' } }))
+    for (const scene of scenes) {
+      await scene.send(withoutIds(0, 3))
+      cpSync(folderOf(scene), join(scene.dataDir, 'older'), { recursive: true })
+      await scene.send(withoutIds(3, 6))
+      await readUpTo(scene, 6)
+    }
+    await kafka.server.kill()
+    for (const scene of scenes) {
+      rmSync(folderOf(scene), { recursive: true })
+      cpSync(join(scene.dataDir, 'older'), folderOf(scene), { recursive: true })
+    }
+    await kafka.server.restart()
+    for (const [index, scene] of scenes.entries()) {
+      const count = index === 0 ? 7 : 12
+      await scene.send(withoutIds(6, count))
+      const { message, passGap } = await gapAtStart(scene)
+      expect(message).toContain('was read up to offset 6, and has lost what it had from offset 3 on')
+      await scene.start({ log: { passGap } })
+      await expect.poll(() => numbers(scene)).toEqual([...Array(count).keys()])
+    }
+  })
+})
