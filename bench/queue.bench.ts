@@ -1,7 +1,7 @@
 /**
  * The queue against the bare client of RabbitMQ and job queues on PostgreSQL; how
  * late a message is on an idle queue; what consumers that join, keys that fail and
- * a backlog cost. `npm run bench -- queue`; `queue-more` has BullMQ, rows and settings.
+ * a backlog cost; and what `kafka` measures. `npm run bench -- queue`; `queue-more` has BullMQ, rows and settings.
  *
  * Every contender of a comparison uses one server and one process. What is
  * published is thrown away before the next contender has its turn. Consumers
@@ -9,6 +9,7 @@
  * not: what a crash takes back of an acknowledgement is delivered again.
  */
 import { bench, type Comparison, comparison, type Opening } from './harness.ts'
+import { kafkaComparisons } from './kafka/comparisons.ts'
 import type { BareSettings } from './queue/amqp.ts'
 import { backlogs } from './queue/backlog.ts'
 import type { BenchQueue } from './queue/contender.ts'
@@ -101,7 +102,7 @@ function onDatabase(verb: Verb): Comparison {
 }
 
 export default bench('queue', {
-  libraries: ['amqplib', 'pg-boss', 'graphile-worker'],
+  libraries: ['amqplib', 'pg-boss', 'graphile-worker', '@platformatic/kafka'],
   comparisons: [
     publishOnBroker(),
     consumeOnBroker(),
@@ -111,5 +112,6 @@ export default bench('queue', {
     ...joiningConsumers(),
     ...failingKeys(),
     ...backlogs(),
+    ...kafkaComparisons(),
   ],
 })

@@ -1,0 +1,91 @@
+/**
+ * Orders through Kafka against orders over HTTP and a consumer by hand; events against the client alone.
+ *
+ * One broker shares the cores with the contenders. Whatever uses the client runs in a process of its own,
+ * on Node.js 22 where this one is older. The orders of a round are published in one transaction, so that
+ * all of them wait when the clock starts, and their producer takes no core.
+ */
+import { randomUUID } from 'node:crypto'
+import { kafkaArtifacts, startKafka } from '../../src/testing/servers/kafka.ts'
+import { nodeForKafka } from '../../src/testing/servers/kafka-node.ts'
+import { javaMissing } from '../../src/testing/servers/maven.ts'
+import { endChild, forkChild, nextMessage, startNode } from '../embedded/child.ts'
+import { load } from '../embedded/load.ts'
+import { type Comparison, comparison, type Opening, shared } from '../harness.ts'
+import type { Task } from './tasks.ts'
+
+/** None, and a line that says why, where Kafka cannot run. */
+export function kafkaComparisons(): Comparison[] {
+  const missing = javaMissing(kafkaArtifacts)
+  const node = missing === null ? nodeForKafka() : null
+  if (node === null) {
+    console.error(`Kafka is not measured: ${missing ?? 'it needs Node.js 22.22 or newer'}`)
+    return []
+  }
+  const broker = shared(async () => {
+    const server = await startKafka({ isFast: true })
+    return { url: server.url, close: () => server.stop() }
+  })
+
+  const shop = shared(async (workplace) => {
+    const { url: kafka } = await broker.enter(workplace)
+    const other = await forkChild('../kafka/tasks.ts', [kafka, workplace.directory, 'bench.commands'], {}, node)
+    const { child, url } = await startNode(workplace.directory, { HEADRACE_QUEUE: kafka }, undefined, node)
+    const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID() }
+    await fetch(`${url}/commands/shop.fill`, { method: 'POST', headers, body: '{}' })
+    const close = () => Promise.all([endChild(child), endChild(other.child)]).then(() => broker.leave())
+    return { url, pid: child.pid as number, other: other.child, close }
+  })
+
+  const overHttp: Opening = async (workplace) => {
+    const { url, pid } = await shop.enter(workplace)
+    const seconds = workplace.quick ? 1 : 4
+    return { run: () => load({ url, pid, route: '/commands/order.buy', connections: 256, seconds }), close: () => shop.leave() }
+  }
+
+  const throughKafka: Opening = async (workplace) => {
+    const { url, other } = await shop.enter(workplace)
+    return { run: () => ask(other, { name: 'throughHeadrace', count: workplace.quick ? 5_000 : 100_000, url }), close: () => shop.leave() }
+  }
+
+  const alone =
+    (name: Task['name'], count: number): Opening =>
+    async (workplace) => {
+      const { url } = await broker.enter(workplace)
+      const { child } = await forkChild('../kafka/tasks.ts', [url, workplace.directory, name.toLowerCase()], {}, node)
+      return {
+        run: () => ask(child, { name, count: workplace.quick ? count / 10 : count, url }),
+        close: () => endChild(child).then(() => broker.leave()),
+      }
+    }
+
+  return [
+    comparison({
+      unit: 'orders/s',
+      rounds: 7,
+      contenders: { kafka: throughKafka, http: overHttp, hand: alone('byHand', 8_000) },
+      figures: [
+        { name: 'Kafka, orders', of: 'kafka' },
+        { name: 'Kafka, orders over HTTP beside it, 256 connections', of: 'http' },
+        { name: 'Kafka, a consumer by hand', of: 'hand' },
+        { name: 'Kafka, orders over those by HTTP, 256 connections', ratio: ['kafka', 'http'], goal: { atLeast: 0.7 } },
+        { name: 'Kafka, orders over a consumer by hand, one transaction a message', ratio: ['kafka', 'hand'], goal: { atLeast: 10 } },
+      ],
+    }),
+    comparison({
+      unit: 'events/s',
+      rounds: 7,
+      contenders: { headrace: alone('relay', 100_000), bare: alone('bareClient', 100_000), outbox: alone('outbox', 100_000) },
+      figures: [
+        { name: 'Kafka, events out', of: 'headrace' },
+        { name: 'Kafka, events out over the bare client, in transactions', ratio: ['headrace', 'bare'], goal: { atLeast: 0.8 } },
+        { name: 'Kafka, events out over the same client with an outbox by hand', ratio: ['headrace', 'outbox'] },
+      ],
+    }),
+  ]
+}
+
+function ask(child: Parameters<typeof endChild>[0], task: Task): Promise<number> {
+  child.send(task)
+  return nextMessage<number>(child)
+}

@@ -1,0 +1,177 @@
+/** A process of the Kafka bench, with a topic of its own. It answers each task with its rate a second. */
+import { randomUUID } from 'node:crypto'
+import { on } from 'node:events'
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { Consumer, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka'
+import { accept, command, defineApp } from 'headrace'
+import { kafkaLog } from 'headrace/kafka'
+import { z } from 'zod'
+import { PlainProducer } from '../../src/testing/kafka-producer.ts'
+import { freePort } from '../../src/testing/servers/index.ts'
+import { type Order, openByHand } from '../embedded/by-hand.ts'
+import { buyerOf } from '../embedded/shop.ts'
+import { inLanes, perSecond } from '../harness.ts'
+
+export interface Task {
+  readonly name: keyof typeof tasks
+  readonly count: number
+  /** Of the node, where one takes part. */
+  readonly url: string
+}
+
+const [kafka = '', directory = '', topic = ''] = process.argv.slice(2)
+const bootstrapBrokers = [new URL(kafka).host]
+/** As the relay has them. */
+const pageEvents = 1_000
+
+function once<T>(make: () => T): () => T {
+  let made: T | undefined
+  return () => (made ??= make())
+}
+
+const writer = once(() => kafkaLog({ url: kafka, timeoutMs: 60_000 }))
+
+/** Returns the id of the last one. They have one key, and so one partition. */
+async function publishOrders(count: number): Promise<string> {
+  const run = randomUUID().slice(0, 8)
+  const orders = Array.from({ length: count }, (_, index) => ({
+    key: 'hot',
+    id: `${run}-${index}`,
+    headers: { type: 'order.buy' },
+    body: JSON.stringify({ sku: 'hot', buyer: buyerOf(index), quantity: 1 }),
+  }))
+  const own = await writer().writer({ app: 'other', topic })
+  await own.publish(orders, '')
+  await own.close()
+  return `${run}-${count - 1}`
+}
+
+async function throughHeadrace({ count, url }: Task): Promise<number> {
+  const applied = async (id: string): Promise<void> => {
+    while (!(await (await fetch(`${url}/outcomes/order.buy/${id}`)).text()).includes('"committed"')) await pause(20)
+  }
+  // As the load over HTTP does: V8 has forgotten what it had compiled.
+  await applied(await publishOrders(count / 4))
+  const last = await publishOrders(count)
+  return perSecond(count, () => applied(last))
+}
+
+const consumed = once(async () => {
+  const consumer = new Consumer({ clientId: 'hand', groupId: 'hand', bootstrapBrokers, deserializers: stringDeserializers })
+  const stream = await consumer.consume({ topics: [topic], mode: 'earliest', autocommit: 1_000, maxWaitTime: 500 })
+  return { messages: stream[Symbol.asyncIterator](), floor: openByHand(directory) }
+})
+
+/** The id in the table of outcomes makes a message harmless that comes again, so offsets are committed only now and then. */
+async function byHand({ count }: Task): Promise<number> {
+  await publishOrders(count + 1)
+  const { messages, floor } = await consumed()
+  const one = async (): Promise<void> => {
+    const { value, headers } = (await messages.next()).value as { value: string; headers: Map<string, string> }
+    floor.apply([{ ...(JSON.parse(value) as Order), id: headers.get('id') as string }])
+  }
+  await one()
+  return perSecond(count, () => inLanes(count, 1, one))
+}
+
+const eventOf = (index: number) => ({
+  key: buyerOf(index),
+  message: { order: `order-${index}`, sku: 'hot', buyer: buyerOf(index), quantity: 1 },
+})
+
+/** Events gather in home while their log is away. The next start publishes them, and forgets them. */
+async function relay({ count }: Task): Promise<number> {
+  const emit = command('emit', {
+    input: z.int(),
+    key: () => 'all',
+    run: async ({ input }) =>
+      accept(null, { emit: Array.from({ length: 100 }, (_, index) => ({ topic, ...eventOf(input * 100 + index) })) }),
+  })
+  const appOn = (url: string) =>
+    defineApp({ name: 'bench', dataDir: directory, commands: [emit], events: { topics: { [topic]: {} }, queue: kafkaLog({ url }) } })
+  const filling = appOn(`kafka://127.0.0.1:${await freePort()}`)
+  await filling.start()
+  await inLanes(count / 100, 16, (index) => filling.submit(emit, index))
+  await filling.stop()
+  const app = appOn(kafka)
+  await app.start()
+  const left = async (): Promise<number> => (await app.status()).counts.events
+  const rate = await perSecond(await left(), async () => {
+    while ((await left()) > 0) await pause(10)
+  })
+  await app.stop()
+  return rate
+}
+
+// By default it sleeps a second whenever the last transaction has not ended yet.
+const producer = once(
+  () =>
+    new Producer({
+      clientId: 'bare',
+      bootstrapBrokers,
+      serializers: stringSerializers,
+      idempotent: true,
+      transactionalId: topic,
+      retries: 1_000,
+      retryDelay: 2,
+    }),
+)
+
+interface Row {
+  readonly key: string
+  readonly id: string
+  readonly value: string
+}
+
+function rowsOf(count: number): Row[] {
+  return Array.from({ length: count }, (_, index) => {
+    const { key, message } = eventOf(index)
+    return { key, id: randomUUID().slice(0, 24), value: JSON.stringify(message) }
+  })
+}
+
+/** One transaction, with a note of how far it has come. */
+async function publishPage(rows: readonly Row[], note: number): Promise<void> {
+  const messages = rows.map(({ key, id, value }) => ({ topic, key, value, headers: { id } }))
+  const transaction = await producer().beginTransaction()
+  await transaction.send({ messages: [...messages, { topic: `${topic}.notes`, key: topic, value: `${note}` }], acks: -1 })
+  await transaction.commit()
+}
+
+/** Its events come from memory, and it has nothing to forget. */
+function bareClient({ count }: Task): Promise<number> {
+  const rows = rowsOf(count)
+  return perSecond(count, async () => {
+    for (let at = 0; at < count; at += pageEvents) await publishPage(rows.slice(at, at + pageEvents), at)
+  })
+}
+
+/** The same from a table, whose rows are deleted when they are published. */
+async function outbox({ count }: Task): Promise<number> {
+  const database = new DatabaseSync(join(directory, `${randomUUID()}.sqlite`))
+  database.exec('pragma journal_mode = wal; pragma synchronous = full; create table outbox (n integer primary key, key, id, value); begin')
+  const insert = database.prepare('insert into outbox (key, id, value) values (?, ?, ?)')
+  for (const { key, id, value } of rowsOf(count)) insert.run(key, id, value)
+  database.exec('commit')
+  const page = database.prepare('select key, id, value from outbox order by n limit ?')
+  const forget = database.prepare('delete from outbox where n <= ?')
+  const rate = await perSecond(count, async () => {
+    for (let at = 0; at < count; at += pageEvents) {
+      await publishPage(page.all(pageEvents) as Row[], at)
+      forget.run(at + pageEvents)
+    }
+  })
+  database.close()
+  return rate
+}
+
+const tasks = { throughHeadrace, byHand, relay, bareClient, outbox }
+
+const admin = await PlainProducer.open(kafka)
+await admin.makeTopic(topic, 8)
+await admin.makeTopic(`${topic}.notes`, 1)
+admin.close()
+process.send?.('ready')
+for await (const [task] of on(process, 'message') as AsyncIterable<[Task]>) process.send?.(await tasks[task.name](task))
