@@ -47,8 +47,3 @@ export interface Balancer {
   /** Resolves when a program that was started here ends by itself; never for one that was running. */
   readonly failure: Promise<Error>
 }
-
-/** host:port, with an IPv6 address in brackets. */
-export function addressOf({ host, port }: Endpoint): string {
-  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
-}

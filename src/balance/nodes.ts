@@ -13,7 +13,8 @@ import { askAdmin } from '../admin/ask.ts'
 import type { NodeStatus } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { isLoopback } from '../std/loopback.ts'
-import { addressOf, type Endpoint } from './contract.ts'
+import { addressOf } from '../std/address.ts'
+import type { Endpoint } from './contract.ts'
 import { errorMessage, fieldOf } from '../std/thrown.ts'
 
 /** Longest wait for the list, in milliseconds. */

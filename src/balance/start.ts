@@ -12,7 +12,8 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import { addressOf, type Algorithm, type Balancer, type Endpoint, type Shape, type Target } from './contract.ts'
+import { addressOf } from '../std/address.ts'
+import type { Algorithm, Balancer, Endpoint, Shape, Target } from './contract.ts'
 import { type ListedNode, type Listing, Nodes } from './nodes.ts'
 
 /** Between two looks at the list of the nodes, in milliseconds. */

@@ -1,5 +1,6 @@
 /** Asks nodes whether they take requests, since nginx only notices those that refuse or hang. */
-import { addressOf, type Target } from '../contract.ts'
+import { addressOf } from '../../std/address.ts'
+import type { Target } from '../contract.ts'
 
 /** Longest wait for an answer, in milliseconds. */
 const answerTimeoutMs = 1_000

@@ -2,15 +2,14 @@
 import { unescape as decoded } from 'node:querystring'
 import type { ConnectionOptions } from 'node:tls'
 import { HeadraceError } from '../../std/errors.ts'
+import { type Address, addressIn, addressOf } from '../../std/address.ts'
 import { serverName, tlsOptions } from '../tls.ts'
 import { readUrl } from '../url.ts'
 
 const defaultPort = 2379
 const membersMax = 16
 
-export interface Member {
-  readonly host: string
-  readonly port: number
+export interface Member extends Address {
   /** As the url has it, with its port. */
   readonly address: string
   /** For `tls.connect`; null for plain text. */
@@ -35,12 +34,11 @@ export function parseUrl(given: unknown): Cluster {
   const { url, tls } = readUrl('etcd', given, { parameters: [] })
   const [, login, addresses = ''] = /^etcd:\/\/(?:(.*)@)?(.*?)\/?$/is.exec(url) ?? []
   const members = addresses.split(',').map((written): Member => {
-    const [, name, digits] = /^([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i.exec(written) ?? []
-    const port = Number(digits ?? defaultPort)
-    if (name === undefined || port < 1 || port > 65_535) throw invalid('has a member that is not a host and a port, or has a path')
-    const host = name.replace(/^\[|\]$/g, '')
+    const found = addressIn(written, defaultPort)
+    if (found === null) throw invalid('has a member that is not a host and a port, or has a path')
+    const { host, port } = found
     const secure = tls ? tlsOptions('etcd', tls, { host, port, ...serverName(host), ALPNProtocols: ['h2'] }) : null
-    return { host, port, address: `${name}:${port}`, tls: secure }
+    return { host, port, address: addressOf(found), tls: secure }
   })
   if (members.length > membersMax) throw invalid(`has more than ${membersMax} members`)
   if (login === undefined) return { members, account: null }

@@ -16,7 +16,8 @@ import { within } from '../../std/within.ts'
 import { tlsOptions } from '../tls.ts'
 import { type Client, loadClient } from './client.ts'
 import { type Attempt, failureOf, refusalOf } from './errors.ts'
-import { addressOf, type Broker, type KafkaUrl } from './url.ts'
+import { addressOf } from '../../std/address.ts'
+import type { Broker, KafkaUrl } from './url.ts'
 
 /** For how long a broker that has failed is asked last, in milliseconds. */
 const shunMs = 30_000

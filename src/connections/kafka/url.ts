@@ -1,12 +1,10 @@
 /** The url of a Kafka cluster: `kafka://user:password@host:9092,other:9092?mechanism=scram-sha-512&sslmode=verify-full`. */
 import { HeadraceError } from '../../std/errors.ts'
+import { type Address, addressIn } from '../../std/address.ts'
 import type { Tls } from '../tls.ts'
 import { readUrl } from '../url.ts'
 
-export interface Broker {
-  readonly host: string
-  readonly port: number
-}
+export type Broker = Address
 
 const mechanisms = ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'] as const
 
@@ -22,8 +20,6 @@ const defaultPort = 9092
 
 const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `The url of Kafka ${why}.`)
 
-export const addressOf = ({ host, port }: Broker): string => `${host.includes(':') ? `[${host}]` : host}:${port}`
-
 /** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
 export function kafkaUrl(given: unknown, others: readonly string[]): KafkaUrl {
   if (typeof given !== 'string' || !/^\s*kafka:\/\//i.test(given)) throw invalid('must be like kafka://host:9092,other:9092')
@@ -36,11 +32,9 @@ export function kafkaUrl(given: unknown, others: readonly string[]): KafkaUrl {
 
 function brokerOf(text: string): Broker {
   if (/^[^/]+\/[^/]/.test(text)) throw invalid('has a path: name topics by ?topics=one,other')
-  const [, inBrackets, name, port = defaultPort] = /^(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d{1,5}))?$/i.exec(text.trim()) ?? []
-  const host = inBrackets ?? name
-  if (host === undefined || Number(port) < 1 || Number(port) > 65_535)
-    throw invalid('must name its brokers as host:port, with commas between them')
-  return { host, port: Number(port) }
+  const broker = addressIn(text.trim(), defaultPort)
+  if (broker === null) throw invalid('must name its brokers as host:port, with commas between them')
+  return broker
 }
 
 function saslOf(login: string | undefined, named: string | undefined): KafkaUrl['sasl'] {

@@ -10,7 +10,7 @@ import { connect as connectTcp, type Socket } from 'node:net'
 import { unescape as decoded } from 'node:querystring'
 import { connect as connectTls } from 'node:tls'
 import { serverName, type Tls, tlsOptions } from '../tls.ts'
-import { type Address, textOf } from './url.ts'
+import { type Address, addressOf } from '../../std/address.ts'
 
 /** Before each message: whether it is compressed, and its length. */
 const prefixBytes = 5
@@ -30,7 +30,7 @@ export class GrpcConnection {
     this.#socket = socket
     // Calls hear of errors by themselves.
     socket.on('error', () => undefined).once('close', ended)
-    const origin = `${tls === undefined ? 'http' : 'https'}://${textOf(address)}`
+    const origin = `${tls === undefined ? 'http' : 'https'}://${addressOf(address)}`
     this.#session = connectHttp2(origin, { createConnection: () => socket }).on('error', () => undefined)
   }
 

@@ -17,7 +17,8 @@ import { errorMessage, fieldOf } from '../../std/thrown.ts'
 import { within } from '../../std/within.ts'
 import { tlsFailure } from '../tls.ts'
 import { GrpcConnection } from './grpc.ts'
-import { type Address, type RocketmqUrl, textOf } from './url.ts'
+import { type Address, addressOf } from '../../std/address.ts'
+import type { RocketmqUrl } from './url.ts'
 
 const { AddressScheme, Code, MessageType, Permission } = definition
 
@@ -60,9 +61,9 @@ export class Session {
   /** The caller looks at the status in the answers. */
   async call<Answer>(proxies: readonly Address[], { method, request, answer, holdMs = 0 }: Call<Answer>): Promise<Answer[]> {
     this.life.check()
-    const failedAt = (each: Address): number => this.#failedAt.get(textOf(each)) ?? 0
+    const failedAt = (each: Address): number => this.#failedAt.get(addressOf(each)) ?? 0
     const address = proxies.reduce((best, each) => (failedAt(each) < failedAt(best) ? each : best))
-    const where = `RocketMQ at ${textOf(address)}`
+    const where = `RocketMQ at ${addressOf(address)}`
     const ms = this.#timeoutMs + holdMs
     try {
       const connection = this.#connectionTo(address)
@@ -74,7 +75,7 @@ export class Session {
       const calling = connection.call(path, this.#headers(ms), request.serializeBinary(), method === 'Telemetry')
       return (await within(this.life.during(calling), ms, silent)).map((bytes) => answer.deserializeBinary(bytes))
     } catch (error) {
-      this.#failedAt.set(textOf(address), performance.now())
+      this.#failedAt.set(addressOf(address), performance.now())
       throw this.#failure(where, error)
     }
   }
@@ -98,18 +99,18 @@ export class Session {
     if (!queues.every((queue) => queue.getAcceptMessageTypesList().includes(MessageType.FIFO)))
       throw new HeadraceError('engine-refused', `The topic '${topic}' of RocketMQ keeps no order. Make it with -a +message.type=FIFO.`)
     // A proxy inside a broker reaches only that broker. Where all have the same proxies, the url knows better how to reach them.
-    const differ = new Set(all.map((queue) => proxiesOf(queue).map(textOf).join())).size > 1
+    const differ = new Set(all.map((queue) => proxiesOf(queue).map(addressOf).join())).size > 1
     return [...groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
       .map(([broker, own]) => ({ broker, proxies: differ ? proxiesOf(own[0]) : proxies, queues: own }))
       .sort((a, b) => (a.broker < b.broker ? -1 : 1))
   }
 
   #connectionTo(address: Address): GrpcConnection {
-    const known = this.#connections.get(textOf(address))
+    const known = this.#connections.get(addressOf(address))
     if (known?.isOpen === true) return known
     const connection = new GrpcConnection(address, this.#url.tls, () => forget())
     const forget = this.life.atClose(() => connection.destroy())
-    this.#connections.set(textOf(address), connection)
+    this.#connections.set(addressOf(address), connection)
     return connection
   }
 

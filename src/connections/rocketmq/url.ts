@@ -1,12 +1,8 @@
 /** The url of RocketMQ's proxies: `rocketmq://key:secret@host:8081,other:8081?sslmode=verify-full`. */
 import { HeadraceError } from '../../std/errors.ts'
+import { type Address, addressIn } from '../../std/address.ts'
 import type { Tls } from '../tls.ts'
 import { readUrl } from '../url.ts'
-
-export interface Address {
-  readonly host: string
-  readonly port: number
-}
 
 export interface RocketmqUrl {
   readonly proxies: readonly Address[]
@@ -20,8 +16,6 @@ const defaultPort = 8081
 
 const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `The url of RocketMQ ${why}.`)
 
-export const textOf = ({ host, port }: Address): string => `${host.includes(':') ? `[${host}]` : host}:${port}`
-
 /** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
 export function rocketmqUrl(given: unknown, others: readonly string[]): RocketmqUrl {
   if (typeof given !== 'string' || !/^\s*rocketmq:\/\//i.test(given)) throw invalid('must be like rocketmq://host:8081,other:8081')
@@ -29,15 +23,13 @@ export function rocketmqUrl(given: unknown, others: readonly string[]): Rocketmq
   if (/[?#].*@/s.test(given.replace(/sslpassword=[^&]*/i, ''))) throw invalid('has ? or # before its @: in a secret, write %3F and %23')
   const { url, parameters, tls } = readUrl('RocketMQ', given, { parameters: others })
   const [, login, hosts = ''] = /^rocketmq:\/\/(?:([^?]*)@)?([^?]*?)\/?(?:\?|$)/is.exec(url) ?? []
-  return { proxies: hosts.split(',').map(addressOf), login: loginOf(login), tls: tls || undefined, parameters }
+  return { proxies: hosts.split(',').map(proxyOf), login: loginOf(login), tls: tls || undefined, parameters }
 }
 
-function addressOf(text: string): Address {
-  const [, inBrackets, name, port = defaultPort] = /^(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d{1,5}))?$/i.exec(text.trim()) ?? []
-  const host = inBrackets ?? name
-  if (host === undefined || Number(port) < 1 || Number(port) > 65_535)
-    throw invalid('must name its proxies as host:port, with commas between them, and have no path')
-  return { host, port: Number(port) }
+function proxyOf(text: string): Address {
+  const proxy = addressIn(text.trim(), defaultPort)
+  if (proxy === null) throw invalid('must name its proxies as host:port, with commas between them, and have no path')
+  return proxy
 }
 
 function loginOf(text: string | undefined): RocketmqUrl['login'] {

@@ -6,7 +6,7 @@
  */
 import { closed, type Session } from '../../connections/kafka/cluster.ts'
 import { codes } from '../../connections/kafka/errors.ts'
-import { addressOf } from '../../connections/kafka/url.ts'
+import { addressOf } from '../../std/address.ts'
 import { pause } from '../../std/backoff.ts'
 import { detach } from '../../std/detach.ts'
 import { tell } from '../../std/diagnostics.ts'
