@@ -1,16 +1,18 @@
-# Alerts for apps of Headrace: see production.md, "Alerts". Needs Prometheus 2.42 or
-# newer, which scrapes every node at least each 15 seconds.
+# Alerts for Headrace apps: see production.md, "Alerts". They need Prometheus 2.42 or
+# newer, scraping every node at least every 15 seconds.
 #
-# An app is told from others by `job` and its name. Keep the rules in one group and in
-# this order: a symptom stays silent while an alert above it, for its cause, is pending
-# or firing. A lesser alert silences only what it explains, never a whole critical one.
-# `for` outlasts one scrape, so that a restart or a change of the owner
-# rings nothing; `keep_firing_for` keeps such a change from ending an alert.
+# An app is identified by `job` and its name. Keep the rules in one group and in this
+# order: the alert for a symptom is suppressed while the alert for its cause, higher in
+# the file, is pending or firing. A less severe alert suppresses only the conditions
+# that it explains, never a whole critical alert.
+#
+# `for` is longer than one scrape interval, so a restart or a change of owner fires no
+# alert. `keep_firing_for` prevents such a change from resolving an alert.
 groups:
   - name: headrace
     interval: 5s
     rules:
-      # The app and the node of each target. A target keeps them while it cannot tell.
+      # The app and the node of each target. A target keeps these labels while it cannot report them.
       - record: headrace:node
         expr: |
           topk by (job, instance) (1, max by (job, instance, app_name, node_name) (headrace_info))
@@ -20,7 +22,7 @@ groups:
       - record: headrace:owner
         expr: headrace:node and on (job, instance) headrace_owner == 1
 
-      # 1 while some node of the app reaches an owner, else 0; also for an hour after its last target has gone.
+      # 1 while some node of the app reaches an owner, else 0. Stays 0 for an hour after the app's last target is removed.
       - record: headrace:app_has_owner
         expr: |
           max by (job, app_name) (headrace_has_owner * on (job, instance) group_left (app_name) headrace:node)
@@ -29,7 +31,7 @@ groups:
       - record: headrace:storage_trouble
         expr: (headrace_storage_trouble == 1) * on (job, instance) group_left (app_name, node_name) headrace:node
 
-      # Only the owner tells the next four. While there is none, they stay as they were.
+      # Only the owner reports the next four values. While there is no owner, they keep their last value.
       - record: headrace:dead_letters
         expr: |
           max by (job, app_name) (headrace_dead_letters * on (job, instance) group_left (app_name) headrace:owner)
@@ -60,7 +62,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "A disk of {{ $labels.app_name }} is full, and its commands are refused."
-          action: "Make room on the disk of the database that headrace doctor --url names; the app then goes on by itself."
+          action: "Free disk space for the database that headrace doctor --url reports, and the app will resume automatically."
 
       - alert: HeadraceDatabaseConnections
         expr: |
@@ -72,7 +74,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "A database of {{ $labels.app_name }} has no connections left."
-          action: "End the idle sessions of the program that has most of them, or raise max_connections."
+          action: "Close the idle sessions of the program that has the most sessions, or raise max_connections."
 
       - alert: HeadraceDatabaseLocked
         expr: max by (job, app_name) (headrace:storage_trouble{trouble="locked"})
@@ -81,9 +83,9 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Another program has locked a database of {{ $labels.app_name }}."
-          action: "End the program or the transaction that holds the lock (headrace doctor --url); the app then goes on by itself."
+          action: "Terminate the program or transaction that holds the lock (see headrace doctor --url), and the app will resume automatically."
 
-      # A node that alone hears nothing from home is cut off: HeadraceNodeDown tells that.
+      # If only one node gets no response from home, that node is cut off. HeadraceNodeDown covers that case.
       - alert: HeadraceDatabaseAway
         expr: |
           (
@@ -96,10 +98,10 @@ groups:
         keep_firing_for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "A database of {{ $labels.app_name }} does not answer, or takes no writes."
-          action: "Look at the server that headrace doctor --url names, its disk and the way to it; the app goes on when it is back."
+          summary: "A database of {{ $labels.app_name }} does not respond, or does not accept writes."
+          action: "Check the server that headrace doctor --url reports, including its disk and network; the app resumes when the server is back."
 
-      # The commit of a home in files holds the owner's thread: then only the edge answers.
+      # When home is in SQLite files, a commit blocks the owner's thread, and only the edge responds.
       - alert: HeadraceDiskSlow
         expr: |
           max by (job, app_name) (
@@ -113,7 +115,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Commits of {{ $labels.app_name }} are slow, or hang."
-          action: "Look at the disk of the database (iostat -x 1) and at its synchronous replicas, and stop what competes for it."
+          action: "Check the database's disk (iostat -x 1) and its synchronous replicas, and stop other work that competes for the disk."
 
       - alert: HeadraceNoOwner
         expr: |
@@ -124,10 +126,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No node of {{ $labels.app_name }} applies commands."
-          action: "Read in the log of a node why its owner does not start, mend that, and start the node again."
+          action: "Check a node's log to see why its owner does not start, fix the cause, and restart the node."
 
-      # In turn: the others miss it; Prometheus reaches others, and not this one; it answers,
-      # and does not reach the owner that others have; its target has never got through a start.
+      # The four conditions, in order:
+      # 1. The other nodes get no heartbeat from this node.
+      # 2. Prometheus reaches other nodes, but not this node.
+      # 3. This node responds, but cannot reach the owner that other nodes reach.
+      # 4. The target has never completed a startup.
       - alert: HeadraceNodeDown
         expr: |
           max by (job, app_name, node_name) (
@@ -145,7 +150,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The node {{ $labels.node_name }} is dead, frozen or cut off, or cannot start its app."
-          action: "Read the end of its log, mend what that names and start it again; if it is gone for good, remove its target from Prometheus."
+          action: "Fix the problem shown at the end of the node's log and restart the node, or remove its target from Prometheus if the node is permanently gone."
 
       - alert: HeadraceHttpConnections
         expr: |
@@ -156,7 +161,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A node of {{ $labels.app_name }} has no HTTP connections left, and closes new ones."
-          action: "Find the client that holds them (ss -tn), or raise --connections-max, or add a node."
+          action: "Find the client that holds the connections (ss -tn), raise --connections-max, or add a node."
 
       - alert: HeadraceRowHeld
         expr: |
@@ -168,8 +173,8 @@ groups:
         annotations:
           summary: >-
             Commands of {{ $labels.app_name }} wait for another transaction
-            {{- range printf "topk(1, headrace_held_row_age_seconds{table!=''} and on (job, instance) headrace:node{job=%q, app_name=%q})" $labels.job $labels.app_name | query }}, which holds a row of {{ .Labels.table }}{{ end }}.
-          action: "End the transaction that headrace doctor --url names; the commands then go on by themselves."
+            {{- range printf "topk(1, headrace_held_row_age_seconds{table!=''} and on (job, instance) headrace:node{job=%q, app_name=%q})" $labels.job $labels.app_name | query }}, which has locked a row of {{ .Labels.table }}{{ end }}.
+          action: "Terminate the transaction that headrace doctor --url reports, and the commands will resume automatically."
 
       - alert: HeadraceDeadLetters
         expr: headrace:dead_letters > 0
@@ -177,15 +182,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.app_name }} has dead letters: {{ $value }}."
-          action: "Read their errors with headrace dlq ls, mend the cause, then redrive or drop them."
+          action: "Read the errors with headrace dlq ls, fix the cause, then redrive or drop the dead letters."
 
       - alert: HeadraceDeadEvents
         expr: headrace:dead_events > 0
         keep_firing_for: 30s
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.app_name }} has events or messages of a log that are set aside: {{ $value }}."
-          action: "Read the reasons with headrace dlq ls --events, mend the cause, then redrive or drop them."
+          summary: "{{ $labels.app_name }} has dead events or dead log messages: {{ $value }}."
+          action: "Read the reasons with headrace dlq ls --events, fix the cause, then redrive or drop them."
 
       - alert: HeadraceDeadMessages
         expr: headrace:dead_messages > 0
@@ -193,9 +198,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The group {{ $labels.group }} of the topic {{ $labels.topic }} has dead letters."
-          action: "Read their errors with headrace queue peek --dead, mend the consumer, then redrive or purge them."
+          action: "Read the errors with headrace queue peek --dead, fix the consumer, then redrive or purge the dead letters."
 
-      # The consumer of the topic of commands is the owner, which has its own alerts.
+      # The consumer of the command topic is the owner, which has its own alerts.
       - alert: HeadraceTopicUnread
         expr: |
           headrace:unread_messages > 0
@@ -204,16 +209,16 @@ groups:
         keep_firing_for: 30s
         labels: { severity: warning }
         annotations:
-          summary: "Messages of the topic {{ $labels.topic }} wait, and the group {{ $labels.group }} has no consumer."
-          action: "Start a consumer of that group, or pause the group with headrace queue pause if it may wait."
+          summary: "Messages of the topic {{ $labels.topic }} are waiting, and the group {{ $labels.group }} has no consumer."
+          action: "Start a consumer of that group, or pause the group with headrace queue pause if the messages can wait."
 
       - alert: HeadraceLogUnread
         expr: max by (job, app_name) (headrace_log_trouble_seconds * on (job, instance) group_left (app_name) headrace:owner) > 30
         keep_firing_for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "Commands of {{ $labels.app_name }} wait in Kafka or RocketMQ, and are not read."
-          action: "See the cause with headrace doctor --url, and remove it before the retention of the topic deletes commands."
+          summary: "Commands of {{ $labels.app_name }} are waiting in Kafka or RocketMQ and are not being read."
+          action: "Find the cause with headrace doctor --url, and fix it before the topic's retention deletes commands."
 
       - alert: HeadraceEventsWait
         expr: max by (job, app_name) (headrace_waiting_events * on (job, instance) group_left (app_name) headrace:owner) > 10000
@@ -222,9 +227,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Events of {{ $labels.app_name }} pile up in home."
-          action: "Look at the queue that they go to; none is lost, and they go out when it takes them."
+          action: "Check the queue that the events are published to; no event is lost, and publishing resumes when the queue accepts events again."
 
-      # The owner judges, by the share and by its forecast. A new owner needs half an hour for a forecast.
+      # The owner decides this from the current usage and its forecast. A new owner needs half an hour for a forecast.
       - alert: HeadraceLimitNear
         expr: |
           max by (job, app_name, limit) ((headrace_limit_near == 1) * on (job, instance) group_left (app_name) headrace:owner)
@@ -234,7 +239,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.app_name }} is running out of {{ $labels.limit }}."
-          action: "See with headrace doctor --url how much is left and what to change, before commands are refused."
+          action: "Run headrace doctor --url to see how much is left and what to change, before commands are refused."
 
       - alert: HeadraceTransactionsInDoubt
         expr: |
@@ -243,10 +248,10 @@ groups:
         keep_firing_for: 30s
         labels: { severity: warning }
         annotations:
-          summary: "Transactions of {{ $labels.app_name }} are in doubt, and hold their rows."
-          action: "See with headrace tx ls which database they wait for, and bring it back."
+          summary: "Transactions of {{ $labels.app_name }} are in doubt and keep their rows locked."
+          action: "Run headrace tx ls to see which database the transactions are waiting for, and make that database available again."
 
-      # Apps for which an alert above tells why no command gets through.
+      # Apps for which an alert above explains why no command gets through.
       - record: headrace:explained
         expr: |
           max by (job, app_name) (ALERTS{alertname=~
@@ -261,9 +266,9 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "No node of {{ $labels.app_name }} is ready."
-          action: "Ask /readyz of a node for the reason, and remove it."
+          action: "Request /readyz on a node to see the cause, and fix it."
 
-      # The tenant is no label: the alert would begin anew whenever another one sends more.
+      # The tenant is not a label, because the alert would reset whenever another tenant became the busiest.
       - alert: HeadraceFlood
         expr: |
           max by (job, app_name) (
@@ -276,9 +281,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: >-
-            More commands come to {{ $labels.app_name }} than it takes
+            The app {{ $labels.app_name }} receives more commands than it can accept
             {{- range printf "topk(1, sum by (tenant) (headrace_tenant_commands_per_second and on (job, instance) headrace:node{job=%q, app_name=%q}))" $labels.job $labels.app_name | query }}, most of them from the tenant {{ .Labels.tenant }}{{ end }}.
-          action: "Ask that tenant to slow down, or limit it with the option rates of the app."
+          action: "Ask that tenant to slow down, or limit it with the app's rates option."
 
       - alert: HeadraceRateLimited
         expr: |
@@ -292,10 +297,12 @@ groups:
           summary: >-
             A rate limit of {{ $labels.app_name }} refuses commands
             {{- range printf "topk(1, headrace_tenant_commands_per_second{answer='refused'} > 0 and on (job, instance) headrace:node{job=%q, app_name=%q})" $labels.job $labels.app_name | query }}, most of them from the tenant {{ .Labels.tenant }}{{ end }}.
-          action: "Ask that tenant to slow down, or raise its limit in the option rates of the app."
+          action: "Ask that tenant to slow down, or raise its limit in the app's rates option."
 
-      # In turn: a batch does not end; a node that has an owner goes on answering with errors;
-      # commands wait, and not for a flood, nor only behind dead letters or held rows.
+      # The three conditions, in order:
+      # 1. A batch does not finish.
+      # 2. A node that has an owner keeps responding with errors.
+      # 3. Commands are waiting, and the cause is not a flood, nor only dead letters or locked rows.
       - alert: HeadraceNoOutcomes
         expr: |
           max by (job, app_name) (
@@ -313,4 +320,4 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Commands of {{ $labels.app_name }} get no outcome."
-          action: "Run headrace doctor --url against a node, which names what they wait for."
+          action: "Run headrace doctor --url against a node to see what the commands are waiting for."

@@ -291,9 +291,9 @@ describe.skipIf(missing !== null)(`the rules${because(missing)}`, () => {
         { expr: firing, eval_time: `${end + 60}s`, exp_samples: [] },
       ],
       alert_rule_test: [
-        said('HeadraceFlood', 'flood', 'More commands come to flood than it takes, most of them from the tenant greedy.'),
+        said('HeadraceFlood', 'flood', 'The app flood receives more commands than it can accept, most of them from the tenant greedy.'),
         said('HeadraceRateLimited', 'limited', 'A rate limit of limited refuses commands, most of them from the tenant greedy.', 'info'),
-        said('HeadraceRowHeld', 'held', 'Commands of held wait for another transaction, which holds a row of stock.'),
+        said('HeadraceRowHeld', 'held', 'Commands of held wait for another transaction, which has locked a row of stock.'),
       ],
     })
 

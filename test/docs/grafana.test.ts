@@ -58,7 +58,7 @@ test('every metric of the dashboard is at /metrics, with the labels by which it 
 const why = serverMissing('prometheus')
 
 test.skipIf(why !== null)(`the dashboard says no while a node is dead, and only then${because(why)}`, () => {
-  const expr = panels.find(({ title }) => title === 'Takes commands')?.targets[0]?.expr.replaceAll('$instance', '.*')
+  const expr = panels.find(({ title }) => title === 'Accepts commands')?.targets[0]?.expr.replaceAll('$instance', '.*')
   // A value for each minute: b is dead in the second, and not ready in the fourth; at last Prometheus knows of no node.
   const series = {
     'up{job="shop",instance="a"}': '1 1 1 1 1 stale',
