@@ -25,7 +25,7 @@ const tokenLengthMin = 16
 const foreignFields = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via', 'origin', 'sec-fetch-site']
 
 const unwritten = 'Nobody can use /admin, since the node could not write its key'
-const unwrittenRemedy = 'Start it with XDG_STATE_HOME set to a folder of its user, or with an admin token.'
+const unwrittenRemedy = 'Start the node with an admin token, or with XDG_STATE_HOME set to a directory that its user owns.'
 const keyless = `${unwritten}. ${unwrittenRemedy}`
 
 /** Refuses with 'admin-refused' on all routes of the instance, before a body is read. Throws 'option-invalid'. */
@@ -69,7 +69,7 @@ function byKey(fastify: FastifyInstance): Check {
   })
   return (request) => {
     if (!isFromHere(request))
-      return 'This node has no admin token, so it answers only on its own machine: at localhost or a loopback address, without a proxy or a browser. Call it there, or start it with an admin token and send that.'
+      return 'This node has no admin token, so it accepts admin requests only from its own machine: at localhost or a loopback address, and not through a proxy or a browser. Send the request from that machine, or start the node with an admin token and send the token.'
     // Not a file that was there before: that key may have gone to whoever had the port meanwhile.
     const found = [...written.keys()].map((listener) => ({ listener, key: validAdminKey(listener) }))
     if (found.some(({ key }) => sends(request, key))) return null

@@ -82,7 +82,7 @@ export class Nodes {
     this.#tellers = nodes.map((node) => `http://${addressOf(node.check ?? node)}`)
     // Programs without HTTP are nodes too, and beside others no trouble.
     if (told.length === 0)
-      troubles.push('No node tells where it listens, so every request gets 503. Inside Fastify, the server must listen on a TCP port.')
+      troubles.push('No node reports its address, so every request gets 503. Inside Fastify, the server must listen on a TCP port.')
     const trouble = troubles.length === 0 ? null : new HeadraceError('nodes-unusable', troubles.sort().join(' '))
     return { nodes, trouble, headerBytesMax: typeof headerBytesMax === 'number' ? headerBytesMax : undefined }
   }
@@ -94,16 +94,17 @@ export class Nodes {
   ): Promise<ListedNode | string> {
     const { protocol, pathname } = new URL(url)
     if ((operationsUrl === undefined || ownServer === true ? null : pathname) !== routes)
-      return `its server has other routes than ${this.#source}`
-    if (protocol !== 'http:') return 'the balancer speaks HTTP without TLS to nodes'
+      return `its routes differ from the routes of ${this.#source}`
+    if (protocol !== 'http:') return 'the balancer connects to nodes only over HTTP without TLS'
     const place = await this.#placeOf(url)
-    if (place === null) return 'its host is not known'
+    if (place === null) return 'its host name cannot be resolved'
     if (operationsUrl === undefined) return { name, url, state, ...place }
     const check = operationsUrl === null ? null : await this.#placeOf(operationsUrl)
     // The loopback address of another machine would lead to this one.
     if (check === null || (isLoopback(check.host) && !isOwn(place.host)))
-      return `it cannot be checked from here. Give ${ownServer === true ? 'it --operations-host and --admin-token' : 'its plugin operations: { port, host, token }'}`
-    if (isLoopback(place.host) && !isOwn(check.host)) return "only its own machine reaches it. Let its server listen with host: '0.0.0.0'"
+      return `its health check is not reachable from this machine. Give ${ownServer === true ? 'it --operations-host and --admin-token' : 'its plugin operations: { port, host, token }'}`
+    if (isLoopback(place.host) && !isOwn(check.host))
+      return "it is reachable only from its own machine. Make its server listen with host: '0.0.0.0'"
     return { name, url, state, ...place, check }
   }
 
@@ -152,18 +153,18 @@ export class Nodes {
     } catch (error) {
       throw new HeadraceError(
         'nodes-unreachable',
-        `No node tells the others: ${url} does not answer (${errorMessage(fieldOf(error, 'cause') ?? error)}).`,
+        `Cannot get the list of nodes: ${url} does not respond (${errorMessage(fieldOf(error, 'cause') ?? error)}).`,
       )
     }
     if (status === 403)
       throw new HeadraceError(
         'admin-refused',
-        `${url} does not tell its nodes to strangers. Run this on its machine as its user, or start the nodes with --admin-token (inside Fastify: the token of operations), and give the same here.`,
+        `${url} refused to list its nodes without authorization. Run this command on the node's machine as the node's user. Or start the nodes with --admin-token (inside Fastify: operations.token), and pass the same token here.`,
       )
     if (!isList(document))
       throw new HeadraceError(
         'nodes-unreachable',
-        `${url}/admin/nodes answers ${status}, and no list of nodes. Is it a node of Headrace? Name its port for operators, if it has one.`,
+        `${url}/admin/nodes responded with ${status} and no list of nodes. Check that it is a Headrace node. If it has an operations port, specify that port.`,
       )
     return document
   }

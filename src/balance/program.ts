@@ -83,7 +83,7 @@ export class RunningProgram {
     this.#ended = this.#end()
     this.failure = new Promise((resolve) => {
       const tell = (): void => {
-        if (!this.#life.isOver) resolve(new HeadraceError('balancer-refused', `${name} has ended:\n${this.#output.trim()}`))
+        if (!this.#life.isOver) resolve(new HeadraceError('balancer-refused', `${name} exited:\n${this.#output.trim()}`))
       }
       this.#ended.then(tell, tell)
     })
@@ -116,7 +116,10 @@ export class RunningProgram {
     while (!(await isReady())) {
       if (this.#hasEnded) throw await this.failure
       if (performance.now() > endAt)
-        throw new HeadraceError('balancer-refused', `${this.#name} takes no requests after ${startTimeoutMs} ms:\n${this.#output.trim()}`)
+        throw new HeadraceError(
+          'balancer-refused',
+          `${this.#name} is not accepting requests after ${startTimeoutMs} ms:\n${this.#output.trim()}`,
+        )
       await pause(startLookMs)
     }
   }

@@ -112,7 +112,10 @@ async function open(options: BalanceOptions, shape: Shape, place: Endpoint | nul
     if (place !== null) return startNginx(shape, place, targets)
     if (running !== undefined && 'include' in running) return taken(adoptNginx(running.include, shape, running.config), targets)
   }
-  throw new HeadraceError('option-invalid', 'HAProxy is followed by its socket, nginx by a file that it includes.')
+  throw new HeadraceError(
+    'option-invalid',
+    'A running HAProxy is updated through its socket, and a running nginx through a file that it includes.',
+  )
 }
 
 /** A program that runs must take the nodes at once, or its owner is to hear why not. */

@@ -19,11 +19,11 @@ export async function confirmed(terminal: Terminal, { what, yes }: Question, inp
     throw new CliError(
       exitCodes.usage,
       'confirmation-missing',
-      `${what}: that cannot be taken back.`,
-      'Give --yes to do it without being asked.',
+      `${what}: this cannot be undone.`,
+      'Pass --yes to skip the confirmation prompt.',
     )
   // The question is a notice, and goes where they go; standard output keeps the result alone.
-  terminal.note(`${what}? That cannot be taken back. [y/N]`)
+  terminal.note(`${what}? This cannot be undone. [y/N]`)
   const lines = createInterface({ input })
   try {
     const line = await new Promise<string>((resolve) => lines.once('line', resolve).once('close', () => resolve('')))

@@ -13,9 +13,9 @@ export const exitCodes = Object.freeze({
 
 export const exitCodesHelp = `
 Exit codes:
-  0    done, and well
-  1    done, and not well: a verdict, a finding, a refused operation
-  2    the command line or a file that it names is not right; nothing was done
+  0    success
+  1    failure: a check failed or an operation was refused
+  2    the command line or a file that it names is invalid; nothing was done
   3    could not start, listen or connect
   130  interrupted
 `

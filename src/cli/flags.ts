@@ -11,7 +11,9 @@ export type LimitTable = Readonly<
 /** Adds a flag for every limit of a table, under a heading of its own in the help. */
 export function addLimitFlags(command: Command, heading: string, limits: LimitTable): void {
   for (const [name, { default: value, min, max, about }] of Object.entries(limits)) {
-    command.addOption(new Option(`${flagName(name)} <n>`, `${about} (${value})`).argParser(wholeNumber(min, max)).helpGroup(heading))
+    command.addOption(
+      new Option(`${flagName(name)} <n>`, `${about} (default: ${value})`).argParser(wholeNumber(min, max)).helpGroup(heading),
+    )
   }
 }
 
@@ -38,7 +40,9 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
     const value = Number(text.replace(/(?<=\d)_(?=\d)/g, ''))
     if (text.trim() === '' || !Number.isSafeInteger(value) || value < min || value > max) {
       throw new InvalidArgumentError(
-        max === Number.MAX_SAFE_INTEGER ? `It must be a whole number from ${min}.` : `It must be a whole number from ${min} to ${max}.`,
+        max === Number.MAX_SAFE_INTEGER
+          ? `It must be a whole number of at least ${min}.`
+          : `It must be a whole number from ${min} to ${max}.`,
       )
     }
     return value
@@ -48,7 +52,7 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
 export function share(text: string): number {
   const value = text.endsWith('%') ? Number(text.slice(0, -1)) / 100 : Number(text)
   if (text.trim() === '' || !(value >= 0 && value <= 1))
-    throw new InvalidArgumentError('It must be a share from 0 to 1, such as 0.1 or 10%.')
+    throw new InvalidArgumentError('It must be a fraction from 0 to 1, such as 0.1 or 10%.')
   return value
 }
 
@@ -58,7 +62,7 @@ const units: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, min
 export function lengthOfTime(text: string): number {
   const match = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/.exec(text.trim())
   const value = match === null ? Number.NaN : Math.round(Number(match[1]) * (units[match[2] ?? 's'] ?? 1000))
-  if (!Number.isSafeInteger(value)) throw new InvalidArgumentError('It must be a length of time, such as 500ms, 10s or 2m.')
+  if (!Number.isSafeInteger(value)) throw new InvalidArgumentError('It must be a duration, such as 500ms, 10s or 2m.')
   return value
 }
 

@@ -56,7 +56,7 @@ export async function homeFile(data: string): Promise<string> {
       exitCodes.usage,
       'data-ambiguous',
       `${data} has the data of several apps: ${[home, ...others].join(', ')}.`,
-      'Name the file of one of them instead of the folder.',
+      'Specify one of these files instead of the directory.',
     )
   requireReadableData(data)
   const journal = await journalAlone(data)
@@ -66,13 +66,13 @@ export async function homeFile(data: string): Promise<string> {
       exitCodes.usage,
       'data-missing',
       `${data} has the journal of an earlier version, and no home yet.`,
-      'Start the app once: that takes the journal over. To keep the data as it is now, copy the directory while no node runs.',
+      'Start the app once to import the journal. To keep the data as it is now, copy the directory while no node runs.',
     )
   throw new CliError(
     exitCodes.usage,
     'data-missing',
     `No database in ${data} is the home of an app.`,
-    'Name the SQLite file that the app has as home, or its folder. A home in PostgreSQL is backed up with its database.',
+    "Specify the SQLite file that is the app's home, or its directory. A home in PostgreSQL is backed up with its database.",
   )
 }
 

@@ -35,7 +35,7 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
     const locks = found.slice(0, flags.max)
     for (const lock of locks) terminal.document(lock)
     if (locks.length === 0) {
-      terminal.print('No lock is held or waited for.')
+      terminal.print('No lock is held or has waiters.')
       return exitCodes.ok
     }
     const heading = ['key', 'kind', 'holder', 'token', 'lease ends in', 'waiting'].map((name) => terminal.style('dim', name))
@@ -44,8 +44,8 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
     terminal.print()
     terminal.print(
       found.length > locks.length
-        ? `${counted(locks.length, 'lock')}, and more: raise --max.`
-        : `${counted(locks.length, 'lock')}. headrace lock show <key> tells more.`,
+        ? `${counted(locks.length, 'lock')} shown. Raise --max to see more.`
+        : `${counted(locks.length, 'lock')}. headrace lock show <key> shows the details.`,
     )
     return exitCodes.ok
   })
@@ -94,7 +94,7 @@ export function breakOne(terminal: Terminal, flags: BreakFlags, key: string): Pr
     const left = await findLock(engine, key)
     terminal.document({ key, broken, from, now: left })
     terminal.print(`Broken: ${counted(broken, 'lease')} of ${JSON.stringify(key)}, token ${from.map(({ token }) => token).join(', ')}.`)
-    terminal.print('The holder stops when it hears of it; until then only the guard in the database stops what it writes.')
+    terminal.print('The holder stops when it is notified. Until then, only the guard in the database stops its writes.')
     if (left !== null) {
       terminal.print()
       print(terminal, left)
@@ -136,9 +136,9 @@ function unheld(key: string, id: string | undefined): CliError {
     exitCodes.failed,
     'lock-unknown',
     id === undefined
-      ? `Nobody holds the lock ${JSON.stringify(key)}, or waits for it.`
+      ? `The lock ${JSON.stringify(key)} has no holders and no waiters.`
       : `The lock ${JSON.stringify(key)} is not held by ${JSON.stringify(id)}.`,
-    'headrace lock ls shows those that are held; headrace lock show <key> their holders.',
+    "headrace lock ls lists the held locks, and headrace lock show <key> lists a lock's holders.",
   )
 }
 
@@ -154,7 +154,7 @@ async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise
       exitCodes.failed,
       'locks-missing',
       `There are no locks in the schema ${schema} of this database: none was ever taken there.`,
-      'Another database, or another schema: --schema.',
+      'Check the database in --url, or specify another schema with --schema.',
     )
   } finally {
     await engine.close()

@@ -27,23 +27,23 @@ import { createTerminal, outliveReaders, withTimes } from './terminal.ts'
 
 const help = `
 Examples:
-  headrace demo flash-sale --kill 3      see what it is for
-  headrace new shop                      a small project that runs
+  headrace demo flash-sale --kill 3      see what Headrace does
+  headrace new shop                      create a small working project
   headrace start app.ts                  serve an app on http://127.0.0.1:8080
-  headrace run worker.ts                 any program in TypeScript
+  headrace run worker.ts                 run any TypeScript program
   headrace load post.like --input '{ post: "p", fan: "f" + i }'
   headrace balance --node http://10.0.0.5:8080   HAProxy in front of all nodes
-  headrace plan run.json --rate 5000     how many nodes that needs
-  headrace dlq ls                        commands that failed and wait for you
-  headrace backup backups/monday         copy a running app whole
-  headrace migrate app.ts                tables in PostgreSQL, MySQL and MariaDB
-  headrace tx ls app.ts                  transactions in doubt
-  headrace saga ls --url postgres://…    sagas that are parked, or go on
-  headrace lock ls --url redis://…       who holds which lock
-  headrace queue ls --url postgres://…   how deep message queues are
-  headrace doctor                        is this machine fit for it
+  headrace plan run.json --rate 5000     estimate the nodes for this rate
+  headrace dlq ls                        list commands that failed permanently
+  headrace backup backups/monday         back up a running app
+  headrace migrate app.ts                create PostgreSQL/MySQL/MariaDB tables
+  headrace tx ls app.ts                  list transactions in doubt
+  headrace saga ls --url postgres://…    list parked and running sagas
+  headrace lock ls --url redis://…       list locks and their holders
+  headrace queue ls --url postgres://…   show the depth of message queues
+  headrace doctor                        check that this machine can run a node
 
-headrace <command> --help tells more about one of them.
+Run headrace <command> --help for the details of a command.
 ${exitCodesHelp}`
 
 outliveReaders()
@@ -56,7 +56,7 @@ const program = new Command()
   )
   .version(version, '-V, --version', 'print the version')
   .helpOption('-h, --help', 'show this help')
-  .option('--json', 'JSON on standard output, words on standard error')
+  .option('--json', 'print JSON to stdout and human-readable text to stderr')
   .addHelpText('after', help)
   .exitOverride()
   .configureOutput({ outputError: () => {} })

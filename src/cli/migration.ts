@@ -129,7 +129,9 @@ async function print(
 }
 
 const skippedWords = (engine: string): string =>
-  engine === 'sqlite' ? 'SQLite: left out, the app makes its tables when it starts' : `${engine}: left out, it needs no tables of Headrace`
+  engine === 'sqlite'
+    ? 'SQLite: skipped, because the app creates its tables at startup'
+    : `${engine}: skipped, because it needs no Headrace tables`
 
 const countOf = (findings: readonly Finding[], level: FindingLevel): number => findings.filter((each) => each.level === level).length
 
@@ -146,7 +148,7 @@ function show(terminal: Terminal, { name, engine, address, migrated, moved, erro
   const lines: { level: FindingLevel; check: string; found: string; remedy?: string | undefined }[] = []
   for (const found of moved) lines.push({ level: 'ok', check: 'move', found })
   if (error !== null) lines.push({ level: 'error', check: migrated === null ? 'check' : 'migrate', found: error.message })
-  else if (migrated === true) lines.push({ level: 'ok', check: 'migrate', found: 'The tables are there and up to date.' })
+  else if (migrated === true) lines.push({ level: 'ok', check: 'migrate', found: 'The tables exist and are up to date.' })
   for (const finding of findings) lines.push({ level: finding.level, check: finding.name, found: finding.message, remedy: finding.remedy })
   const rows = table(lines.map(({ level, check, found }) => [terminal.style(...marks[level]), check, found]))
   lines.forEach(({ remedy }, index) => {
@@ -156,8 +158,8 @@ function show(terminal: Terminal, { name, engine, address, migrated, moved, erro
 }
 
 function summary(terminal: Terminal, databases: number, errors: number, warnings: number): string {
-  if (databases === 0) return 'There is no database on a server here: nothing to do.'
+  if (databases === 0) return 'No database is on a server, so there is nothing to do.'
   if (errors > 0) return terminal.style('red', [counted(errors, 'error'), counted(warnings, 'warning')].join(', '))
   if (warnings > 0) return terminal.style('yellow', counted(warnings, 'warning'))
-  return terminal.style('green', 'All well.')
+  return terminal.style('green', 'No problems found.')
 }

@@ -42,7 +42,7 @@ export interface GivenDatabases {
 export function urlOption(): Option {
   return new Option(
     '--url <name=url>',
-    "a database by its name, such as stock=postgres://… or stock=env:VARIABLE; goes before the app's own of that name",
+    "a database's name and URL, such as stock=postgres://… or stock=env:VARIABLE; overrides the app's database of that name",
   ).argParser(gathered)
 }
 
@@ -71,13 +71,18 @@ export async function givenDatabases(
   ofLogs?: Pick<DatabaseFlags, 'prefix'>,
 ): Promise<GivenDatabases> {
   if (file === undefined && urls.length === 0)
-    throw new CliError(exitCodes.usage, 'usage', 'Which databases?', 'Name the file of an app, or give --url NAME=postgres://… for each.')
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      'No databases were specified.',
+      'Pass an app file, or --url NAME=postgres://… for each database.',
+    )
   if (file !== undefined && URL.canParse(file) && file.includes('://'))
     throw new CliError(
       exitCodes.usage,
       'usage',
-      'A url stands where the file of an app is expected.',
-      'Give it with its name: --url stock=postgres://…',
+      'Expected an app file, but got a URL.',
+      "Pass the URL with the database's name: --url stock=postgres://…",
     )
   const { app, handles, logs } = file === undefined ? { app: null, handles: [], logs: [] } : await handlesOf(file)
   const logsByName = new Map(logs.map((log) => [log.name, log]))
@@ -108,8 +113,8 @@ export function chosenOf(participants: readonly ParticipantHandle[], only: reado
     throw new CliError(
       exitCodes.usage,
       'usage',
-      `There is no database '${unknown}' on a server here.`,
-      known.length === 0 ? 'There are none at all.' : `There are ${known.join(', ')}.`,
+      `There is no server database named '${unknown}'.`,
+      known.length === 0 ? 'There are no server databases at all.' : `The server databases are: ${known.join(', ')}.`,
     )
   return participants.filter(({ name }) => only.includes(name))
 }
@@ -132,7 +137,7 @@ async function handlesOf(file: string): Promise<Pick<GivenDatabases, 'app' | 'lo
     exitCodes.usage,
     'app-missing',
     `${file} exports no app and no database.`,
-    'End it with: export default defineApp({ … }), or export what postgres(…) and mysql(…) gave.',
+    'Add export default defineApp({ … }), or export the databases that postgres(…) and mysql(…) return.',
   )
 }
 
@@ -143,8 +148,8 @@ function splitUrl(given: string): { readonly name: string; readonly url: string 
     throw new CliError(
       exitCodes.usage,
       'usage',
-      '--url needs the name of the database in front.',
-      'Give it as the app does: --url stock=postgres://user:password@host:port/database',
+      "--url needs the database's name before the URL.",
+      'Use the same name as the app: --url stock=postgres://user:password@host:port/database',
     )
   return { name, url: fromEnvironment(name, given.slice(place + 1)) }
 }
@@ -163,8 +168,8 @@ async function handleOf(name: string, url: string, kept: object): Promise<Partic
     throw new CliError(
       exitCodes.usage,
       'usage',
-      `The url of '${name}' is none of a database on a server.`,
-      'It begins with postgres:// or mysql:// (mariadb:// is the same).',
+      `The url of '${name}' is not the URL of a database server.`,
+      'It must begin with postgres:// or mysql:// (mariadb:// is the same).',
     )
   const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...kept }
   if (engine === 'mysql') return (await loaded('mysql2', () => import('../entries/mysql.ts'))).mysql(name, options)

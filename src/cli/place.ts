@@ -36,11 +36,11 @@ export function placeOf<Engine extends PlaceEngine>(
   what: string,
   engines: readonly Engine[],
 ): { readonly engine: Engine; readonly url: string; readonly file: string } {
-  const hint = `Give --url with ${engines.map((engine) => examples[engine]).join(', ')}.`
-  if (url === undefined) throw new CliError(exitCodes.usage, 'usage', `Where are the ${what}?`, hint)
+  const hint = `Pass --url with ${engines.map((engine) => examples[engine]).join(', ')}.`
+  if (url === undefined) throw new CliError(exitCodes.usage, 'usage', `The location of the ${what} was not specified.`, hint)
   const scheme = /^([a-z][a-z0-9+.-]+):/i.exec(url)?.[1]?.toLowerCase() ?? 'sqlite'
   const engine = engines.find((each) => each === schemes[scheme as keyof typeof schemes])
-  if (engine === undefined) throw new CliError(exitCodes.usage, 'usage', `There are no ${what} on ${scheme}:.`, hint)
+  if (engine === undefined) throw new CliError(exitCodes.usage, 'usage', `The URL scheme '${scheme}:' is not supported for ${what}.`, hint)
   return { engine, url, file: engine === 'sqlite' ? fileOf(url) : '' }
 }
 
@@ -49,7 +49,7 @@ function fileOf(url: string): string {
   try {
     return fileURLToPath(url)
   } catch (error) {
-    throw new CliError(exitCodes.usage, 'usage', `'${url}' names no file: ${errorMessage(error)}.`, 'Give its path.')
+    throw new CliError(exitCodes.usage, 'usage', `'${url}' is not a valid file URL: ${errorMessage(error)}.`, "Pass the file's path.")
   }
 }
 
@@ -61,8 +61,8 @@ export async function requireTables(file: string, names: readonly string[], what
   const missing = new CliError(
     exitCodes.usage,
     'file-missing',
-    `There is no file of ${what} '${file}'.`,
-    `Give the file that ${maker} was given.`,
+    `The file '${file}' does not exist or has no tables for ${what}.`,
+    `Specify the file that your program passes to ${maker}.`,
   )
   requireReadable(file)
   if (!existsSync(file)) throw missing

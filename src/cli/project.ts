@@ -54,12 +54,12 @@ export function make(terminal: Terminal, { database, install }: ProjectFlags, gi
         exitCodes.unavailable,
         'install-failed',
         `npm install failed: ${failure}`,
-        `The project is made. Run npm install in ${folder} again.`,
+        `The project was created. Run npm install in ${folder} again.`,
       )
   }
 
   terminal.document({ name, folder, database, installed: install, files: [...files.keys(), ...(packed === null ? [] : [packed])].sort() })
-  terminal.print(`${terminal.style('bold', name)} is made. Next:`)
+  terminal.print(`${terminal.style('bold', name)} was created. Next:`)
   terminal.print()
   const way = relative('.', folder)
   const steps = [
@@ -120,13 +120,13 @@ function packageOf(name: string, database: ProjectFlags['database'], own: Own, p
 
 function claim(folder: string): void {
   const refused = (why: string): CliError =>
-    new CliError(exitCodes.usage, 'usage', `${folder} ${why}.`, 'Name a folder that is new or empty.')
+    new CliError(exitCodes.usage, 'usage', `${folder} ${why}.`, 'Specify a new or empty directory.')
   let held: string[]
   try {
     mkdirSync(folder, { recursive: true })
     held = readdirSync(folder).filter((file) => !harmless.has(file))
   } catch (error) {
-    throw refused((error as NodeJS.ErrnoException).code === 'EEXIST' ? 'is a file' : `cannot be made (${errorMessage(error)})`)
+    throw refused((error as NodeJS.ErrnoException).code === 'EEXIST' ? 'is a file' : `cannot be created (${errorMessage(error)})`)
   }
   if (held.length > 0) throw refused(`is not empty: it has ${held[0]}`)
 }

@@ -29,21 +29,15 @@ interface Claim {
 
 /** What a release costs, in lines that fit a terminal. */
 const warning = [
-  'The next home knows no id of the lost one: every earlier id applies again.',
-  'A command that is sent again is applied twice, so stop retries and replays',
-  'before the app starts. Commands that waited in the lost home are not applied.',
+  "The next home has none of the lost home's ids, so it treats every id as new.",
+  'A resent command is applied twice, so stop retries and replays before the app',
+  'starts. Commands that were waiting in the lost home are not applied.',
 ]
 
 /** Resolves with the exit code. */
 export async function release(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
   const { app, participants } = await givenDatabases(file, flags.url)
-  if (app === null)
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
-      'Whose databases? --release needs the file of the app.',
-      'headrace migrate app.ts --release',
-    )
+  if (app === null) throw new CliError(exitCodes.usage, 'usage', '--release needs the app file.', 'headrace migrate app.ts --release')
   const gid = claimOf(app.name)
   const opened: Participant[] = []
   try {
@@ -54,13 +48,13 @@ export async function release(terminal: Terminal, flags: ReleaseFlags, file: str
       throw new CliError(
         exitCodes.failed,
         'release-refused',
-        `${left.participant.name} holds ${left.prepared} prepared transactions of ${left.owner}, which nobody would end any more.`,
+        `${left.participant.name} holds ${left.prepared} prepared transactions of ${left.owner}, which would never be resolved after a release.`,
         'Resolve them first: headrace tx ls.',
       )
     const owned = claims.filter(({ owner }) => owner !== null)
     const names = owned.map(({ participant, owner }) => `${participant.name} (of ${owner})`).join(', ')
     if (owned.length > 0) {
-      const what = `Let any home of ${app.name} take ${names}: the one they belong to must be gone for good, or never be started again`
+      const what = `Let any home of ${app.name} take over ${names} (the current home must be permanently lost, or never be started again)`
       for (const line of warning) terminal.note(line)
       if (!(await confirmed(terminal, { what, yes: flags.yes }))) return exitCodes.failed
     }

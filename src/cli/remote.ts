@@ -67,12 +67,16 @@ async function replyOf(
 function reasonOf(error: unknown): string {
   if (fieldOf(error, 'name') === 'TimeoutError') return `no answer in ${replyTimeoutMs / 1000} s`
   const code = textFieldOf(fieldOf(error, 'cause'), 'code')
-  return code === 'ECONNREFUSED' ? 'nothing listens there' : code === 'ENOTFOUND' ? 'the name is not known' : networkReasonOf(error)
+  return code === 'ECONNREFUSED'
+    ? 'nothing listens there'
+    : code === 'ENOTFOUND'
+      ? 'the host name cannot be resolved'
+      : networkReasonOf(error)
 }
 
 /** What to do when a request has failed with this error. */
 export function unreachableHint(error: unknown): string {
-  return certificateTimeRemedy(networkReasonOf(error)) ?? 'Start the node (headrace start app.ts), or name its address: --url http://…'
+  return certificateTimeRemedy(networkReasonOf(error)) ?? 'Start the node (headrace start app.ts), or specify its address: --url http://…'
 }
 
 /** The same, with the reply as JSON; a problem document ends the command with its code and words. */
@@ -104,9 +108,9 @@ function problemError(options: RemoteOptions, path: string, status: number, docu
   const name = typeof code === 'string' ? code : `http-${status}`
   const hint =
     name === 'admin-refused'
-      ? 'Run it on the machine of the node, as the user who runs the node. Or set HEADRACE_ADMIN_TOKEN.'
+      ? "Run this command on the node's machine, as the user who runs the node. Or set HEADRACE_ADMIN_TOKEN."
       : status === 404 && path.startsWith('/admin/') && name !== 'dead-letter-unknown'
-        ? 'Name the port for operators, such as --url :9090: that of --operations-port, or inside a server of your own that of the plugin, operations: { port: 9090 }.'
+        ? 'Specify the operations port, such as --url :9090. That port is set by --operations-port or, in your own server, by the plugin option operations: { port: 9090 }.'
         : undefined
   return new CliError(
     exitCodes.failed,
@@ -122,7 +126,7 @@ export function refuseTenant(tenant: string | undefined): void {
   throw new CliError(
     exitCodes.usage,
     'usage',
-    'A client cannot name its own tenant to a node.',
-    "In place of --tenant, send what `identify` of the app knows a caller by, such as -H 'Authorization: Bearer …'.",
+    'A client cannot choose its tenant in a request to a node.',
+    "Instead of --tenant, send the credentials that the app's `identify` expects, such as -H 'Authorization: Bearer …'.",
   )
 }

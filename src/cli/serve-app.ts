@@ -67,7 +67,8 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
   const reason = await unless(failure.promise, end.first, () => String(end.first.reason))
   terminal.document({ event: 'stopping', reason: typeof reason === 'string' ? reason : reason.message })
   if (typeof reason !== 'string') noteTrouble(terminal, 'error', reason.message)
-  else if (watched === null) terminal.note(terminal.style('dim', `${reason}: finishing what is in flight; a second signal stops at once`))
+  else if (watched === null)
+    terminal.note(terminal.style('dim', `${reason}: finishing the work in flight; a second signal stops immediately`))
   const stopped = (await unless(door.close(), end.second)) !== aborted
   terminal.document({ event: 'stopped', graceful: stopped })
   if (typeof reason !== 'string') return exitCodes.failed
@@ -108,7 +109,7 @@ async function openEdges(
         cannotStart: () => {},
         failed: (error) => {
           // Of a first start the caller hears.
-          if (hasServed) log.error({}, `The edge ${index + 1} cannot be started again, and is given up: ${error.message}`)
+          if (hasServed) log.error({}, `Edge ${index + 1} cannot be restarted and stays down: ${error.message}`)
           left -= 1
           if (left === 0) failed(error)
         },
@@ -193,5 +194,5 @@ async function announce(
     for (const line of invitation(description, JSON.parse(openapi) as InputSchemas, url, operationsUrl)) terminal.print(`  ${line}`)
     terminal.print()
   }
-  terminal.print(dim(watched === null ? 'Ctrl-C stops it.' : 'A change of its files starts it again. Ctrl-C stops it.'))
+  terminal.print(dim(watched === null ? 'Ctrl-C stops it.' : 'The app restarts when its files change. Ctrl-C stops it.'))
 }

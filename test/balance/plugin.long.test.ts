@@ -190,18 +190,18 @@ describe('headrace balance says why', () => {
     expect(JSON.parse(await running.line(/"event":"trouble"/))).toMatchObject({
       time: expect.any(Number),
       code: 'nodes-unusable',
-      message: expect.stringContaining('No node tells where it listens') as string,
+      message: expect.stringContaining('No node reports its address') as string,
     })
   })
 
   it.each([
     // An address that is kept for documents. It is only listed: no balancer is started.
-    [{ url: 'http://192.0.2.1:3000/notes', operationsUrl: 'http://127.0.0.1:9090' }, 'cannot be checked'],
-    [{ url: 'http://127.0.0.1:3000/notes', operationsUrl: 'http://192.0.2.1:9090' }, 'only its own machine'],
+    [{ url: 'http://192.0.2.1:3000/notes', operationsUrl: 'http://127.0.0.1:9090' }, 'health check is not reachable'],
+    [{ url: 'http://127.0.0.1:3000/notes', operationsUrl: 'http://192.0.2.1:9090' }, 'only from its own machine'],
     [{ url: 'http://127.0.0.1:3000/notes', operationsUrl: null }, 'operations: { port, host, token }'],
     [{ url: 'https://127.0.0.1:3000/notes', operationsUrl: null }, 'without TLS'],
-    [{ url: 'http://127.0.0.1:3000/other', operationsUrl: 'http://127.0.0.1:9090' }, 'other routes'],
-    [{ url: 'http://127.0.0.1:3000' }, 'other routes'],
+    [{ url: 'http://127.0.0.1:3000/other', operationsUrl: 'http://127.0.0.1:9090' }, 'routes differ'],
+    [{ url: 'http://127.0.0.1:3000' }, 'routes differ'],
   ])('it cannot use %j', async (urls, why) => {
     const nodes = await Answerers.start(1)
     nodes.document = () => ({ pluginPrefix: '/notes', nodes: [{ name: 'web-1', state: 'ready', ...urls }] })

@@ -165,5 +165,5 @@ test.concurrent('a node without the route is examined by those that it has, and 
   const told = await doctor()
   expect([told.code, onlyDocument(told)]).toMatchObject([1, { ok: false, errors: 0, unknown: 1 }])
   lacks = /^\/admin/
-  expect((await doctor()).stderr).toContain('Name the port for operators')
+  expect((await doctor()).stderr).toContain('Specify the operations port')
 })

@@ -156,7 +156,7 @@ test('in the errors of a saga, whose id is one word of the command that is propo
   const shown = await run('saga', 'show', '--', shellId)
   expectHarmless(shown)
   const words = wordsOf(/headrace (saga redrive .*)/.exec(shown.stdout)?.[1])
-  expect(await run(...words)).toMatchObject({ code: 0, stdout: expect.stringContaining(`${shellId}  goes on`) })
+  expect(await run(...words)).toMatchObject({ code: 0, stdout: expect.stringContaining(`${shellId}  resumes`) })
 })
 
 test('in what another node answers, also as an error', async () => {

@@ -81,12 +81,12 @@ describe('headrace load', () => {
   it('refuses a mix that makes no sense, before it sends', async () => {
     const input = ['--input', '{"sku":"a"}']
     for (const [args, code, words] of [
-      [[], 'usage', 'What is to be sent?'],
-      [['order.buy', '--queries-per-command', '2', ...input], 'usage', 'Which query?'],
+      [[], 'usage', 'No command or query was specified.'],
+      [['order.buy', '--queries-per-command', '2', ...input], 'usage', 'need a query'],
       [['order.buy', '--query', 'stock.left', '--bulk', ...input], 'usage', '--bulk and --query'],
       [['order.buy', '--query', 'stock.lefd', ...input], 'query-unknown', "did you mean 'stock.left'"],
-      [['order.buy', '--query', 'stock.left', '--from', '-'], 'usage', 'are the commands, and no queries'],
-      [['order.buy', '--query', 'stock.left', '-n', '5', '--input', '{"buyer":"b"}'], 'query-parameters', "'stock.left' needs: sku"],
+      [['order.buy', '--query', 'stock.left', '--from', '-'], 'usage', 'for the commands only, not for the queries'],
+      [['order.buy', '--query', 'stock.left', '-n', '5', '--input', '{"buyer":"b"}'], 'query-parameters', "'stock.left' requires: sku"],
     ] as const) {
       const refused = await sale.load(...args)
       expect(refused.code, words).toBe(2)

@@ -70,7 +70,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
         const person = await lock(['ls'], url())
         expect(person.stdout).toMatch(new RegExp(`sku:1 +exclusive +\\S+:${process.pid} +${lease.token} +\\d+\\.\\d s +1\n`))
         expect(person.stdout).toMatch(/seats +semaphore of 3 +\S+ \(2\)/)
-        expect((await lock(['ls', '--max', '1'], url())).stdout).toContain('1 lock, and more')
+        expect((await lock(['ls', '--max', '1'], url())).stdout).toContain('1 lock shown. Raise --max')
         const shown = onlyDocument<LockListing>(await lock(['show', 'sku:1', '--json'], url()))
         expect(shown).toMatchObject({ key: 'sku:1', holders: [{ token: lease.token }] })
 
@@ -96,7 +96,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
         expect(unknown.code).toBe(1)
         expect(onlyDocument(unknown)).toMatchObject({ error: { code: 'lock-unknown' } })
         expect((await lock(['show', 'nobody'], url())).code).toBe(1)
-        expect((await lock(['ls'], url())).stdout).toBe('No lock is held or waited for.\n')
+        expect((await lock(['ls'], url())).stdout).toBe('No lock is held or has waiters.\n')
       } finally {
         await Promise.all([holder.close(), next.close()])
       }
@@ -141,8 +141,8 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
   })
 
   it.each([
-    [['ls'], 'Where are the locks?'],
-    [['ls', '--url', `mysql://root:geh3im@${nowhere}/x`], 'no locks on mysql:'],
+    [['ls'], 'The location of the locks was not specified.'],
+    [['ls', '--url', `mysql://root:geh3im@${nowhere}/x`], "'mysql:' is not supported for locks"],
     [['ls', '--url', `redis://${nowhere}`, '--prefix', 'a b'], 'prefix'],
     [['show', '--url', `redis://${nowhere}`], 'missing required argument'],
   ])('ends with 2 for %j', async (args, words) => {

@@ -18,7 +18,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(printed.code).toBe(0)
     for (const words of ['-- stock (postgres)', '-- wallet (mysql)', 'headrace_branch', 'create table if not exists account'])
       expect(printed.stdout).toContain(words)
-    expect(printed.stderr).toContain('log  SQLite: left out')
+    expect(printed.stderr).toContain('log  SQLite: skipped')
     const { databases } = onlyDocument<{ databases: { name: string; sql: string }[] }>(
       await stage.migrate(['--print', '--json', '--only', 'wallet']),
     )
@@ -56,7 +56,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     const person = await stage.migrate(['--check'])
     expect(person.code).toBe(0)
     expect(person.stdout).toMatch(/stock {2}postgres at 127\.0\.0\.1:\d+\/\w+\n {2}✓/)
-    expect(person.stdout).toContain('All well.')
+    expect(person.stdout).toContain('No problems found.')
   })
 
   it('goes on with the others when one is away, and ends in bounded time with 3', async () => {

@@ -127,7 +127,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(claimed.code).toBe(3)
     expect(claimed.stdout).toContain('database-claimed')
 
-    const warned = { stderr: expect.stringContaining('every earlier id applies again') as string }
+    const warned = { stderr: expect.stringContaining('treats every id as new') as string }
     expect(await stage.migrate(['--release', '--json'])).toMatchObject({ code: 2, ...warned })
     await appKilledAt('transaction.after-decision', { file: stage.file, dataDir: first, id: 'm2', environment: stage.environment })
     const refused = await stage.migrate(['--release', '--yes', '--json'])
@@ -208,19 +208,19 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
   it('has nothing to do for an app on SQLite files, and says so', async () => {
     const ended = await headrace(['migrate', flashSale, '--check'])
     expect(ended.code).toBe(0)
-    expect(ended.stdout).toContain('stock  SQLite: left out')
-    expect(ended.stdout).toContain('no database on a server')
+    expect(ended.stdout).toContain('stock  SQLite: skipped')
+    expect(ended.stdout).toContain('No database is on a server')
   })
 
   it.each([
-    [[], 'Which databases?'],
-    [['--url', `postgres://${nowhere}/x`], 'name of the database in front'],
-    [['--url', `a=redis://${nowhere}`], 'none of a database'],
-    [['--url', `a=postgres://${nowhere}/x`, '--only', 'b'], "no database 'b'"],
+    [[], 'No databases were specified.'],
+    [['--url', `postgres://${nowhere}/x`], 'name before the URL'],
+    [['--url', `a=redis://${nowhere}`], 'not the URL of a database server'],
+    [['--url', `a=postgres://${nowhere}/x`, '--only', 'b'], "no server database named 'b'"],
     [['--url', `A b=postgres://${nowhere}/x`], 'not valid'],
     [['--url', `a=mysql://${nowhere}`], 'names no database'],
     [['nowhere.ts'], 'no file'],
-    [['--url', `a=postgres://${nowhere}/x`, '--release'], 'file of the app'],
+    [['--url', `a=postgres://${nowhere}/x`, '--release'], 'needs the app file'],
     [['--release', '--check', '--yes'], 'cannot be used with'],
     [['--schema', 'ops', '--check'], 'cannot be used with'],
     [['--release', '--print', '--yes'], 'cannot be used with'],

@@ -96,7 +96,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         for (const id of ['d', 'e']) await queue.producer.publish('orders', 0, { id, key: 'k' })
         await consume(queue, 'mail', 2, () => true)
         const { stdout } = await run(['peek', 'orders', '--group', 'mail', '--dead', '--partition', '0', '--limit', '1'], own)
-        expect(stdout).toMatch(/ k +d .*The first 1; go on/s)
+        expect(stdout).toMatch(/ k +d .*Showing the first 1\. Continue/s)
       },
     )
   })
@@ -130,7 +130,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         for (const { depth, oldestAgeMs } of rows) expect(typeof oldestAgeMs).toBe(depth > 0 && name !== 'RabbitMQ' ? 'number' : 'object')
         const person = await run(['ls', 'orders', ...groups, '--interval', '50ms'], url())
         const age = name === 'RabbitMQ' ? '–' : '\\d'
-        expect(person.stdout).toMatch(new RegExp(`orders +billing +20 +0 +0 +${age}.* 0/4 +nobody consumes it\\n`))
+        expect(person.stdout).toMatch(new RegExp(`orders +billing +20 +0 +0 +${age}.* 0/4 +no consumer\\n`))
         expect(person.stdout).toMatch(/\n +mail +0 +0 +3 +– /)
         expect(person.stdout).toMatch(name === 'RabbitMQ' ? /growth\/s/ : /in\/s +out\/s/)
 
@@ -162,7 +162,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         expect(letters.map(({ message }) => message.id)).toEqual(dying)
         expect(letters[0]?.reason).toEqual({ code: 'unprocessable', message: 'no address for order-4', attempts: 1 })
         const page = await run(['peek', 'orders', '--group', 'mail', '--dead', '--limit', '1'], url())
-        expect(page.stdout).toContain(`go on with --after ${letters[0]?.letter}.`)
+        expect(page.stdout).toContain(`Continue with --after ${letters[0]?.letter}.`)
         const rest = await run(['peek', 'orders', '--group', 'mail', '--dead', '--after', letters[0]?.letter ?? '', '--json'], url())
         expect(documents<{ letter: string }>(rest).map(({ letter }) => letter)).toEqual(letters.slice(1).map(({ letter }) => letter))
 
@@ -199,7 +199,10 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         )
 
         const refused = await run(['purge', 'orders', '--group', 'billing'], url())
-        expect([refused.code, refused.stderr]).toEqual([2, expect.stringContaining('Purge 20 messages that wait for billing of orders')])
+        expect([refused.code, refused.stderr]).toEqual([
+          2,
+          expect.stringContaining('Purge 20 messages that are waiting for billing of orders'),
+        ])
         expect((await all())[0]).toMatchObject({ depth: 20 })
         const purged = await run(['purge', 'orders', '--group', 'billing', '--yes', '--json'], url())
         expect(documents(purged)).toEqual([{ topic: 'orders', group: 'billing', purged: 20, left: 0, delayed: 0, dead: 0 }])
@@ -295,7 +298,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
           stderr: expect.stringContaining('no priority'),
         })
         expect((await publish('[1]', '--priority', 'high', '--id', 'first')).stdout).toBe('Published first to sums.\n')
-        expect((await publish('[1]', '--priority', 'high', '--id', 'first')).stdout).toBe('first waits in sums already.\n')
+        expect((await publish('[1]', '--priority', 'high', '--id', 'first')).stdout).toBe('first is already queued in sums.\n')
         const urgent = await run(['peek', 'sums', '--partition', 'shared-high', '--json'], file)
         expect(documents<{ id: string }>(urgent).map(({ id }) => id)).toEqual(['first'])
         await queue.consumer.run<number[]>('sums', ({ value, progress }) => {
@@ -347,7 +350,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
           expect([unknown.code, onlyDocument(unknown)]).toMatchObject([1, { error: { code: 'topic-unknown' } }])
         }
         const paused = await run(['pause', 'held', '--group', 'only'], rabbitUrl)
-        expect([paused.code, paused.stderr]).toEqual([1, expect.stringContaining('RabbitMQ keeps no pauses')])
+        expect([paused.code, paused.stderr]).toEqual([1, expect.stringContaining('RabbitMQ cannot store a pause')])
         const connection = await amqp.connect(rabbitUrl)
         for (const name of ['headrace:held:other:0', 'headrace:nowhere:default:0']) {
           const channel = await connection.createChannel()
@@ -437,14 +440,14 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
   })
 
   it.each([
-    [['ls'], 'Where are the queues?'],
-    [['ls', '--url', `redis://:geh3im@${nowhere}/0`], 'no queues on redis:'],
+    [['ls'], 'The location of the queues was not specified.'],
+    [['ls', '--url', `redis://:geh3im@${nowhere}/0`], "'redis:' is not supported for queues"],
     [['ls', '--url', 'postgres://user:geh3im@'], 'not valid'],
     [['peek', '--url', 'x.sqlite'], 'missing required argument'],
-    [['peek', 'orders', '--url', 'x.sqlite', '--after', '1'], '--after goes with --dead'],
-    [['redrive', 'orders', '--url', 'x.sqlite'], 'Which dead letters?'],
-    [['redrive', 'orders', '--url', 'x.sqlite', '--id', '1', '--all'], 'exclude each other'],
-    [['purge', 'orders', '--url', 'x.sqlite', '--id', '1'], 'goes with --dead'],
+    [['peek', 'orders', '--url', 'x.sqlite', '--after', '1'], '--after specifies a dead letter, so it needs --dead'],
+    [['redrive', 'orders', '--url', 'x.sqlite'], 'No dead letters were specified.'],
+    [['redrive', 'orders', '--url', 'x.sqlite', '--id', '1', '--all'], 'cannot be combined'],
+    [['purge', 'orders', '--url', 'x.sqlite', '--id', '1'], '--id specifies dead letters, so it needs --dead'],
   ])('ends with 2 for %j', async (args, words) => {
     const ended = await headrace(['queue', ...args])
     expect(ended.code).toBe(2)

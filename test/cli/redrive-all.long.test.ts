@@ -105,8 +105,8 @@ describe('headrace dlq ls', () => {
     const [cut, whole, groups] = await Promise.all(
       [['--limit', '1'], ['--limit', '2'], ['--by-error']].map((words) => dlq('ls', '--command', 'note.run', ...words)),
     )
-    expect(cut?.stdout).toContain('go on with --command note.run --after 1.')
-    expect(whole?.stdout).not.toContain('go on')
+    expect(cut?.stdout).toContain('Continue with --command note.run --after 1.')
+    expect(whole?.stdout).not.toContain('Continue with')
     expect(groups?.stdout).toContain('redrive --all --command note.run\n')
   })
 
@@ -204,7 +204,7 @@ describe('headrace dlq redrive --all', () => {
     })
     const running = spawnHeadrace(['dlq', 'redrive', '--all', '--url', way], { environment })
     const { code, stdout } = await running.ended
-    const [, queued, unknown, left] = /^(\d+) of 100 .*\n(\d+) sent without an answer.*\n(\d+) left.*\nRun it again/.exec(stdout) ?? []
+    const [, queued, unknown, left] = /^(\d+) of 100 .*\n(\d+) got no response.*\n(\d+) left.*\nRun the command again/.exec(stdout) ?? []
     expect([code, queued, Number(unknown) + Number(left)]).toEqual([130, '8', 92])
     expect((await n.app.status()).counts.dead).toBe(Number(left))
     expect(await run(url)).toMatchObject({ end: 0, tally: { redriven: Number(left) } })

@@ -120,7 +120,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
       expect(listed.stdout).toMatch(/trip-1 +trip +parked .* undo flight +3 +saga-failed {2}the airline is down/)
       expect(listed.stdout).toContain('3 runs: 3 parked')
       const page = await run(['ls', '--status', 'parked', '--limit', '2'], url())
-      expect(page.stdout).toContain('go on with --after trip-2')
+      expect(page.stdout).toContain('continue with --after trip-2')
       expect((await all(url(), '--status', 'parked', '--after', 'trip-2')).map(({ id }) => id)).toEqual(['trip-3'])
       expect((await all(url(), '--status', 'completed')).map(({ id }) => id)).toEqual(['trip-0'])
       expect((await run(['ls', '--status', 'completed'], url())).code).toBe(0)
@@ -130,12 +130,12 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
       expect(shown.code).toBe(0)
       for (const words of [
         /status +parked/,
-        /worked on by +nobody: it waits for redrive/,
+        /worked on by +nobody: the run is waiting for a redrive/,
         /error +saga-failed {2}undo of 'flight': the airline is down/,
         /"person": "ann"/,
         /1 {2}flight +do +1 {2}done +\{"seat":"12A"\}/,
         /3 {2}hotel +do +1 {2}refused +full {2}No room left\./,
-        /back +decided: what was done is undone, for full/,
+        /back +decided: completed steps are undone, because of full/,
         /flight +undo +1–3 {2}failed/,
         /headrace saga redrive trip-1/,
       ])
@@ -161,7 +161,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
       expect(await all(url())).toHaveLength(2)
       const rest = await run(['redrive', '--all', '--yes', '--wait', '30s'], url())
       expect(rest).toMatchObject({ code: 0, stdout: 'trip-2  undone: full  No room left.\ntrip-3  undone: full  No room left.\n' })
-      expect(await run(['ls'], url())).toMatchObject({ code: 0, stdout: 'No run is parked, or goes on.\n' })
+      expect(await run(['ls'], url())).toMatchObject({ code: 0, stdout: 'No run is parked or running.\n' })
 
       const again = await run(['redrive', 'trip-1', 'nobody', '--json'], url())
       expect(again.code).toBe(1)
@@ -170,7 +170,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     })
   }
 
-  it('leaves a redriven run to whoever comes, and says that nobody has taken it yet', async () => {
+  it('leaves a redriven run to whoever comes, and says that not picked up yet', async () => {
     const { saga, state } = world()
     const place = join(folder.path, 'alone.sqlite')
     const log = sqliteSagaLog({ file: place })
@@ -180,7 +180,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     await first.close()
     const waited = await run(['redrive', 'trip-9', '--wait', '300ms'], place)
     expect(waited.code).toBe(1)
-    expect(waited.stdout).toContain('nobody has taken it yet')
+    expect(waited.stdout).toContain('not picked up yet')
     expect((await all(place)).map(({ id, status, owner }) => [id, status, owner])).toEqual([['trip-9', 'running', '']])
     state.repaired = true
     const next = createOrchestrator({ deployment: 'shop', log, runs: [saga], pollMs: 20 })
@@ -200,11 +200,11 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     expect(onlyDocument(empty)).toMatchObject({ error: { code: 'sagas-missing' } })
     expect(await onPostgres(emptyUrl, "select 1 from pg_tables where schemaname = 'public'")).toEqual([])
     for (const [args, words] of [
-      [['ls', '--url', `redis://${nowhere}`], 'no sagas on redis:'],
-      [['ls'], 'Where are the sagas?'],
-      [['redrive', '--url', file], 'Which runs?'],
-      [['redrive', 'a', '--all', '--url', file], 'one too many'],
-      [['ls', '--after', 'a', '--url', file], '--after goes with --status'],
+      [['ls', '--url', `redis://${nowhere}`], "'redis:' is not supported for sagas"],
+      [['ls'], 'The location of the sagas was not specified.'],
+      [['redrive', '--url', file], 'No runs were specified.'],
+      [['redrive', 'a', '--all', '--url', file], 'cannot be combined with ids'],
+      [['ls', '--after', 'a', '--url', file], '--after needs --status'],
     ] as const) {
       const refused = await headrace(['saga', ...args, '--json'])
       expect(refused.code).toBe(2)
@@ -216,7 +216,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
   it('takes its place from the environment, and never shows a password', async () => {
     await onPostgres(postgresUrl, roleWithPassword('saga_user', secret), 'grant select on saga_run, saga_record to saga_user')
     const good = as(postgresUrl, 'saga_user', secret)
-    expect((await headrace(['saga', 'ls'], { environment: { HEADRACE_SAGA_URL: good } })).stdout).toBe('No run is parked, or goes on.\n')
+    expect((await headrace(['saga', 'ls'], { environment: { HEADRACE_SAGA_URL: good } })).stdout).toBe('No run is parked or running.\n')
     const wrong = await run(['ls', '--json'], as(postgresUrl, 'saga_user', `${secret}-wrong`))
     expect(wrong.code).toBe(3)
     expect(wrong.stdout + wrong.stderr).not.toContain(secret)

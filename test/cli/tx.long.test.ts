@@ -116,7 +116,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
 
     const ended = await tx(['show', gid, file])
     expect(ended.code).toBe(1)
-    expect(ended.stderr).toContain('It has ended: stock has it committed, wallet has it committed.')
+    expect(ended.stderr).toContain('It has ended: committed in stock, committed in wallet.')
   })
 
   it('names what a person ended by hand, and forgets it when told to', async () => {
@@ -126,7 +126,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(code).toBe(1)
     expect(doubts).toMatchObject([{ gid, state: 'heuristic', branches: [{ participant: 'wallet', state: 'gone' }] }])
     expect(text).toContain(`headrace tx resolve ${gid} forget`)
-    expect((await tx(['show', gid, file])).stdout).toContain('ended by hand')
+    expect((await tx(['show', gid, file])).stdout).toContain('ended manually')
     expect((await tx(['resolve', gid, 'commit', file, '--yes'])).code).toBe(1)
     expect((await tx(['resolve', gid, 'forget', file, '--yes'])).code).toBe(0)
   })
@@ -143,7 +143,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(away.doubts).toContainEqual(expect.objectContaining({ gid, state: 'away' }))
     expect(person.code).toBe(3)
     expect(person.stdout).toContain('Waits for wallet')
-    expect(person.stdout).toMatch(/not asked: MySQL 'wallet'/)
+    expect(person.stdout).toMatch(/not checked: MySQL 'wallet'/)
     expect((await tx(['resolve', gid, 'commit', file, '--yes'])).code).toBe(0)
   })
 
@@ -259,14 +259,14 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     const lost = [file, '--data', join(folder.path, 'lost')]
     const { gid } = (await list(...lost)).doubts[0] as Doubt
     const { stdout } = await tx(['show', gid, ...lost])
-    expect(stdout).toMatch(/No verdict is safe while home may exist.*SQLite files.*After 'commit' a retry applies twice/s)
+    expect(stdout).toMatch(/No verdict is safe while home may exist.*SQLite files.*After 'commit', a retry is applied twice/s)
     // Home lives, and has decided to commit.
     expect(onlyDocument(await tx(['show', gid, ...lost, '--json']))).toMatchObject({ advice: { verdict: null, ifHomeIsLost: null } })
 
     const first = await tx(['resolve', gid, 'commit', '--url', `stock=${pg.url}`, '--yes'])
-    expect(first.stderr).toContain("After 'commit' a retry applies twice")
+    expect(first.stderr).toContain("After 'commit', a retry is applied twice")
     expect(onlyDocument(await tx(['show', gid, ...lost, '--json']))).toMatchObject({
-      advice: { verdict: 'commit', why: expect.stringContaining('a retry applies twice') as string },
+      advice: { verdict: 'commit', why: expect.stringContaining('a retry is applied twice') as string },
     })
     expect((await tx(['resolve', gid, 'commit', ...lost, '--yes'])).code).toBe(0)
   })

@@ -45,7 +45,7 @@ describe('headrace demo flash-sale', () => {
     const started = new Promise<string>((resolve) => {
       running.child.stderr?.on('data', (text: string) => {
         stderr += text
-        if (/put in place/.test(stderr)) resolve(/http:\/\/[^,\s]+/.exec(stderr)?.[0] ?? '')
+        if (/wallets created in/.test(stderr)) resolve(/http:\/\/[^,\s]+/.exec(stderr)?.[0] ?? '')
       })
     })
     const url = await started

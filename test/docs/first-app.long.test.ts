@@ -63,7 +63,7 @@ describe('the first app of the README', () => {
     const moved = app.replace(/import \{ sqlite \}.*/, "import { postgres } from 'headrace/postgres'")
     installed.write('moved.ts', moved.replace("sqlite('posts', {", `postgres('posts', { url: '${url}',`))
     symlinkSync(path.join(root, 'node_modules/pg'), path.join(installed.folder, 'node_modules/pg'))
-    expect(await installed.shell('npx headrace migrate moved.ts')).toContain('All well.')
+    expect(await installed.shell('npx headrace migrate moved.ts')).toContain('No problems found.')
     await installed.expectAnswers('moved.ts')
   })
 

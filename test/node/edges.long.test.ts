@@ -59,7 +59,7 @@ describe('--edges 2', () => {
       const other = createServer()
       onTestFinished(() => void other.close())
       await expect.poll(() => once(other.listen(port, '127.0.0.1'), 'listening'), { interval: 1 }).toEqual([])
-      expect(await node.ended).toMatchObject({ code: 1, stdout: expect.stringContaining('is given up') })
+      expect(await node.ended).toMatchObject({ code: 1, stdout: expect.stringContaining('cannot be restarted and stays down') })
     },
   )
 })

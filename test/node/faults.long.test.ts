@@ -210,7 +210,7 @@ test('a second SIGTERM under load ends a node at once, and cleanly', async () =>
   node.child.kill('SIGTERM')
   await node.line(/"event":"stopping"/)
   const { code, signal, stderr } = await node.stop('SIGTERM')
-  expect({ code, signal, stderr: stderr.replace(/^.*finishing what is in flight.*\n/m, '') }).toEqual({
+  expect({ code, signal, stderr: stderr.replace(/^.*finishing the work in flight.*\n/m, '') }).toEqual({
     code: 130,
     signal: null,
     stderr: '',

@@ -76,7 +76,7 @@ async function followOnce(runtime: Runtime, targets: readonly Target[], former: 
   if (missing > 0)
     throw new HeadraceError(
       'balancer-refused',
-      `HAProxy has ${slots.length} slots: ${missing} nodes have none. Add server lines to the backend.`,
+      `HAProxy has ${slots.length} slots, which leaves ${missing} nodes without a slot. Add server lines to the backend.`,
     )
 }
 

@@ -42,8 +42,8 @@ export class Runtime {
       throw new HeadraceError(
         'balancer-refused',
         answer.includes('find backend')
-          ? `HAProxy at ${this.#path} has no backend '${this.#backend}'. headrace balance --with haproxy --print shows one.`
-          : `HAProxy at ${this.#path} does not tell its servers: ${answer.trim()}`,
+          ? `HAProxy at ${this.#path} has no backend '${this.#backend}'. headrace balance --with haproxy --print shows a configuration with this backend.`
+          : `HAProxy at ${this.#path} did not list its servers: ${answer.trim()}`,
       )
     }
     const columns = names.slice(2).split(' ')
@@ -71,7 +71,7 @@ export class Runtime {
     if (answer.includes('Permission denied')) {
       throw new HeadraceError(
         'balancer-refused',
-        `The socket ${this.#path} of HAProxy may not change servers. Give it the level: stats socket ${this.#path} level admin`,
+        `The HAProxy socket ${this.#path} is not allowed to change servers. Set its level to admin: stats socket ${this.#path} level admin`,
       )
     }
   }
@@ -98,5 +98,5 @@ const reasons: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such socket',
   ECONNREFUSED: 'nothing listens there',
   EACCES: 'this user may not open the socket',
-  ENOTSOCK: 'it is no socket',
+  ENOTSOCK: 'it is not a socket',
 }

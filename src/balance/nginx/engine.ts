@@ -39,7 +39,7 @@ export function adoptNginx(include: string, shape: Shape, config: string | undef
   const control: Control = {
     write: (text) => publishFile(file, text),
     test: () => ask(path, ['-T', ...which], 'nginx refuses its configuration'),
-    load: async () => void (await ask(path, ['-s', 'reload', ...which], 'nginx does not load its configuration')),
+    load: async () => void (await ask(path, ['-s', 'reload', ...which], 'nginx failed to load its configuration')),
   }
   const upstreamFile = new Include(file, shape, control, null)
   return {
@@ -103,10 +103,17 @@ function holdInclude(file: string): () => void {
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
     if (error.code === 'sql-busy')
-      throw new HeadraceError('balancer-taken', `Another headrace balance writes ${file}. Stop it, or name another file.`)
-    throw new HeadraceError('balancer-refused', `Cannot write beside ${file}: correct the rights of its folder, or name another file.`, {
-      cause: error,
-    })
+      throw new HeadraceError(
+        'balancer-taken',
+        `Another headrace balance process writes ${file}. Stop that process, or specify another file.`,
+      )
+    throw new HeadraceError(
+      'balancer-refused',
+      `Cannot write to the directory of ${file}. Fix the directory's permissions, or specify another file.`,
+      {
+        cause: error,
+      },
+    )
   }
 }
 

@@ -11,13 +11,14 @@ import { bytes, counted, table, type Terminal } from '../terminal.ts'
 import { shellOperand } from '../../std/shell.ts'
 
 const help = `
-Copies all SQLite files of the app as they fit together, home among them, into a
-new folder, and checks the copy. The app may run: its commands go on, but
-its disk has more to do, and its logs grow until the copy is made. Standard
-error tells how far the backup is.
+Copies all of the app's SQLite files, including home, into a new directory as
+one consistent backup, and verifies the copy. Progress is printed to stderr.
 
-Run it as the user that the app runs as; only that user can read the copy. A
-backup that was killed leaves a folder FOLDER.unfinished-…, which you can delete.
+The app can keep running and applying commands. During the backup its disk is
+busier, and its WAL files grow until the copy is complete.
+
+Run the backup as the user that runs the app. Only that user can read the copy.
+A killed backup leaves a directory FOLDER.unfinished-…, which you can delete.
 
 Examples:
   headrace backup backups/monday
@@ -27,10 +28,10 @@ ${exitCodesHelp}`
 export function addBackup(program: Command): void {
   program
     .command('backup')
-    .description('copy all SQLite files of an app as they fit together, while it runs')
-    .argument('<folder>', 'where the copy goes: a new folder')
-    .addOption(dataOption('the data directory of the app, or the file that is its home'))
-    .option('--json', 'what was copied, as one JSON object')
+    .description("make a consistent copy of an app's SQLite files while the app runs")
+    .argument('<folder>', 'a new directory for the backup')
+    .addOption(dataOption("the app's data directory, or its home file"))
+    .option('--json', 'print a summary of the backup as one JSON object')
     .addHelpText('after', help)
     .action(act<{ readonly data: string }>(async ({ terminal, options, words: [folder = ''] }) => backUp(terminal, options.data, folder)))
 }
@@ -45,7 +46,7 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
     throw new CliError(
       exitCodes.failed,
       'backup-incomplete',
-      `The app has databases on servers (${servers.join(', ')}), which would not fit to a copy of its files.`,
+      `The app has databases on servers (${servers.join(', ')}), so a copy of its files would not be a consistent backup.`,
       'Stop the app, copy its files and back up its servers, then start it again.',
     )
   const { files, counts, queue } = await withCopyProgress(terminal, (onProgress) =>
@@ -61,8 +62,8 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
   terminal.print(
     `${terminal.style('green', 'Copied and checked')}: ${counted(outcomes, 'outcome')}, ${counted(waiting, 'waiting command')}, ${counted(dead, 'dead letter')}.`,
   )
-  if (queue !== null) terminal.note(`Commands that wait in the queue (${queue}) are not in it.`)
-  terminal.print(`Put it back with: headrace restore ${shellOperand(folder)}`)
+  if (queue !== null) terminal.note(`The backup does not include the commands waiting in the queue (${queue}).`)
+  terminal.print(`Restore it with: headrace restore ${shellOperand(folder)}`)
   return exitCodes.ok
 }
 

@@ -27,13 +27,15 @@ interface Flags {
 const startEndMsMax = 3_000
 
 const help = `
-Name one node or more: any of them tells the others, and later nodes are found by
-themselves. Nodes on other machines, or of another user, ask for the
---admin-token that they have.
+Specify at least one node. Each node reports the addresses of the other nodes,
+and nodes that join later are found automatically. If the nodes run on other
+machines or as another user, pass their --admin-token.
 
-It starts the program and ends with it. Or it follows one that runs: HAProxy by
-its runtime socket, which needs 'level admin'; nginx by a file that its http
-section includes. --print shows a configuration for both.
+By default, this command starts the balancer, and the two exit together. It can
+also update a balancer that is already running:
+  HAProxy  through its runtime socket (--socket), which needs 'level admin'
+  nginx    through a file that its http section includes (--include)
+--print shows a configuration for either balancer.
 
 Examples:
   headrace balance --node http://10.0.0.5:8080 --host 0.0.0.0 --port 80
@@ -47,26 +49,24 @@ ${exitCodesHelp}`
 export function addBalance(program: Command): void {
   program
     .command('balance')
-    .description('put HAProxy or nginx in front of the nodes of an app, and follow them')
+    .description("put HAProxy or nginx in front of an app's nodes, and keep its node list current")
     .addOption(new Option('--with <program>', 'the balancer').choices(['haproxy', 'nginx']).default('haproxy'))
-    .addOption(new Option('--node <address>', 'a node; may be repeated').argParser(nodeAddress))
-    .addOption(new Option('--admin-token <token>', 'as the nodes were started with').env('HEADRACE_ADMIN_TOKEN'))
-    .option('--host <address>', 'where to listen; 0.0.0.0 for all addresses', '127.0.0.1')
+    .addOption(new Option('--node <address>', 'address of a node; may be repeated').argParser(nodeAddress))
+    .addOption(new Option('--admin-token <token>', 'the admin token that the nodes were started with').env('HEADRACE_ADMIN_TOKEN'))
+    .option('--host <address>', 'address to listen on; 0.0.0.0 for all addresses', '127.0.0.1')
     .option('--port <n>', 'the TCP port', wholeNumber(1, 65_535), 8000)
     .addOption(
-      new Option('--algorithm <name>', 'who gets a request: least-connections, round-robin, or hash:HEADER for caches')
+      new Option('--algorithm <name>', 'balancing algorithm: least-connections, round-robin, or hash:HEADER for caches')
         .argParser(algorithm)
         .default('least-connections'),
     )
-    .addOption(
-      new Option('--weight <node=n>', 'share of a node beside the others, such as 10.0.0.5:8080=3; may be repeated').argParser(weight),
-    )
-    .addOption(new Option('--name <name>', 'of the backend or upstream').argParser(backendName).default('headrace'))
-    .addOption(new Option('--socket <path>', 'follow the HAProxy that has this runtime socket').conflicts('include'))
-    .option('--include <file>', 'follow the nginx that includes this file')
-    .option('--config <file>', 'the configuration of that nginx, when it is not the usual one')
-    .option('--print', 'write the configuration to standard output, and do nothing more')
-    .option('--json', 'the nodes as JSON lines on standard output, whenever they change')
+    .addOption(new Option('--weight <node=n>', 'relative weight of a node, such as 10.0.0.5:8080=3; may be repeated').argParser(weight))
+    .addOption(new Option('--name <name>', 'name of the backend or upstream').argParser(backendName).default('headrace'))
+    .addOption(new Option('--socket <path>', 'update a running HAProxy through this runtime socket').conflicts('include'))
+    .option('--include <file>', 'update a running nginx that includes this file')
+    .option('--config <file>', 'configuration file of the running nginx, if not the default')
+    .option('--print', 'print the configuration to stdout and exit')
+    .option('--json', 'print the nodes to stdout as JSON lines whenever they change')
     .addHelpText('after', help)
     .action(act<Flags>(async ({ terminal, options }) => balance(terminal, options), { logs: true }))
 }
@@ -97,7 +97,9 @@ async function balance(terminal: Terminal, flags: Flags): Promise<number> {
   }
   terminal.document({ event: 'ready', url: running.url, pid: process.pid })
   terminal.print(
-    running.url === null ? `${flags.with} follows the nodes.` : `${flags.with} takes requests at ${terminal.style('cyan', running.url)}`,
+    running.url === null
+      ? `Keeping the node list of ${flags.with} up to date.`
+      : `${flags.with} accepts requests at ${terminal.style('cyan', running.url)}`,
   )
   terminal.print(terminal.style('dim', 'Ctrl-C stops it.'))
   const reason = await unless(running.failure, end.first, () => String(end.first.reason))
@@ -110,9 +112,9 @@ async function balance(terminal: Terminal, flags: Flags): Promise<number> {
 function optionsOf(terminal: Terminal, flags: Flags): BalanceOptions {
   const { with: program, node: nodes = [], socket, include, config, print } = flags
   const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
-  if (nodes.length === 0 && print !== true) throw usage('There is no node to ask.', 'Name one: --node http://10.0.0.5:8080')
-  if (socket !== undefined && program !== 'haproxy') throw usage('--socket is for HAProxy.', 'nginx is followed by a file: --include')
-  if (include !== undefined && program !== 'nginx') throw usage('--include is for nginx.', 'Say so: --with nginx')
+  if (nodes.length === 0 && print !== true) throw usage('No node was specified.', 'Specify at least one: --node http://10.0.0.5:8080')
+  if (socket !== undefined && program !== 'haproxy') throw usage('--socket is for HAProxy.', 'To update a running nginx, use --include.')
+  if (include !== undefined && program !== 'nginx') throw usage('--include is for nginx.', 'Add --with nginx.')
   return {
     program,
     nodes,
@@ -128,7 +130,7 @@ function optionsOf(terminal: Terminal, flags: Flags): BalanceOptions {
     onTrouble: (trouble) => {
       const { code, message } = (trouble ?? {}) as { code?: string; message?: string }
       terminal.document({ event: trouble === null ? 'well' : 'trouble', ...(trouble === null ? {} : { code, message }) })
-      if (trouble === null) terminal.note('All is well again.')
+      if (trouble === null) terminal.note('The problem is resolved.')
       else noteTrouble(terminal, 'warning', String(message))
     },
   }

@@ -8,24 +8,25 @@ import { wholeNumber } from '../flags.ts'
 import { packageRoot } from '../../node/package.ts'
 
 const help = `
-One order changes three SQLite databases: it takes from the stock, writes the
-order, and takes from the wallet of the buyer. The server runs as a process of
-its own; this one sends the orders over HTTP, a tenth of them twice with the
-same Idempotency-Key, and kills the server on the way. Then it reads the three
-databases with SQL of its own and compares them with what it was answered.
+Each order changes three SQLite databases: it reduces the stock, records the
+order, and debits the buyer's wallet. The server runs as a separate process.
+The demo sends the orders over HTTP, a tenth of them twice with the same
+Idempotency-Key, and kills the server during the sale. Then it reads the three
+databases with its own SQL and compares them with the responses it received.
 
-With --databases the stock and the orders are in the first of the places named,
-and the wallets in the last: PostgreSQL or MariaDB, on servers that are started
-for the sale in a temporary folder, or at the urls given. The app is the same.
+With --databases, the stock and the orders are in the first database listed and
+the wallets in the last. For PostgreSQL or MariaDB, the demo starts servers in a
+temporary directory, or uses the URLs that you pass. The app is the same.
 
-With --nodes several nodes share one PostgreSQL database, and the orders go to all
-of them. Kills hit the node that applies the orders and one that stands by, in turn.
-With --rolling-restart each node is then drained and started again while orders come.
+With --nodes, several nodes share one PostgreSQL database, and all of them
+receive orders. Kills alternate between the owner, which applies the orders, and
+a standby. With --rolling-restart, each node is then drained and restarted while
+orders keep arriving.
 
-With --queue the orders go through RabbitMQ, PostgreSQL or a SQLite file of its
-own before they are applied. With --queue kafka they are published to a broker
-of the sale, and only their outcomes are asked for over HTTP. That needs Node.js
-22.22, Java 17 and Maven.
+With --queue, the orders go through RabbitMQ, PostgreSQL or a separate SQLite
+file before they are applied. With --queue kafka, the orders are published to a
+broker that the demo starts, and only their outcomes are requested over HTTP.
+Kafka needs Node.js 22.22, Java 17 and Maven.
 
 Examples:
   headrace demo flash-sale
@@ -36,37 +37,37 @@ Examples:
   headrace demo flash-sale --queue rabbitmq --kill 2 --kill-queue 2
   headrace demo flash-sale --once --json | jq .ok
 
-Exit code 0 when the verdict is clean, 1 when it is not.
+Exits with code 0 if every check passes, and with code 1 otherwise.
 ${exitCodesHelp}`
 
 const defaultApp = join(packageRoot, 'examples/flash-sale/app.ts')
 
 export function addDemo(program: Command): void {
-  const group = program.command('demo').description('see it at work: a sale, a flood of orders, a server that is killed')
+  const group = program.command('demo').description('run a demo: a sale with a flood of orders, during which the server is killed')
   group
     .command('flash-sale')
-    .description('sell out a stock over HTTP into three databases, kill the server, and check every order')
-    .option('--orders <n>', 'how many orders', wholeNumber(1, 2_000_000), 10_000)
-    .option('--skus <n>', 'how many SKUs; the first is the hot one', wholeNumber(1, 100_000), 10)
-    .option('--stock <n>', 'units of each SKU (about half of what is asked for)', wholeNumber(0, 1_000_000_000))
-    .option('--buyers <n>', 'how many buyers', wholeNumber(1, 1_000_000), 1_000)
-    .option('--connections <n>', 'connections that send orders at once', wholeNumber(1, 10_000), 64)
-    .option('--nodes <n>', 'how many nodes take the orders', wholeNumber(1, 16), 1)
-    .addOption(new Option('--balancer <program>', 'put it in front of the nodes').choices(['haproxy', 'nginx']))
-    .option('--kill <n>', 'how often a node is killed with SIGKILL', wholeNumber(0, 1_000), 3)
-    .option('--rolling-restart', 'restart each node in its turn, and see that no request fails')
+    .description('send orders over HTTP to an app with three databases, kill the server, and check every order')
+    .option('--orders <n>', 'number of orders', wholeNumber(1, 2_000_000), 10_000)
+    .option('--skus <n>', 'number of SKUs; the first is the hot SKU', wholeNumber(1, 100_000), 10)
+    .option('--stock <n>', 'units of each SKU (default: about half of the demand)', wholeNumber(0, 1_000_000_000))
+    .option('--buyers <n>', 'number of buyers', wholeNumber(1, 1_000_000), 1_000)
+    .option('--connections <n>', 'number of concurrent connections that send orders', wholeNumber(1, 10_000), 64)
+    .option('--nodes <n>', 'number of nodes that accept orders', wholeNumber(1, 16), 1)
+    .addOption(new Option('--balancer <program>', 'put this balancer in front of the nodes').choices(['haproxy', 'nginx']))
+    .option('--kill <n>', 'how many times a node is killed with SIGKILL', wholeNumber(0, 1_000), 3)
+    .option('--rolling-restart', 'restart the nodes one at a time, and check that no request fails')
     .option(
       '--databases <places>',
-      'where the databases are: sqlite, postgres, mariadb or urls, with commas between (sqlite; postgres for several nodes)',
+      'comma-separated list of sqlite, postgres, mariadb or URLs (default: sqlite, or postgres with several nodes)',
     )
-    .option('--kill-databases <n>', 'how often a database server of the sale is killed with SIGKILL', wholeNumber(0, 1_000), 0)
-    .option('--queue <place>', 'the queue that orders go through: sqlite, postgres, rabbitmq, kafka or a url (none)')
-    .option('--kill-queue <n>', 'how often the server of the queue is killed with SIGKILL', wholeNumber(0, 1_000), 0)
-    .option('--seed <n>', 'seed of orders, repeats and kills (random)', wholeNumber(0, 2 ** 32 - 1))
-    .option('--data <folder>', 'where the databases live; must be new or empty (a temporary folder)')
-    .option('--app <file>', 'another version of the app, to see what the verdict makes of it', defaultApp)
-    .option('--once', 'end after the verdict instead of leaving the server up')
-    .option('--json', 'the verdict as one JSON object')
+    .option('--kill-databases <n>', "how many times one of the demo's database servers is killed with SIGKILL", wholeNumber(0, 1_000), 0)
+    .option('--queue <place>', 'the queue that orders go through: sqlite, postgres, rabbitmq, kafka or a URL (default: no queue)')
+    .option('--kill-queue <n>', 'how many times the queue server is killed with SIGKILL', wholeNumber(0, 1_000), 0)
+    .option('--seed <n>', 'seed for orders, repeats and kills (default: random)', wholeNumber(0, 2 ** 32 - 1))
+    .option('--data <folder>', 'directory for the databases; must be new or empty (default: a temporary directory)')
+    .option('--app <file>', 'run the sale and its checks against another version of the app', defaultApp)
+    .option('--once', 'exit after the verdict instead of leaving the server running')
+    .option('--json', 'print the verdict as one JSON object')
     .addHelpText('after', help)
     .action(act<FlashSaleFlags>(async ({ terminal, options }) => (await import('../demo/run.ts')).flashSale(terminal, options)))
 }

@@ -24,64 +24,73 @@ interface Options extends Filter {
 }
 
 const help = `
-A command is dead-lettered when its code fails again and again while it runs
-alone. Its outcome is 'failed'. Redrive queues it again, ahead of what waits
-behind it; drop gives it up, and frees its key if it blocks that.
+A command becomes a dead letter when its code fails repeatedly while the command
+runs alone. Its outcome is 'failed'. redrive queues the command again, ahead of
+the commands waiting behind it. drop discards the command, and unblocks its key
+if the command was blocking it.
 
 ls groups dead letters by error; # stands for an id or a number. With --each,
---after, --limit or --json it lists each letter. So it does into a pipe or a
-file, and the groups of the listed letters go to standard error.
+--after, --limit or --json, ls lists each dead letter. When stdout is a pipe or
+a file, ls also lists each one, and prints their groups to stderr.
 
-An event that can never be published is set aside, and so is a message of Kafka
-or RocketMQ that is no command. With --events, ls, redrive and drop are about
-those.
+An event that can never be published becomes a dead event. A Kafka or RocketMQ
+message that is not a command also becomes a dead event. With --events, the
+commands ls, redrive and drop work on dead events.
 
 Examples:
   headrace dlq ls
   headrace dlq ls --each --command order.buy
   headrace dlq show 1042
-  headrace dlq redrive 1042              after you have corrected the app
+  headrace dlq redrive 1042              after you have fixed the app
   headrace dlq redrive --all
   headrace dlq redrive --all --error 'no price for #'
   headrace dlq drop 1042
-  headrace dlq ls --data ./data          while no node runs there
+  headrace dlq ls --data ./data          while no node is running
   headrace dlq ls --events
-  headrace dlq redrive --events 17       after the queue takes it
+  headrace dlq redrive --events 17       once the queue can accept the event
 ${exitCodesHelp}`
 
 export function addDlq(program: Command): void {
   const group = program.command('dlq').description('dead letters: list, show, redrive, drop').addHelpText('after', help)
 
-  filtered(reading(group.command('ls').description('list dead letters by error, or each one, oldest first')))
-    .option('--each', 'one line for each dead letter')
-    .addOption(new Option('--by-error', 'only the groups, also with --json').conflicts(['each', 'after', 'limit', 'events']))
+  filtered(reading(group.command('ls').description('list dead letters, grouped by error or one by one, oldest first')))
+    .option('--each', 'print one line for each dead letter')
+    .addOption(new Option('--by-error', 'print only the groups, even with --json').conflicts(['each', 'after', 'limit', 'events']))
     .addOption(
-      new Option('--after <position>', 'only those past this position').argParser(wholeNumber(0)).default(0).implies({ each: true }),
+      new Option('--after <position>', 'list only entries after this position')
+        .argParser(wholeNumber(0))
+        .default(0)
+        .implies({ each: true }),
     )
-    .addOption(new Option('--limit <n>', 'at most this many').argParser(wholeNumber(1, 1_000)).default(100).implies({ each: true }))
-    .option('--events', 'list the events that were set aside')
+    .addOption(
+      new Option('--limit <n>', 'maximum number of entries to list').argParser(wholeNumber(1, 1_000)).default(100).implies({ each: true }),
+    )
+    .option('--events', 'list dead events instead')
     .action(act<Options>(async ({ terminal, options }) => (options.events === true ? listEvents : list)(terminal, options)))
 
   reading(
-    group.command('show').description('show one dead letter, with its input and error').argument('<position>', 'as ls shows it'),
+    group
+      .command('show')
+      .description('show one dead letter, with its input and error')
+      .argument('<position>', "the dead letter's position, as shown by ls"),
   ).action(act<Options>(async ({ terminal, options, words }) => show(terminal, options, position(words[0] ?? ''))))
 
   filtered(connected(group.command('redrive').description('queue dead letters again')))
-    .argument('[position...]', 'as ls shows them')
-    .addOption(new Option('--all', 'all that are there now and match, in batches').conflicts('events'))
-    .option('--events', 'the positions are those of ls --events')
+    .argument('[position...]', 'the positions, as shown by ls')
+    .addOption(new Option('--all', 'redrive all current dead letters that match the filters, in batches').conflicts('events'))
+    .option('--events', 'the positions refer to dead events, as shown by ls --events')
     .action(act<Options>(async ({ terminal, options, words }) => redrive(terminal, options, words.map(position))))
 
-  connected(group.command('drop').description('give dead letters up'))
-    .argument('<position...>', 'as ls shows them')
-    .option('--events', 'the positions are those of ls --events')
+  connected(group.command('drop').description('discard dead letters'))
+    .argument('<position...>', 'the positions, as shown by ls')
+    .option('--events', 'the positions refer to dead events, as shown by ls --events')
     .action(act<Options>(async ({ terminal, options, words }) => change(terminal, options, 'drop', words.map(position))))
 }
 
 function filtered(command: Command): Command {
   const options = [
-    new Option('--command <name>', 'only those of this command'),
-    new Option('--error <text>', 'only those with this code, or with this text in their error'),
+    new Option('--command <name>', 'only dead letters of this command'),
+    new Option('--error <text>', 'only dead letters with this code, or with this text in their error'),
   ]
   for (const option of options) command.addOption(option.argParser(filterValue).conflicts('events'))
   return command
@@ -96,20 +105,20 @@ function filterValue(text: string, before: string | undefined): string {
 
 function connected(command: Command): Command {
   return command
-    .addOption(new Option('--url <address>', 'the node to ask').env('HEADRACE_URL').default(defaultUrl).argParser(address))
-    .addOption(new Option('--admin-token <token>', 'as the node was started with').env('HEADRACE_ADMIN_TOKEN'))
-    .option('--json', 'JSON on standard output, one line each')
+    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(address))
+    .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
+    .option('--json', 'print JSON to stdout, one object per line')
     .addHelpText('after', exitCodesHelp)
 }
 
 function reading(command: Command): Command {
-  return connected(command).option('--data <folder>', 'read this data directory instead of asking a node')
+  return connected(command).option('--data <folder>', 'read this data directory instead of querying a node')
 }
 
 function position(text: string): number {
   const value = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
   if (!Number.isSafeInteger(value))
-    throw new CliError(exitCodes.usage, 'usage', `'${text}' is no position.`, 'headrace dlq ls shows the positions.')
+    throw new CliError(exitCodes.usage, 'usage', `'${text}' is not a position.`, 'headrace dlq ls shows the positions.')
   return value
 }
 
@@ -134,7 +143,7 @@ async function listGroups(terminal: Terminal, options: Options): Promise<void> {
 }
 
 function noneFound(options: Options): string {
-  const past = (options.after ?? 0) === 0 ? '' : ` past ${options.after}`
+  const past = (options.after ?? 0) === 0 ? '' : ` after position ${options.after}`
   return filterText(options) === '' ? `No dead letters${past}.` : `No dead letter${past} matches ${filterText(options)}.`
 }
 
@@ -170,8 +179,8 @@ function listEach(terminal: Terminal, options: Options, { deadLetters, more }: P
   terminal.print()
   terminal.print(
     more
-      ? `The first ${count(deadLetters.length)}; go on with ${`${filterText(options)} --after`.trimStart()} ${deadLetters.at(-1)?.position}.`
-      : `${counted(deadLetters.length, 'dead letter')}. headrace dlq show <position> tells more.`,
+      ? `Showing the first ${count(deadLetters.length)}. Continue with ${`${filterText(options)} --after`.trimStart()} ${deadLetters.at(-1)?.position}.`
+      : `${counted(deadLetters.length, 'dead letter')}. headrace dlq show <position> shows the details.`,
   )
 }
 
@@ -183,7 +192,7 @@ async function pointToEvents(terminal: Terminal, options: Options): Promise<numb
     throw error
   })
   if (found?.deadEvents[0] !== undefined)
-    terminal.print(terminal.style('yellow', 'Events were set aside: headrace dlq ls --events lists them.'))
+    terminal.print(terminal.style('yellow', 'There are dead events: headrace dlq ls --events lists them.'))
   return exitCodes.ok
 }
 
@@ -198,7 +207,7 @@ async function listEvents(terminal: Terminal, options: Options): Promise<number>
   const { deadEvents, more } = await eventsOf(options, after, limit)
   for (const event of deadEvents) terminal.document(event)
   if (deadEvents.length === 0) {
-    terminal.print(after === 0 ? 'No events are set aside.' : `No events are set aside past ${after}.`)
+    terminal.print(after === 0 ? 'No dead events.' : `No dead events after position ${after}.`)
     return exitCodes.ok
   }
   const rows = deadEvents.map((event) => [String(event.position), event.topic, event.key, event.id, event.code, age(event.diedAt)])
@@ -206,7 +215,7 @@ async function listEvents(terminal: Terminal, options: Options): Promise<number>
   for (const line of table([heading, ...rows], ['right'])) terminal.print(line)
   terminal.print()
   for (const reason of new Set(deadEvents.map(({ message }) => message))) terminal.print(reason)
-  if (more) terminal.print(`The first ${count(deadEvents.length)}; go on with --after ${deadEvents.at(-1)?.position}.`)
+  if (more) terminal.print(`Showing the first ${count(deadEvents.length)}. Continue with --after ${deadEvents.at(-1)?.position}.`)
   return exitCodes.ok
 }
 
@@ -225,7 +234,7 @@ async function show(terminal: Terminal, options: Options, at: number): Promise<n
     ['position', String(letter.position)],
     ['accepted', new Date(letter.acceptedAt).toISOString()],
     ['failed', `${new Date(letter.diedAt).toISOString()}, after ${counted(letter.attempts, 'attempt')}`],
-    ['its key', letter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'goes on'],
+    ['its key', letter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'not blocked'],
     ['error', `${terminal.style('red', letter.code)}  ${letter.message}`],
   ]
   for (const line of table(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
@@ -247,11 +256,15 @@ async function redrive(terminal: Terminal, options: Options, positions: readonly
   const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
   const filter = filterText(options)
   if (positions.length > 0) {
-    if (options.all === true || filter !== '') throw usage('Positions go with neither --all nor a filter.', 'Give the one or the other.')
+    if (options.all === true || filter !== '')
+      throw usage('Positions cannot be combined with --all or a filter.', 'Pass either positions or --all.')
     return change(terminal, options, 'redrive', positions)
   }
   if (options.all !== true)
-    throw usage('Which dead letters?', `Name their positions, or all of them: ${`headrace dlq redrive --all ${filter}`.trimEnd()}`)
+    throw usage(
+      'No dead letters were specified.',
+      `Pass their positions, or redrive all of them: ${`headrace dlq redrive --all ${filter}`.trimEnd()}`,
+    )
   const [{ redriveAll }, { interruption }] = await Promise.all([import('../letters/redrive-all.ts'), import('../end-of-life.ts')])
   return redriveAll(terminal, options, options, { signal: interruption() })
 }

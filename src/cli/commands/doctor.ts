@@ -21,12 +21,13 @@ interface Options {
 }
 
 const help = `
-Measures real syncs of the disk under the data directory, and examines the
-databases there when no node runs. Changes nothing.
+Measures real fsync calls on the disk that holds the data directory. If no node
+is running, also checks the databases in that directory. Changes nothing.
 
-With --url it asks a running node instead, and says what is wrong now, cause
-first: databases, nodes, held rows, blocked keys, dead letters, tenants, limits
-that are near. Any node answers, within seconds.
+With --url, queries a running node instead and reports its current problems,
+causes first. The report covers databases, nodes, locked rows, blocked keys,
+dead letters, tenants, and limits that are nearly reached. You can query any
+node, and it responds within seconds.
 
 Examples:
   headrace doctor
@@ -34,19 +35,19 @@ Examples:
   headrace doctor --url :8080
   headrace doctor --json | jq '.findings[] | select(.level == "error")'
 
-Exit code 1 when something must be put right, or could not be found out;
-warnings alone give 0.
+Exits with code 1 if something must be fixed or could not be checked. Warnings
+alone exit with code 0.
 ${exitCodesHelp}`
 
 export function addDoctor(program: Command): void {
   program
     .command('doctor')
-    .description('check this machine or a running node, and say what to do')
+    .description('check this machine or a running node, and suggest fixes')
     .addOption(dataOption('the data directory'))
     // HEADRACE_URL alone does not turn the check of the machine into another one.
-    .addOption(new Option('--url [address]', 'ask this node; without an address, that of HEADRACE_URL or :8080').argParser(address))
-    .addOption(new Option('--admin-token <token>', 'as the node was started with').env('HEADRACE_ADMIN_TOKEN'))
-    .option('--json', 'the findings as one JSON object')
+    .addOption(new Option('--url [address]', 'check this running node; without an address, uses HEADRACE_URL or :8080').argParser(address))
+    .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
+    .option('--json', 'print the findings as one JSON object')
     .addHelpText('after', help)
     .action(act<Options>(async ({ terminal, options }) => doctor(terminal, options)))
 }
@@ -57,10 +58,10 @@ async function doctor(terminal: Terminal, { data, url, adminToken }: Options): P
   const { ok, errors, warnings, unknown, findings } = report
   terminal.document(report)
   print(terminal, findings)
-  const summary = [counted(errors, 'error'), counted(warnings, 'warning'), ...(unknown > 0 ? [`${unknown} not found out`] : [])].join(', ')
+  const summary = [counted(errors, 'error'), counted(warnings, 'warning'), ...(unknown > 0 ? [`${unknown} not checked`] : [])].join(', ')
   terminal.print()
   terminal.print(
-    !ok ? terminal.style('red', summary) : warnings > 0 ? terminal.style('yellow', summary) : terminal.style('green', 'All well.'),
+    !ok ? terminal.style('red', summary) : warnings > 0 ? terminal.style('yellow', summary) : terminal.style('green', 'No problems found.'),
   )
   return ok ? exitCodes.ok : exitCodes.failed
 }

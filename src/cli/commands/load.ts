@@ -8,27 +8,29 @@ import type { LoadFlags } from '../load/run.ts'
 import { defaultUrl } from '../remote.ts'
 
 const help = `
-Inputs come from one of
-  --input      a JavaScript expression (JSON is one, too); i counts the commands,
-               and random draws from the seed of the run:
+Inputs come from one of these options:
+  --input      a JavaScript expression, or JSON. i is the index of the command,
+               and random is a generator seeded with the run's seed:
                random.between(1, 5)  random.pick(['a', 'b'])  random.zipf(100)
-  --generator  a module: export default (i, random) => ({ … }); null ends it
-  --from       a file with one JSON input a line, or - for standard input
+  --generator  a module: export default (i, random) => ({ … })
+               Return null to end the run.
+  --from       a file with one JSON input per line, or - for stdin
 
-Without --rate each connection sends its next command when it has the answer
-(closed loop). With --rate commands are due at fixed times, and latency counts
-from then, also for those that had to wait for a slow answer (open loop).
+Without --rate, each connection waits for a response before it sends its next
+command (closed loop). With --rate, commands are due at fixed times (open loop).
+Latency then counts from the due time, even if a slow response delayed sending.
 
-With --query each command is followed by so many queries, over the same
-connections. Their parameters are drawn like the inputs, but anew: those members
-that the query has; or by --query-input. Without a command there are queries alone.
+With --query, each command is followed by --queries-per-command queries over the
+same connections. Their parameters come from --query-input. Without that option,
+a new input is generated for each query, and the fields that the query declares
+are used. If you specify no command, only queries are sent.
 
-The report puts what the node measured of itself (/metrics) beside what models
-say: hit ratio of the cache, and what it leaves to the databases; batches, wait
-and depth of the queue. Under overload there is no steady state, and it says so.
+The report compares the node's own measurements (/metrics) with the predictions
+of models: the cache's hit ratio, the load left for the databases, batches, wait
+time and queue depth. Under overload, it reports that there is no steady state.
 
-A command that got no answer, or 429 or 503, is sent again with the same
-Idempotency-Key; the server applies each of them once.
+A command that gets no response, a 429 or a 503 is resent with the same
+Idempotency-Key. The server applies each command once.
 
 Examples:
   headrace load order.buy --requests 20000 \\
@@ -40,8 +42,8 @@ Examples:
   headrace load stock.put --from stock.ndjson --bulk
   generate | headrace load order.buy --from - --json | jq .throughput
 
-Exit code 1 when a command failed, when a command or a query had a problem or no
-answer, or when a repeat was answered otherwise. Rejections are answers like any other.
+Exits with code 1 if a command failed, if a command or query got an error or no
+response, or if a repeat got a different response. Rejections are not errors.
 ${exitCodesHelp}`
 
 const defaultUrls: readonly string[] = [defaultUrl]
@@ -54,38 +56,44 @@ function addresses(text: string, before: readonly string[]): readonly string[] {
 export function addLoad(program: Command): void {
   const command = program
     .command('load')
-    .description('send many commands and queries and tell what became of them')
+    .description('send many commands and queries and report the results')
     .argument('[command]', 'the name of the command, such as order.buy')
     .addOption(
-      new Option('--url <address>', 'the node; repeated, several nodes of one app')
+      new Option('--url <address>', 'address of the node; repeat it for several nodes of one app')
         .env('HEADRACE_URL')
         .default(defaultUrls, defaultUrl)
         .argParser(addresses),
     )
     .addOption(headerOption())
-    .option('--input <template>', 'an expression that gives the input')
-    .option('--generator <file>', 'a module that makes the inputs')
-    .option('--from <file>', 'a file of inputs, one a line; - is standard input')
-    .option('--query <name>', 'a query to ask beside the command, or alone, such as stock.left')
-    .option('--query-input <template>', 'an expression that gives its parameters (those of the inputs)')
-    .option('--queries-per-command <n>', 'how many for each command (1)', wholeNumber(1, 10_000))
+    .option('--input <template>', 'an expression that returns each input')
+    .option('--generator <file>', 'a module that generates the inputs')
+    .option('--from <file>', 'a file of inputs, one per line; - is stdin')
+    .option('--query <name>', 'a query to send alongside the command, or alone, such as stock.left')
+    .option('--query-input <template>', "an expression that returns the query's parameters (default: taken from the inputs)")
+    .option('--queries-per-command <n>', 'number of queries for each command (default: 1)', wholeNumber(1, 10_000))
     .option(
       '-n, --requests <n>',
-      'how many commands, or queries where there are no commands (10000, unless --duration or --from say otherwise)',
+      'number of commands, or of queries if there is no command (default: 10000, unless --duration or --from is set)',
       wholeNumber(1),
     )
-    .option('-d, --duration <time>', 'how long, such as 30s or 2m', lengthOfTime)
-    .option('-c, --connections <n>', 'connections, each with one request at a time', wholeNumber(1, 10_000), 64)
-    .option('-r, --rate <n>', 'commands (or queries alone) per second, whatever the answers (open loop)', wholeNumber(1, 1_000_000))
-    .option('--repeat <share>', 'share of commands that are sent twice with the same Idempotency-Key, such as 0.1', share, 0)
-    .option('--bulk [lines]', 'send NDJSON, this many commands in a request (500)', wholeNumber(1, 1_000_000))
-    .option('--seed <n>', 'seed of everything random in the inputs and the repeats', wholeNumber(0))
-    .option('--id-prefix <text>', 'what the Idempotency-Keys begin with (random)')
-    .addOption(
-      new Option('--retry-for <time>', 'how long a command without an answer is sent again').argParser(lengthOfTime).default(30_000, '30s'),
+    .option('-d, --duration <time>', 'how long to run, such as 30s or 2m', lengthOfTime)
+    .option('-c, --connections <n>', 'number of connections, each with one request at a time', wholeNumber(1, 10_000), 64)
+    .option(
+      '-r, --rate <n>',
+      'commands per second (or queries, if there is no command), regardless of responses (open loop)',
+      wholeNumber(1, 1_000_000),
     )
-    .addOption(new Option('--timeout <time>', 'longest wait for an answer').argParser(lengthOfTime).default(60_000, '60s'))
-    .option('--json', 'the summary as one JSON object')
+    .option('--repeat <share>', 'fraction of commands that are sent twice with the same Idempotency-Key, such as 0.1', share, 0)
+    .option('--bulk [lines]', 'send NDJSON with this many commands per request (default: 500)', wholeNumber(1, 1_000_000))
+    .option('--seed <n>', 'seed for everything random in the inputs and the repeats', wholeNumber(0))
+    .option('--id-prefix <text>', 'prefix of the Idempotency-Keys (default: random)')
+    .addOption(
+      new Option('--retry-for <time>', 'how long to keep resending a command that gets no response')
+        .argParser(lengthOfTime)
+        .default(30_000, '30s'),
+    )
+    .addOption(new Option('--timeout <time>', 'maximum time to wait for a response').argParser(lengthOfTime).default(60_000, '60s'))
+    .option('--json', 'print the summary as one JSON object')
     .addHelpText('after', help)
     .action(
       act<LoadFlags>(async ({ terminal, options, words }) => (await import('../load/run.ts')).load(terminal, options, words[0] ?? null)),

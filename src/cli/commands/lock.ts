@@ -6,15 +6,16 @@ import { wholeNumber } from '../flags.ts'
 import type { BreakFlags, ListFlags, LockFlags } from '../locks.ts'
 
 const help = `
-Where the locks are: redis://… (or rediss://), postgres://…, etcd://…, or the
-path of the SQLite file. Looking changes nothing there.
+--url is the location of the locks: redis://… (or rediss://), postgres://…,
+etcd://…, or the path of the SQLite file. ls and show change nothing.
 
-Breaking a lock gives it to the next waiter, with a higher token. The old holder
-is told at once if it can be reached, and at its next extension otherwise. Until
-then only the guard in the database stops what it writes (docs/lock.md).
+Breaking a lock grants it to the next waiter, with a higher token. The old
+holder is notified immediately if it is reachable, and otherwise when it next
+extends its lease. Until then, only the guard in the database stops the old
+holder's writes (docs/lock.md).
 
-A password on a command line can be seen by others on the machine; one in the
-environment variable HEADRACE_LOCK_URL cannot.
+Other users of the machine can see a password on the command line. To hide it,
+put the URL in the environment variable HEADRACE_LOCK_URL.
 
 Examples:
   headrace lock ls --url redis://127.0.0.1:6379
@@ -25,7 +26,7 @@ Examples:
 `
 
 const breakHelp = `
-Exit code 1 when nobody held it.
+Exits with code 1 if the lock was not held.
 ${exitCodesHelp}`
 
 export function addLock(program: Command): void {
@@ -34,19 +35,19 @@ export function addLock(program: Command): void {
     .description('locks: list, show, break')
     .addHelpText('after', help + exitCodesHelp)
 
-  placed(group.command('ls').description('list the locks that are held or waited for, by key'))
-    .option('--max <n>', 'at most this many', wholeNumber(1, 100_000), 1_000)
-    .option('--scan', 'Redis: walk over all keys, to find the locks of earlier releases too')
+  placed(group.command('ls').description('list the locks that are held or have waiters, by key'))
+    .option('--max <n>', 'maximum number of locks to list', wholeNumber(1, 100_000), 1_000)
+    .option('--scan', 'Redis: scan all keys, to also find locks taken by earlier releases')
     .addHelpText('after', exitCodesHelp)
     .action(act<ListFlags>(async ({ terminal, options }) => (await import('../locks.ts')).list(terminal, options)))
 
-  placed(group.command('show').description('show who holds a lock').argument('<key>', 'as ls shows it'))
+  placed(group.command('show').description('show who holds a lock').argument('<key>', "the lock's key, as shown by ls"))
     .addHelpText('after', exitCodesHelp)
     .action(act<LockFlags>(async ({ terminal, options, words: [key = ''] }) => (await import('../locks.ts')).show(terminal, options, key)))
 
-  placed(group.command('break').description('take a lock away from its holders').argument('<key>', 'as ls shows it'))
-    .option('--id <id>', 'only from this holder, as show tells it')
-    .option('--yes', 'do it without being asked')
+  placed(group.command('break').description('take a lock away from its holders').argument('<key>', "the lock's key, as shown by ls"))
+    .option('--id <id>', 'break only the lease of this holder; show prints the ids')
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', breakHelp)
     .action(
       act<BreakFlags>(async ({ terminal, options, words: [key = ''] }) => (await import('../locks.ts')).breakOne(terminal, options, key)),
@@ -56,9 +57,9 @@ export function addLock(program: Command): void {
 function placed(command: Command): Command {
   return command
     .addOption(
-      new Option('--url <place>', 'where the locks are: redis://…, postgres://…, etcd://…, or a SQLite file').env('HEADRACE_LOCK_URL'),
+      new Option('--url <place>', 'location of the locks: redis://…, postgres://…, etcd://…, or a SQLite file').env('HEADRACE_LOCK_URL'),
     )
-    .option('--prefix <text>', 'redis, etcd: what its keys begin with (headrace:lock:, headrace/)')
-    .option('--schema <name>', 'postgres: the schema of its tables, if the program names it by the option schema')
-    .option('--json', 'JSON on standard output, one lock a line')
+    .option('--prefix <text>', 'redis, etcd: the key prefix (default: headrace:lock: on Redis, headrace/ on etcd)')
+    .option('--schema <name>', 'postgres: the schema of the tables, if your program sets the schema option')
+    .option('--json', 'print JSON to stdout, one lock per line')
 }

@@ -7,57 +7,65 @@ import type { ReleaseFlags } from '../release.ts'
 import { gathered, urlOption } from '../participants.ts'
 
 const help = `
-Makes or upgrades Headrace's tables in each PostgreSQL and MySQL database of
-the app, runs the schema that the app gives for it, and then looks at what
-would fail later: settings, rights, version. A second run changes nothing.
-SQLite files are left out: the app makes their tables when it starts.
+For each PostgreSQL and MySQL database of the app, this command:
+  1. creates or upgrades Headrace's tables,
+  2. runs the schema that the app defines for that database,
+  3. checks the settings, privileges and version for problems that would make
+     the app fail later.
+A second run changes nothing. SQLite files are skipped, because the app creates
+their tables at startup.
 
-In PostgreSQL new tables go into the schema headrace, or the one that the option
-headraceSchema names. Tables that exist stay where they are until --schema moves
-them, in one transaction, with those of the queue and of locks. Stop the nodes
-first. In MySQL --schema moves them to the database that headraceSchema names.
+In PostgreSQL, new tables go into the schema headrace, or the schema set by the
+headraceSchema option. Existing tables stay where they are until you pass
+--schema, which moves them in one transaction, together with the queue and lock
+tables. Stop the nodes first. In MySQL, --schema moves the tables to the
+database set by headraceSchema.
 
-It needs an account that may create tables; the app itself needs much less
-(docs/postgres.md and docs/mysql.md list the rights). Migrate with the one, then
-look with the other: --check changes nothing.
+Migration needs an account that can create tables. The app needs far fewer
+privileges (see docs/postgres.md and docs/mysql.md). Migrate with the privileged
+account, then run --check, which changes nothing, with the app's account.
 
-A password on a command line can be seen by others on the machine; one in the
-environment cannot. --url stock=env:ADMIN_URL takes the url from that variable.
-A url of --url without a password gets that of PGPASSWORD or MYSQL_PWD.
+Other users of the machine can see a password on the command line, but not in
+the environment. --url stock=env:ADMIN_URL reads the URL from that variable.
+If a --url has no password, PGPASSWORD or MYSQL_PWD is used.
 
 Examples:
   headrace migrate app.ts
   STOCK_URL=postgres://admin@db/shop headrace migrate app.ts
   headrace migrate app.ts --url stock=postgres://admin@db/shop
   headrace migrate app.ts --url stock=env:ADMIN_URL
-  headrace migrate app.ts --check          as the account of the app
+  headrace migrate app.ts --check          with the app's account
   headrace migrate app.ts --schema headrace
   headrace migrate app.ts --print --only stock >stock.sql
   headrace migrate --url stock=postgres://db/shop --url wallet=mysql://db/wallet
 
-A database belongs to the home of the app that first wrote to it: the SQLite file
-that knows what was decided. When that file is gone for good, --release lets the
-next home have the database. That home knows no earlier id: a command that is
-sent again is applied again.
+A database belongs to the home of the app that first wrote to it. Home is the
+SQLite file that records the decisions. If that file is permanently lost,
+--release lets the next home take over the database. The new home has none of
+the earlier ids, so a resent command is applied again.
 
-Exit code 1 when something must be put right, 3 when a database was not reached.
+Exits with code 1 if something must be fixed, and with code 3 if a database was
+unreachable.
 ${exitCodesHelp}`
 
 export function addMigrate(program: Command): void {
   program
     .command('migrate')
-    .description("make or upgrade Headrace's tables in the databases of an app, and check them")
-    .argument('[app]', 'the file of the app, such as app.ts; or one that exports databases')
+    .description("create or upgrade Headrace's tables in an app's databases, and check the databases")
+    .argument('[app]', 'the app file, such as app.ts, or a file that exports databases')
     .addOption(urlOption())
-    .option('--only <name>', 'only this database; may be given several times', gathered)
-    .option('--print', 'show the SQL and change nothing; connects to nothing')
-    .option('--check', 'only check; changes nothing')
+    .option('--only <name>', 'only this database; may be repeated', gathered)
+    .option('--print', 'print the SQL without connecting or changing anything')
+    .option('--check', 'run only the checks, and change nothing')
     .addOption(new Option('--schema <name>', "move Headrace's tables to this schema").conflicts(['check', 'print', 'release']))
     .addOption(
-      new Option('--release', 'let another home take the databases; only when theirs is gone for good').conflicts(['check', 'print']),
+      new Option('--release', 'let another home take over the databases; use only if their home is permanently lost').conflicts([
+        'check',
+        'print',
+      ]),
     )
-    .option('--yes', 'with --release: do it without being asked')
-    .option('--json', 'what was done and found, as one JSON object')
+    .option('--yes', 'with --release: skip the confirmation prompt')
+    .option('--json', 'print the changes and findings as one JSON object')
     .addHelpText('after', help)
     .action(
       act<MigrateFlags & ReleaseFlags>(async ({ terminal, options, words: [file] }) =>

@@ -5,11 +5,11 @@ import { exitCodesHelp } from '../exit.ts'
 import type { ProjectFlags } from '../project.ts'
 
 const help = `
-The project has an app with two commands and a query, a test, tsconfig.json and
-scripts. The folder must be new or empty.
+The project contains an app with two commands and a query, a test, tsconfig.json
+and scripts. The directory must be new or empty.
 
-A Headrace that came from a clone or a packed file puts a packed copy of itself
-into the project, and the project depends on that file.
+If you installed Headrace from a clone or a tarball, a tarball of Headrace is
+put into the project, and the project depends on that file.
 
 Examples:
   headrace new shop
@@ -20,11 +20,11 @@ ${exitCodesHelp}`
 export function addNew(program: Command): void {
   program
     .command('new')
-    .description('make a small project that runs')
-    .argument('<folder>', 'where; its name is that of the app')
-    .addOption(new Option('--database <kind>', 'where the data is').choices(['sqlite', 'postgres']).default('sqlite'))
-    .option('--no-install', 'only write the files')
-    .option('--json', 'what was made, as one JSON object')
+    .description('create a small working project')
+    .argument('<folder>', "the project directory; its name becomes the app's name")
+    .addOption(new Option('--database <kind>', 'the database that stores the data').choices(['sqlite', 'postgres']).default('sqlite'))
+    .option('--no-install', 'write the files without installing packages')
+    .option('--json', 'print a summary of the project as one JSON object')
     .addHelpText('after', help)
     .action(
       act<ProjectFlags>(async ({ terminal, options, words }) => (await import('../project.ts')).make(terminal, options, words[0] ?? '')),

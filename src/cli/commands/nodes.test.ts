@@ -15,7 +15,7 @@ test('a node that stands by is shown as that, however long nobody has asked it f
   const url = await server.listen({ host: '127.0.0.1', port: 0 })
   const { stdout } = await headrace(['nodes', '--url', url])
   expect(stdout.split('\n').map((line) => line.trim().split(/ {2,}/))).toEqual([
-    ['node', 'state', 'part', 'version', 'url'],
+    ['node', 'state', 'role', 'version', 'url'],
     ['web-1', 'ready', 'owner, epoch 3', '0.1.0', '–'],
     ['web-2', 'ready', 'standby', '0.1.0', '–'],
     [''],

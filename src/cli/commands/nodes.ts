@@ -8,37 +8,38 @@ import { askNodeJson, defaultUrl, type RemoteOptions } from '../remote.ts'
 import { duration, table, type Terminal } from '../terminal.ts'
 
 const help = `
-Nodes of one app on one PostgreSQL database share it: each takes every request,
-and one of them, the owner, applies the commands. Any node answers here.
+The nodes of an app can share one PostgreSQL database. Each node accepts any
+request, and one node, the owner, applies the commands. --url can be any node.
 
-A node that drains says on /readyz that it wants no new requests, and hands its
-part as the owner to another one. It answers what comes all the same.
+A draining node reports on /readyz that it should get no new requests. If it is
+the owner, it hands that role to another node. It still serves any request that
+reaches it.
 
 Examples:
   headrace nodes
-  headrace nodes drain web-1-k3f9        before its machine goes down
-  headrace nodes resume web-1-k3f9       it takes requests again
+  headrace nodes drain web-1-k3f9        before you shut down its machine
+  headrace nodes resume web-1-k3f9       send requests to the node again
 ${exitCodesHelp}`
 
 export function addNodes(program: Command): void {
-  const group = connected(program.command('nodes').description('the nodes on one home: list, drain, resume'))
+  const group = connected(program.command('nodes').description('nodes that share a home: list, drain, resume'))
     .addHelpText('after', help)
     .action(act<RemoteOptions>(async ({ terminal, options }) => list(terminal, options)))
   for (const [verb, about] of [
-    ['drain', 'let a node want no new requests'],
-    ['resume', 'let a node take requests again'],
+    ['drain', 'mark a node as not ready for new requests'],
+    ['resume', 'mark a drained node as ready again'],
   ] as const) {
     connected(group.command(verb).description(about))
-      .argument('<node>', 'its name, as headrace nodes shows it')
+      .argument('<node>', "the node's name, as shown by headrace nodes")
       .action(act<RemoteOptions>(async ({ terminal, options, words }) => change(terminal, options, verb, words[0] ?? '')))
   }
 }
 
 function connected(command: Command): Command {
   return command
-    .addOption(new Option('--url <address>', 'the node to ask').env('HEADRACE_URL').default(defaultUrl).argParser(address))
-    .addOption(new Option('--admin-token <token>', 'as the node was started with').env('HEADRACE_ADMIN_TOKEN'))
-    .option('--json', 'JSON on standard output, one line each')
+    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(address))
+    .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
+    .option('--json', 'print JSON to stdout, one object per line')
 }
 
 async function list(terminal: Terminal, options: RemoteOptions): Promise<number> {
@@ -51,7 +52,7 @@ async function list(terminal: Terminal, options: RemoteOptions): Promise<number>
     version,
     url ?? '–',
   ])
-  for (const line of table([['node', 'state', 'part', 'version', 'url'].map((each) => terminal.style('dim', each)), ...rows]))
+  for (const line of table([['node', 'state', 'role', 'version', 'url'].map((each) => terminal.style('dim', each)), ...rows]))
     terminal.print(line)
   return exitCodes.ok
 }
@@ -65,6 +66,8 @@ function partOf({ owner, epoch }: Pick<NodeStatus, 'owner' | 'epoch'>): string {
 async function change(terminal: Terminal, options: RemoteOptions, verb: 'drain' | 'resume', node: string): Promise<number> {
   const answer = await askNodeJson<object>(options, 'POST', `/admin/nodes/${encodeURIComponent(node)}/${verb}`)
   terminal.document(answer)
-  terminal.print(verb === 'drain' ? `${node} drains: balancers that heed /readyz send it nothing new.` : `${node} takes requests.`)
+  terminal.print(
+    verb === 'drain' ? `${node} is draining. Balancers that check /readyz send it no new requests.` : `${node} accepts requests.`,
+  )
   return exitCodes.ok
 }

@@ -29,23 +29,23 @@ Examples:
   headrace outcomes get order.buy k1
   headrace outcomes get order.buy k1 --json | jq .status
   headrace outcomes get order.buy k1 -H 'Authorization: Bearer …'
-  headrace outcomes get order.buy k1 --data ./data     while no node runs there
+  headrace outcomes get order.buy k1 --data ./data     while no node is running
 
-Exit code 1 when the outcome is 'failed', or there is none.
+Exits with code 1 if the outcome is 'failed' or does not exist.
 ${exitCodesHelp}`
 
 export function addOutcomes(program: Command): void {
-  const group = program.command('outcomes').description('look up what became of commands')
+  const group = program.command('outcomes').description('look up the outcomes of commands')
   group
     .command('get')
     .description('show the outcome of one command')
     .argument('<command>', 'the name of the command, such as order.buy')
-    .argument('<id>', 'the Idempotency-Key it was sent with')
-    .addOption(new Option('--url <address>', 'the node to ask').env('HEADRACE_URL').default(defaultUrl).argParser(address))
+    .argument('<id>', 'the Idempotency-Key that the command was sent with')
+    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(address))
     .addOption(headerOption())
-    .option('--data <folder>', 'read this data directory instead of asking a node')
-    .option('--tenant <name>', 'with --data: whose command it was')
-    .option('--json', 'the outcome document as it is stored')
+    .option('--data <folder>', 'read this data directory instead of querying a node')
+    .option('--tenant <name>', "with --data: the command's tenant")
+    .option('--json', 'print the outcome document as it is stored')
     .addHelpText('after', help)
     .action(
       act<Options>(async ({ terminal, options, words }) => {

@@ -8,13 +8,16 @@ import { lengthOfTime, share, wholeNumber } from '../flags.ts'
 import type { PlanFlags } from '../plan/run.ts'
 
 const help = `
-Says what a rate needs on either home: disk, memory, the log of PostgreSQL, the
-time of a start, and the options to set. --rate is enough for that.
+Estimates what a command rate needs with home in SQLite or PostgreSQL: disk,
+memory, PostgreSQL's WAL, startup time, and the options to set. These estimates
+need only --rate.
 
-With a load run it also says how many nodes are needed, from what load on
-waiting times climb, and what each further database costs in availability.
+With the result of a load run, it also estimates the number of nodes, the load
+at which wait times start to climb, and the availability that each additional
+database costs.
 
-HTTP and queries grow with the nodes. Commands do not: one owner applies all.
+HTTP and query capacity grow with the number of nodes. Command capacity does
+not, because one owner applies all commands.
 
 Examples:
   headrace plan --rate 10000 --retention 1d
@@ -23,25 +26,25 @@ Examples:
   headrace load order.buy --input '…' --json | headrace plan -
   headrace plan --node-rate 4000 --owner-rate 15000 --rate 9000
 
-Exit code 1 when no number of nodes is enough.
+Exits with code 1 if no number of nodes is enough.
 ${exitCodesHelp}`
 
 export function addPlan(program: Command): void {
   program
     .command('plan')
-    .description('say what disk, memory and nodes a rate of commands needs')
-    .argument('[run]', 'what headrace load --json wrote; - is standard input')
-    .option('-r, --rate <n>', 'commands a second to plan for (as many as go before waiting times climb)', wholeNumber(1))
-    .option('--retention <time>', 'how long outcomes are kept, such as 6h or 7d (1d)', retention)
+    .description('estimate the disk, memory and nodes that a command rate needs')
+    .argument('[run]', 'a file with the output of headrace load --json; - is stdin')
+    .option('-r, --rate <n>', 'commands per second to plan for (default: the highest rate before wait times climb)', wholeNumber(1))
+    .option('--retention <time>', 'how long outcomes are kept, such as 6h or 7d (default: 1d)', retention)
     .option(
       '--result-bytes <n>',
-      `size of the result of a command, as JSON (${smallResultBytes})`,
+      `size of a command's result, as JSON (default: ${smallResultBytes})`,
       wholeNumber(0, limitTable.resultBytesMax.max),
     )
-    .option('--node-rate <n>', 'commands a second that the HTTP of one node takes, instead of what was measured', wholeNumber(1))
-    .option('--owner-rate <n>', 'commands a second that the owner applies, instead of what was measured', wholeNumber(1))
-    .option('--available <share>', 'how much of the time each database is there', share, 0.999)
-    .option('--json', 'as one JSON object')
+    .option('--node-rate <n>', 'commands per second that one node can accept over HTTP; overrides the measured rate', wholeNumber(1))
+    .option('--owner-rate <n>', 'commands per second that the owner applies; overrides the measured rate', wholeNumber(1))
+    .option('--available <share>', 'fraction of the time that each database is available', share, 0.999)
+    .option('--json', 'print the result as one JSON object')
     .addHelpText('after', help)
     .action(
       act<PlanFlags>(async ({ terminal, options, words: [run] }) => (await import('../plan/run.ts')).plan(terminal, options, run ?? null)),

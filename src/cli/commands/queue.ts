@@ -12,31 +12,32 @@ import type { PublishFlags, StatusFlags } from '../queues/publish.ts'
 import type { UpgradeFlags } from '../queues/upgrade.ts'
 
 const help = `
-Where the queues are: postgres://…, amqp://… (or amqps://), or the path of a SQLite
-file. Looking changes nothing there.
+--url is the location of the queues: postgres://…, amqp://… (or amqps://), or
+the path of a SQLite file. Inspecting a queue does not change it.
 
-RabbitMQ lists no topics, and shows positions and epochs to nobody but the
-process that consumes: name the topic, and its groups unless they are 'default'.
+RabbitMQ does not list topics, so specify the topic, and its groups unless they
+are 'default'. On RabbitMQ, only the consuming process can see positions and
+epochs.
 
-A password on a command line can be seen by others on the machine; one in the
-environment variable HEADRACE_QUEUE_URL cannot.
+Other users of the machine can see a password on the command line. To hide it,
+put the URL in the environment variable HEADRACE_QUEUE_URL.
 
 Examples:
   headrace queue ls --url postgres://db/shop
   headrace queue ls orders --url amqp://127.0.0.1/shop --group billing
   headrace queue peek orders --group billing --limit 3
   headrace queue peek orders --group billing --dead
-  headrace queue redrive orders --group billing --all     after you have corrected the handler
+  headrace queue redrive orders --group billing --all     after you fix the handler
   headrace queue purge orders --group billing
   headrace queue publish orders '{"sku":"a"}' --priority high --wait 1m
 `
 
 const publishHelp = `
-A message without a key goes to whoever is free: those with --priority high before
-the others, those with low after them. With --wait the progress that its handler
-reports is on standard error, and the end of it on standard output.
+A message without a key goes to any free consumer. Among such messages, those
+with --priority high are delivered first and those with --priority low last.
+With --wait, the handler's progress goes to stderr and the result to stdout.
 
-Exit code 1 when it is waited for and not done, or a dead letter.
+With --wait, exits with code 1 if the message is not done or is a dead letter.
 
 Examples:
   headrace queue publish orders '{"sku":"a"}' --key a --id order-1
@@ -44,23 +45,23 @@ Examples:
 ${exitCodesHelp}`
 
 const statusHelp = `
-Messages have a status that were published with track, or with --wait. It tells what
-the handler of the group has reported, and what came of it.
+A message has a status only if it was published with track or with --wait. The
+status has the progress that the group's handler reported, and the result.
 
-Exit code 1 when the message is not done, or a dead letter.
+Exits with code 1 if the message is not done or is a dead letter.
 ${exitCodesHelp}`
 
 const listHelp = `
-  depth     messages that are not acknowledged; delayed ones stand beside it
+  depth     unacknowledged messages; delayed messages are shown separately
   dead      dead letters
-  oldest    age of the oldest message that is not acknowledged
-  in/s      messages that took their place in the order, a second
-  out/s     messages that were acknowledged, a second
-  growth/s  RabbitMQ: what waits now and did not before, a second
-  consumed  partitions that a consumer has, of all
+  oldest    age of the oldest unacknowledged message
+  in/s      messages that got a position in the queue, per second
+  out/s     messages acknowledged per second
+  growth/s  RabbitMQ: change in the number of waiting messages, per second
+  consumed  partitions that have a consumer, out of all partitions
 
-RabbitMQ counts what it has delivered to a consumer as gone, and tells no ages.
-Messages in the intake of a topic count as delayed there.
+RabbitMQ does not count messages that it has delivered to a consumer, and does
+not report ages. On RabbitMQ, messages in a topic's intake count as delayed.
 
 Examples:
   headrace queue ls --url ./queue.sqlite --partitions
@@ -68,10 +69,12 @@ Examples:
 ${exitCodesHelp}`
 
 const peekHelp = `
-Without --partition it shows the first of all partitions together, oldest first.
-RabbitMQ cannot show waiting messages without taking them: there it tells how many
-wait, with exit code 1. --dead and --delayed hold their messages for a moment;
---delayed misses those that gather in the intake while no consumer runs.
+Without --partition, shows the first messages of all partitions, oldest first.
+
+RabbitMQ cannot show waiting messages without consuming them, so peek prints
+their number and exits with code 1. On RabbitMQ, --dead and --delayed hold the
+messages briefly, and --delayed misses messages that collect in the intake while
+no consumer is running.
 
 Examples:
   headrace queue peek orders --json | jq -r .body
@@ -79,19 +82,22 @@ Examples:
 ${exitCodesHelp}`
 
 const pauseHelp = `
-It outlives restarts of consumers and engines. RabbitMQ keeps no pauses.
+A pause survives restarts of consumers and engines. RabbitMQ cannot store a
+pause.
 ${exitCodesHelp}`
 
 const cancelHelp = `
-What a consumer has stays with it. On RabbitMQ only delayed messages are found.
+Messages that a consumer already holds are not cancelled. On RabbitMQ, only
+delayed messages can be cancelled.
 
-Exit code 1 when one that was named is not there.
+Exits with code 1 if a specified message is not found.
 ${exitCodesHelp}`
 
 const purgeHelp = `
-Acknowledges all that waits for the group, whoever consumes it. Delayed messages
-and dead letters stay; --dead drops the dead letters instead, or those named.
-On RabbitMQ, what was delivered to a consumer stays with it.
+Acknowledges all of the group's waiting messages, regardless of which consumer
+handles them. Delayed messages and dead letters are kept. With --dead, drops the
+dead letters instead: all of them, or those that you specify with --id.
+On RabbitMQ, messages already delivered to a consumer are not purged.
 
 Examples:
   headrace queue purge orders --group billing
@@ -99,11 +105,12 @@ Examples:
 ${exitCodesHelp}`
 
 const redriveHelp = `
-Puts dead letters back at the end of their queue, for their group alone, in the
-order in which they were published first. What came after them on their key has
-gone on meanwhile. At most 100000 at a time, on RabbitMQ 10000.
+Puts dead letters back at the end of their queue, for their group only, in the
+order in which they were first published. Later messages with the same key were
+not held back in the meantime. One run redrives at most 100000 dead letters, or
+10000 on RabbitMQ.
 
-Exit code 1 when one that was named is none.
+Exits with code 1 if a specified id is not a dead letter.
 
 Examples:
   headrace queue redrive orders --id 17 --id 18
@@ -111,14 +118,16 @@ Examples:
 ${exitCodesHelp}`
 
 const upgradeHelp = `
-A policy with max-length or delivery-limit deletes messages from the queues that
-earlier releases made. This moves the messages, in order, to safe queues of the
-same names. Earlier releases cannot declare the topic afterwards.
+A RabbitMQ policy with max-length or delivery-limit deletes messages from queues
+that earlier releases created. This command moves the messages, in order, to
+safe queues with the same names. Afterwards, earlier releases cannot declare the
+topic.
 
-First exempt headrace:* from such policies: they also delete what a consumer or
-an interrupted upgrade gives back. Then stop all consumers and publishers of the
-topic, other programs too: a message that is published meanwhile may be lost.
-If the upgrade is interrupted, run it again.
+  1. Exempt headrace:* from such policies. They also delete messages that a
+     consumer or an interrupted upgrade requeues.
+  2. Stop all consumers and publishers of the topic, including other programs.
+     A message that is published during the upgrade may be lost.
+  3. Run the upgrade. If it is interrupted, run it again.
 
 Example:
   headrace queue upgrade orders --group billing --group mail
@@ -130,25 +139,27 @@ export function addQueue(program: Command): void {
     .description('message queues: list, peek, publish, status, pause, resume, cancel, delay, purge, redrive, upgrade')
     .addHelpText('after', help + exitCodesHelp)
 
-  placed(group.command('ls').description('how deep queues are, and how fast messages come and go').argument('[topic]', 'only this one'))
-    .option('--group <name>', 'only this group; may be given again (all)', gathered)
-    .option('--partitions', 'a row for each partition')
+  placed(group.command('ls').description('show queue depths and message rates').argument('[topic]', 'show only this topic'))
+    .option('--group <name>', 'show only this group; may be repeated (default: all groups)', gathered)
+    .option('--partitions', 'print a row for each partition')
     .addOption(
-      new Option('--interval <time>', 'between the two looks that tell rates; 0 looks once').argParser(lengthOfTime).default(1_000, '1s'),
+      new Option('--interval <time>', 'time between the two samples that rates are computed from; 0 takes one sample')
+        .argParser(lengthOfTime)
+        .default(1_000, '1s'),
     )
-    .option('--ages', 'has no effect: RabbitMQ tells no age without delivering the message')
-    .option('--watch', 'look again and again, until it is interrupted')
+    .option('--ages', "has no effect: RabbitMQ cannot report a message's age without delivering the message")
+    .option('--watch', 'refresh until interrupted')
     .addHelpText('after', listHelp)
     .action(
       act<ListFlags>(async ({ terminal, options, words: [topic] }) => (await import('../queues/list.ts')).list(terminal, options, topic)),
     )
 
-  ofGroup(group.command('peek').description('show what comes next, or what died; nothing is taken'))
-    .option('--partition <name>', 'only this one, as ls --partitions shows it')
-    .option('--limit <n>', 'at most this many', wholeNumber(1, 1_000), 10)
-    .option('--dead', 'show dead letters, in the order in which they died')
-    .option('--delayed', 'show what is delayed, and when it is due')
-    .option('--after <letter>', 'with --dead: those after this one')
+  ofGroup(group.command('peek').description('show the next messages or the dead letters without consuming them'))
+    .option('--partition <name>', 'show only this partition, as named by ls --partitions')
+    .option('--limit <n>', 'maximum number of messages to show', wholeNumber(1, 1_000), 10)
+    .option('--dead', 'show dead letters, in the order in which they failed')
+    .option('--delayed', 'show delayed messages and when they are due')
+    .option('--after <letter>', 'with --dead: start after this dead letter')
     .addHelpText('after', peekHelp)
     .action(
       act<PeekFlags>(async ({ terminal, options, words: [topic = ''] }) =>
@@ -157,12 +168,12 @@ export function addQueue(program: Command): void {
     )
 
   ofGroup(group.command('publish').description('publish a message'))
-    .argument('<message>', 'JSON')
-    .option('--id <id>', 'names it for good: the same message again has the same id')
-    .option('--key <key>', 'messages with one key are handled in order')
-    .addOption(new Option('--priority <priority>', 'without a key: what comes first').choices(Object.keys(sharedPartitions)))
-    .addOption(new Option('--delay <time>', 'nobody gets it before').argParser(lengthOfTime))
-    .addOption(new Option('--wait <time>', 'wait for its end, at most so long').argParser(lengthOfTime))
+    .argument('<message>', 'the message body, as JSON')
+    .option('--id <id>', "the message's permanent id; use the same id when you resend the message")
+    .option('--key <key>', 'the ordering key; messages with the same key are handled in order')
+    .addOption(new Option('--priority <priority>', 'delivery priority of a message without a key').choices(Object.keys(sharedPartitions)))
+    .addOption(new Option('--delay <time>', 'deliver the message only after this delay').argParser(lengthOfTime))
+    .addOption(new Option('--wait <time>', 'wait at most this long for the message to be handled').argParser(lengthOfTime))
     .addHelpText('after', publishHelp)
     .action(
       act<PublishFlags>(async ({ terminal, options, words: [topic = '', message = ''] }) =>
@@ -170,9 +181,9 @@ export function addQueue(program: Command): void {
       ),
     )
 
-  ofGroup(group.command('status').description('show how a message stands that is tracked'))
-    .requiredOption('--id <id>', 'this message')
-    .addOption(new Option('--wait <time>', 'wait for its end, at most so long').argParser(lengthOfTime))
+  ofGroup(group.command('status').description('show the status of a tracked message'))
+    .requiredOption('--id <id>', 'the message id')
+    .addOption(new Option('--wait <time>', 'wait at most this long for the message to be handled').argParser(lengthOfTime))
     .addHelpText('after', statusHelp)
     .action(
       act<StatusFlags>(async ({ terminal, options, words: [topic = ''] }) =>
@@ -181,7 +192,8 @@ export function addQueue(program: Command): void {
     )
 
   for (const verb of ['pause', 'resume'] as const) {
-    const description = verb === 'pause' ? 'stop every consumer of a group from taking messages' : 'let them go on'
+    const description =
+      verb === 'pause' ? 'stop all consumers of a group from receiving messages' : 'let the consumers of a paused group continue'
     ofGroup(group.command(verb).description(description))
       .addHelpText('after', pauseHelp)
       .action(
@@ -191,8 +203,8 @@ export function addQueue(program: Command): void {
       )
   }
 
-  ofGroup(group.command('cancel').description('give up messages that wait or are delayed, for every group'))
-    .requiredOption('--id <id>', 'this message, as peek shows it; may be given again', gathered)
+  ofGroup(group.command('cancel').description('discard waiting or delayed messages, for every group'))
+    .requiredOption('--id <id>', 'the message id, as shown by peek; may be repeated', gathered)
     .addHelpText('after', cancelHelp)
     .action(
       act<CancelFlags>(async ({ terminal, options, words: [topic = ''] }) =>
@@ -200,9 +212,9 @@ export function addQueue(program: Command): void {
       ),
     )
 
-  ofGroup(group.command('delay').description('let a delayed message be due at another time, for every group'))
-    .requiredOption('--id <id>', 'this message, as peek --delayed shows it')
-    .addOption(new Option('--for <time>', 'from now').argParser(lengthOfTime).makeOptionMandatory())
+  ofGroup(group.command('delay').description('change when a delayed message is due, for every group'))
+    .requiredOption('--id <id>', 'the message id, as shown by peek --delayed')
+    .addOption(new Option('--for <time>', 'the new delay, counted from now').argParser(lengthOfTime).makeOptionMandatory())
     .addHelpText('after', exitCodesHelp)
     .action(
       act<DelayFlags>(async ({ terminal, options, words: [topic = ''] }) =>
@@ -210,10 +222,10 @@ export function addQueue(program: Command): void {
       ),
     )
 
-  ofGroup(group.command('purge').description('give up all messages that wait for a group, or its dead letters'))
-    .option('--dead', 'drop dead letters, and leave what waits')
-    .option('--id <letter>', 'with --dead: only this one, as peek --dead shows it; may be given again', gathered)
-    .option('--yes', 'do it without being asked')
+  ofGroup(group.command('purge').description("discard all of a group's waiting messages, or its dead letters"))
+    .option('--dead', 'drop the dead letters and keep the waiting messages')
+    .option('--id <letter>', 'with --dead: drop only this dead letter, as shown by peek --dead; may be repeated', gathered)
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', purgeHelp)
     .action(
       act<PurgeFlags>(async ({ terminal, options, words: [topic = ''] }) =>
@@ -222,8 +234,8 @@ export function addQueue(program: Command): void {
     )
 
   ofGroup(group.command('redrive').description('queue dead letters again, in order'))
-    .option('--id <letter>', 'this one, as peek --dead shows it; may be given again', gathered)
-    .option('--all', 'all of the group')
+    .option('--id <letter>', 'redrive this dead letter, as shown by peek --dead; may be repeated', gathered)
+    .option('--all', "redrive all of the group's dead letters")
     .addHelpText('after', redriveHelp)
     .action(
       act<RedriveFlags>(async ({ terminal, options, words: [topic = ''] }) =>
@@ -232,10 +244,13 @@ export function addQueue(program: Command): void {
     )
 
   placed(
-    group.command('upgrade').description('RabbitMQ: replace the queues of an earlier release').argument('<topic>', 'as it was declared'),
+    group
+      .command('upgrade')
+      .description('RabbitMQ: replace queues that an earlier release created')
+      .argument('<topic>', "the topic's name, as declared"),
   )
-    .option('--group <name>', "this group; may be given again ('default')", gathered)
-    .option('--yes', 'do it without being asked')
+    .option('--group <name>', "the group to upgrade; may be repeated (default: 'default')", gathered)
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', upgradeHelp)
     .action(
       act<UpgradeFlags>(async ({ terminal, options, words: [topic = ''] }) =>
@@ -246,10 +261,13 @@ export function addQueue(program: Command): void {
 
 function placed(command: Command): Command {
   return command
-    .addOption(new Option('--url <place>', 'where the queues are: postgres://…, amqp://…, or a SQLite file').env('HEADRACE_QUEUE_URL'))
-    .option('--schema <name>', 'postgres: the schema of its tables, if the program names it by the option schema')
-    .option('--json', 'JSON on standard output, one line each')
+    .addOption(new Option('--url <place>', 'location of the queues: postgres://…, amqp://…, or a SQLite file').env('HEADRACE_QUEUE_URL'))
+    .option('--schema <name>', 'postgres: the schema of the tables, if your program sets the schema option')
+    .option('--json', 'print JSON to stdout, one object per line')
 }
 
 const ofGroup = (command: Command): Command =>
-  placed(command.argument('<topic>', 'as ls shows it')).option('--group <name>', "the group (the only one, or 'default')")
+  placed(command.argument('<topic>', "the topic's name, as shown by ls")).option(
+    '--group <name>',
+    "the consumer group (default: the topic's only group, or 'default')",
+  )

@@ -14,12 +14,12 @@ interface Options {
 }
 
 const help = `
-Checks the backup, then puts its files where the app has them. The app must be
-stopped. Files that are there are kept, unless you say --replace: then they are
-gone, with all that was written after the backup.
+Verifies the backup, then copies its files to the app's locations. The app must
+be stopped. Existing files are kept unless you pass --replace. --replace deletes
+them, and everything that was written after the backup is lost.
 
-A restore that is killed leaves the old files or the new ones, never some of
-each: the next start, or the next restore, finishes what was begun.
+A killed restore leaves either the old files or the new files, never a mix. The
+next start or the next restore finishes the interrupted work.
 
 Examples:
   headrace restore backups/monday
@@ -30,11 +30,11 @@ ${exitCodesHelp}`
 export function addRestore(program: Command): void {
   program
     .command('restore')
-    .description('check a backup, and put it back')
-    .argument('<folder>', 'what headrace backup has made')
-    .addOption(dataOption('the data directory of the app: where its home goes'))
-    .option('--replace', 'delete the files of the app that are there')
-    .option('--json', 'what was restored, as one JSON object')
+    .description('verify a backup and restore it')
+    .argument('<folder>', 'a directory created by headrace backup')
+    .addOption(dataOption("the app's data directory, into which home is restored"))
+    .option('--replace', "delete the app's existing files")
+    .option('--json', 'print a summary of the restore as one JSON object')
     .addHelpText('after', help)
     .action(act<Options>(async ({ terminal, options, words: [folder = ''] }) => restore(terminal, options, folder)))
 }
@@ -49,8 +49,8 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
     throw new CliError(
       exitCodes.usage,
       'files-taken',
-      `There are files already: ${taken.join(', ')}. Nothing was changed.`,
-      'Give --replace to delete them, or --data with another folder.',
+      `These files already exist: ${taken.join(', ')}. Nothing was changed.`,
+      'Pass --replace to delete them, or --data with another folder.',
     )
   const { outcomes, waiting, dead } = await withCopyProgress(terminal, (onProgress) => restoreApp(files, onProgress))
   terminal.document({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead })

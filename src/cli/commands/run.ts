@@ -7,20 +7,20 @@ import { createTerminal, withTimes } from '../terminal.ts'
 import { watched } from '../watch/watched.ts'
 
 const help = `
-The words after the file are the arguments of the program. It ends when it has
-nothing left to do, and handles signals itself. Types are not checked.
+Arguments after the file are passed to the program. The program exits when it
+has nothing left to do, and handles signals itself. Types are not checked.
 
-It is not the main module of Node: require.main is not the program, and
-cluster.fork() cannot start it. JavaScript files are loaded by Node itself, by
-its rules.
+The program is not Node's main module: require.main is not the program, and
+cluster.fork() cannot start it. Node itself loads JavaScript files, by its own
+rules.
 
 Examples:
   headrace run worker.ts
   headrace run --watch worker.ts
   headrace run import.ts orders.csv --dry-run
 
-Exit codes: that of the program; 2 when there is no such file; 0 when a signal
-ends --watch.
+Exit codes: the program's exit code; 2 if the file does not exist; 0 if a signal
+stops --watch.
 `
 
 interface Flags {
@@ -31,11 +31,11 @@ interface Flags {
 export function addRun(program: Command): void {
   program
     .command('run')
-    .description('run a program in TypeScript, such as the worker of a queue')
-    .argument('<program>', 'its file, such as worker.ts')
-    .argument('[arguments...]', 'for the program')
-    .option('--watch', 'start it again when it, or a file that it imports, has changed')
-    .option('--json', 'what this command itself says, as JSON lines on standard output')
+    .description('run a TypeScript program, such as a queue worker')
+    .argument('<program>', 'the program file, such as worker.ts')
+    .argument('[arguments...]', 'arguments for the program')
+    .option('--watch', 'restart when the program or a file that it imports changes')
+    .option('--json', "print this command's own messages to stdout as JSON lines")
     .addHelpText('after', help)
     .action(async (file: string, words: string[], _own: Flags, command: Command) => {
       const { watch, json } = command.optsWithGlobals<Flags>()

@@ -6,18 +6,19 @@ import { lengthOfTime, wholeNumber } from '../flags.ts'
 import type { ListFlags, RedriveFlags, SagaFlags } from '../sagas/run.ts'
 
 const help = `
-A run is one saga, TCC or three-phase commit that was started. It is parked when
-it can go neither forward nor back by itself: a step that cannot be undone, a
-confirm that failed for good, a definition that changed. Repair what stopped it,
-then redrive it: it tries again what it was parked for, and goes on from there.
-Nothing that is done is called again.
+A run is one started saga, TCC or three-phase commit. A run is parked when it
+can neither continue nor roll back by itself: a step cannot be undone, a confirm
+failed permanently, or the definition changed. Fix the cause, then redrive the
+run. The run retries the operation at which it was parked, and continues from
+there. Completed operations are not called again.
 
-Where the log is: postgres://…, mysql:// or mariadb://…, or the path of a SQLite
-file. Looking changes nothing there. Redriving writes to the log alone: a process
-whose orchestrator knows the run takes it at its next look (pollMs).
+--url is the location of the saga log: postgres://…, mysql://…, mariadb://…, or
+the path of a SQLite file. ls and show change nothing. redrive only writes to
+the log. A process whose orchestrator has the run's definition picks up the run
+at its next poll (pollMs).
 
-A password on a command line can be seen by others on the machine; one in the
-environment variable HEADRACE_SAGA_URL cannot.
+Other users of the machine can see a password on the command line. To hide it,
+put the URL in the environment variable HEADRACE_SAGA_URL.
 
 Examples:
   headrace saga ls --url ./data/sagas.sqlite
@@ -28,13 +29,13 @@ Examples:
 `
 
 const listHelp = `
-Without --status: those that are parked, then those that go on.
-Exit code 1 when a parked one is among them.
+Without --status, lists the parked runs and then the runs in progress.
+Exits with code 1 if a listed run is parked.
 ${exitCodesHelp}`
 
 const redriveHelp = `
-Exit code 1 when one of them is not parked, or, with --wait, is parked again or
-has not ended by then.
+Exits with code 1 if a specified run is not parked. With --wait, also exits with
+code 1 if a run is parked again or does not finish in time.
 ${exitCodesHelp}`
 
 export function addSaga(program: Command): void {
@@ -43,31 +44,31 @@ export function addSaga(program: Command): void {
     .description('sagas: list, show, redrive')
     .addHelpText('after', help + exitCodesHelp)
 
-  placed(group.command('ls').description('list runs, with how far each came'))
-    .addOption(new Option('--status <status>', 'only those').choices(['running', 'completed', 'undone', 'parked']))
-    .option('--name <name>', 'only those of this definition, such as trip')
-    .option('--after <id>', 'only those past this id; with --status')
-    .option('--limit <n>', 'at most this many', wholeNumber(1, 1_000), 100)
+  placed(group.command('ls').description('list runs and their progress'))
+    .addOption(new Option('--status <status>', 'list only runs with this status').choices(['running', 'completed', 'undone', 'parked']))
+    .option('--name <name>', 'only runs of this definition, such as trip')
+    .option('--after <id>', 'with --status: only runs after this id')
+    .option('--limit <n>', 'maximum number of runs to list', wholeNumber(1, 1_000), 100)
     .addHelpText('after', listHelp)
     .action(act<ListFlags>(async ({ terminal, options }) => (await import('../sagas/run.ts')).list(terminal, options)))
 
-  placed(group.command('show').description('show one run, with its journal and its error').argument('<id>', 'as ls shows it'))
+  placed(group.command('show').description('show one run, with its journal and its error').argument('<id>', "the run's id, as shown by ls"))
     .addHelpText('after', exitCodesHelp)
     .action(
       act<SagaFlags>(async ({ terminal, options, words: [id = ''] }) => (await import('../sagas/run.ts')).show(terminal, options, id)),
     )
 
-  placed(group.command('redrive').description('let parked runs go on').argument('[id...]', 'as ls shows them'))
-    .option('--all', 'all that are parked')
-    .option('--name <name>', 'with --all: only those of this definition')
-    .option('--wait <time>', 'wait for their ends, such as 30s', lengthOfTime)
-    .option('--yes', 'with --all: do it without being asked')
+  placed(group.command('redrive').description('resume parked runs').argument('[id...]', 'the ids of the runs, as shown by ls'))
+    .option('--all', 'redrive all parked runs')
+    .option('--name <name>', 'with --all: only runs of this definition')
+    .option('--wait <time>', 'wait at most this long for the runs to finish, such as 30s', lengthOfTime)
+    .option('--yes', 'with --all: skip the confirmation prompt')
     .addHelpText('after', redriveHelp)
     .action(act<RedriveFlags>(async ({ terminal, options, words }) => (await import('../sagas/run.ts')).redrive(terminal, options, words)))
 }
 
 function placed(command: Command): Command {
   return command
-    .addOption(new Option('--url <place>', 'where the log is: postgres://…, mysql://…, or a SQLite file').env('HEADRACE_SAGA_URL'))
-    .option('--json', 'JSON on standard output, one run a line')
+    .addOption(new Option('--url <place>', 'location of the saga log: postgres://…, mysql://…, or a SQLite file').env('HEADRACE_SAGA_URL'))
+    .option('--json', 'print JSON to stdout, one run per line')
 }

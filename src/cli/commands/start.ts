@@ -11,16 +11,16 @@ import type { StartOptions } from '../serve-app.ts'
 import { watched } from '../watch/watched.ts'
 
 const help = `
-The file exports an app: export default defineApp({ … }). TypeScript runs as it
-is, without a build.
+The file must export an app: export default defineApp({ … }). TypeScript runs
+without a build step.
 
 Every limit has a flag and an environment variable (--batch-commands-max and
-HEADRACE_BATCH_COMMANDS_MAX); flags weigh more. A limit that the app sets in its
-code cannot be changed from outside.
+HEADRACE_BATCH_COMMANDS_MAX). The flag takes precedence. Neither can override a
+limit that the app sets in its code.
 
-SIGTERM and SIGINT stop it gracefully: what is in flight is finished, new
-commands are refused. A second signal stops it at once; that loses nothing that
-was acknowledged.
+SIGTERM and SIGINT stop the node gracefully: it finishes the work in flight and
+refuses new commands. A second signal stops the node immediately. Nothing that
+was acknowledged is lost.
 
 Examples:
   headrace start app.ts
@@ -31,7 +31,7 @@ Examples:
   headrace start app.ts --batch-commands-max 1024
   headrace start app.ts --queue amqp://queue.internal
 
-Exit code 3 when it cannot start, 1 when it had to stop by itself.
+Exits with code 3 if the node cannot start, and 1 if it had to stop itself.
 ${exitCodesHelp}`
 
 /** Processes of one node that speak HTTP. */
@@ -43,36 +43,44 @@ export function addStart(program: Command): void {
   const command = program
     .command('start')
     .description('serve an app over HTTP')
-    .argument('<app>', 'the file of the app, such as app.ts')
-    .option('--host <address>', 'where to listen; 0.0.0.0 for all addresses (127.0.0.1)')
-    .option('--port <n>', `${portLimit.about} (${portLimit.default})`, wholeNumber(portLimit.min, portLimit.max))
+    .argument('<app>', 'the app file, such as app.ts')
+    .option('--host <address>', 'address to listen on; 0.0.0.0 for all addresses (default: 127.0.0.1)')
+    .option('--port <n>', `${portLimit.about} (default: ${portLimit.default})`, wholeNumber(portLimit.min, portLimit.max))
     .addOption(
-      new Option('--operations-port <n>', 'moves /admin, /metrics, /openapi.json and the probes to this port')
+      new Option('--operations-port <n>', 'serve /admin, /metrics, /openapi.json and the probes on this port instead')
         .env('HEADRACE_OPERATIONS_PORT')
         .argParser(wholeNumber(portLimit.min, portLimit.max)),
     )
-    .addOption(new Option('--operations-host <address>', 'where that port listens (127.0.0.1)').env('HEADRACE_OPERATIONS_HOST'))
-    .option('--data <folder>', 'where the SQLite databases live (./data)')
+    .addOption(
+      new Option('--operations-host <address>', 'address that the operations port listens on (default: 127.0.0.1)').env(
+        'HEADRACE_OPERATIONS_HOST',
+      ),
+    )
+    .option('--data <folder>', 'directory for the SQLite databases (default: ./data)')
     .addOption(
       new Option(
         '--queue <url>',
-        "queue that commands go through (amqp://…, postgres://…, sqlite:file), or log that they come from (kafka://…, rocketmq://…); 'none' leaves the one used before",
+        "queue that commands go through (amqp://…, postgres://…, sqlite:file), or log that they come from (kafka://…, rocketmq://…); 'none' stops using the previous queue or log",
       ).env('HEADRACE_QUEUE'),
     )
     .addOption(
-      new Option('--log-level <level>', 'how much the log tells; debug has a line for each command (warn; info with --json)').choices(
+      new Option('--log-level <level>', 'log level; debug logs a line for each command (default: warn, or info with --json)').choices(
         logLevels,
       ),
     )
     .addOption(
-      new Option('--admin-token <token>', 'opens /admin to whoever sends this token; without one it is for this user alone').env(
-        'HEADRACE_ADMIN_TOKEN',
-      ),
+      new Option(
+        '--admin-token <token>',
+        'open /admin to any client that sends this token; without a token, only the current user has access',
+      ).env('HEADRACE_ADMIN_TOKEN'),
     )
-    .option('--edges <n>', 'processes that speak HTTP, for machines with more cores (1)', wholeNumber(1, edgesMax))
-    .option('--no-short-way', "leaves all requests to Node's own HTTP parser, which is slower (env: HEADRACE_NO_SHORT_WAY=1)")
-    .option('--watch', 'start again when the app, or a file that it imports, has changed')
-    .option('--json', 'events and log as JSON lines on standard output')
+    .option('--edges <n>', 'number of HTTP processes, for machines with more cores (default: 1)', wholeNumber(1, edgesMax))
+    .option(
+      '--no-short-way',
+      "turn off the fast path, and parse all requests with Node's HTTP parser, which is slower (env: HEADRACE_NO_SHORT_WAY=1)",
+    )
+    .option('--watch', 'restart when the app or a file that it imports changes')
+    .option('--json', 'print events and the log to stdout as JSON lines')
     .addHelpText('after', help)
   for (const [heading, limits] of Object.entries(limitTables)) addLimitFlags(command, heading, limits)
   addOldFlags(command, wholeNumber(0))

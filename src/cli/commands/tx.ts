@@ -9,24 +9,26 @@ import type { StatsFlags } from '../transactions/stats.ts'
 import type { ListFlags, ResolveFlags } from '../transactions/run.ts'
 
 const help = `
-A transaction over several databases is in doubt while a branch of it is prepared
-in one of them and has not been ended. Recovery ends it by proof, within seconds
-after its databases are back. A person is needed for two things only: bringing
-databases back, and what somebody ended by hand otherwise than decided.
+A transaction over several databases is in doubt while one of its branches is
+prepared but not yet committed or aborted. Recovery resolves it from the
+evidence in the databases, within seconds after they are available again. An
+operator is needed for only two things: bringing databases back, and repairing a
+transaction that someone ended manually against its decision.
 
-  undecided, unfinished  recovery has not come to it yet: nothing to do
-  away                   a database of it does not answer: bring it back
-  home-unknown           the database with its decision is not given here
-  heuristic              ended by hand, otherwise than decided: compare the
-                         databases, repair, then resolve it with 'forget'
+  undecided, unfinished  recovery has not reached it yet; no action is needed
+  away                   one of its databases does not respond; bring it back
+  home-unknown           the database that stores its decision was not specified
+  heuristic              ended manually against its decision; compare and repair
+                         the databases, then resolve it with 'forget'
 
-The databases are those of an app file, or are given by name: a branch carries
-the name that its database has in the app. What an app commits is decided in its
-home, a SQLite file, which is read beside a node that runs. A log of decisions on
-etcd is given by its name, too: --url quorum=etcd://…, or exported by the file.
+Pass an app file, or specify each database with --url. Use the names that the
+databases have in the app, because each branch carries its database's name.
+An app's decisions are in its home, a SQLite file, which can be read while a
+node is running. To include a decision log in etcd, specify it by name too
+(--url quorum=etcd://…), or export it from the file.
 
---url stock=env:STOCK_URL takes a url from that variable, where others on the
-machine cannot see its password. PGPASSWORD and MYSQL_PWD work, too.
+--url stock=env:STOCK_URL reads the URL from that variable, where other users of
+the machine cannot see the password. PGPASSWORD and MYSQL_PWD also work.
 
 Examples:
   headrace tx ls app.ts
@@ -38,23 +40,26 @@ Examples:
 `
 
 const listHelp = `
-Exit code 1 when something is in doubt, 3 when a database could not be asked.
-A transaction that is under way shows for a moment; with --still-after only what
-is there at both of two looks counts.
+Exits with code 1 if a transaction is in doubt, and with code 3 if a database
+could not be queried.
+
+A transaction in progress can appear briefly. With --still-after, a transaction
+counts only if both of two checks find it.
 ${exitCodesHelp}`
 
 const resolveHelp = `
-  commit, abort  end its prepared branches so. Refused while the database that
-                 keeps its decision answers and says otherwise.
-  forget         drop what is known about one that was ended by hand
+  commit, abort  commit or abort the prepared branches. Refused if the database
+                 that stores the decision responds with a different decision.
+  forget         drop the records of a transaction that was ended manually
 
-Exit code 1 when it was refused, or is in doubt still.
+Exits with code 1 if the verdict is refused or the transaction remains in doubt.
 ${exitCodesHelp}`
 
 const statsHelp = `
 Reads /metrics of a running node, which counts the transactions of its process
-since its start. Beside what was measured stands what the model says: a try over
-databases that succeed with p1 … pn succeeds with their product.
+since startup. The measurements are shown next to a model's predictions: if the
+databases succeed with probabilities p1 … pn, an attempt over all of them
+succeeds with the product of those probabilities.
 
 Examples:
   headrace tx stats --url http://127.0.0.1:8080
@@ -64,12 +69,12 @@ ${exitCodesHelp}`
 export function addTx(program: Command): void {
   const group = program
     .command('tx')
-    .description('transactions in doubt: list, show, resolve; how transactions went: stats')
+    .description('transactions: list, show and resolve those in doubt, or print statistics')
     .addHelpText('after', help + exitCodesHelp)
 
-  databases(group.command('ls').description('list transactions in doubt, oldest first').argument('[app]', 'the file of the app'))
-    .option('--deployment <name>', 'only those of this deployment (all)')
-    .option('--still-after <time>', 'look twice, this far apart, and list what is there both times', lengthOfTime)
+  databases(group.command('ls').description('list transactions in doubt, oldest first').argument('[app]', 'the app file'))
+    .option('--deployment <name>', "list only this deployment's transactions (default: all deployments)")
+    .option('--still-after <time>', 'check twice, this far apart, and list only transactions found both times', lengthOfTime)
     .addHelpText('after', listHelp)
     .action(
       act<ListFlags>(async ({ terminal, options, words: [app] }) =>
@@ -80,9 +85,9 @@ export function addTx(program: Command): void {
   databases(
     group
       .command('show')
-      .description('show the evidence about one')
-      .argument('<gid>', 'as ls shows it')
-      .argument('[app]', 'the file of the app'),
+      .description("show a transaction's evidence")
+      .argument('<gid>', "the transaction's gid, as shown by ls")
+      .argument('[app]', 'the app file'),
   )
     .addHelpText('after', exitCodesHelp)
     .action(
@@ -94,12 +99,12 @@ export function addTx(program: Command): void {
   databases(
     group
       .command('resolve')
-      .description('end one by your will, or forget one that ended by hand')
-      .argument('<gid>', 'as ls shows it')
+      .description('commit or abort a transaction, or forget one that was ended manually')
+      .argument('<gid>', "the transaction's gid, as shown by ls")
       .argument('<verdict>', 'commit, abort or forget')
-      .argument('[app]', 'the file of the app'),
+      .argument('[app]', 'the app file'),
   )
-    .option('--yes', 'do it without being asked')
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', resolveHelp)
     .action(
       act<ResolveFlags>(async ({ terminal, options, words: [gid = '', verdict = '', app] }) =>
@@ -109,10 +114,10 @@ export function addTx(program: Command): void {
 
   group
     .command('stats')
-    .description('how transactions went: what was measured beside what the model says')
-    .addOption(new Option('--url <address>', 'the node to ask').env('HEADRACE_URL').default(defaultUrl).argParser(address))
-    .option('--retries <n>', 'retries that the model allows: retriesMax of the coordinator', wholeNumber(0, 100), 5)
-    .option('--json', 'as one JSON object')
+    .description("compare measured transaction success rates with a model's predictions")
+    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(address))
+    .option('--retries <n>', "number of retries in the model: the coordinator's retriesMax", wholeNumber(0, 100), 5)
+    .option('--json', 'print the result as one JSON object')
     .addHelpText('after', statsHelp)
     .action(act<StatsFlags>(async ({ terminal, options }) => (await import('../transactions/stats.ts')).stats(terminal, options)))
 }
@@ -120,9 +125,9 @@ export function addTx(program: Command): void {
 function databases(command: Command): Command {
   return command
     .addOption(urlOption())
-    .option('--prefix <text>', 'etcd: what the keys of a log that --url names begin with (as in the file, or headrace/)')
-    .option('--data <folder>', 'the data directory of the app, with its home (that of the app, or ./data)')
-    .option('--json', 'as one JSON object')
+    .option('--prefix <text>', 'etcd: key prefix of a log specified with --url (default: the prefix in the file, or headrace/)')
+    .option('--data <folder>', "the data directory that contains the app's home (default: the app's setting, or ./data)")
+    .option('--json', 'print the result as one JSON object')
 }
 
 const named = (app: string | undefined): DatabaseFlags => (app === undefined ? {} : { app })

@@ -9,7 +9,7 @@ export function addVersion(program: Command): void {
   program
     .command('version')
     .description('print the versions of Headrace, Node and SQLite')
-    .option('--json', 'as one JSON object')
+    .option('--json', 'print the result as one JSON object')
     .action(
       act(async ({ terminal }) => {
         const { DatabaseSync } = await import('@photostructure/sqlite')

@@ -176,25 +176,25 @@ function mustFit(options: FlashSaleOptions): void {
     throw new CliError(
       exitCodes.usage,
       'usage',
-      'There is no database server that may be killed.',
-      'Let the sale start its own: --databases postgres,mariadb',
+      '--kill-databases needs a database server that the demo started.',
+      'Let the demo start its own: --databases postgres,mariadb',
     )
   if (options.queueKills > 0 && !startsQueueServer(options.queue))
     throw new CliError(
       exitCodes.usage,
       'usage',
-      'There is no server of a queue that may be killed.',
-      'Let the sale start its own: --queue rabbitmq',
+      '--kill-queue needs a queue server that the demo started.',
+      'Let the demo start its own: --queue rabbitmq',
     )
   if (options.nodes > 1 && !isOnePostgres(options.databases))
     throw new CliError(
       exitCodes.usage,
       'usage',
       'Several nodes need one PostgreSQL database that they share.',
-      'Name it, or leave it out: --databases postgres',
+      'Pass --databases postgres, or omit --databases.',
     )
   if (options.rollingRestart && options.nodes === 1)
-    throw new CliError(exitCodes.usage, 'usage', 'A rolling restart needs several nodes.', 'Start some: --nodes 3')
+    throw new CliError(exitCodes.usage, 'usage', 'A rolling restart needs several nodes.', 'Add --nodes, such as --nodes 3.')
 }
 
 /** Puts stock and balances in place through the same write path as the orders, as NDJSON. */

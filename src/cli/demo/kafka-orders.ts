@@ -22,7 +22,7 @@ const pollMs = 25
 /** Throws 'server-missing'. */
 export async function openKafkaPlace(): Promise<QueuePlace> {
   const missing = kafkaMissing()
-  if (missing !== null) throw new CliError(exitCodes.unavailable, 'server-missing', `${missing}.`, 'Or take another queue: --queue sqlite')
+  if (missing !== null) throw new CliError(exitCodes.unavailable, 'server-missing', `${missing}.`, 'Or use another queue: --queue sqlite')
   const server = await startKafka().catch((error: unknown) => {
     throw new CliError(exitCodes.unavailable, 'server-missing', errorMessage(error))
   })

@@ -50,5 +50,5 @@ async function requestsOf(url: string): Promise<number> {
 function partOf(node: NodeStatus | undefined): string {
   if (node === undefined || node.state === 'gone') return 'starting'
   const part = node.owner ? `owner, epoch ${node.epoch}` : 'standby'
-  return node.state === 'draining' ? `${part}, drains` : part
+  return node.state === 'draining' ? `${part}, draining` : part
 }

@@ -76,7 +76,7 @@ export class NodeProcess {
       child.once('error', (error) => reject(this.#failure(`cannot be started: ${error.message}`)))
       child.once('exit', (code, signal) => {
         settle()
-        const error = this.#failure(`ended by itself (${signal ?? `exit code ${code}`})`)
+        const error = this.#failure(`exited unexpectedly (${signal ?? `exit code ${code}`})`)
         reject(error)
         if (!this.#ending) this.#options.onCrash(error)
       })

@@ -57,7 +57,7 @@ export function isOnePostgres(given: string | undefined): boolean {
 export async function openPlaces(given: string | undefined, app: string, dataDir: string): Promise<Places> {
   const names = namesIn(given)
   if (names.length > rolesMax)
-    throw new CliError(exitCodes.usage, 'usage', `The sale has three databases; ${names.length} places are too many.`)
+    throw new CliError(exitCodes.usage, 'usage', `The sale has three databases, but --databases lists ${names.length}.`)
   const opened: Place[] = []
   const close = async (): Promise<void> => {
     await Promise.all(opened.map(async ({ server }) => server?.stop()))
@@ -105,8 +105,8 @@ async function open(name: string): Promise<Place> {
       exitCodes.usage,
       'usage',
       // It may be a url with a password.
-      'One of --databases is not known.',
-      'Name sqlite, postgres or mariadb, or give urls: postgres://… or mysql://…',
+      '--databases has an unknown value.',
+      'Specify sqlite, postgres, mariadb or a URL: postgres://… or mysql://…',
     )
   const { programMissing, startMariadb, startPostgres } = await import('../../testing/servers/index.ts')
   const missing = programMissing(name)
@@ -134,8 +134,8 @@ async function mustBeNew(role: SaleDatabase, url: string): Promise<void> {
     throw new CliError(
       exitCodes.usage,
       'data-not-empty',
-      `There is a table '${role}' already: the sale counts from nothing.`,
-      'Give an empty database.',
+      `The table '${role}' already exists, but the sale must start without data.`,
+      'Use an empty database.',
     )
 }
 
@@ -152,7 +152,7 @@ async function migrate(app: string, environment: Readonly<Record<string, string>
     })
   }
   const [code] = (await once(child, 'close')) as [number | null]
-  if (code !== 0) throw new CliError(exitCodes.unavailable, 'migrate-failed', `headrace migrate ended with ${code}:\n${said}`)
+  if (code !== 0) throw new CliError(exitCodes.unavailable, 'migrate-failed', `headrace migrate exited with code ${code}:\n${said}`)
 }
 
 /** What kills and starts a server of the sale. */

@@ -29,8 +29,8 @@ export async function openQueuePlace(given: string | undefined, dataDir: string)
       exitCodes.usage,
       'usage',
       // It may be a url with a password.
-      'The --queue is not known.',
-      'Name sqlite, postgres, rabbitmq or kafka, or give a url: amqp://… or postgres://…',
+      '--queue has an unknown value.',
+      'Specify sqlite, postgres, rabbitmq, kafka or a URL: amqp://… or postgres://…',
     )
   const { programMissing, startPostgres, startRabbitmq } = await import('../../testing/servers/index.ts')
   const missing = programMissing(given)

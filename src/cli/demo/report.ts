@@ -63,7 +63,7 @@ export function printVerdict(
   ]
   const killed = (of: readonly Kill[]): string =>
     `${counted(of.length, 'SIGKILL')}, back after ${duration(Math.max(...of.map((kill) => kill.downMs)))} at most`
-  if (kills.length > 0) rows.push(['kills', `${killed(kills)}; ${count(retries)} requests sent again`])
+  if (kills.length > 0) rows.push(['kills', `${killed(kills)}; ${count(retries)} requests resent`])
   if (databaseKills.length > 0) rows.push(['databases', killed(databaseKills)])
   if (queueKills.length > 0) rows.push(['queue', killed(queueKills)])
   terminal.print()
@@ -83,7 +83,7 @@ export function printVerdict(
   })
   if (!verdict.ok) {
     terminal.print()
-    terminal.print(`The databases are kept in ${options.dataDir} (${processesOf(nodes)}). Again with --seed ${plan.seed}.`)
+    terminal.print(`The databases are kept in ${options.dataDir} (${processesOf(nodes)}). Repeat this run with --seed ${plan.seed}.`)
   }
 }
 
@@ -105,13 +105,13 @@ export function printInvitation(terminal: Terminal, { nodes, balancer, state, pl
   const tries: readonly (readonly [string, readonly string[]])[] = [
     ['new stock', sending(url, 'stock.put', 'more-1', JSON.stringify({ sku: item, price: 500, remaining: 10 }))],
     [
-      'an order; run it twice: the same answer, sold once',
+      'an order; run it twice: same response, sold once',
       sending(url, 'order.buy', 'mine-1', JSON.stringify({ sku: item, buyer, quantity: 2 })),
     ],
-    ['what is left', [`curl '${url}/queries/stock.left?sku=${item}'`]],
-    ['what became of it', [`curl ${url}/outcomes/order.buy/mine-1`]],
-    ['all there is', [`curl ${url}/openapi.json`]],
-    ...(nodes.all.length === 1 ? [] : ([['who applies the orders', [`npx headrace nodes --url ${nodes.urls[0]}`]]] as const)),
+    ['the remaining stock', [`curl '${url}/queries/stock.left?sku=${item}'`]],
+    ["the order's outcome", [`curl ${url}/outcomes/order.buy/mine-1`]],
+    ['all routes', [`curl ${url}/openapi.json`]],
+    ...(nodes.all.length === 1 ? [] : ([['which node applies the orders', [`npx headrace nodes --url ${nodes.urls[0]}`]]] as const)),
   ]
   for (const [about, lines] of tries) {
     terminal.print()

@@ -89,8 +89,8 @@ function dataFolder(given: string | undefined): { readonly path: string; readonl
     throw new CliError(
       exitCodes.usage,
       'data-not-empty',
-      `${path} is not empty: the sale counts from nothing.`,
-      'Name a new folder, or remove this one.',
+      `${path} is not empty, but the sale must start without data.`,
+      'Specify a new directory, or remove this one.',
     )
   return { path, temporary: false }
 }
@@ -116,7 +116,7 @@ function show(terminal: Terminal, sale: FlashSaleOptions): FlashSaleSteps {
       line('data', places.about)
       if (queue.url !== null) line('queue', queue.about)
     },
-    stocked: (ms) => line('stock', `units and wallets put in place in ${duration(ms)}`),
+    stocked: (ms) => line('stock', `stock and wallets created in ${duration(ms)}`),
     ordering({ nodes, tally, killer, databaseKiller, queueKiller, restart }) {
       orderedAt = performance.now()
       const nodeLines = showNodes(terminal, nodes)
@@ -148,6 +148,6 @@ function show(terminal: Terminal, sale: FlashSaleOptions): FlashSaleSteps {
         `${count(sale.orders)} sent over ${counted(sale.connections, 'connection')} in ${duration(performance.now() - orderedAt)}`,
       )
     },
-    checking: () => line('check', 'asks for every outcome again, and reads the databases'),
+    checking: () => line('check', 'fetching every outcome again and reading the databases'),
   }
 }

@@ -82,7 +82,7 @@ export class SaleNodes implements Mortal {
   /** While home changes its owner this waits. */
   async #owner(): Promise<NodeProcess> {
     if (this.all.length === 1) return this.all[0] as NodeProcess
-    return this.#until('own home', async () => {
+    return this.#until('take over home', async () => {
       const name = (await this.look()).find(({ owner, state }) => owner && state !== 'gone')?.name
       return this.all.find((node) => node.name === name && node.running) ?? null
     })

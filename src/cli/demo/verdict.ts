@@ -101,14 +101,14 @@ export function judge(evidence: Evidence): Verdict {
     check('stock conserved', initialStock - leftStock === sold, `${n(initialStock - leftStock)} units gone, ${n(sold)} in orders`),
     check('nothing oversold', oversold === 0, `${n(oversold)} units beyond the stock`),
     check('money conserved', initialMoney - leftMoney === revenue, `${money(initialMoney - leftMoney)} spent, ${money(revenue)} in orders`),
-    check('nothing below zero', negative.length === 0, `${n(negative.length)} of stock and balances`, negative),
+    check('nothing below zero', negative.length === 0, `${n(negative.length)} negative stock levels or balances`, negative),
     check(
       'nothing half-written',
       uneven.length === 0,
       `${n(plan.items.length)} SKUs and ${n(plan.wallets.length)} buyers, ${n(uneven.length)} do not add up`,
       uneven,
     ),
-    check('each id once', doubled.length === 0, `${n(rows.length)} order rows, ${n(doubled.length)} doubled`, doubled),
+    check('each id once', doubled.length === 0, `${n(rows.length)} order rows, ${n(doubled.length)} duplicated`, doubled),
     check(
       'each accepted order found',
       missing.length === 0,
@@ -119,18 +119,22 @@ export function judge(evidence: Evidence): Verdict {
     check(
       'each outcome kept',
       outcomes.missing.length + outcomes.different.length === 0,
-      `${n(outcomes.asked)} asked again, ${n(outcomes.missing.length)} unknown, ${n(outcomes.different.length)} changed`,
+      `${n(outcomes.asked)} looked up, ${n(outcomes.missing.length)} unknown, ${n(outcomes.different.length)} changed`,
       [...outcomes.missing, ...outcomes.different],
     ),
-    check('repeats answered alike', repeats.different === 0, `${n(repeats.sent)} sent twice, ${n(repeats.different)} answered otherwise`),
-    check('order per key kept', disordered.length === 0, `${n(disordered.length)} out of place`, disordered),
+    check(
+      'repeats answered alike',
+      repeats.different === 0,
+      `${n(repeats.sent)} sent twice, ${n(repeats.different)} with a different response`,
+    ),
+    check('order per key kept', disordered.length === 0, `${n(disordered.length)} out of order`, disordered),
     check(
       'no order refused wrongly',
       wrong.length === 0,
       `${n(record.count('rejected'))} rejected, ${n(wrong.length)} without reason`,
       wrong,
     ),
-    ...(inDoubt === null ? [] : [check('nothing left in doubt', inDoubt === 0, `${n(inDoubt)} prepared and not ended`)]),
+    ...(inDoubt === null ? [] : [check('nothing left in doubt', inDoubt === 0, `${n(inDoubt)} still prepared`)]),
     ...(restart === null
       ? []
       : [

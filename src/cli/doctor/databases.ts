@@ -23,7 +23,8 @@ export function contentsOf(dataDir: string): Contents {
 
 /** Whether users of the machine can use the directory or its databases. */
 export function checkPrivacy(dataDir: string, { files }: Contents): Finding {
-  if (process.platform === 'win32') return finding('privacy', 'info', 'not known on Windows: files have the rights of their folder')
+  if (process.platform === 'win32')
+    return finding('privacy', 'info', 'not checked on Windows: files inherit the permissions of their directory')
   const open = ['', ...files].map((name) => resolve(dataDir, name)).filter(isOpenToAll)
   if (open.length === 0) return finding('privacy', 'ok', 'nothing is open to every user')
   return finding('privacy', 'warn', `open to every user of this machine: ${open.join(', ')}`, closingAdvice(open), { open })
@@ -38,12 +39,12 @@ export async function checkOwner(dataDir: string): Promise<Finding> {
     try {
       database.exec('pragma busy_timeout = 0; select count(*) from sqlite_master')
     } catch {
-      return finding('owner', 'info', `a node runs there: it holds a lock on ${lock}`)
+      return finding('owner', 'info', `a node is using this directory and holds a lock on ${lock}`)
     } finally {
       database.close()
     }
   }
-  return finding('owner', 'ok', 'no node runs there')
+  return finding('owner', 'ok', 'no node is using this directory')
 }
 
 /** Examines every database of a directory that nobody uses. */
@@ -58,7 +59,7 @@ export async function checkDatabases(dataDir: string, { files }: Contents, inUse
 async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
   const path = join(dataDir, file)
   const name = `database ${file}`
-  const repair = 'Restore all files of the app from one backup. Do not delete one of them alone: home holds what was acknowledged.'
+  const repair = 'Restore all files of the app from one backup. Do not delete a single file, because home holds the acknowledged commands.'
   try {
     const { homesIn, lookAtHome } = await import('../../home/sqlite/look.ts')
     const home = homesIn(dataDir).includes(path) ? lookAtHome(path) : null
@@ -69,7 +70,7 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
     try {
       const [first] = database.prepare('pragma integrity_check(1)').all() as { integrity_check: string }[]
       if (first?.integrity_check !== 'ok') return finding(name, 'error', `damaged: ${first?.integrity_check.split('\n')[0]}`, repair)
-      return finding(name, 'ok', `whole, ${bytes(statSync(path).size)}${text}`)
+      return finding(name, 'ok', `intact, ${bytes(statSync(path).size)}${text}`)
     } finally {
       database.close()
     }

@@ -16,7 +16,7 @@ export function existingFolder(dataDir: string): string {
 export function checkFolder(dataDir: string): Finding {
   const path = resolve(dataDir)
   const folder = existingFolder(path)
-  if (!statSync(folder).isDirectory()) return finding('data', 'error', `${folder} is no folder`, 'Name another data directory.')
+  if (!statSync(folder).isDirectory()) return finding('data', 'error', `${folder} is not a directory`, 'Specify another data directory.')
   try {
     accessSync(folder, constants.R_OK | constants.W_OK | constants.X_OK)
     const probe = join(folder, `.headrace-doctor-${process.pid}`)
@@ -26,13 +26,13 @@ export function checkFolder(dataDir: string): Finding {
     const { code } = error as NodeJS.ErrnoException
     const remedy =
       code === 'EROFS'
-        ? 'It is mounted read-only: mount it for writing, or name another folder.'
+        ? 'The file system is read-only. Mount it read-write, or specify another directory.'
         : code === 'ENOSPC'
           ? 'The disk is full: free some space.'
-          : `Give it to the user that runs the node: chown -R $(id -u) ${folder}`
+          : `Make the node's user the owner of the directory: chown -R $(id -u) ${folder}`
     return finding('data', 'error', `${folder} cannot be written (${code})`, remedy)
   }
-  return finding('data', 'ok', folder === path ? path : `${path} (will be made)`)
+  return finding('data', 'ok', folder === path ? path : `${path} (will be created)`)
 }
 
 const spaceMin = 64 * 1024 ** 2
@@ -40,7 +40,7 @@ const spaceWanted = 1024 ** 3
 
 export function checkSpace(dataDir: string, free: number = diskOf(existingFolder(dataDir)).freeBytes): Finding {
   const found = `${bytes(free)} free`
-  if (free < spaceMin) return finding('space', 'error', found, 'Free some space: below this the node cannot take commands for long.')
+  if (free < spaceMin) return finding('space', 'error', found, 'Free some space. With so little, the node cannot accept commands for long.')
   if (free < spaceWanted) return finding('space', 'warn', found, 'Free some space, or lower waitingBytesMax: a backlog may take 4 GiB.')
   return finding('space', 'ok', found)
 }
@@ -65,19 +65,29 @@ const inMemory = new Set(['tmpfs', 'ramfs'])
 const remote = new Set(['nfs', 'cifs', 'smb2', 'fuse', '9p'])
 
 export function checkFileSystem(dataDir: string, type: number = statfsSync(existingFolder(dataDir)).type): Finding {
-  if (process.platform !== 'linux') return finding('file-system', 'info', 'known on Linux only')
+  if (process.platform !== 'linux') return finding('file-system', 'info', 'checked on Linux only')
   const name = fileSystems[type] ?? `type 0x${type.toString(16)}`
   if (inMemory.has(name))
-    return finding('file-system', 'warn', `${name}: in memory, gone after a reboot`, 'Name a folder on a disk, unless it is for a test.')
+    return finding(
+      'file-system',
+      'warn',
+      `${name}: in memory, so the data is lost at a reboot`,
+      'Use a directory on a disk, unless this is a test.',
+    )
   if (remote.has(name))
     return finding(
       'file-system',
       'error',
       `${name}: locks and fsync of a network file system cannot be trusted`,
-      'Name a folder on a local disk.',
+      'Use a directory on a local disk.',
     )
   if (name === 'overlay')
-    return finding('file-system', 'warn', 'overlay: the layer of a container, gone with it', 'Mount a volume for the data.')
+    return finding(
+      'file-system',
+      'warn',
+      'overlay: a container layer, so the data is lost with the container',
+      'Mount a volume for the data.',
+    )
   return finding('file-system', 'ok', name)
 }
 
@@ -122,14 +132,14 @@ export function measureSync(folder: string): SyncTimes {
 export function judgeSync(times: SyncTimes | null): Finding {
   if (times === null) return finding('fsync', 'info', 'not measured: the folder cannot be written')
   const { p50Ms, p99Ms } = times
-  const found = `${duration(p50Ms)} a sync, p99 ${duration(p99Ms)} (${count(times.count)} of them): at most ${count(1000 / p50Ms)} commits a second`
+  const found = `${duration(p50Ms)} per sync, p99 ${duration(p99Ms)} (${count(times.count)} samples): at most ${count(1000 / p50Ms)} commits per second`
   const details = { ...times }
   if (p50Ms < plausibleMsMin) {
     return finding(
       'fsync',
       'warn',
       found,
-      'No disk is that fast: it is memory, or something on the way says yes before the disk does. What was acknowledged may not survive a power cut.',
+      'No disk is that fast. Either the storage is memory, or some layer confirms the sync before the disk does. Acknowledged writes may not survive a power cut.',
       details,
     )
   }
@@ -138,7 +148,7 @@ export function judgeSync(times: SyncTimes | null): Finding {
       'fsync',
       'warn',
       found,
-      'The disk is slow. Batches grow and make up for it in throughput, but every answer waits this long.',
+      'The disk is slow. Larger batches keep the throughput up, but every response waits this long.',
       details,
     )
   return finding('fsync', 'ok', found, undefined, details)

@@ -70,7 +70,7 @@ describe('the doctor on the machine', () => {
 describe('the doctor on the disk', () => {
   it('takes a folder that can be written, and one that can be made', () => {
     expect(checkFolder(folder)).toMatchObject({ level: 'ok', found: folder })
-    expect(checkFolder(join(folder, 'a/b'))).toMatchObject({ level: 'ok', found: expect.stringContaining('will be made') as string })
+    expect(checkFolder(join(folder, 'a/b'))).toMatchObject({ level: 'ok', found: expect.stringContaining('will be created') as string })
     expect(contentsOf(folder).files).toEqual([])
   })
 

@@ -28,7 +28,7 @@ export async function checkSqlite(): Promise<Finding> {
         'sqlite',
         'error',
         `SQLite ${version}, built for one thread only`,
-        'Install the packages again, so that the driver brings its own SQLite.',
+        'Reinstall the packages, so that the driver uses its bundled SQLite.',
       )
     const sessions = options.includes('ENABLE_SESSION')
     if (!sessions)
@@ -36,15 +36,15 @@ export async function checkSqlite(): Promise<Finding> {
         'sqlite',
         'error',
         `SQLite ${version}, without sessions`,
-        'Install the packages again, so that the driver brings its own SQLite.',
+        'Reinstall the packages, so that the driver uses its bundled SQLite.',
       )
-    return finding('sqlite', 'ok', `SQLite ${version}, safe with threads, with sessions`)
+    return finding('sqlite', 'ok', `SQLite ${version}, thread-safe, with sessions`)
   } catch (error) {
     return finding(
       'sqlite',
       'error',
       `the driver does not load: ${errorMessage(error).split('\n')[0]}`,
-      `Install the packages again on this machine (npm ci); they hold a binary for ${process.platform} ${process.arch}.`,
+      `Reinstall the packages on this machine (npm ci). They include a binary for ${process.platform} ${process.arch}.`,
     )
   }
 }
@@ -55,7 +55,7 @@ const filesMin = 1_024
 
 export function checkOpenFiles(limits: string | null = readOrNull('/proc/self/limits')): Finding {
   const match = /^Max open files\s+(\d+|unlimited)\s+(\d+|unlimited)/m.exec(limits ?? '')
-  if (match === null) return finding('open-files', 'info', 'this system does not tell its limit')
+  if (match === null) return finding('open-files', 'info', 'this system does not report its limit')
   const soft = match[1] === 'unlimited' ? Number.POSITIVE_INFINITY : Number(match[1])
   const found = soft === Number.POSITIVE_INFINITY ? 'unlimited' : `${count(soft)} allowed`
   if (soft < filesMin)
@@ -63,14 +63,14 @@ export function checkOpenFiles(limits: string | null = readOrNull('/proc/self/li
       'open-files',
       'error',
       found,
-      `Raise it: ulimit -n ${filesWanted} before the start, or LimitNOFILE=${filesWanted} in the unit of systemd.`,
+      `Raise the limit: run ulimit -n ${filesWanted} before you start the node, or set LimitNOFILE=${filesWanted} in the systemd unit.`,
     )
   if (soft < filesWanted)
     return finding(
       'open-files',
       'warn',
       found,
-      `Enough for about ${count(soft - 200)} connections; for more: ulimit -n ${filesWanted}, or LimitNOFILE=${filesWanted} in the unit of systemd.`,
+      `Enough for about ${count(soft - 200)} connections; for more: ulimit -n ${filesWanted}, or LimitNOFILE=${filesWanted} in the systemd unit.`,
     )
   return finding('open-files', 'ok', found)
 }
@@ -80,7 +80,8 @@ const memoryMin = 512 * 1024 ** 2
 /** Memory is bounded by the limits of the node; a control group may allow less than the machine has. */
 export function checkMemory(total: number = memoryBytes(), cores: number = availableParallelism()): Finding {
   const found = `${bytes(total)} of memory, ${count(cores)} ${cores === 1 ? 'core' : 'cores'}`
-  if (total < memoryMin) return finding('memory', 'warn', found, 'Lower memoryBytesMax, inFlightMax and outcomesMax, or give it 512 MiB.')
+  if (total < memoryMin)
+    return finding('memory', 'warn', found, 'Lower memoryBytesMax, inFlightMax and outcomesMax, or give the node 512 MiB.')
   return finding('memory', 'ok', found)
 }
 
@@ -103,13 +104,18 @@ export function checkClock(before: ClockReading, after: ClockReading, newestFile
   const text = new Date(after.wall).toISOString()
   const drift = Math.round(after.wall - before.wall - (after.monotonic - before.monotonic))
   if (after.wall < wallMin)
-    return finding('clock', 'error', `${text}, which is in the past`, 'Set the clock, and keep it with NTP (timedatectl set-ntp true).')
+    return finding(
+      'clock',
+      'error',
+      `${text}, which is in the past`,
+      'Set the clock, and synchronize it with NTP (timedatectl set-ntp true).',
+    )
   if (newestFile !== null && newestFile > after.wall + 60_000)
     return finding(
       'clock',
       'warn',
       `${text}; the data was written at ${new Date(newestFile).toISOString()}`,
-      'The clock was set back since. Outcomes are kept longer by that much; keep the clock with NTP.',
+      'The clock was set back after that write, so outcomes are retained that much longer. Synchronize the clock with NTP.',
     )
   if (Math.abs(drift) > driftMsMax)
     return finding(

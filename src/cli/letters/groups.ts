@@ -85,7 +85,7 @@ export function groupLines({ style }: Terminal, { groups, matching }: Grouped, f
   return [
     ...lines,
     ...(others === 0 ? [] : [`${count(others)}× other errors`, '']),
-    `${isPart ? 'These are the first' : 'In all:'} ${counted(matching, 'dead letter')}. # stands for an id or a number.`,
+    `${isPart ? 'These are the first' : 'Total:'} ${counted(matching, 'dead letter')}. # stands for an id or a number.`,
     ...(isPart ? [style('dim', `Group all of them: headrace dlq ls --by-error ${given}`.trimEnd())] : []),
     style('dim', `List them: headrace dlq ls --each ${narrowed}`),
     style('dim', `Redrive them: headrace dlq redrive --all ${narrowed}`),

@@ -62,7 +62,7 @@ export async function redriveAll(terminal: Terminal, node: RemoteOptions, filter
     terminal.document(run.tally(0))
     terminal.print(
       isFiltered
-        ? `No dead letter matches ${filterText(filter)}. ${seen === 0 ? 'There are none.' : `headrace dlq ls shows the ${count(seen)} there are.`}`
+        ? `No dead letter matches ${filterText(filter)}. ${seen === 0 ? 'There are none.' : `headrace dlq ls shows all ${count(seen)}.`}`
         : 'No dead letters.',
     )
     return isFiltered ? exitCodes.failed : exitCodes.ok
@@ -78,7 +78,7 @@ export async function redriveAll(terminal: Terminal, node: RemoteOptions, filter
   } finally {
     tell(terminal, run.tally(letters.length), performance.now() - startedAt)
   }
-  if (isCut) terminal.print(`One run takes ${count(runLettersMax)} dead letters. Run it again for the others.`)
+  if (isCut) terminal.print(`One run redrives at most ${count(runLettersMax)} dead letters. Run the command again for the rest.`)
   return isCut ? exitCodes.failed : exitCodes.ok
 }
 
@@ -102,12 +102,14 @@ function tell(terminal: Terminal, tally: Tally, ms: number): void {
   const { matched, redriven, dropped, gone, unknown, left } = tally
   terminal.document(tally)
   terminal.print(`${count(redriven)} of ${counted(matched, 'dead letter')} queued again in ${duration(ms)}.`)
-  if (dropped > 0) terminal.print(`${count(dropped)} only dropped: the id was sent again since, and an id applies once.`)
-  if (gone > 0) terminal.print(`${count(gone)} gone meanwhile: by another run, or by a step whose answer was lost.`)
-  if (unknown > 0) terminal.print(`${count(unknown)} sent without an answer: each is queued, or still a dead letter.`)
+  if (dropped > 0) terminal.print(`${count(dropped)} dropped instead: the id has since been resent, and an id is applied once.`)
+  if (gone > 0) terminal.print(`${count(gone)} already removed, by another run or by a request whose response was lost.`)
+  if (unknown > 0) terminal.print(`${count(unknown)} got no response: each is either queued or still a dead letter.`)
   if (left > 0) terminal.print(`${count(left)} left as dead letters.`)
   terminal.print(
-    left + unknown > 0 ? 'Run it again to go on.' : terminal.style('dim', 'Commands that fail again return to headrace dlq ls.'),
+    left + unknown > 0
+      ? 'Run the command again to continue.'
+      : terminal.style('dim', 'Commands that fail again return to headrace dlq ls.'),
   )
 }
 
@@ -178,7 +180,11 @@ class Run {
       }
       this.#unknown = 0
       if (reason !== null && this.#isStalled)
-        throw new CliError(exitCodes.failed, 'overloaded', `The owner has had no room for ${duration(this.#stalledMsMax)}. ${reason}`)
+        throw new CliError(
+          exitCodes.failed,
+          'overloaded',
+          `The owner has had no free capacity for ${duration(this.#stalledMsMax)}. ${reason}`,
+        )
       this.#progress(matched, reason)
       if (ends.length === 0) await pause(retry.maxMs, this.#signal)
       size = Math.max(stepLettersMin, Math.min(stepLettersMax, waitedMs > stepMsMax ? ends.length >> 1 : ends.length * 2))

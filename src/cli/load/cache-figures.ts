@@ -45,16 +45,16 @@ export function cacheFigures(observation: Observation | null, run: CacheRunGiven
   const { drawn, ttlMs, reads } = run
   const known = { keys: drawn === null ? null : drawn.filter((key) => key.reads > 0).length, ttlMs }
   const nothing = (why: string): CacheFigures => ({ ...known, measured: null, predicted: null, room: null, why })
-  if (observation === null) return nothing('The node tells nothing at /metrics: its cache is not measured.')
+  if (observation === null) return nothing('The node reports nothing at /metrics, so its cache is not measured.')
   const { first, last } = observation
   if (first.process !== last.process)
-    return nothing('The node was started again during the run, or several nodes answer there: its cache is not measured.')
+    return nothing('The cache is not measured: the node restarted during the run, or several nodes share its address.')
   if (ttlMs === null) return nothing('The query has no key, so its answers are not cached: every read is a load.')
   const seconds = (last.at - first.at) / 1_000
   const by = (read: (cache: CacheSample) => number): number => read(last.cache) - read(first.cache)
   const gets = by((cache) => cache.hits + cache.misses)
   const loads = by((cache) => cache.loads)
-  if (gets <= 0 || seconds <= 0) return nothing('The cache of the node was not asked in this run.')
+  if (gets <= 0 || seconds <= 0) return nothing("The node's cache was not used in this run.")
   const loadMs = loads === 0 ? 0 : by((cache) => cache.loadMs) / loads
   const measured = {
     readsPerSecond: gets / seconds,
@@ -68,8 +68,10 @@ export function cacheFigures(observation: Observation | null, run: CacheRunGiven
   const room = roomOf(last.cache)
   const without = (why: string): CacheFigures => ({ ...known, measured, predicted: null, room, why })
   if (Math.abs(gets - reads) > Math.max(10, reads * othersMax))
-    return without(`The node was asked ${gets} times, this run asked ${reads} times: others asked too, or some answers were lost.`)
-  if (drawn === null) return without('Too many different keys were asked for to keep count of them.')
+    return without(
+      `The node counted ${gets} reads, but this run counted ${reads}. Other clients sent queries too, or some responses were lost.`,
+    )
+  if (drawn === null) return without('The run queried too many different keys to count them.')
   const batches = last.batches - first.batches
   const falls = fallsOf(
     drawn,

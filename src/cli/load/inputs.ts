@@ -31,8 +31,8 @@ export async function inputsOf({ input, generator, from }: InputFlags, random: R
     throw new CliError(
       exitCodes.usage,
       'usage',
-      given === 0 ? 'Where do the inputs come from?' : 'The inputs come from one place.',
-      'Give one of --input, --generator and --from.',
+      given === 0 ? 'No source of inputs was specified.' : 'More than one source of inputs was specified.',
+      'Pass exactly one of --input, --generator and --from.',
     )
   if (input !== undefined) return expressionInputs('--input', input, random)
   if (generator !== undefined) return generated(`The generator ${generator}`, await generatorOf(generator), random)
@@ -49,8 +49,8 @@ export function expressionInputs(flag: string, text: string, random: Random): Ne
     throw new CliError(
       exitCodes.usage,
       'input-invalid',
-      `${flag} is no expression: ${errorMessage(error)}.`,
-      'Such as { sku: "sku-" + random.zipf(100), quantity: 1 }',
+      `${flag} is not a valid expression: ${errorMessage(error)}.`,
+      'Example: { sku: "sku-" + random.zipf(100), quantity: 1 }',
     )
   }
 }

@@ -168,7 +168,7 @@ describe('the queue of a run', () => {
       { ...empty, at: 9_000, queued: 27_000 },
     ]
     expect(why(growing, looks)).toMatch(
-      /^true Overload: 8,000 commands a second came, 5,000 were served\. The queue grew by 3,000 a second/,
+      /^true Overload: 8,000 commands a second arrived, and 5,000 were served\. The queue grew by 3,000 a second/,
     )
     expect(why(steady, [], { rate: 9_000, sentPerSecond: 5_000 })).toMatch(/^true Overload: 9,000 commands a second were due, and 5,000/)
     expect(why(steady, [], { rate: 5_100, sentPerSecond: 5_000 })).toBe('false null')
@@ -177,7 +177,7 @@ describe('the queue of a run', () => {
   it('is not put together over a restart, and is nothing where nothing was applied', () => {
     expect(queueFigures(watched(ranFor(10, 5_000, { process: 2 })), run)).toMatchObject({
       predicted: null,
-      why: expect.stringContaining('started again') as string,
+      why: expect.stringContaining('the node restarted') as string,
     })
     expect(queueFigures(watched({ ...empty, at: 1_000 }), run)).toBeNull()
   })
@@ -207,11 +207,11 @@ describe('the cache of a run', () => {
       ((figures) => `${figures.predicted === null} ${figures.why}`)(
         cacheFigures(observation, { reads: 10_000, drawn, ttlMs: 60_000, ...given }),
       )
-    expect(why(seen, { reads: 5_000 })).toMatch(/^true The node was asked 10000 times, this run asked 5000/)
-    expect(why(seen, { drawn: null })).toMatch(/^true Too many different keys/)
+    expect(why(seen, { reads: 5_000 })).toMatch(/^true The node counted 10000 reads, but this run counted 5000/)
+    expect(why(seen, { drawn: null })).toMatch(/^true The run queried too many different keys/)
     expect(why(seen, { ttlMs: null })).toMatch(/^true The query has no key/)
-    expect(why(null, {})).toMatch(/^true The node tells nothing/)
-    expect(why(cached({ hits: 1, misses: 1 }, { process: 9 }), {})).toMatch(/^true The node was started again/)
+    expect(why(null, {})).toMatch(/^true The node reports nothing/)
+    expect(why(cached({ hits: 1, misses: 1 }, { process: 9 }), {})).toMatch(/^true The cache is not measured: the node restarted/)
   })
 
   it('takes a key to fall once in a batch, however many commands of it write the key, and no oftener than was measured', () => {

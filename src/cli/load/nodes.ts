@@ -178,7 +178,7 @@ export function whyUneven({ measured, predicted: { requests, deviation } }: Node
   const most = Math.max(...measured.map((node) => Math.abs(node.requests - requests)))
   const explains = (by: number | null): boolean => by !== null && most <= chanceMax * by
   if (explains(deviation.requests)) return null
-  if (explains(deviation.connections)) return 'Uneven, as chance makes it where a balancer places connections, and not single requests.'
-  if (explains(deviation.keys)) return 'Uneven, as chance makes it where a balancer places keys: some are asked for much more than others.'
-  return 'More uneven than by chance: was a node away for a while, or does the balancer prefer one?'
+  if (explains(deviation.connections)) return 'Uneven, but within chance for a balancer that distributes connections rather than requests.'
+  if (explains(deviation.keys)) return 'Uneven, but within chance for a balancer that distributes keys: some keys get far more requests.'
+  return 'More uneven than chance explains. A node may have been down, or the balancer may prefer one node.'
 }

@@ -85,7 +85,7 @@ export function queueFigures(observation: Observation, run: QueueRun): QueueFigu
     return {
       ...known,
       predicted: null,
-      why: 'Batches were full all the time: that is the edge, where there is no steady state to predict.',
+      why: 'Batches were always full. At this limit of capacity there is no steady state to predict.',
     }
   return { ...known, predicted: { batchCommands, batchMs, oldestWaitMs, totalMs, inFlight: inSystem }, why: null }
 }
@@ -114,15 +114,15 @@ function whyNot(
   predictedGrowth: number | null,
 ): string | null {
   if (first.process !== last.process || between.some((sample) => sample.process !== first.process))
-    return 'The node was started again during the run, or several nodes answer there: its figures cannot be put together.'
+    return 'The figures cannot be combined: the node restarted during the run, or several nodes share its address.'
   const refused = last.refused - first.refused
   const tries = refused + last.taken - first.taken
   if (tries > 0 && refused / tries > refusedMax)
-    return `Overload: the node refused ${share(refused / tries)} of the tries for want of room. It has no steady state.`
+    return `Overload: the node refused ${share(refused / tries)} of the attempts for lack of capacity. There is no steady state.`
   if (servedPerSecond < arrivalPerSecond * (1 - behindMax) && (growthPerSecond ?? 0) > arrivalPerSecond * behindMax)
-    return `Overload: ${whole(arrivalPerSecond)} commands a second came, ${whole(servedPerSecond)} were served. The queue grew by ${whole(growthPerSecond ?? 0)} a second${predictedGrowth === null ? '' : ` (predicted: ${whole(predictedGrowth)})`}, and has no steady state.`
+    return `Overload: ${whole(arrivalPerSecond)} commands a second arrived, and ${whole(servedPerSecond)} were served. The queue grew by ${whole(growthPerSecond ?? 0)} a second${predictedGrowth === null ? '' : ` (predicted: ${whole(predictedGrowth)})`}, and has no steady state.`
   if (rate !== null && sentPerSecond < rate * (1 - unsentMax))
-    return `Overload: ${whole(rate)} commands a second were due, and ${whole(sentPerSecond)} could be sent: all connections waited for answers. The rest queued before the node.`
+    return `Overload: ${whole(rate)} commands a second were due, and ${whole(sentPerSecond)} could be sent: all connections waited for answers. The rest queued in the load generator.`
   return null
 }
 

@@ -28,7 +28,7 @@ describe('the queries of a run', () => {
 
   it('refuse an input that lacks what the query needs, or has what no address can hold', () => {
     const next = (input: string) => (): unknown => new Reads(left, () => input).next(0)
-    expect(next('{"buyer":"b"}')).toThrow("An input has not what 'stock.left' needs: sku")
+    expect(next('{"buyer":"b"}')).toThrow("An input lacks parameters that 'stock.left' requires: sku")
     expect(next('{"sku":{"deep":1}}')).toThrow('text or a number')
     expect(next('[1]')).toThrow('an object')
   })

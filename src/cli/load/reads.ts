@@ -36,7 +36,7 @@ export class Reads {
       throw new CliError(
         exitCodes.usage,
         'query-parameters',
-        `An input has not what '${this.#query.name}' needs: ${(this.#query.required ?? []).join(', ')}.`,
+        `An input lacks parameters that '${this.#query.name}' requires: ${(this.#query.required ?? []).join(', ')}.`,
       )
     this.#count(search, 'reads')
     return search

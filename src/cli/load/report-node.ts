@@ -16,15 +16,15 @@ export function printCache(terminal: Terminal, figures: CacheFigures, cache: Cac
       ['reads per second', count(measured.readsPerSecond), ''],
       ['loads per second', rate(measured.loadsPerSecond), shown(predicted?.loadsPerSecond, rate), 'left to the databases'],
       ['loads avoided per second', rate(measured.loadsAvoidedPerSecond), shown(predicted?.loadsAvoidedPerSecond, rate)],
-      ['time of a load', duration(measured.loadMs), ''],
-      ['answers made old per second', rate(measured.floorsRaisedPerSecond), '', 'through invalidates'],
+      ['time per load', duration(measured.loadMs), ''],
+      ['invalidations per second', rate(measured.floorsRaisedPerSecond), '', 'through invalidates'],
     ])
     const facts = [
       keys === null ? '' : `${count(keys)} different keys`,
       ttlMs === null ? '' : `kept for ${duration(ttlMs)}`,
       room === null ? '' : `room for ${count(room)}`,
-      cache === null ? '' : `${count(cache.entries)} there now (${bytes(cache.bytes)})`,
-      measured.evictions === 0 ? '' : `${count(measured.evictions)} pushed out`,
+      cache === null ? '' : `${count(cache.entries)} cached now (${bytes(cache.bytes)})`,
+      measured.evictions === 0 ? '' : `${count(measured.evictions)} evicted`,
     ]
     terminal.print(`  ${terminal.style('dim', facts.filter((fact) => fact !== '').join(', '))}`)
   }
@@ -36,16 +36,16 @@ export function printQueue(terminal: Terminal, figures: QueueFigures, closed: bo
   const { measured, predicted, why, capacityPerSecond, batchTime, batchCommandsMax } = figures
   title(terminal, 'Queue', true)
   print(terminal, [
-    ['commands that came, per second', count(measured.arrivalPerSecond), ''],
+    ['commands received per second', count(measured.arrivalPerSecond), ''],
     [
-      'commands served, per second',
+      'commands served per second',
       count(measured.servedPerSecond),
       capacityPerSecond === null ? '' : `≤ ${count(capacityPerSecond)}`,
       capacityPerSecond === null ? '' : `batches of ${count(batchCommandsMax)}`,
     ],
     ['commands in a batch', decimal(measured.batchCommands), shown(predicted?.batchCommands, decimal)],
-    ['time of a batch', duration(measured.batchMs), batchTime === null ? '' : shown(predicted?.batchMs, duration), partsOf(batchTime)],
-    ['its oldest command has waited', duration(measured.oldestWaitMs), shown(predicted?.oldestWaitMs, duration)],
+    ['time per batch', duration(measured.batchMs), batchTime === null ? '' : shown(predicted?.batchMs, duration), partsOf(batchTime)],
+    ['wait of its oldest command', duration(measured.oldestWaitMs), shown(predicted?.oldestWaitMs, duration)],
     ['from acceptance to the outcome', duration(measured.totalMs), shown(predicted?.totalMs, duration)],
     ['commands in flight', decimal(measured.inFlight), shown(predicted?.inFlight, decimal)],
     ...(measured.queuedOnDisk === null || measured.queuedOnDisk === 0
@@ -53,7 +53,7 @@ export function printQueue(terminal: Terminal, figures: QueueFigures, closed: bo
       : [['commands waiting on disk', decimal(measured.queuedOnDisk), ''] as const]),
   ])
   if (why !== null) terminal.print(`  Not predicted. ${why}`)
-  else if (closed) terminal.print(`  ${terminal.style('dim', 'closed loop: the model expects commands at random moments')}`)
+  else if (closed) terminal.print(`  ${terminal.style('dim', 'closed loop: the model assumes that commands arrive at random')}`)
 }
 
 /** The requests of each node. */
@@ -77,7 +77,7 @@ export function printNodes(terminal: Terminal, figures: NodesFigures): void {
 function title(terminal: Terminal, name: string, beside: boolean): void {
   terminal.print()
   terminal.print(
-    `${terminal.style('bold', name)}${beside ? `  ${terminal.style('dim', 'what the node measured, and what the model says')}` : ''}`,
+    `${terminal.style('bold', name)}${beside ? `  ${terminal.style('dim', 'measured by the node, and predicted by the model')}` : ''}`,
   )
 }
 

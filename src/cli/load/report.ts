@@ -29,11 +29,11 @@ export function printSummary(terminal: Terminal, summary: LoadSummary): void {
     `  ${count(answered)} commands answered in ${duration(summary.elapsedMs)}: ${terminal.style('bold', `${count(summary.throughput)} per second`)}`,
   )
   const retries = Object.entries(summary.retries).map(([code, value]) => `${count(value)} × ${code}`)
-  if (retries.length > 0) terminal.print(`  sent again: ${retries.join(', ')}`)
+  if (retries.length > 0) terminal.print(`  resent: ${retries.join(', ')}`)
   const { repeats } = summary
   if (repeats.sent > 0) {
     const verdict =
-      repeats.different > 0 ? terminal.style('red', `${count(repeats.different)} answered otherwise`) : 'none answered otherwise'
+      repeats.different > 0 ? terminal.style('red', `${count(repeats.different)} answered differently`) : 'none answered differently'
     terminal.print(
       `  repeated with the same key: ${count(repeats.sent)}, ${count(repeats.same)} answered alike, ${verdict}${repeats.open > 0 ? `, ${count(repeats.open)} not comparable` : ''}`,
     )
@@ -65,7 +65,7 @@ export function printReads(terminal: Terminal, summary: ReadSummary): void {
     `  ${count(answered)} queries answered in ${duration(elapsedMs)}: ${terminal.style('bold', `${count(throughput)} per second`)}`,
   )
   const retries = Object.entries(summary.retries).map(([code, value]) => `${count(value)} × ${code}`)
-  if (retries.length > 0) terminal.print(`  sent again: ${retries.join(', ')}`)
+  if (retries.length > 0) terminal.print(`  resent: ${retries.join(', ')}`)
   printLatency(terminal, 'Latency of queries', summary)
 }
 

@@ -99,7 +99,7 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
     const progress = showProgress(terminal, 'sent', requests === undefined ? null : requests * each, () => ({
       done: tally.answered + readTally.answered,
       p99Ms: (command === null ? readTally : tally).percentile(99),
-      remark: [elapsed(), tally.retries > 0 ? `${count(tally.retries)} sent again` : ''].filter((part) => part !== '').join('  '),
+      remark: [elapsed(), tally.retries > 0 ? `${count(tally.retries)} resent` : ''].filter((part) => part !== '').join('  '),
     }))
     const isQuery = (index: number): boolean => command === null || index % each !== 0
     const end = await runLoad({
@@ -183,8 +183,8 @@ function conclude(terminal: Terminal, options: LoadFlags, ended: Ended): boolean
     terminal.print()
     terminal.print(
       options.url.length === 1
-        ? `  ${options.url.join()}/metrics tells nothing: only what was answered is shown.`
-        : '  Of several nodes, only what they answered is shown.',
+        ? `  ${options.url.join()}/metrics reports nothing, so only the responses are shown.`
+        : '  With several nodes, only their responses are shown.',
     )
   }
   return ok
@@ -193,11 +193,13 @@ function conclude(terminal: Terminal, options: LoadFlags, ended: Ended): boolean
 function mixOf({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, command: string | null): Mix {
   const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
   if (command === null && query === undefined)
-    throw usage('What is to be sent?', 'Name a command, such as order.buy, or --query stock.left.')
-  if (query === undefined && (queryInput ?? queriesPerCommand) !== undefined) throw usage('Which query?', 'Name it: --query stock.left.')
+    throw usage('No command or query was specified.', 'Specify a command, such as order.buy, or --query stock.left.')
+  if (query === undefined && (queryInput ?? queriesPerCommand) !== undefined)
+    throw usage('--query-input and --queries-per-command need a query.', 'Specify one, such as --query stock.left.')
   if (query !== undefined && bulk !== undefined)
-    throw usage('--bulk and --query do not go together.', 'Queries are asked one by one: run two loads side by side.')
-  if (command === null && queriesPerCommand !== undefined) throw usage('For each of which commands?', 'Name one, such as order.buy.')
+    throw usage('--bulk and --query cannot be combined.', 'Queries are sent one at a time. Run two loads in parallel.')
+  if (command === null && queriesPerCommand !== undefined)
+    throw usage('--queries-per-command needs a command.', 'Specify one, such as order.buy.')
   return { command, query: query ?? null, perCommand: query === undefined || command === null ? 0 : (queriesPerCommand ?? 1) }
 }
 
@@ -205,7 +207,7 @@ function mixOf({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, comman
 async function parametersOf(options: LoadFlags, { command }: Mix, random: Random): Promise<NextInput> {
   if (options.queryInput !== undefined) return expressionInputs('--query-input', options.queryInput, random)
   if (command !== null && options.from !== undefined)
-    throw new CliError(exitCodes.usage, 'usage', 'The lines of --from are the commands, and no queries.', 'Give --query-input.')
+    throw new CliError(exitCodes.usage, 'usage', '--from supplies inputs for the commands only, not for the queries.', 'Add --query-input.')
   return inputsOf(options, random)
 }
 

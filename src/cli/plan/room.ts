@@ -51,14 +51,16 @@ export function printRoom(terminal: Terminal, plan: RoomPlan): void {
     ...roomRows.map(([title, cell]) => [title, ...homes.map((home) => cell(home) ?? '–')]),
     ...options.map((name) => [terminal.style('bold', `set ${name}`), ...homes.map((home) => String(home.options[name] ?? 'default'))]),
   ]
-  terminal.print(`  Around the clock, with outcomes kept for ${lengthText(plan.retentionMs)} and results of ${bytes(plan.resultBytes)}:`)
+  terminal.print(
+    `  At this rate all day, with outcomes kept for ${lengthText(plan.retentionMs)} and results of ${bytes(plan.resultBytes)}:`,
+  )
   terminal.print()
   for (const line of table(rows, ['left', 'right', 'right'])) terminal.print(line)
   terminal.print()
-  if (options.length === 0) terminal.print('  The default options carry this.')
-  terminal.print('  The rows of the app, and their WAL, come on top. On SQLite a start waits for')
-  terminal.print('  the ids. On PostgreSQL commands go on meanwhile, but slowly. The cache is for')
-  terminal.print('  the newest part of the index of outcomes.')
+  if (options.length === 0) terminal.print('  The default options sustain this rate.')
+  terminal.print("  The app's own rows and their WAL are not included. On SQLite, startup waits")
+  terminal.print('  until the ids are loaded. On PostgreSQL, commands run meanwhile, but slowly.')
+  terminal.print("  The server's cache holds the newest part of the outcome index.")
 }
 
 function lengthText(ms: number): string {

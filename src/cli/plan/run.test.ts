@@ -14,7 +14,8 @@ function planFrom(content: string | Buffer): Promise<number> {
 
 test('is read as PowerShell writes it', async () => {
   const text = '\ufeff{"commands":1,"nodes":null}\r\n'
-  for (const content of [text, Buffer.from(text, 'utf16le')]) await expect(planFrom(content)).rejects.toThrow('a node told nothing')
+  for (const content of [text, Buffer.from(text, 'utf16le')])
+    await expect(planFrom(content)).rejects.toThrow('a node restarted or reported nothing')
 })
 
 test('is refused with the place where it is not JSON', async () => {

@@ -34,7 +34,7 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
     throw new CliError(
       exitCodes.usage,
       'usage',
-      'From what? Name the document of a load run, or give --node-rate and --owner-rate. For disk and memory, --rate alone is enough.',
+      'There is nothing to plan from. Pass the JSON output of a load run, or --node-rate and --owner-rate. For disk and memory, --rate alone is enough.',
       'headrace load order.buy … --json > run.json, then headrace plan run.json',
     )
   const measured = file === null ? null : ratesOf(await documentIn(file), file)
@@ -62,7 +62,7 @@ function planRoom(terminal: Terminal, rate: number, room: RoomPlan): number {
   printTitle(terminal, 'Disk and memory')
   printRoom(terminal, room)
   printTitle(terminal, 'Nodes')
-  terminal.print('  A load run tells whether your app reaches this rate, and on how many nodes:')
+  terminal.print('  A load run shows whether your app reaches this rate, and on how many nodes:')
   terminal.print(`  headrace load … --json | headrace plan - --rate ${rate}`)
   return exitCodes.ok
 }
@@ -82,7 +82,7 @@ interface LoadDocument {
 
 async function documentIn(file: string): Promise<LoadDocument> {
   const refuse = (message: string): CliError =>
-    new CliError(exitCodes.usage, 'run-unreadable', message, 'It must be what headrace load … --json writes.')
+    new CliError(exitCodes.usage, 'run-unreadable', message, 'It must be the output of headrace load … --json.')
   let content: Buffer
   try {
     content = file === '-' ? await buffer(process.stdin) : readFileSync(file)
@@ -97,18 +97,18 @@ async function documentIn(file: string): Promise<LoadDocument> {
     throw refuse(errorMessage(error))
   }
   if (typeof document !== 'object' || document === null || !('nodes' in document) || !('commands' in document))
-    throw refuse(`${name} is not the document of a load run.`)
+    throw refuse(`${name} is not the JSON output of a load run.`)
   return document as LoadDocument
 }
 
 function ratesOf({ commands, reads, queue, nodes }: LoadDocument, file: string): Rates {
   const refuse = (message: string): CliError =>
     new CliError(exitCodes.failed, 'run-incomplete', message, 'Run the load again, or give --node-rate and --owner-rate.')
-  if (nodes === null) throw refuse(`In the run of ${file} a node told nothing at /metrics, or was started anew.`)
+  if (nodes === null) throw refuse(`During the load run in ${file}, a node restarted or reported nothing at /metrics.`)
   const { edges, requestMs, batchMs, commandMs } = nodes.costs
   const requests = nodes.measured.reduce((sum, node) => sum + node.requests, 0)
   if (requestMs === null || requestMs === 0)
-    throw refuse(`In the run of ${file} HTTP was in the process of the app, or had nothing to do: its cost is not known.`)
+    throw refuse(`The cost of HTTP is unknown: during the load run in ${file}, HTTP ran in the app's process or was idle.`)
   const units = commands > 0 ? commands : (reads?.requests ?? 0)
   const nodePerSecond = ((edges * 1_000) / requestMs) * (units / requests)
   if (queue === null || batchMs === null || commandMs === null) return { nodePerSecond, ownerPerSecond: null, batches: null }
@@ -125,35 +125,35 @@ function ratesOf({ commands, reads, queue, nodes }: LoadDocument, file: string):
 
 function print(terminal: Terminal, { ok, rate, nodes, owner, waits, databases }: Plan, { rate: wanted, available }: PlanFlags): void {
   const what = owner === null ? 'queries' : 'commands'
-  const most = wanted === undefined ? ', as much as can be done before waiting times climb' : ''
+  const most = wanted === undefined ? ', the highest rate before wait times climb' : ''
   terminal.print(`For ${count(rate)} ${what} a second${owner === null ? '' : most}`)
 
   printTitle(terminal, 'Nodes')
   if (owner !== null && !ok) {
     terminal.print(`  ${terminal.style('red', 'No number of nodes is enough.')} One owner applies all commands of an app,`)
-    terminal.print(`  ${count(owner.mostPerSecond)} a second at most. Faster load and save raise that; past it, split the app.`)
+    terminal.print(`  ${count(owner.mostPerSecond)} a second at most. For more, speed up load and save or split the app.`)
   } else {
-    terminal.print(`  ${terminal.style('bold', counted(nodes.needed, 'node'))}, and one more so that one may be away.`)
-    terminal.print(`  Each takes ${count(nodes.eachPerSecond)} a second, with its HTTP busy ${percent(nodeBusy)} of the time.`)
+    terminal.print(`  ${terminal.style('bold', counted(nodes.needed, 'node'))}, plus one spare in case a node is down.`)
+    terminal.print(`  Each node accepts ${count(nodes.eachPerSecond)} a second, with HTTP busy ${percent(nodeBusy)} of the time.`)
   }
 
   if (owner !== null) {
     printTitle(terminal, 'Waiting')
     terminal.print(
-      `  Times climb from ${terminal.style('bold', count(owner.waitsClimbFrom))} commands a second on, however many nodes there are:`,
+      `  Wait times climb from ${terminal.style('bold', count(owner.waitsClimbFrom))} commands a second, with any number of nodes:`,
     )
-    terminal.print(`  one owner applies them all, ${count(owner.mostPerSecond)} a second at most.`)
+    terminal.print(`  one owner applies all commands, ${count(owner.mostPerSecond)} a second at most.`)
     const rows = waits.map(({ perSecond, ms }) => [count(perSecond), duration(ms), perSecond === rate ? '← planned' : ''])
     for (const line of table(rows, ['right', 'right'])) terminal.print(line)
   }
 
   printTitle(terminal, 'Databases')
   terminal.print('  A command needs all of its databases.')
-  terminal.print(`  Where each is there ${share(available)} of the time, so is an app on`)
+  terminal.print(`  If each is up ${share(available)} of the time, the app's availability is:`)
   const rows = databases.map(({ databases: number, available: left }) => [
     counted(number, 'database'),
     share(left),
-    `${duration((1 - left) * monthMs)} away in a month`,
+    `${duration((1 - left) * monthMs)} down per month`,
   ])
   for (const line of table(rows, ['left', 'right', 'left'])) terminal.print(line)
 }

@@ -45,8 +45,8 @@ export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, 
       throw new CliError(
         exitCodes.failed,
         'queue-unsupported',
-        'RabbitMQ keeps no pauses: a group is paused in the process that consumes it.',
-        'Call pause() of its consumption there, or stop that process: its messages wait.',
+        'RabbitMQ cannot store a pause. A group can be paused only in the process that consumes it.',
+        'Call pause() on the consumption in that process, or stop the process. The messages stay queued.',
       )
     const { topic, group } = await openGroup(engine, name, flags.group)
     const was = await topic.isPaused(group)
@@ -55,8 +55,8 @@ export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, 
     const already = was === paused ? 'was already ' : ''
     terminal.print(
       paused
-        ? `${group} of ${name} ${already === '' ? 'is ' : already}paused: its consumers finish what they have, and take nothing more.`
-        : `${group} of ${name} ${already === '' ? 'goes on' : 'was not paused'}.`,
+        ? `${group} of ${name} ${already === '' ? 'is ' : already}paused. Its consumers finish their current messages and receive no more.`
+        : `${group} of ${name} ${already === '' ? 'is resumed' : 'was not paused'}.`,
     )
     return exitCodes.ok
   })
@@ -65,24 +65,24 @@ export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, 
 /** Resolves with the exit code. */
 export function purge(terminal: Terminal, flags: PurgeFlags, name: string): Promise<number> {
   const { dead, id: ids, yes } = flags
-  if (ids !== undefined && dead !== true) throw new CliError(exitCodes.usage, 'usage', '--id names dead letters: it goes with --dead.')
+  if (ids !== undefined && dead !== true) throw new CliError(exitCodes.usage, 'usage', '--id specifies dead letters, so it needs --dead.')
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
     if (dead === true) return dropLetters(terminal, topic, group, ids, yes, command(flags, group, ['peek', name, '--dead']))
     const { depth } = await totals(topic, group)
-    if (depth === 0) return nothing(terminal, { topic: name, group, purged: 0 }, `Nothing waits for ${group} of ${name}.`)
-    const what = `Purge ${counted(depth, 'message')} that ${depth === 1 ? 'waits' : 'wait'} for ${group} of ${name}`
+    if (depth === 0) return nothing(terminal, { topic: name, group, purged: 0 }, `No messages are waiting for ${group} of ${name}.`)
+    const what = `Purge ${counted(depth, 'message')} that ${depth === 1 ? 'is waiting' : 'are waiting'} for ${group} of ${name}`
     if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
     const purged = await topic.purge(group)
     const left = await totals(topic, group)
     terminal.document({ topic: name, group, purged, left: left.depth, delayed: left.delayed, dead: left.dead })
     terminal.print(`Purged ${counted(purged, 'message')} of ${name} for ${group}.`)
     const stay = [
-      left.depth === 0 ? '' : `${count(left.depth)} that came meanwhile, or that a consumer has`,
+      left.depth === 0 ? '' : `${count(left.depth)} newly arrived or held by a consumer`,
       left.delayed === 0 ? '' : `${count(left.delayed)} delayed`,
       left.dead === 0 ? '' : `${counted(left.dead, 'dead letter')} (purge --dead drops them)`,
     ].filter((text) => text !== '')
-    if (stay.length > 0) terminal.print(`Still there: ${stay.join(', ')}.`)
+    if (stay.length > 0) terminal.print(`Remaining: ${stay.join(', ')}.`)
     return exitCodes.ok
   })
 }
@@ -114,8 +114,8 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
     throw new CliError(
       exitCodes.usage,
       'usage',
-      ids === undefined ? 'Which dead letters?' : '--id and --all exclude each other.',
-      'Give --id for each, as peek --dead shows them, or --all.',
+      ids === undefined ? 'No dead letters were specified.' : '--id and --all cannot be combined.',
+      'Pass either --all, or --id for each dead letter as shown by peek --dead.',
     )
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
@@ -148,7 +148,7 @@ export function cancel(terminal: Terminal, flags: CancelFlags, name: string): Pr
     const cancelled = await topic.cancel([...ids])
     terminal.document({ topic: name, cancelled })
     terminal.print(`Cancelled ${counted(cancelled, 'message')} of ${name}.`)
-    if (cancelled < ids.size) terminal.note(`${count(ids.size - cancelled)} not found: handled already, or a consumer has it.`)
+    if (cancelled < ids.size) terminal.note(`${count(ids.size - cancelled)} not found: already handled, or held by a consumer.`)
     return cancelled === ids.size ? exitCodes.ok : exitCodes.failed
   })
 }
@@ -170,7 +170,7 @@ function verdict(terminal: Terminal, done: number, ids: readonly string[], look:
   const asked = new Set(ids).size
   if (done === asked) return exitCodes.ok
   terminal.note(
-    `${counted(asked - done, 'name')} of ${asked} named no dead letter of this group, or one (id-repeated) that waits for another message of its id. To see them: ${look}`,
+    `Skipped ${asked - done} of ${counted(asked, 'id')}: either not a dead letter of this group, or a dead letter (id-repeated) that is waiting for another message with its id. To list the dead letters: ${look}`,
   )
   return exitCodes.failed
 }

@@ -47,7 +47,7 @@ export async function queueEngineFromUrl(given: string | undefined, options: Que
   if (!make && (await import('../../queue/sqlite/file.ts')).needsUpgrade(file))
     throw new HeadraceError(
       'tables-outdated',
-      `The queue in ${file} was made by an earlier release, which could not open it after an upgrade. Open it once with your program: see docs/upgrading.md.`,
+      `The queue in ${file} was created by an earlier release, which could no longer open the file if this command upgraded it. Open the queue once with your program: see docs/upgrading.md.`,
     )
   const { sqliteQueue } = await import('../../queue/sqlite/engine.ts')
   return sqliteQueue({ file, ...bounds })
@@ -83,7 +83,7 @@ function asCliError(error: unknown, schema: string): unknown {
         exitCodes.failed,
         'queues-missing',
         `There are no queues in the schema ${schema} of this database: no topic was ever declared there.`,
-        'Another database, or another schema: --schema.',
+        'Check the database in --url, or specify another schema with --schema.',
       )
     case 'topic-invalid':
       return new CliError(exitCodes.usage, error.code, error.message)
@@ -116,8 +116,8 @@ export async function openGroup(
     'topic-unknown',
     `The topic '${name}' has no group '${group}'.`,
     groups.length === 0
-      ? 'It has none at all: nobody has consumed it yet.'
-      : `Its groups are ${groups.join(', ')}. Name one: --group ${groups[0]}`,
+      ? 'The topic has no groups, because it has never been consumed.'
+      : `Its groups are ${groups.join(', ')}. Specify one: --group ${groups[0]}`,
   )
 }
 
@@ -129,7 +129,7 @@ export async function openTopics(engine: QueueEngine, name: string | undefined, 
         exitCodes.usage,
         'usage',
         'RabbitMQ does not list topics.',
-        "Name one, and its groups unless they are 'default': headrace queue ls orders --group billing --group mail",
+        "Specify a topic, and its groups unless they are 'default': headrace queue ls orders --group billing --group mail",
       )
     return [await engine.find(name, groups.length === 0 ? ['default'] : groups)]
   }

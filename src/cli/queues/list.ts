@@ -51,8 +51,8 @@ async function mustHave(topics: readonly QueueTopic[], only: readonly string[]):
   throw new CliError(
     exitCodes.failed,
     'topic-unknown',
-    `No topic there has a group '${unknown}'.`,
-    known.size === 0 ? undefined : `There are ${[...known].sort().join(', ')}.`,
+    `No topic has a group '${unknown}'.`,
+    known.size === 0 ? undefined : `The groups are: ${[...known].sort().join(', ')}.`,
   )
 }
 
@@ -61,7 +61,7 @@ function show(terminal: Terminal, rows: readonly PartitionRow[], perPartition: b
   // Of a partition, `leased` is the deprecated form of `leases`.
   for (const row of perPartition ? rows.map((each) => ({ ...each, leased: each.leases > 0 })) : groups) terminal.document(row)
   if (rows.length === 0) {
-    terminal.print('No topic was declared there.')
+    terminal.print('No topic has been declared.')
     return
   }
   const lines = perPartition ? partitionLines(terminal, rows) : groupLines(terminal, groups)
@@ -142,5 +142,5 @@ function rate(perSecond: number | null): string {
 
 function remark(terminal: Terminal, { paused, depth }: Depths, unconsumed: boolean): string {
   if (paused === true) return terminal.style('yellow', 'paused')
-  return unconsumed && depth > 0 ? terminal.style('red', 'nobody consumes it') : ''
+  return unconsumed && depth > 0 ? terminal.style('red', 'no consumer') : ''
 }

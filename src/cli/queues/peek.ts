@@ -28,7 +28,7 @@ const pageLetters = 500
 /** Resolves with the exit code. */
 export function peek(terminal: Terminal, flags: PeekFlags, name: string): Promise<number> {
   if (flags.after !== undefined && flags.dead !== true)
-    throw new CliError(exitCodes.usage, 'usage', '--after goes with --dead: it names a dead letter.')
+    throw new CliError(exitCodes.usage, 'usage', '--after specifies a dead letter, so it needs --dead.')
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
     const known = allPartitions(topic.partitions)
@@ -51,7 +51,7 @@ async function messages(
     : nextOf(topic, group, partition === undefined ? allPartitions(topic.partitions) : [partition], limit))
   for (const message of next) terminal.document({ topic: topic.name, group, ...message })
   if (next.length === 0) {
-    terminal.print(delayed ? 'Nothing is delayed.' : 'Nothing waits.')
+    terminal.print(delayed ? 'No messages are delayed.' : 'No messages are waiting.')
     return exitCodes.ok
   }
   const again = next.some(({ redriven }) => redriven > 0)
@@ -73,7 +73,7 @@ async function messages(
     bodies,
   )
   terminal.print()
-  terminal.print(`${counted(next.length, 'message')} of ${topic.name} for ${group}; --json shows them whole.`)
+  terminal.print(`${counted(next.length, 'message')} of ${topic.name} for ${group}; --json shows them in full.`)
   return exitCodes.ok
 }
 
@@ -107,7 +107,7 @@ function notShown(topic: string, group: string, refusals: readonly HeadraceError
   return new CliError(
     exitCodes.failed,
     'queue-unsupported',
-    `RabbitMQ cannot show messages without taking them. ${topic} for ${group}: ${known.join('; ')}.`,
+    `RabbitMQ cannot show messages without consuming them. ${topic} for ${group}: ${known.join('; ')}.`,
     'headrace queue ls --partitions counts them by partition.',
   )
 }
@@ -161,17 +161,18 @@ async function deadLetters(
   const reasons = letters.map(({ reason }: DeadMessage) => reason.message)
   print(
     terminal,
-    ['letter', 'key', 'id', 'code', 'tries', 'died ago'],
+    ['letter', 'key', 'id', 'code', 'attempts', 'died ago'],
     rows,
     ['right', 'left', 'left', 'left', 'right', 'right'],
     'reason',
     reasons,
   )
   terminal.print()
-  if (found.length > limit) terminal.print(`The first ${limit}; go on with --after ${shellWord(found[limit - 1]?.letter ?? '')}.`)
+  if (found.length > limit)
+    terminal.print(`Showing the first ${limit}. Continue with --after ${shellWord(found[limit - 1]?.letter ?? '')}.`)
   else {
     terminal.print(`${counted(letters.length, 'dead letter')} of ${topic.name} for ${group}.`)
-    terminal.print(`To put one back: ${command(flags, group, ['redrive', topic.name, '--id', letters[0]?.letter ?? ''])}`)
+    terminal.print(`To redrive one: ${command(flags, group, ['redrive', topic.name, '--id', letters[0]?.letter ?? ''])}`)
   }
   return exitCodes.ok
 }

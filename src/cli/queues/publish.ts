@@ -41,7 +41,7 @@ export function publish(terminal: Terminal, flags: PublishFlags, name: string, b
     if (answer === 'full') throw topicFull(name)
     if (wait !== undefined) return follow(terminal, topic, group, message.id, wait)
     terminal.document({ topic: name, id: message.id, duplicate: answer === 'duplicate' })
-    terminal.print(answer === 'duplicate' ? `${message.id} waits in ${name} already.` : `Published ${message.id} to ${name}.`)
+    terminal.print(answer === 'duplicate' ? `${message.id} is already queued in ${name}.` : `Published ${message.id} to ${name}.`)
     return exitCodes.ok
   })
 }
@@ -63,10 +63,10 @@ async function follow(terminal: Terminal, topic: QueueTopic, group: string, id: 
   terminal.document({ topic: topic.name, group, id, state, progress, result, reason })
   const words = {
     done: show(result),
-    open: `${id} waits or is being handled.`,
+    open: `${id} is queued or being handled.`,
     dead: `${id} is a dead letter: ${shortened(reason?.message ?? '', valueCharacters)}`,
     cancelled: `${id} was cancelled or purged.`,
-    unknown: `Nothing is known of ${id}: it was not published with track or --wait, or its status has expired.`,
+    unknown: `${id} has no status: it was not published with track or --wait, or its status has expired.`,
   }
   terminal.print(words[state])
   return state === 'done' ? exitCodes.ok : exitCodes.failed

@@ -21,7 +21,7 @@ export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string):
         'Only RabbitMQ needs this step.',
         'This queue is upgraded when your program opens it.',
       )
-    const what = `Replace the queues of ${topic} (no publisher may run, no policy limit them)`
+    const what = `Replace the queues of ${topic} (publishers must be stopped, and no policy may limit the queues)`
     if (!(await confirmed(terminal, { what, yes }))) return exitCodes.failed
     const { queues, messages } = await engine.upgrade(topic, groups)
     terminal.document({ topic, groups, queues, messages })

@@ -21,8 +21,8 @@ export async function withLog(flags: SagaFlags, run: (log: SagaLog) => Promise<n
     throw new CliError(
       exitCodes.failed,
       'sagas-missing',
-      'This database has no log of sagas.',
-      'Its tables are made by postgresSagaSql or mysqlSagaSql (docs/saga.md). Another database, perhaps, or another schema?',
+      'This database has no saga log.',
+      "Check the database and the schema. postgresSagaSql or mysqlSagaSql creates the log's tables (docs/saga.md).",
     )
   } finally {
     await close()
@@ -44,7 +44,7 @@ async function open(flags: SagaFlags): Promise<{ readonly log: SagaLog; close():
   }
   const { participants } = await givenDatabases(undefined, [`sagas=${url}`])
   const [handle] = participants
-  if (handle === undefined) throw new HeadraceError('internal', 'The log of the sagas is no participant.')
+  if (handle === undefined) throw new HeadraceError('internal', 'The saga log is not a participant.')
   const participant = await handle.connect({ branchesMax: 2 })
   const log = participantSagaLog(participant)
   return {

@@ -38,12 +38,7 @@ const kinds = ['saga', 'tcc', 'three-phase']
 export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   const { status, name, after, limit } = flags
   if (after !== undefined && status === undefined)
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
-      '--after goes with --status.',
-      'Runs are listed in the order of their ids within a status.',
-    )
+    throw new CliError(exitCodes.usage, 'usage', '--after needs --status.', 'Runs are listed in the order of their ids within a status.')
   return withLog(flags, async (log) => {
     // One more than is shown tells whether there are more.
     const found: RunListing[] = []
@@ -56,14 +51,14 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
     const runs = found.slice(0, limit)
     for (const run of runs) terminal.document(run)
     if (runs.length === 0) {
-      terminal.print(status === undefined ? 'No run is parked, or goes on.' : `No run is ${status}.`)
+      terminal.print(status === undefined ? 'No run is parked or running.' : `No run is ${status}.`)
       return exitCodes.ok
     }
     printRuns(terminal, runs)
     terminal.print()
     const more = found.length > runs.length
-    const next = status === undefined ? 'raise --limit, or give --status' : `go on with --after ${shellWord(runs.at(-1)?.id ?? '')}`
-    terminal.print(`${summaryOf(runs)}${more ? `, and more: ${next}.` : '. headrace saga show <id> tells more.'}`)
+    const next = status === undefined ? 'raise --limit, or give --status' : `continue with --after ${shellWord(runs.at(-1)?.id ?? '')}`
+    terminal.print(`${summaryOf(runs)}${more ? `, and more: ${next}.` : '. headrace saga show <id> shows the details.'}`)
     return runs.some((run) => run.status === 'parked') ? exitCodes.failed : exitCodes.ok
   })
 }
@@ -83,15 +78,20 @@ export function show(terminal: Terminal, flags: SagaFlags, id: string): Promise<
 export function redrive(terminal: Terminal, flags: RedriveFlags, ids: readonly string[]): Promise<number> {
   const { all = false, name, wait, yes } = flags
   if (all === ids.length > 0)
-    throw new CliError(exitCodes.usage, 'usage', all ? '--all and an id are one too many.' : 'Which runs?', 'Give their ids, or --all.')
-  if (name !== undefined && !all) throw new CliError(exitCodes.usage, 'usage', '--name goes with --all.', 'An id needs no name.')
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      all ? '--all cannot be combined with ids.' : 'No runs were specified.',
+      'Pass either run ids or --all.',
+    )
+  if (name !== undefined && !all) throw new CliError(exitCodes.usage, 'usage', '--name needs --all.', 'Omit --name when you pass ids.')
   return withLog(flags, async (log) => {
     const wanted = all ? await parkedIds(log, name) : ids
     if (all && wanted.length === 0) {
       terminal.print('No run is parked.')
       return exitCodes.ok
     }
-    if (all && !(await confirmed(terminal, { what: `Let ${counted(wanted.length, 'parked run')} go on`, yes }))) return exitCodes.failed
+    if (all && !(await confirmed(terminal, { what: `Resume ${counted(wanted.length, 'parked run')}`, yes }))) return exitCodes.failed
     const redriven: string[] = []
     let refused = 0
     for (const id of wanted) {
@@ -104,7 +104,7 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, ids: readonly s
     if (wait === undefined) {
       for (const id of redriven) {
         terminal.document({ id, redriven: true })
-        terminal.print(`${id}  goes on when a process that knows it looks`)
+        terminal.print(`${id}  resumes when a process with its definition next polls`)
       }
       return refused === 0 ? exitCodes.ok : exitCodes.failed
     }
@@ -144,8 +144,8 @@ function words(terminal: Terminal, { status, owner, error }: End): string {
   if (status === 'undone') return `${terminal.style('yellow', 'undone')}: ${error?.code ?? ''}  ${error?.message ?? ''}`
   if (status === 'parked') return `${terminal.style('red', 'parked again')}: ${error?.code ?? ''}  ${error?.message ?? ''}`
   return owner === ''
-    ? 'goes on, but nobody has taken it yet: does a process run whose orchestrator knows it?'
-    : `goes on, in the hands of ${owner}`
+    ? 'redriven, but not picked up yet. Check that a process is running whose orchestrator has its definition.'
+    : `still running, in process ${owner}`
 }
 
 async function refuse(terminal: Terminal, log: SagaLog, id: string): Promise<void> {
@@ -179,6 +179,6 @@ function unknown(id: string): CliError {
     exitCodes.failed,
     'saga-unknown',
     `There is no run ${JSON.stringify(id)} in this log.`,
-    `headrace saga ls shows those that are parked or go on. One that ended is dropped after retentionMs.${runIdPattern.test(id) ? '' : ` An id has at most ${count(128)} visible ASCII characters.`}`,
+    `headrace saga ls lists parked runs and runs in progress. A finished run is deleted after retentionMs.${runIdPattern.test(id) ? '' : ` An id has at most ${count(128)} visible ASCII characters.`}`,
   )
 }

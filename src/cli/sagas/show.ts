@@ -21,7 +21,7 @@ const endStyles: Readonly<Record<JournalLine['end'], Style>> = {
 const textMax = 72
 
 export function printRuns(terminal: Terminal, runs: readonly RunListing[]): void {
-  const heading = ['id', 'name', 'status', 'age', 'quiet for', 'step', 'attempts', 'error'].map((name) => terminal.style('dim', name))
+  const heading = ['id', 'name', 'status', 'age', 'idle for', 'step', 'attempts', 'error'].map((name) => terminal.style('dim', name))
   const rows = runs.map(({ id, kind, name, status, startedAt, changedAt, at, error }) => [
     id,
     kindName(kind, name),
@@ -43,15 +43,15 @@ export function printRun(terminal: Terminal, run: RunStory): void {
     ['id', id],
     ['name', kindName(kind, name)],
     ['status', terminal.style(statusStyles[status], status)],
-    ['worked on by', owner === '' ? (status === 'running' ? 'nobody yet' : 'nobody: it has ended') : owner],
+    ['worked on by', owner === '' ? (status === 'running' ? 'nobody yet' : 'nobody: the run has finished') : owner],
     ['started', `${at(startedAt)}, ${ageOf(startedAt)} ago`],
     ['last change', `${at(changedAt)}, ${ageOf(changedAt)} ago`],
-    ['to the outside', gid],
+    ['external id', gid],
     ['calls', String(calls)],
     ...(error === null ? [] : [['error', `${terminal.style('red', error.code)}  ${what}${error.message}`]]),
   ]
   // Who waits for a person is worked on by nobody, and has not ended.
-  if (status === 'parked') rows[3] = ['worked on by', 'nobody: it waits for redrive']
+  if (status === 'parked') rows[3] = ['worked on by', 'nobody: the run is waiting for a redrive']
   for (const line of table(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
   terminal.print()
   terminal.print(`  ${dim('input')}`)
@@ -60,7 +60,7 @@ export function printRun(terminal: Terminal, run: RunStory): void {
   printJournal(terminal, run)
   if (status !== 'parked') return
   terminal.print()
-  terminal.print('  When what stopped it is repaired:')
+  terminal.print('  After you have fixed the cause:')
   terminal.print(`    headrace saga redrive ${shellOperand(id)}`)
 }
 
@@ -87,11 +87,11 @@ function wordsOf(line: JournalLine, status: RunStory['status']): string {
     case 'done':
       return line.result === undefined ? '' : cut(JSON.stringify(line.result))
     case 'open':
-      return status === 'running' ? 'is under way, or its answer was lost' : 'its answer was lost'
+      return status === 'running' ? 'in progress, or its response was lost' : 'its response was lost'
     case 'forward':
-      return 'decided: from here on it only goes forward'
+      return 'decided: from here on, the run only goes forward'
     case 'back':
-      return `decided: what was done is undone${line.error === undefined ? '' : cut(`, for ${line.error.code}  ${line.error.message}`)}`
+      return `decided: completed steps are undone${line.error === undefined ? '' : cut(`, because of ${line.error.code}  ${line.error.message}`)}`
     case 'redriven':
       return line.at === undefined ? 'by hand' : `by hand, at ${at(line.at)}`
     default:

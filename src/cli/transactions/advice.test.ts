@@ -29,7 +29,7 @@ async function shown(others: Record<string, 'away' | 'committed'>, { home = null
 it('calls no verdict safe while home may only not have been found', async () => {
   const { advice, text, offered } = await shown({})
   expect(advice).toMatchObject({ verdict: null, ifHomeIsLost: 'abort' })
-  expect(text).toMatch(/No verdict is safe while home may exist.*Only if home is gone for good:\n/s)
+  expect(text).toMatch(/No verdict is safe while home may exist.*Only if home is lost for good:\n/s)
   expect(offered).toEqual(['abort'])
 })
 
@@ -45,7 +45,7 @@ it('names the verdict that a database proves', async () => {
 })
 
 it('offers no verdict that would be refused since a database does not answer', async () => {
-  const text = expect.stringContaining('No verdict is safe while a database does not answer') as string
+  const text = expect.stringContaining('No verdict is safe: the transaction may have ended in an unreachable database') as string
   expect(await shown({ wallet: 'away' })).toMatchObject({ text, offered: [] })
   expect(await shown({ wallet: 'away', orders: 'away' }, { home: 'orders' })).toMatchObject({ text, offered: [] })
   expect(await shown({ orders: 'away' }, { home: 'orders' })).toMatchObject({ offered: ['commit', 'abort'] })

@@ -28,11 +28,11 @@ export async function adviceOn(deployment: Deployment, doubt: Doubt, mayHaveFile
   const { state, verdict, branches } = doubt
   const advice = (...why: readonly string[]): Advice => ({ verdict, ifHomeIsLost: verdict, why })
   if (!branches.some((branch) => branch.state === 'prepared')) return null
-  if (mayHaveEnded(doubt)) return advice('No verdict is safe while a database does not answer: it may have ended there.')
+  if (mayHaveEnded(doubt)) return advice('No verdict is safe: the transaction may have ended in an unreachable database.')
   if (state !== 'home-unknown') return null
-  if (verdict === 'abort') return advice("Only 'abort' is safe: a database has undone it.")
+  if (verdict === 'abort') return advice("Only 'abort' is safe: a database has rolled the transaction back.")
   const isOfApp = await isHomeOfApp(deployment)
-  if (verdict === 'commit') return advice("Only 'commit' is safe: a database has committed it.", ...(isOfApp ? retried : []))
+  if (verdict === 'commit') return advice("Only 'commit' is safe: a database has committed the transaction.", ...(isOfApp ? retried : []))
   if (!isOfApp) return advice(...unproven)
   return mayHaveFiles
     ? advice(...unfound, ...inFiles, ...unanswered)
@@ -45,32 +45,32 @@ export function mayHaveEnded({ home, verdict, branches }: Doubt): boolean {
 }
 
 const unfound = [
-  'No verdict is safe while home may exist: it may have decided to commit, and',
-  'a node that starts on it ends the transaction. Look for home first (--data).',
+  'No verdict is safe while home may exist. Home may have decided to commit, and',
+  'a node that starts on it resolves the transaction. Find home first (--data).',
   '',
 ]
 
-const inNone = ["If home is gone for good, and all databases of the app are given, use 'abort':"]
+const inNone = ["If home is lost for good and you specified every app database, use 'abort':"]
 
 const inFiles = [
-  'If home is gone for good, look into the SQLite files that the app has left.',
-  "If one has the rows of this batch, only 'commit' keeps the databases alike.",
-  "If none has, and all other databases of the app are given, use 'abort':",
+  "If home is lost for good, inspect the app's remaining SQLite files.",
+  "If a file has this batch's rows, only 'commit' keeps the databases consistent.",
+  "If no file has them and you specified all other databases, use 'abort':",
 ]
 
 const unanswered = [
-  'no caller has an outcome of this batch, and a retry then applies once.',
-  "After 'commit' a retry applies twice, because the ids were lost with home.",
+  'no caller has an outcome of this batch, and a retry is then applied once.',
+  "After 'commit', a retry is applied twice, because the ids were lost with home.",
 ]
 
 const retried = [
-  'No caller has an outcome of this batch. If home is gone for good, its ids are',
-  'lost, and a retry applies twice: stop the retries, or repair the rows later.',
+  'No caller has an outcome of this batch. If home is lost for good, so are its',
+  'ids, and a retry is applied twice. Stop the retries, or repair the rows later.',
 ]
 
 const unproven = [
-  'No verdict is safe by this evidence. Find out first whether it has committed',
-  'in a database that is not given here, and end it the same way.',
+  'No verdict is safe on this evidence. First find out whether the transaction',
+  'committed in a database that you did not specify, and resolve it the same way.',
 ]
 
 /** The home of an app leaves its claim in every database that it uses. */

@@ -56,8 +56,8 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, toWrit
     throw new CliError(
       exitCodes.usage,
       'databases-missing',
-      `There is no database on a server here, only ${others.map(({ name, engine }) => `${name} (${engine})`).join(', ') || 'none'}.`,
-      'Nothing of SQLite files alone is ever in doubt after a start: home decides.',
+      `No database is on a server. Other databases: ${others.map(({ name, engine }) => `${name} (${engine})`).join(', ') || 'none'}.`,
+      'With only SQLite files, no transaction is in doubt after startup, because home decides.',
     )
   const closers: (() => Promise<void>)[] = given.logs.map((log) => async () => log.close?.())
   const close = async (): Promise<void> => {
@@ -170,7 +170,7 @@ async function mustBeUsed(log: GivenLog, prepared: readonly string[], only: stri
       exitCodes.usage,
       'log-unused',
       `The deployment '${name}' has prepared transactions, but has never used the log '${log.name}' with the prefix '${log.prefix}' in this etcd.`,
-      'Give the url and the --prefix that its coordinators have, or list another with --deployment. If its log is lost for good, give only the databases, by --url.',
+      'Pass the URL and the --prefix that its coordinators use, or select another deployment with --deployment. If its log is permanently lost, pass only the databases, with --url.',
     )
   }
 }

@@ -67,12 +67,12 @@ export async function ownHome({ definition }: App, dataDir: string, { log }: App
     throw new CliError(
       exitCodes.failed,
       'node-runs',
-      `A node of ${app} runs, and ends by itself what its home has decided.`,
-      'What ended by hand can be forgotten while it is stopped: stop it, resolve, start it again.',
+      `A node of ${app} is running, and resolves the transactions that its home has decided.`,
+      'To forget a transaction that was ended manually, stop the node, resolve the transaction, and restart the node.',
     )
   }
 }
 
 function readOnly(): Promise<never> {
-  return Promise.reject(new HeadraceError('internal', 'Home was opened to read.'))
+  return Promise.reject(new HeadraceError('internal', 'Home was opened read-only.'))
 }

@@ -72,7 +72,7 @@ export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string
 export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: string, verdict: string): Promise<number> {
   const wanted = verdicts.find((each) => each === verdict)
   if (wanted === undefined)
-    throw new CliError(exitCodes.usage, 'usage', `'${verdict}' is no way to resolve it.`, `It is one of ${verdicts.join(', ')}.`)
+    throw new CliError(exitCodes.usage, 'usage', `'${verdict}' is not a valid verdict.`, `Use one of ${verdicts.join(', ')}.`)
   return withDeployments(flags, { deployment: deploymentOf(gid), toWrite: true }, async (deployments) => {
     const doubt = await doubtOf(deployments, gid)
     terminal.note(`${gid} is ${doubt.state}: ${doubt.message}`)
@@ -84,7 +84,7 @@ export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: stri
     const { branches } = left ?? { branches: await endsOf(opened, doubt) }
     terminal.document({ gid, verdict: wanted, resolved: left === null, left })
     terminal.print(
-      left === null ? terminal.style('green', `${gid} is in doubt no more.`) : `${gid} is still ${left.state}: ${left.message}`,
+      left === null ? terminal.style('green', `${gid} is no longer in doubt.`) : `${gid} is still ${left.state}: ${left.message}`,
     )
     if (wanted !== 'forget') printBranches(terminal, branches)
     return left === null ? exitCodes.ok : exitCodes.failed
@@ -123,7 +123,7 @@ async function endsOf(opened: Deployment, { gid, branches }: Doubt): Promise<Dou
 function question({ gid, branches }: Doubt, verdict: DoubtVerdict): string {
   const prepared = branches.filter(({ state }) => state === 'prepared').map(({ participant }) => participant)
   const where = prepared.length === 0 ? 'no database' : prepared.join(' and ')
-  if (verdict === 'forget') return `Forget ${gid}, and drop what is known about it`
+  if (verdict === 'forget') return `Forget ${gid}, and drop its records`
   return `${verdict === 'commit' ? 'Commit' : 'Undo'} ${gid} in ${where}`
 }
 
@@ -143,7 +143,7 @@ async function withDeployments(
 function deploymentOf(gid: string): string {
   const parts = parseGid(gid)
   if (parts === null)
-    throw new CliError(exitCodes.usage, 'usage', `'${gid}' is no gid of Headrace.`, 'headrace tx ls shows those that are in doubt.')
+    throw new CliError(exitCodes.usage, 'usage', `'${gid}' is not a Headrace gid.`, 'headrace tx ls lists the transactions in doubt.')
   return parts.deployment
 }
 
@@ -158,16 +158,18 @@ async function doubtOf(deployments: Deployments, gid: string): Promise<Doubt> {
       exitCodes.unavailable,
       'doubt-unknown',
       `${gid} is not in doubt in the databases that answered.`,
-      away.map(({ message }) => `Not asked: ${message}`).join('\n'),
+      away.map(({ message }) => `Not checked: ${message}`).join('\n'),
     )
   const markers = await Promise.all(
     deployments.databases.map(async (name) => ({ name, marker: await onlyOneOf(deployments).participant(name).marker(gid) })),
   )
-  const known = markers.filter(({ marker }) => marker !== null).map(({ name, marker }) => `${name} has it ${marker}`)
+  const known = markers.filter(({ marker }) => marker !== null).map(({ name, marker }) => `${marker} in ${name}`)
   throw new CliError(
     exitCodes.failed,
     'doubt-unknown',
     `${gid} is not in doubt in ${deployments.databases.join(', ')}.`,
-    known.length > 0 ? `It has ended: ${known.join(', ')}.` : 'No trace of it is left there: it has ended, or belongs to other databases.',
+    known.length > 0
+      ? `It has ended: ${known.join(', ')}.`
+      : 'These databases have no record of the transaction. It has ended, or belongs to other databases.',
   )
 }

@@ -25,11 +25,11 @@ const branchStyles: Readonly<Record<DoubtBranch['state'], Style>> = {
 
 const branchWords: Readonly<Record<DoubtBranch['state'], string>> = {
   prepared: 'holds its locks until it is ended',
-  committed: 'its marker says so',
-  aborted: 'its marker says so',
-  gone: 'neither prepared nor marked: ended by hand',
+  committed: 'proven by its marker',
+  aborted: 'proven by its marker',
+  gone: 'neither prepared nor marked: ended manually',
   away: 'the database does not answer',
-  unknown: 'the database is not among those given',
+  unknown: 'the database was not specified',
 }
 
 /** A table of doubts, each with what it means below it. */
@@ -61,9 +61,9 @@ export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | nu
     ['gid', gid],
     ['state', terminal.style(stateStyles[state], state)],
     ['meaning', message],
-    ['since', since === null ? 'not known: its databases do not keep the time' : `${at(since)}, ${ageOf(since)} ago`],
-    ['made by', made],
-    ['home', home ?? 'not among the databases given'],
+    ['since', since === null ? 'unknown: its databases do not record the time' : `${at(since)}, ${ageOf(since)} ago`],
+    ['started by', made],
+    ['home', home ?? 'not among the specified databases'],
     ['decision', decision === null ? 'none' : `${decision.verdict}, at ${at(decision.decidedAt)}, for ${decision.participants.join(', ')}`],
   ]
   for (const line of table(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
@@ -75,8 +75,8 @@ export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | nu
   if (advice !== null) for (const line of ['', ...advice.why, '']) terminal.print(line && `  ${line}`)
   if (first === undefined) return
   const isUnproven = state === 'home-unknown' && doubt.verdict === null
-  if (first === 'forget') terminal.print('  When the databases are right:')
-  else terminal.print(isUnproven ? '  Only if home is gone for good:' : '  By hand, where nobody else will:')
+  if (first === 'forget') terminal.print('  After you have repaired the databases:')
+  else terminal.print(isUnproven ? '  Only if home is lost for good:' : '  To resolve it manually, if no node will:')
   for (const verdict of [first, ...more]) terminal.print(`    headrace tx resolve ${shellWord(gid)} ${verdict}`)
 }
 
@@ -91,7 +91,7 @@ export function printBranches(terminal: Terminal, branches: readonly DoubtBranch
 
 /** Databases that could not be asked: what is missing above may be there. */
 export function printAway(terminal: Terminal, away: readonly Away[]): void {
-  for (const { message } of away) terminal.print(`${terminal.style('red', 'not asked')}: ${message}`)
+  for (const { message } of away) terminal.print(`${terminal.style('red', 'not checked')}: ${message}`)
 }
 
 /** Beside what it means: what there is to do. */
@@ -99,11 +99,11 @@ function remedy({ state, gid }: Doubt): string | null {
   switch (state) {
     case 'undecided':
     case 'unfinished':
-      return 'A node of its deployment does that within seconds; start one if none runs.'
+      return 'A node of its deployment resolves it within seconds. Start a node if none is running.'
     case 'heuristic':
-      return `When they are right: headrace tx resolve ${shellWord(gid)} forget`
+      return `After you have repaired the databases: headrace tx resolve ${shellWord(gid)} forget`
     case 'home-unknown':
-      return 'It may be in the home of an app: give the app file, and --data where its data directory is another.'
+      return "The decision may be in an app's home. Pass the app file, and --data if the app uses another data directory."
     default:
       return null
   }

@@ -47,7 +47,7 @@ export async function stats(terminal: Terminal, { url, retries }: StatsFlags): P
     throw new CliError(
       exitCodes.failed,
       'metrics-missing',
-      `${url}/metrics tells nothing of transactions.`,
+      `${url}/metrics has no transaction metrics.`,
       'It must be a Headrace node of this version. In a process of your own, coordinator.stats() has the same figures.',
     )
   const figures = figuresOf(samplesIn(text, 'headrace_transaction_'), retries)
@@ -106,7 +106,7 @@ export function figuresOf(samples: readonly MetricSample[], retries: number): Tr
 
 function print(terminal: Terminal, { databases, sets, protocols }: TransactionFigures, retries: number): void {
   if (sets.length === 0) {
-    terminal.print('The node has ended no transaction over databases on servers since its start.')
+    terminal.print('The node has not finished any transaction on server databases since it started.')
     return
   }
   const dim = (names: readonly string[]): string[] => names.map((name) => terminal.style('dim', name))
@@ -120,17 +120,17 @@ function print(terminal: Terminal, { databases, sets, protocols }: TransactionFi
     shown(set.measured),
     exact(set.predicted),
   ])
-  const heading = dim(['databases', 'tries', 'measured', 'model', 'transactions', 'measured', `model, ${retries} retries`])
+  const heading = dim(['databases', 'attempts', 'measured', 'model', 'transactions', 'measured', `model, ${retries} retries`])
   for (const line of table([heading, ...rows], ['left', 'right', 'right', 'right', 'right', 'right', 'right'])) terminal.print(line)
   terminal.print()
-  terminal.print(terminal.style('bold', 'What ended tries'))
+  terminal.print(terminal.style('bold', 'Failed attempts by cause'))
   const ends = databases.map(({ database, attempts, failures, success }) => [
     database,
     count(attempts),
     ...['statement', 'prepare', 'commit'].map((kind) => count(failures[kind] ?? 0)),
     exact(success),
   ])
-  const endsHeading = dim(['database', 'tries', 'statement', 'prepare', 'commit', 'success'])
+  const endsHeading = dim(['database', 'attempts', 'statement', 'prepare', 'commit', 'success'])
   for (const line of table([endsHeading, ...ends], ['left', 'right', 'right', 'right', 'right', 'right'])) terminal.print(line)
   terminal.print()
   const withdrawn = sets.reduce((total, each) => total + each.withdrawn, 0)

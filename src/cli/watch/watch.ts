@@ -37,7 +37,7 @@ export async function watch(terminal: Terminal, file: string): Promise<number> {
     again = program.runs
     if (changed !== null) {
       terminal.document({ event: 'changed', file: changed })
-      terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: starting again`))
+      terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: restarting`))
     }
     await program.stop(changed === null ? 'watcher ends' : 'restart', end.second)
     // The next one loads what was written meanwhile.
@@ -80,7 +80,7 @@ class Program {
       this.runs = false
       if (this.#stopping) return
       terminal.document({ event: 'waiting', ended: how })
-      terminal.note(terminal.style('dim', `Ended ${how}. A change of its files starts it again.`))
+      terminal.note(terminal.style('dim', `Ended ${how}. The program restarts when its files change.`))
     })
   }
 
@@ -91,7 +91,7 @@ class Program {
     if (why === 'restart') this.#process.kill('SIGTERM')
     else this.#pipe()?.destroy()
     if ((await within(unless(this.#ended, atOnce), stopMsMax)) === late)
-      this.#terminal.note(this.#terminal.style('dim', `It has not stopped within ${stopMsMax / 1000} s, and is killed.`))
+      this.#terminal.note(this.#terminal.style('dim', `The program did not stop within ${stopMsMax / 1000} s and is being killed.`))
     this.#process.kill('SIGKILL')
     await this.#ended
     this.#pipe()?.destroy()
