@@ -39,33 +39,42 @@ const engines: Readonly<Record<string, Engine>> = {
     client: 'rocketmq-client-nodejs',
     capabilities: rocketmq.rocketmqLogCapabilities,
   },
-  memory: { title: 'memory of one process', exported: memory, client: null },
+  memory: { title: 'In-process memory', exported: memory, client: null },
 }
 
 /** By what follows the name of the engine in the name of a function. */
 const roles: readonly (readonly [ending: string, role: string])[] = [
   ['', '[database](databases.md)'],
-  ['Decisions', '[decisions](etcd.md#decisions-of-transactions)'],
+  ['Decisions', '[transaction decisions](etcd.md#decisions-of-transactions)'],
   ['SagaLog', '[saga log](saga.md)'],
   ['Queue', '[queue](queue.md)'],
   ['Log', '[log](logs.md)'],
   ['Locks', '[locks](lock.md)'],
   ['Fence', '[fence](lock.md)'],
   ['Cache', '[cache](cache.md)'],
-  ['CacheBus', '[bus of a cache](cache.md)'],
+  ['CacheBus', '[cache bus](cache.md)'],
 ]
 
 const flags: Readonly<Record<Flag, readonly [withIt: string, without: string]>> = {
-  expires: ['A lease ends `ttlMs` after its last extension.', 'A lease ends with the connection of its holder.'],
-  dedupes: ['An id that still waits in its partition is not appended twice.', 'A repeated publish is delivered twice.'],
-  exactBounds: ['`messagesMax` is exact.', 'The bound is approximate, and a refusal may leave a gap.'],
-  remembersTopics: ['Topics that others have declared can be opened and listed.', 'Each process declares the topics that it uses.'],
-  pauses: ['A pause reaches every consumer of a group.', 'A consumer is paused in its own process only.'],
-  positions: [
-    'Home keeps the position in the commit that holds the outcomes.',
-    'A message is acknowledged after that commit, and may come again.',
+  expires: ['A lease expires `ttlMs` after it was last extended.', "A lease ends when its holder's connection closes."],
+  dedupes: [
+    'A message is not appended if a message with the same id is still queued in its partition.',
+    'A message that is published twice is delivered twice.',
   ],
-  receipts: ['An event is published once, even over a crash.', 'An event may be published again, under its id.'],
+  exactBounds: [
+    'The `messagesMax` limit is exact.',
+    'The limit is approximate. A later message may be accepted after an earlier message was refused, which leaves a gap.',
+  ],
+  remembersTopics: [
+    'A process can open and list topics that other processes have declared.',
+    'Each process declares the topics that it uses.',
+  ],
+  pauses: ['Pausing a group pauses all of its consumers.', 'A consumer is paused in its own process only.'],
+  positions: [
+    'Home stores the read position in the same commit as the outcomes.',
+    'A message is acknowledged after its outcome is committed, and may be redelivered.',
+  ],
+  receipts: ['An event is published only once, even after a crash.', 'An event may be published again, with the same id.'],
 }
 
 const code = (text: string): string => `\`${text}\``
@@ -80,18 +89,21 @@ export function enginesPage(table: (header: readonly string[], rows: readonly (r
   ])
   return `# Engines
 
-Import an engine from its entry, and install its client beside Headrace. An app loads only the clients that it uses.
+An engine is the program that a database, lock, cache, queue or log runs on. Import an engine from its entry point, and install its client package alongside Headrace. An app loads only the clients that it uses. The [glossary](glossary.md) explains terms such as home, lease and fence.
 
-${table(['Engine', 'Entry', 'Client', 'Serves as', 'Capabilities'], rows)}
+${table(['Engine', 'Entry point', 'Client package', 'Roles and their functions', 'Capabilities'], rows)}
 
-A database also keeps the decisions of transactions, and PostgreSQL and MySQL keep the log of sagas by \`participantSagaLog\`. SQLite cannot prepare, so a transaction may write to one SQLite file at most. Kafka needs Node.js 22.22 or newer.
+- A database can also store transaction decisions.
+- PostgreSQL and MySQL can store the saga log through \`participantSagaLog\`.
+- SQLite cannot prepare transactions, so a transaction may write to at most one SQLite file.
+- Kafka needs Node.js 22.22 or newer.
 
 ## Capabilities
 
-Queues and logs have them as \`engine.capabilities\`.
+Queue and log engines report their capabilities in \`engine.capabilities\`.
 
 ${table(
-  ['Capability', 'With it', 'Without it'],
+  ['Capability', 'If supported', 'If not supported'],
   Object.entries(flags).map(([flag, texts]) => [code(flag), ...texts]),
 )}
 `

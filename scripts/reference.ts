@@ -37,13 +37,13 @@ function errorsPage(): string {
 
 # Errors
 
-Every error that leaves Headrace carries a code of this table. A code is stable; a message names the thing it is about and says what to do, and may change.
+Every Headrace error has one of the codes in this table. Codes are stable. An error's message gives the specifics and says what to do, but its wording may change. The [glossary](glossary.md) explains terms such as home, owner and dead letter.
 
-- In code, an error is a \`HeadraceError\` with \`code\`, \`message\`, \`status\`, \`retryable\`, \`details\` and, where it is known, \`retryAfterMs\`.
-- Over HTTP, an error is a problem document (RFC 9457) with the same \`code\`, under the status of the table; \`Retry-After\` says when a repeated call makes sense.
-- *Again* says whether the same call may succeed later without a change by the caller. A command is repeated under its own id.
+- In code, an error is a \`HeadraceError\` with \`code\`, \`message\`, \`status\`, \`retryable\`, \`details\` and, if known, \`retryAfterMs\`.
+- Over HTTP, an error is a problem document (RFC 9457) with the same \`code\` and the HTTP status shown in the table. The \`Retry-After\` header says how long to wait before you retry.
+- *Retryable* means that the same call may succeed later without any change by the caller. Retry a command with its original id.
 
-${table(['Code', 'Status', 'Again', 'What happened', 'What to do'], rows)}
+${table(['Code', 'Status', 'Retryable', 'What happened', 'What to do'], rows)}
 `
 }
 
@@ -52,25 +52,38 @@ function optionsPage(): string {
 
 # Options
 
-Every limit has a name with its unit, a default, and bounds that are checked at the start. What the code gives counts first, then the flag of \`headrace start\` (\`${flagName('batchCommandsMax')}\`), then the environment variable (\`${environmentName('batchCommandsMax')}\`), then the default. An unknown option is refused, with the nearest known name.
+Every limit has a default, and bounds that are checked at startup. Its name includes its unit. Headrace uses the first value that it finds, in this order:
+
+1. The option in your code, such as \`batchCommandsMax\`.
+2. The flag of \`headrace start\`, such as \`${flagName('batchCommandsMax')}\`.
+3. The environment variable, such as \`${environmentName('batchCommandsMax')}\`.
+4. The default.
+
+An unknown option causes an error that suggests the closest known name.
+
+The [glossary](glossary.md) explains terms such as home, owner and edge. [Errors](errors.md) lists the error codes, such as \`queue-full\`.
 
 ## The app
 
-For \`defineApp({ … })\`.
+Pass these options to \`defineApp({ … })\`.
 
 ${optionsOf(limitTable)}
 
-Beside them, \`dataDir\` (\`${environmentName('dataDir')}\`, default \`data\`) is the directory of the SQLite databases that name no file of their own. Among [several nodes](nodes.md), \`nodeName\` (\`${environmentName('nodeName')}\`) is what this one is called, and \`linkHost\` (\`${environmentName('linkHost')}\`) the address by which the others reach it.
+The app also has these options:
+
+- \`dataDir\` (\`${environmentName('dataDir')}\`, default \`data\`) is the directory for SQLite databases that do not specify their own file.
+- \`nodeName\` (\`${environmentName('nodeName')}\`) is this node's name when you run [several nodes](nodes.md).
+- \`linkHost\` (\`${environmentName('linkHost')}\`) is the address at which the other nodes reach this node.
 
 ## The routes
 
-For the Fastify plugin and the server.
+These options apply to both the Fastify plugin and the server.
 
 ${optionsOf(edgeTable)}
 
 ## The server
 
-For \`headrace start\` and \`serve\`.
+These options apply to \`headrace start\` and \`serve\`.
 
 ${optionsOf(serverTable)}
 `
@@ -83,7 +96,7 @@ function optionsOf(options: Readonly<Record<string, NumberOption>>): string {
     `${amount(name, min)} to ${amount(name, max)}`,
     about,
   ])
-  return table(['Option', 'Default', 'Bounds', 'What it limits'], rows)
+  return table(['Option', 'Default', 'Bounds', 'Description'], rows)
 }
 
 function table(header: readonly string[], rows: readonly (readonly string[])[]): string {

@@ -244,19 +244,22 @@ export function command(
   const { load, decide, save, run, ...options } = definition
   checkNames(`command '${name}'`, options, commandOptionNames)
   if (typeof options.input?.['~standard']?.validate !== 'function') {
-    throw new HeadraceError('app-invalid', `Command '${name}' has no input schema: give a Standard Schema, such as z.object({ … }).`)
+    throw new HeadraceError(
+      'app-invalid',
+      `Command '${name}' has no input schema. Set input to a Standard Schema, such as z.object({ … }).`,
+    )
   }
   if (typeof options.key !== 'function') {
     throw new HeadraceError(
       'app-invalid',
-      `Command '${name}' has no key: give key: (input) => input.…, which says what must stay in order.`,
+      `Command '${name}' has no key. Add key: (input) => input.… to define which commands must stay in order.`,
     )
   }
   checkCommandOptions(name, options)
   checkConstraints(name, options.constraints)
   for (const [handler, given] of Object.entries({ load, decide, save, run })) {
     if (given !== undefined && typeof given !== 'function')
-      throw new HeadraceError('app-invalid', `The ${handler} of command '${name}' is no function.`)
+      throw new HeadraceError('app-invalid', `The ${handler} of command '${name}' is not a function.`)
   }
   if (run !== undefined && load === undefined && decide === undefined && save === undefined) {
     return Object.freeze({ kind: 'command', name, options: Object.freeze(options), handlers: { run } })
@@ -314,7 +317,7 @@ export function checkDatabases(owner: string, databases: Handles | undefined): v
     if ((handle as DatabaseHandle | null | undefined)?.kind !== 'database')
       throw new HeadraceError(
         'app-invalid',
-        `'${name}' of the databases of ${owner} is no database: give what sqlite('…') and its like return.`,
+        `'${name}' in the databases of ${owner} is not a database. Pass the value returned by sqlite('…') or a similar function.`,
       )
   }
 }

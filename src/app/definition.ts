@@ -107,12 +107,12 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
 function homeOf(databases: readonly DatabaseHandle[], given: DatabaseHandle | undefined): string | null {
   const possible = (isOnePostgres(databases) ? databases : databases.filter(({ engine }) => engine === 'sqlite')).map(({ name }) => name)
   if (isOnePostgres(databases) && new Set(databases.map(({ options }) => options['headraceSchema'])).size > 1)
-    throw new HeadraceError('app-invalid', `${possible.join(' and ')} are one PostgreSQL database: give them the same headraceSchema.`)
+    throw new HeadraceError('app-invalid', `${possible.join(' and ')} are the same PostgreSQL database. Give them the same headraceSchema.`)
   if (given === undefined) return possible.length === 1 || isOnePostgres(databases) ? (possible[0] ?? null) : null
   if (possible.includes(given.name)) return given.name
   throw new HeadraceError(
     'app-invalid',
-    `home must be one of the SQLite databases of the app, or its only PostgreSQL database${possible.length === 0 ? ', and it has none: leave home out' : ` (${possible.join(', ')})`}.`,
+    `home must be one of the app's SQLite databases, or its only PostgreSQL database${possible.length === 0 ? '. The app has neither, so omit home' : ` (${possible.join(', ')})`}.`,
   )
 }
 
@@ -157,9 +157,8 @@ function uniqueByName<T extends { readonly kind: string; readonly name: string }
   const byName = new Map<string, T>()
   for (const item of items) {
     if (item?.kind !== kind)
-      throw new HeadraceError('app-invalid', `${plural} of the app holds something that ${kind}('…', { … }) did not make.`)
-    if (byName.has(item.name))
-      throw new HeadraceError('app-invalid', `Two ${plural} are named '${item.name}'. Give each a name of its own.`)
+      throw new HeadraceError('app-invalid', `The app's list of ${plural} contains a value that was not created by ${kind}('…', { … }).`)
+    if (byName.has(item.name)) throw new HeadraceError('app-invalid', `Two ${plural} are named '${item.name}'. Give each a unique name.`)
     byName.set(item.name, item)
   }
   return byName

@@ -55,7 +55,7 @@ export function callerText(caller: unknown): string {
     'parameter-invalid',
     text === undefined
       ? `A caller must be plain data, not ${typeof caller}.`
-      : `The caller has ${Buffer.byteLength(text)} bytes as JSON; at most ${callerBytesMax} are kept with each command.`,
+      : `The caller has ${Buffer.byteLength(text)} bytes as JSON; at most ${callerBytesMax} can be stored with each command.`,
   )
 }
 
@@ -64,11 +64,12 @@ export function checkedIdentify(given: IdentifyOptions): IdentifyOptions {
   checkNames('identify', given, ['headers', 'check'])
   const { headers, check } = given
   if (typeof check !== 'function')
-    throw new HeadraceError('app-invalid', 'identify has no check: give check({ headers }), which tells who is calling.')
+    throw new HeadraceError('app-invalid', 'identify has no check function. Add check({ headers }), which identifies the caller.')
   if (!Array.isArray(headers)) throw new HeadraceError('app-invalid', "identify needs headers, such as ['authorization'].")
   const names = headers.map((name) => String(name).toLowerCase())
   const odd = names.find((name) => !headerPattern.test(name))
-  if (odd !== undefined) throw new HeadraceError('app-invalid', `identify names ${JSON.stringify(odd)}, which is no header field.`)
+  if (odd !== undefined)
+    throw new HeadraceError('app-invalid', `The headers of identify include ${JSON.stringify(odd)}, which is not a valid header name.`)
   return Object.freeze({ headers: Object.freeze(names), check })
 }
 
@@ -100,12 +101,12 @@ export async function identified(
       return { tenant: known.tenant, caller: callerText(known.caller) }
     }
   } catch (cause) {
-    throw new HeadraceError('identify-failed', `identify of the app failed: ${errorMessage(cause)}`, {
+    throw new HeadraceError('identify-failed', `The app's identify failed: ${errorMessage(cause)}`, {
       cause,
       retryAfterMs: 1_000,
     })
   }
   if (known === null) throw new HeadraceError('caller-unknown')
   if (known.accepted === false) throw new HeadraceError('caller-refused', known.detail, { details: { reason: known.code } })
-  throw new HeadraceError('identify-failed', 'check of identify must return { tenant, caller }, null, or reject(…).')
+  throw new HeadraceError('identify-failed', 'The check function of identify must return { tenant, caller }, null, or reject(…).')
 }

@@ -18,13 +18,13 @@ export function keyOf(command: AnyCommand, value: unknown, from: Identity): stri
   if (typeof text !== 'string' || text === '' || Buffer.byteLength(text) > keyBytesMax) {
     throw new HeadraceError(
       'key-invalid',
-      `key() of command '${command.name}' gave ${typeof key === 'string' ? `a text of ${Buffer.byteLength(key)} bytes` : String(key)}: it must be a text of 1 to ${keyBytesMax} bytes, or a safe integer.`,
+      `key() of command '${command.name}' returned ${typeof key === 'string' ? `a string of ${Buffer.byteLength(key)} bytes` : String(key)}. It must return a string of 1 to ${keyBytesMax} bytes, or a safe integer.`,
     )
   }
   if (!isStorable(text))
     throw new HeadraceError(
       'key-invalid',
-      `key() of command '${command.name}' gave a text with a zero character or half a surrogate pair: ${JSON.stringify(text)}.`,
+      `key() of command '${command.name}' returned a string with a zero character or an unpaired surrogate: ${JSON.stringify(text)}.`,
     )
   return text
 }

@@ -5,7 +5,7 @@ const outcomeStates = ['committed', 'rejected', 'failed']
 
 export const schemas = {
   Outcome: {
-    description: 'What became of a command, as it is stored. A repeated Idempotency-Key gets the same bytes.',
+    description: 'The stored outcome of a command. A repeated Idempotency-Key gets the same bytes.',
     oneOf: [
       {
         type: 'object',
@@ -47,18 +47,18 @@ export const schemas = {
       title: { type: 'string' },
       status: { type: 'integer' },
       detail: { type: 'string' },
-      code: { type: 'string', description: 'Stable; for programs.', examples: Object.keys(errorTable).slice(0, 3) },
-      instance: { type: 'string', format: 'uri', description: 'Names this occurrence in the log of the node.' },
-      issues: { type: 'array', items: {}, description: 'For `input-invalid`: what is wrong with which field.' },
-      reason: { type: 'string', description: 'For `caller-refused`: why, in a code of the app.' },
+      code: { type: 'string', description: 'A stable error code for use in programs.', examples: Object.keys(errorTable).slice(0, 3) },
+      instance: { type: 'string', format: 'uri', description: "Identifies this occurrence in the node's log." },
+      issues: { type: 'array', items: {}, description: 'For `input-invalid`: the invalid fields and the problem with each.' },
+      reason: { type: 'string', description: 'For `caller-refused`: the reason, as a code defined by the app.' },
       rateLimit: {
         type: 'object',
-        description: 'For `rate-limited`: which rate it was.',
+        description: 'For `rate-limited`: the rate limit that was exceeded.',
         properties: { policy: { type: 'string' }, commands: { type: 'integer' }, seconds: { type: 'integer' } },
       },
-      retryAfter: { type: 'integer', minimum: 1, description: 'Seconds after which the request is worth repeating.' },
-      line: { type: 'integer', minimum: 1, description: 'In a bulk answer: the number of the line.' },
-      id: { type: 'string', description: 'In a bulk answer: the id of the line.' },
+      retryAfter: { type: 'integer', minimum: 1, description: 'Seconds to wait before retrying the request.' },
+      line: { type: 'integer', minimum: 1, description: 'In a bulk response: the line number.' },
+      id: { type: 'string', description: 'In a bulk response: the id of the line.' },
     },
   },
 }
@@ -68,7 +68,7 @@ export const parameters = {
     name: 'Idempotency-Key',
     in: 'header',
     description:
-      'Names the command: 1 to 128 visible ASCII characters, quoted or bare, unique per tenant and command. The same key gets the same outcome. Required for `application/json`; lines of a bulk request carry their own `id`.',
+      'Identifies the command: 1 to 128 visible ASCII characters, quoted or bare, unique per tenant and command. The same key gets the same outcome. Required for `application/json`; lines of a bulk request carry their own `id`.',
     schema: { type: 'string', minLength: 1, maxLength: 130 },
   },
   Prefer: {
@@ -81,12 +81,12 @@ export const parameters = {
 }
 
 export const responseHeaders = {
-  RetryAfter: { description: 'Seconds after which the request is worth repeating.', schema: { type: 'integer', minimum: 1 } },
+  RetryAfter: { description: 'Seconds to wait before retrying the request.', schema: { type: 'integer', minimum: 1 } },
   RateLimitPolicy: { description: 'For `rate-limited`: the rate, as `q` commands in `w` seconds.', schema: { type: 'string' } },
-  RateLimit: { description: 'For `rate-limited`: how many commands may come in the next `w` seconds.', schema: { type: 'string' } },
-  Location: { description: 'Where the outcome will be found.', schema: { type: 'string', format: 'uri-reference' } },
+  RateLimit: { description: 'For `rate-limited`: how many commands are allowed in the next `w` seconds.', schema: { type: 'string' } },
+  Location: { description: 'The URL at which the outcome will be available.', schema: { type: 'string', format: 'uri-reference' } },
   Status: { description: 'The state of the command.', schema: { type: 'string', enum: [...outcomeStates, 'pending'] } },
-  PreferenceApplied: { description: 'What of Prefer was honoured.', schema: { type: 'string' } },
+  PreferenceApplied: { description: 'The preferences from the Prefer header that were applied.', schema: { type: 'string' } },
 }
 
 const answerHeaders = {
@@ -98,7 +98,7 @@ const outcomeContent = { 'application/json': { schema: { $ref: '#/components/sch
 export const responses = {
   shared: {
     Outcome: {
-      description: 'The command was committed or rejected. For a bulk request: one line per line.',
+      description: 'The command was committed or rejected. For a bulk request, the response has one line per request line.',
       headers: answerHeaders,
       content: {
         ...outcomeContent,
@@ -114,7 +114,7 @@ export const responses = {
       },
     },
     StoredOutcome: {
-      description: 'The outcome, whatever it is.',
+      description: 'The outcome: committed, rejected or failed.',
       headers: answerHeaders,
       content: { ...outcomeContent, 'text/event-stream': { schema: { type: 'string' } } },
     },
@@ -125,7 +125,7 @@ export const responses = {
     },
   },
   failed: {
-    description: 'The command failed and was dead-lettered (an outcome), or the node has a defect (a problem).',
+    description: 'The command failed and was dead-lettered (an outcome document), or the node had an internal error (a problem document).',
     headers: answerHeaders,
     content: { ...outcomeContent, 'application/problem+json': { schema: { $ref: '#/components/schemas/Problem' } } },
   },

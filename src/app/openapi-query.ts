@@ -27,12 +27,12 @@ export function queryParameters(schema: Readonly<Record<string, unknown>>): obje
     })),
     ...naming(
       '$json',
-      'The parameters whose values are JSON, such as numbers; all others are texts. A parameter that is named here and not sent is null.',
+      'The parameters whose values are JSON, such as numbers. All other parameters are strings. A parameter that is listed here but not sent is null.',
       fields.filter(({ memberType }) => memberType !== 'string'),
     ),
     ...naming(
       '$list',
-      'The parameters that are lists, also when they are sent once or not at all.',
+      'The parameters that are lists, even if they are sent only once or not at all.',
       fields.filter(({ type }) => type === 'array' || type === undefined),
     ),
   ]

@@ -88,7 +88,7 @@ function guardOf({ identify }: DescribedApp): Guard {
 function outcomeResponse(rejections: readonly string[]): JsonSchema {
   if (rejections.length === 0) return ref('responses', 'Outcome')
   const codes = rejections.map((code) => `\`${code}\``).join(', ')
-  const description = `${responses.shared.Outcome.description} Among the codes of a rejection: ${codes}.`
+  const description = `${responses.shared.Outcome.description} Rejection codes include: ${codes}.`
   return { ...ref('responses', 'Outcome'), description }
 }
 
@@ -150,7 +150,7 @@ function lineSchema(command: AnyCommand): JsonSchema {
   return {
     type: 'object',
     description:
-      'One line of a bulk request. The answer has one line for each, in the same order: the outcome document, a pending document, or a problem document with `line`.',
+      'One line of a bulk request. The response has one line per request line, in the same order: the outcome document, a pending document, or a problem document with `line`.',
     required: ['id', 'input'],
     properties: {
       id: { type: 'string', minLength: 1, maxLength: 128, pattern: '^[\\x21-\\x7e]+$' },
@@ -164,14 +164,14 @@ function queryPath(query: AnyQuery, { security, codes }: Guard): JsonSchema {
   return {
     get: {
       operationId: query.name,
-      summary: query.definition.summary ?? `Ask the query ${query.name}`,
+      summary: query.definition.summary ?? `Run the query ${query.name}`,
       tags: ['queries'],
       ...security,
       // For programs that compare what a cache does with what it should do.
       ...(query.definition.key === undefined ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? answerTtlMs } }),
       parameters: queryParameters(schema),
       responses: {
-        200: { description: 'The answer.', content: { 'application/json': { schema: {} } } },
+        200: { description: 'The query result.', content: { 'application/json': { schema: {} } } },
         ...problems(
           'input-invalid',
           'parameter-invalid',
@@ -193,7 +193,8 @@ function queryPath(query: AnyQuery, { security, codes }: Guard): JsonSchema {
 const outcomePath = ({ security, codes }: Guard): JsonSchema => ({
   get: {
     operationId: 'getOutcome',
-    summary: 'What became of a command. With `Accept: text/event-stream`: waits, and sends it as the event `outcome`.',
+    summary:
+      'The outcome of a command. With `Accept: text/event-stream`, the server waits for the outcome and sends it as the event `outcome`.',
     tags: ['outcomes'],
     ...security,
     parameters: [
@@ -214,15 +215,15 @@ const plainRoutes = {
       operationId: 'livez',
       summary: 'Whether the process is alive.',
       tags: ['health'],
-      responses: { 200: { description: 'It is.' }, ...problems('not-ready') },
+      responses: { 200: { description: 'The process is alive.' }, ...problems('not-ready') },
     },
   },
   '/readyz': {
     get: {
       operationId: 'readyz',
-      summary: 'Whether the node takes commands.',
+      summary: 'Whether the node accepts commands.',
       tags: ['health'],
-      responses: { 200: { description: 'It does.' }, ...problems('not-ready', 'stopping') },
+      responses: { 200: { description: 'The node accepts commands.' }, ...problems('not-ready', 'stopping') },
     },
   },
   '/metrics': {

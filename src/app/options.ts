@@ -10,53 +10,93 @@ import type { Optional } from '../std/optional.ts'
 
 /** Every limit of the write path, with its unit in its name. */
 export const limitTable = Object.freeze({
-  inFlightMax: number(20_000, 1, 10_000_000, 'Commands that callers wait for at once; past it 429 overloaded.'),
-  waitingCommandsMax: number(2_000_000, 1, 1_000_000_000, 'Commands that wait in home; past it 503 queue-full.'),
-  waitingBytesMax: number(4 * 1024 ** 3, 1024, 2 ** 53 - 1, 'Bytes of input that wait in home; past it 503 queue-full.'),
-  expectedWaitMsMax: number(60_000, 1, 86_400_000, 'Longest expected wait of a command; past it 503 queue-slow.'),
-  memoryCommandsMax: number(8192, 16, 1_000_000, 'Waiting commands kept in memory; the rest wait in home.'),
-  memoryBytesMax: number(32 * 1024 ** 2, 1024, 2 ** 40, 'Bytes of waiting commands kept in memory.'),
-  batchCommandsMax: number(512, 1, 10_000, 'Commands in one batch.'),
-  batchBytesMax: number(4 * 1024 ** 2, 1024, 2 ** 30, 'Bytes of input in one batch.'),
-  batchRetriesMax: number(8, 0, 100, 'How often a batch is repeated whole after a failure that passes by itself.'),
-  retryBaseMs: number(50, 1, 60_000, 'First pause before a retry; doubles, with jitter.'),
-  retryMaxMs: number(5_000, 1, 3_600_000, 'Longest pause before a retry.'),
-  handlerTimeoutMs: number(500, 1, 3_600_000, 'Longest time for load, decide, save or run of one batch or command.'),
-  queryTimeoutMs: number(5_000, 1, 3_600_000, 'Longest time for one query, and for the check of identify.'),
+  inFlightMax: number(
+    20_000,
+    1,
+    10_000_000,
+    'Maximum number of commands that callers are waiting for at one time. Further commands get 429 overloaded.',
+  ),
+  waitingCommandsMax: number(
+    2_000_000,
+    1,
+    1_000_000_000,
+    'Maximum number of waiting commands in home. Further commands get 503 queue-full.',
+  ),
+  waitingBytesMax: number(
+    4 * 1024 ** 3,
+    1024,
+    2 ** 53 - 1,
+    'Maximum total input size of the waiting commands in home. Further commands get 503 queue-full.',
+  ),
+  expectedWaitMsMax: number(
+    60_000,
+    1,
+    86_400_000,
+    'Maximum expected wait of a new command. A command that would wait longer gets 503 queue-slow.',
+  ),
+  memoryCommandsMax: number(8192, 16, 1_000_000, 'Maximum number of waiting commands kept in memory. The rest wait in home.'),
+  memoryBytesMax: number(32 * 1024 ** 2, 1024, 2 ** 40, 'Maximum total size of the waiting commands kept in memory.'),
+  batchCommandsMax: number(512, 1, 10_000, 'Maximum number of commands in one batch.'),
+  batchBytesMax: number(4 * 1024 ** 2, 1024, 2 ** 30, 'Maximum total input size of one batch.'),
+  batchRetriesMax: number(8, 0, 100, 'How many times a whole batch is retried after a transient failure.'),
+  retryBaseMs: number(50, 1, 60_000, 'Delay before the first retry. The delay doubles with each retry, with jitter.'),
+  retryMaxMs: number(5_000, 1, 3_600_000, 'Maximum delay before a retry.'),
+  handlerTimeoutMs: number(500, 1, 3_600_000, 'Timeout for load, decide, save or run of one batch or command.'),
+  queryTimeoutMs: number(5_000, 1, 3_600_000, "Timeout for one query, and for identify's check function."),
   identityMs: number(
     10_000,
     0,
     3_600_000,
-    'How long an edge keeps who is calling for the same headers: a session that was ended counts on for so long.',
+    "How long an edge caches the caller's identity for the same headers. A revoked session is still accepted for up to this long.",
   ),
-  cacheBytesMax: number(64 * 1024 ** 2, 64 * 1024, 2 ** 40, 'Bytes of cached answers of queries, kept in memory.'),
-  queriesMax: number(1_000, 1, 1_000_000, 'Queries that run at once; past it 429 overloaded.'),
-  inputBytesMax: number(256 * 1024, 64, 64 * 1024 ** 2, 'Bytes of one input, as JSON.'),
-  resultBytesMax: number(64 * 1024, 64, 16 * 1024 ** 2, 'Bytes of one result, as JSON.'),
-  jsonDepthMax: number(32, 2, 1_000, 'Levels of nesting in one input.'),
-  keyParkedMax: number(10_000, 1, 10_000_000, 'Commands that wait behind one blocked key; past it 503 key-blocked.'),
+  cacheBytesMax: number(64 * 1024 ** 2, 64 * 1024, 2 ** 40, 'Maximum total size of the query results cached in memory.'),
+  queriesMax: number(1_000, 1, 1_000_000, 'Maximum number of concurrent queries. Further queries get 429 overloaded.'),
+  inputBytesMax: number(256 * 1024, 64, 64 * 1024 ** 2, 'Maximum size of one input, as JSON.'),
+  resultBytesMax: number(64 * 1024, 64, 16 * 1024 ** 2, 'Maximum size of one result, as JSON.'),
+  jsonDepthMax: number(32, 2, 1_000, 'Maximum nesting depth of one input.'),
+  keyParkedMax: number(
+    10_000,
+    1,
+    10_000_000,
+    'Maximum number of commands parked behind one blocked key. Further commands for that key get 503 key-blocked.',
+  ),
   deadLettersMax: number(
     1_000_000,
     1,
     1_000_000_000,
-    'Dead letters in home; past it a command that adds one more is refused from then on with 503 queue-full, and other commands go on.',
+    'Limit on the dead letters in home. At the limit, once a command adds another dead letter, new commands with the same name get 503 queue-full. Other commands are still accepted.',
   ),
-  outcomeRetentionMs: number(86_400_000, 1_000, 2 ** 53 - 1, 'How long an outcome is kept at least, and a repeated id recognised.'),
-  outcomesMax: number(200_000_000, 1_000, 2 ** 53 - 1, 'How many outcomes are kept; past it new commands are refused with 503 queue-full.'),
-  databaseWaitMs: number(30_000, 0, 3_600_000, 'Longest wait at the start for databases on servers that are away.'),
-  statementTimeoutMs: number(5_000, 1, 3_600_000, 'Longest time of one statement in a database on a server.'),
-  eventsMax: number(1_000_000, 1, 1_000_000_000, 'Events that wait to be published; past it 503 queue-full.'),
+  outcomeRetentionMs: number(
+    86_400_000,
+    1_000,
+    2 ** 53 - 1,
+    'Minimum time for which an outcome is stored and a repeated id is recognised.',
+  ),
+  outcomesMax: number(200_000_000, 1_000, 2 ** 53 - 1, 'Maximum number of stored outcomes. At the limit, new commands get 503 queue-full.'),
+  databaseWaitMs: number(30_000, 0, 3_600_000, 'How long the app waits at startup for database servers that are unavailable.'),
+  statementTimeoutMs: number(5_000, 1, 3_600_000, 'Timeout for one statement on a database server.'),
+  eventsMax: number(
+    1_000_000,
+    1,
+    1_000_000_000,
+    'Maximum number of events waiting to be published. At the limit, commands get 503 queue-full.',
+  ),
   deadEventsMax: number(
     1_000_000,
     1,
     1_000_000_000,
-    'Events that are set aside, since they can never be published; past it 503 queue-full.',
+    'Maximum number of dead events, which are events that can never be published. At the limit, commands get 503 queue-full.',
   ),
-  queuePartitions: number(64, 1, 4096, 'Partitions of the queue that commands come through. Fixed when its topic is made.'),
-  queueTimeoutMs: number(10_000, 100, 600_000, 'Longest wait until a queue on a server has a command; then 503 engine-timeout.'),
-  queueLeaseTtlMs: number(3_000, 500, 600_000, 'How long the partitions of a node that died stay taken in a queue on a server.'),
-  stopTimeoutMs: number(10_000, 1, 3_600_000, 'Longest time for a graceful stop.'),
-  linkPort: number(0, 0, 65_535, 'The port where other nodes on the same home reach this one; 0 takes a free one.'),
+  queuePartitions: number(64, 1, 4096, "Number of partitions in the command queue. The number is fixed when the queue's topic is created."),
+  queueTimeoutMs: number(
+    10_000,
+    100,
+    600_000,
+    'Timeout for publishing a command to a queue on a server. After the timeout, the command gets 503 engine-timeout.',
+  ),
+  queueLeaseTtlMs: number(3_000, 500, 600_000, 'How long a dead node keeps its partitions of a queue on a server.'),
+  stopTimeoutMs: number(10_000, 1, 3_600_000, 'Timeout for a graceful stop.'),
+  linkPort: number(0, 0, 65_535, 'The port on which other nodes that share home connect to this node. 0 picks a free port.'),
 })
 
 export type LimitName = keyof typeof limitTable
@@ -158,7 +198,10 @@ export function deprecationsOf(given: AppOptions, environment: Environment): str
 /** Throws 'option-invalid' for what names no machine. */
 function addressIn(linkHost: string | undefined): string | undefined {
   if (linkHost !== '0.0.0.0' && linkHost !== '::') return linkHost
-  throw new HeadraceError('option-invalid', `linkHost is where other nodes reach this one: ${linkHost} leads them nowhere.`)
+  throw new HeadraceError(
+    'option-invalid',
+    `linkHost must be an address at which other nodes can reach this node. They cannot connect to ${linkHost}.`,
+  )
 }
 
 /** A name that may be left out. Throws 'option-invalid'. */

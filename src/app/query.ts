@@ -74,12 +74,12 @@ export function query(name: string, definition: QueryDefinition<StandardSchemaV1
   checkName('query', name)
   checkNames(`query '${name}'`, definition, ['input', 'caller', 'databases', 'key', 'ttlMs', 'summary', 'timeoutMs', 'load'])
   if (typeof definition.input?.['~standard']?.validate !== 'function') {
-    throw new HeadraceError('app-invalid', `Query '${name}' has no input schema: give a Standard Schema, such as z.object({ … }).`)
+    throw new HeadraceError('app-invalid', `Query '${name}' has no input schema. Set input to a Standard Schema, such as z.object({ … }).`)
   }
   if (definition.ttlMs !== undefined && definition.key === undefined) {
     throw new HeadraceError(
       'app-invalid',
-      `Query '${name}' has a ttlMs but no key: give key: (input) => '…', under which its answer is cached.`,
+      `Query '${name}' has a ttlMs but no key. Add key: (input) => '…', which returns the cache key of the result.`,
     )
   }
   const { caller, databases, timeoutMs, ttlMs, key } = definition

@@ -79,7 +79,7 @@ export function validCaller(owner: string, schema: StandardSchemaV1 | undefined,
   return ask(`caller schema of ${owner}`, schema, caller, ms, (result) => {
     if (result.issues === undefined) return result.value
     throw text === ''
-      ? new HeadraceError('caller-unknown', `The ${owner} is open only to callers that the app knows.`)
-      : new HeadraceError('caller-refused', `The ${owner} is not open to this caller.`)
+      ? new HeadraceError('caller-unknown', `The ${owner} requires an authenticated caller.`)
+      : new HeadraceError('caller-refused', `This caller is not allowed to use the ${owner}.`)
   })
 }

@@ -15,7 +15,7 @@ export async function withinTime<T>(
   if (!isThenable(running)) return running
   // A thenable of the app, such as a query that runs when it is awaited, may have nothing else of a promise.
   return within(Promise.resolve(running), ms, () => {
-    const error = new HeadraceError(code, `The ${what} did not end within ${ms} ms. Bound its waits, or allow it more time.`)
+    const error = new HeadraceError(code, `The ${what} did not finish within ${ms} ms. Limit how long it waits, or raise its timeout.`)
     control.abort(error)
     throw error
   })

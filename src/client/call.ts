@@ -89,7 +89,7 @@ export async function sendQuery(requests: Requests, call: Call, { exact, asText 
 const addressBytesMax = 1024 ** 2
 
 function tooLong(parameters: string): string {
-  return `its input takes ${parameters.length} bytes in the address, which is too long. Ask for less at a time, or raise headerBytesMax of the node and the limit of each proxy.`
+  return `its input takes ${parameters.length} bytes in the URL, which is too long. Request less at a time, or raise the node's headerBytesMax and the limit of each proxy.`
 }
 
 /** A node reads an id in quotation marks, such as an ETag, as the text between them. */
@@ -137,11 +137,11 @@ function errorOf(
   const isPage = problem === null && status < 300
   const isRedirected = redirect !== undefined && (isPage || spoils(redirect, url, status, hadCredentials))
   const why = isRedirected ? redirectAdvice(redirect, url, path) : reasonIn(reply, problem)
-  const again = 'Call it again with the same input and id to learn its outcome.'
+  const again = 'Call it again with the same input and id to get its outcome.'
   if (signal?.aborted === true) return waitAborted(name, signal, options)
-  if (kept) return new ClientError('outcome-pending', `${name} is safe, and not applied yet. ${again} (${why})`, options)
+  if (kept) return new ClientError('outcome-pending', `${name} is safely stored but not applied yet. ${again} (${why})`, options)
   if (id !== undefined && inDoubt)
-    return new ClientError('outcome-unknown', `${name} may have been applied or not: ${why} ${again}`, options)
+    return new ClientError('outcome-unknown', `${name} may or may not have been applied: ${why} ${again}`, options)
   return new ClientError(isRedirected ? 'url-redirected' : (problem?.code ?? codeOf(reply)), `${name}: ${why}`, options)
 }
 
@@ -152,7 +152,7 @@ function codeOf({ status, unreadable }: Reply): ClientError['code'] {
 }
 
 export function waitAborted(name: string, signal: AbortSignal, options: ClientErrorOptions): ClientError {
-  return new ClientError('wait-aborted', `The wait for ${name} was ended.`, { ...options, cause: signal.reason })
+  return new ClientError('wait-aborted', `The wait for ${name} was aborted.`, { ...options, cause: signal.reason })
 }
 
 /** Characters of a strange reply that an error quotes. */
@@ -160,8 +160,8 @@ const quotedMax = 60
 
 function reasonIn({ url, status, text, error, unreadable }: Reply, problem: Problem | null): string {
   if (problem !== null) return `${String(problem['detail'] ?? problem.code)} (${url})`
-  if (unreadable === true) return `${url} answered, and the reply of fetch cannot be read: ${reasonOf(error)}.`
-  if (status === 0) return `${url} gave no answer: ${reasonOf(error)}.`
+  if (unreadable === true) return `${url} responded, but the response from fetch cannot be read: ${reasonOf(error)}.`
+  if (status === 0) return `${url} did not respond: ${reasonOf(error)}.`
   const quoted = error !== undefined ? ` with ${reasonOf(error)}` : text === '' ? '' : ` with ${JSON.stringify(text.slice(0, quotedMax))}`
-  return `${url} answered ${status}${quoted}. Is it the address of a Headrace app?`
+  return `${url} responded ${status}${quoted}. Is it the address of a Headrace app?`
 }

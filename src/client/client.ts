@@ -83,7 +83,7 @@ async function withAskedHeaders(ask: () => GivenHeaders | Promise<GivenHeaders>,
   } catch (error) {
     if (signal?.aborted === true) throw waitAborted(name, signal, { id })
     if (!limit.late) throw error
-    throw new ClientError('request-timeout', `${name} was not sent: the function for headers gave none in ${timeoutMs} ms.`, { id })
+    throw new ClientError('request-timeout', `${name} was not sent: the headers function did not return within ${timeoutMs} ms.`, { id })
   } finally {
     limit.end()
   }
@@ -122,7 +122,7 @@ function urlsOf(given: string | readonly string[]): string[] {
     if (/^https?:\/\/[^/@?#]+(\/[^?#]*)?$/.test(url) || (onPage && /^(\/[^?#]*)?$/.test(url))) return url.replace(/\/+$/, '')
     throw new ClientError(
       'option-invalid',
-      `'${url}' is no url of an app: it must look like https://api.example.com or https://api.example.com/prefix, without a password.`,
+      `'${url}' is not a valid app URL. It must look like https://api.example.com or https://api.example.com/prefix, without a password.`,
     )
   })
 }

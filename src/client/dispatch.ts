@@ -62,7 +62,7 @@ function handlerOf(
   // A dispatcher that tries again tells of its last try alone, and an earlier one may have had its effect.
   const fail = (error: unknown): void => {
     const hidesTry = method === 'POST' && request !== undefined && (reply.repeated || wasNeverSent(error))
-    reject(hidesTry ? new Error('the dispatcher has sent the request, and its further tries failed') : error)
+    reject(hidesTry ? new Error('the dispatcher sent the request, and its retries failed') : error)
   }
   return {
     onRequestStart: start,

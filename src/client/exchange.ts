@@ -69,7 +69,7 @@ export async function exchange(
         status: 0,
         text: '',
         retryAfterMs: null,
-        error: new Error(limit.lapsed ? 'it has fallen silent' : `no answer in ${Math.round(limit.ms)} ms`),
+        error: new Error(limit.lapsed ? 'the node stopped responding' : `timed out after ${Math.round(limit.ms)} ms`),
         late: true,
       }
       return limit.lingers && reply !== undefined ? { ...late, lingering: { reply, abort: limit.abort } } : late

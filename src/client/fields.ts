@@ -19,8 +19,8 @@ export function fieldsOf(given: GivenHeaders | undefined): HeaderFields {
     if (value === undefined || value === null) continue
     // Such as the line end of a token from a file: not every `fetch` drops it.
     const text = String(value).replace(/^[\t\n\r ]+|[\t\n\r ]+$/g, '')
-    if (typeof name !== 'string' || !validName.test(name)) throw refusal(`${JSON.stringify(name)} is no name of a field`)
-    if (invalidValue.test(text)) throw refusal(`the value of ${name} has a line break, or a character past Latin-1`)
+    if (typeof name !== 'string' || !validName.test(name)) throw refusal(`${JSON.stringify(name)} is not a valid header name`)
+    if (invalidValue.test(text)) throw refusal(`the value of ${name} has a line break, or a character outside Latin-1`)
     const before = spellings.get(name.toLowerCase())
     if (before !== undefined) delete fields[before]
     spellings.set(name.toLowerCase(), name)
@@ -33,7 +33,7 @@ type Pair = readonly (string | undefined | null)[]
 
 function pairsOf(given: GivenHeaders): readonly Pair[] {
   if (typeof given !== 'object' || (Array.isArray(given) && !given.every((pair) => Array.isArray(pair) && pair.length === 2)))
-    throw refusal('give an object, a Headers, or a list of [name, value]')
+    throw refusal('pass an object, a Headers, or a list of [name, value]')
   if (Array.isArray(given)) return given
   // Not by its class: each library and each realm has a `Headers` of its own.
   if (typeof fieldOf(given, 'forEach') !== 'function') return Object.entries(given)

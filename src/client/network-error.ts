@@ -23,11 +23,11 @@ export function reasonOf(error: unknown): string {
 }
 
 const explained: ReadonlyMap<string, string> = new Map([
-  ['ECONNREFUSED', 'nothing listens there (ECONNREFUSED)'],
+  ['ECONNREFUSED', 'the connection was refused (ECONNREFUSED)'],
   ['ENOTFOUND', 'there is no such host (ENOTFOUND)'],
   ['CERT_HAS_EXPIRED', 'its certificate has expired (CERT_HAS_EXPIRED)'],
   ['CERT_NOT_YET_VALID', 'its certificate is not yet valid (CERT_NOT_YET_VALID)'],
-  ['UND_ERR_REQ_RETRY', 'a text that the RetryAgent of undici has dropped (UND_ERR_REQ_RETRY)'],
+  ['UND_ERR_REQ_RETRY', "a body that undici's RetryAgent discarded (UND_ERR_REQ_RETRY)"],
   ['ERR_SSL_WRONG_VERSION_NUMBER', 'it speaks http, not https (ERR_SSL_WRONG_VERSION_NUMBER)'],
 ])
 

@@ -60,7 +60,7 @@ test('a node of a release, to which $json is a field like others, answers what i
 test('an input that is too long for an address is named as the cause', async () => {
   const { ask } = await open()
   for (const length of [20_000, 900_000, 2_000_000])
-    await expect(ask.any({ a: 'x'.repeat(length) }, { timeoutMs: 10_000 })).rejects.toThrow(`takes ${length + 2} bytes in the address`)
+    await expect(ask.any({ a: 'x'.repeat(length) }, { timeoutMs: 10_000 })).rejects.toThrow(`takes ${length + 2} bytes in the URL`)
 })
 
 const ring: Record<string, unknown> = {}

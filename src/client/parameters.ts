@@ -64,7 +64,7 @@ function escaped(text: string): string {
 
 /** What is left of the input in JSON. What JSON would drop or change without a word is refused. */
 function jsonValueOf(input: unknown): unknown {
-  if (input === undefined) throw new ClientError('parameter-invalid', 'A query needs an input: give {} when it has no fields.')
+  if (input === undefined) throw new ClientError('parameter-invalid', 'A query needs an input: pass {} if it has no fields.')
   const paths = new Map<unknown, string>()
   function checked(this: unknown, name: string, value: unknown): unknown {
     const above = paths.get(this)
@@ -74,7 +74,7 @@ function jsonValueOf(input: unknown): unknown {
     if (typeof value !== 'function' && typeof value !== 'symbol' && !isObject(value)) return value
     const kind = Object.prototype.toString.call(value).slice('[object '.length, -1)
     if (kind !== 'Object' && kind !== 'Array')
-      throw new ClientError('parameter-invalid', `The query cannot be sent: ${path} is a ${kind}. Give plain objects, lists and values.`)
+      throw new ClientError('parameter-invalid', `The query cannot be sent: ${path} is a ${kind}. Pass plain objects, lists and values.`)
     paths.set(value, path)
     return value
   }
@@ -82,6 +82,8 @@ function jsonValueOf(input: unknown): unknown {
     return JSON.parse(JSON.stringify(input, checked))
   } catch (error) {
     if (isInstance(error, ClientError)) throw error
-    throw new ClientError('parameter-invalid', `The query cannot be sent: its input is no JSON. ${errorMessage(error)}`, { cause: error })
+    throw new ClientError('parameter-invalid', `The query cannot be sent: its input cannot be serialized as JSON. ${errorMessage(error)}`, {
+      cause: error,
+    })
   }
 }

@@ -52,7 +52,7 @@ test('308 within an origin is followed, and a refusal there is that of the app',
 
 test('a redirect to a login, in a ring, or hidden by a browser ends the call before its time is over', async () => {
   const login = await moved(302, `${await serve(node)}/login?next=`)
-  await expect(createClient({ urls: login }).query.a({})).rejects.toThrow('/login, which is no route of an app')
+  await expect(createClient({ urls: login }).query.a({})).rejects.toThrow('/login, which is not a route of an app')
   await expect(send(await moved(307, ''))).rejects.toMatchObject({ code: 'node-unreachable', message: expect.stringContaining('redirect') })
   const opaque: Fetch = async () => ({ status: 0, type: 'opaqueredirect', headers: new Headers(), body: null, text: async () => '' })
   await expect(send(login, opaque)).rejects.toMatchObject({ code: 'url-redirected' })

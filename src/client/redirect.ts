@@ -44,9 +44,9 @@ export function spoils({ to, followed }: Redirect, url: string, status: number, 
 
 /** Names the address that would be right. `url` is that of the app, and `path` that of the route. */
 export function redirectAdvice({ to }: Redirect, url: string, path: string): string {
-  if (to === '') return `${url} redirects, and the platform does not tell where. Use the address that it leads to.`
+  if (to === '') return `${url} redirects, and the platform does not expose the target. Use the URL that it redirects to.`
   const route = bare(path)
-  if (!to.endsWith(route)) return `${url} redirects to ${to}, which is no route of an app. Does a gateway ask for a login?`
+  if (!to.endsWith(route)) return `${url} redirects to ${to}, which is not a route of an app. Does a gateway require a login?`
   const right = to.slice(0, -route.length) || '/'
   return `${url} redirects to ${right}, and a redirect can lose the body or the credentials of a request. Use ${right} as the url.`
 }

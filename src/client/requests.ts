@@ -248,11 +248,17 @@ function preferOf(limitMs: number): string {
 }
 
 /** The time was over before there was a node to ask. */
-const unsent: Reply = { url: '', status: 0, text: '', retryAfterMs: null, error: new Error('there was no time to send it') }
+const unsent: Reply = {
+  url: '',
+  status: 0,
+  text: '',
+  retryAfterMs: null,
+  error: new Error('the timeout expired before the request was sent'),
+}
 
 /** The failure of another request tells why there was no node. A doubt about its command is not one about this request. */
 function unsentAfter(failure: Reply | null): Reply {
   if (failure === null) return unsent
   if (problemOf(failure)?.code !== 'outcome-unknown') return failure
-  return { ...unsent, url: failure.url, error: new Error('it failed an earlier request, and this one was not sent') }
+  return { ...unsent, url: failure.url, error: new Error('an earlier request to this node failed, so this request was not sent') }
 }

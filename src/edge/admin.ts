@@ -107,8 +107,10 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
 
 /** Why a dead letter was dropped that was to be tried again. */
 const usedAgain = {
-  decided: 'Its id was sent again and decided since. An id applies once, so the dead letter was only dropped.',
-  waiting: 'Its id was sent again, and that command waits. An id applies once, so the dead letter was only dropped.',
+  decided:
+    'A command with the same id was resent and already has an outcome. An id is applied only once, so the dead letter was dropped instead of redriven.',
+  waiting:
+    'A command with the same id was resent and is still queued. An id is applied only once, so the dead letter was dropped instead of redriven.',
 }
 
 /** A dead letter as operators get it: under the id that its caller knows, with caller and input as JSON. */

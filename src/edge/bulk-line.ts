@@ -9,7 +9,7 @@ const severalRemedy = 'Put each command on its own line, and end all lines in th
 export function readLine(text: Buffer, line: number, depthMax: number): { id: string; input: unknown; tenant?: unknown } {
   const value = parseBody(text, depthMax + 1, { name: 'The line', line, severalRemedy })
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    throw new HeadraceError('parameter-invalid', 'A line of a bulk request is an object: {"id": "…", "input": …}.')
+    throw new HeadraceError('parameter-invalid', 'A line of a bulk request must be an object: {"id": "…", "input": …}.')
   }
   const { id, input, tenant } = value as { id?: unknown; input?: unknown; tenant?: unknown }
   if (id === undefined)
@@ -20,5 +20,5 @@ export function readLine(text: Buffer, line: number, depthMax: number): { id: st
 }
 
 export function lineTooLong(bytesMax: number): HeadraceError {
-  return new HeadraceError('line-too-long', `A line may have ${bytesMax} bytes. Send shorter lines, or raise lineBytesMax.`)
+  return new HeadraceError('line-too-long', `A line may have at most ${bytesMax} bytes. Send shorter lines, or raise lineBytesMax.`)
 }

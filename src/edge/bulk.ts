@@ -60,7 +60,7 @@ export async function answerBulk(edge: Edge, body: LineBody, reply: Reply, order
     reply.header('connection', 'close')
     throw new HeadraceError(
       'body-too-large',
-      `A bulk request may have ${edge.limits.bulkBytesMax} bytes. Send several, or raise bulkBytesMax.`,
+      `A bulk request may have at most ${edge.limits.bulkBytesMax} bytes. Send several requests, or raise bulkBytesMax.`,
     )
   }
   const answer = edge.bulkRequests.take(order.sender.tenant, () => new BulkAnswer(edge, body, reply, order))
@@ -192,7 +192,7 @@ class BulkAnswer extends Readable {
           this.#stop(
             new HeadraceError(
               'body-too-large',
-              `A bulk request may have ${this.#edge.limits.bulkBytesMax} bytes. Send the rest in another one, or raise bulkBytesMax.`,
+              `A bulk request may have at most ${this.#edge.limits.bulkBytesMax} bytes. Send the rest in another request, or raise bulkBytesMax.`,
             ),
           )
       }
@@ -207,7 +207,7 @@ class BulkAnswer extends Readable {
       this.begun.resolve()
       this.#flush()
     } catch (error) {
-      logThrown(error, (err) => this.#edge.log.error({ err }, 'a bulk request broke off'))
+      logThrown(error, (err) => this.#edge.log.error({ err }, 'a bulk request was interrupted'))
       this.destroy()
     }
   }
@@ -372,7 +372,9 @@ class BulkAnswer extends Readable {
       }
     }
     if (now - this.#startedAt > bulkMsMax)
-      this.#stop(new HeadraceError('request-timeout', `A bulk request is read for ${bulkMsMax} ms at most. Send the rest in another one.`))
+      this.#stop(
+        new HeadraceError('request-timeout', `A bulk request is read for ${bulkMsMax} ms at most. Send the rest in another request.`),
+      )
     if (now - this.#progressAt <= bulkIdleMs) return
     const isUnread = !this.#wanted || this.#ended || this.readableLength > 0
     if (isUnread && (this.#answered || this.#form === null)) this.destroy()

@@ -42,8 +42,7 @@ export class LineForm {
     const signature = signatureFault(line)
     if (signature !== null) return signature
     const text = line.toString('utf8').trim()
-    if (/^(?:```|~~~)|^[^{].*```\w*$/.test(text))
-      return { what: 'a Markdown fence surrounds the lines', remedy: 'Remove the lines of the fence.' }
+    if (/^(?:```|~~~)|^[^{].*```\w*$/.test(text)) return { what: 'a Markdown fence surrounds the lines', remedy: 'Remove the fence lines.' }
     if (/^\[\s*(?:[{\]#]|\/[/*]|$)/.test(text) || /^\{\s*"(?!input")[^"]*"\s*:\s*\[\s*\{.*\},$/.test(text))
       return { what: 'a JSON array begins', remedy: "Write each element on one line, for example with: jq -c '.[]'" }
     // Carriage returns inside brackets end no line, so such a file comes as one line.

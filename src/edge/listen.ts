@@ -16,10 +16,10 @@ export async function listen(server: Pick<FastifyInstance, 'listen'>, { host, po
     return await server.listen({ host, port, listenTextResolver: (address) => `${text} ${address}` })
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
-    const why = code === 'EADDRINUSE' ? 'the port is in use' : code === 'EACCES' ? 'it is not permitted' : `${code ?? error}`
+    const why = code === 'EADDRINUSE' ? 'the port is in use' : code === 'EACCES' ? 'permission was denied' : `${code ?? error}`
     throw new HeadraceError(
       'listen-failed',
-      `Cannot listen on ${host}:${port}: ${why}. Name another port or host, or stop what listens there.`,
+      `Cannot listen on ${host}:${port}: ${why}. Specify another port or host, or stop the program that is using the port.`,
       { cause: error },
     )
   }

@@ -63,7 +63,7 @@ export async function openOperations(
   server.register(adminRoutes, { ...admin, link: edge.link, token, prefix: '/admin' })
   try {
     await server.ready()
-    await listen(server, { host, port, text: 'Operators are answered at' })
+    await listen(server, { host, port, text: 'Serving the operations routes at' })
   } catch (error) {
     await server.close()
     throw error

@@ -22,7 +22,7 @@ export function getOutcome(edge: Edge) {
       if (known.state === 'unknown')
         throw new HeadraceError(
           'outcome-missing',
-          `There is no outcome ${JSON.stringify(id)} of command ${JSON.stringify(command.slice(0, 64))}. It was never accepted, or is past its retention.`,
+          `There is no outcome ${JSON.stringify(id)} of command ${JSON.stringify(command.slice(0, 64))}. The command was never accepted, or its outcome is past the retention period.`,
         )
       if (asEvents) {
         if (lastEventWasOutcome(headers['last-event-id'])) return await reply.code(204).send()

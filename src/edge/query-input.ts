@@ -24,7 +24,7 @@ export function queryInput(parameters: Parameters, depthMax: number): string {
   if (parameters['$json'] === undefined && parameters['$list'] === undefined && parameters['$input'] === undefined)
     return JSON.stringify(parameters)
   const parsed = (name: string, text: unknown): unknown => {
-    if (typeof text !== 'string') throw invalid(`The parameter ${name} must be one text of JSON.`)
+    if (typeof text !== 'string') throw invalid(`The parameter ${name} must be sent once, as JSON.`)
     return parseBody(Buffer.from(text), depthMax, { name: `The parameter ${name}` })
   }
   const { $json, $list, $input, ...rest } = parameters
@@ -38,7 +38,7 @@ export function queryInput(parameters: Parameters, depthMax: number): string {
   const member = (name: string, text: unknown): unknown => {
     if (isBareText(text)) return text
     const value = parsed(name, text)
-    if (isBareText(value)) throw invalid(`Send the text of the parameter ${name} without quotation marks.`)
+    if (isBareText(value)) throw invalid(`Send the value of the parameter ${name} without quotation marks.`)
     return value
   }
   for (const name of namesIn('$json', $json)) {
@@ -47,7 +47,7 @@ export function queryInput(parameters: Parameters, depthMax: number): string {
   }
   for (const [name, value] of Object.entries(more)) {
     if (isFitName(name) || fields.has(name))
-      throw invalid(`$input cannot hold the field ${JSON.stringify(name.slice(0, 64))}: send it as a parameter of that name.`)
+      throw invalid(`$input cannot contain the field ${JSON.stringify(name.slice(0, 64))}: send it as a parameter of that name.`)
     fields.set(name, value)
   }
   const text = jsonText(Object.fromEntries(fields))

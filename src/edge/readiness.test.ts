@@ -38,7 +38,7 @@ test('the last answer of an owner stands for two seconds, and no check waits for
 test('the first check after three seconds hears at once that it hangs, and the next one that it is back', async () => {
   const { readiness, back, check } = await hanging(1_000)
   await vi.advanceTimersByTimeAsync(3_000)
-  expect(await check(0)).toContain('The owner does not answer')
+  expect(await check(0)).toContain('The owner does not respond')
   expect(readiness.wasReady).toBe(false)
   back.resolve()
   await vi.advanceTimersByTimeAsync(0)
@@ -52,5 +52,5 @@ test('a longer statusTimeoutMs lets an owner be silent for longer', async () => 
   await vi.advanceTimersByTimeAsync(8_000)
   expect(await check(520)).toEqual(ready)
   await vi.advanceTimersByTimeAsync(2_500)
-  expect(await check(0)).toContain('The owner does not answer')
+  expect(await check(0)).toContain('The owner does not respond')
 })

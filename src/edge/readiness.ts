@@ -14,7 +14,7 @@ import { late, within } from '../std/within.ts'
 /** Longest wait for a new answer where there is an old one, in milliseconds: half of what Kubernetes waits for its check. */
 const newerMsMax = 500
 
-const silent = 'The owner does not answer: it waits for a disk, runs code that does not yield, or is being started anew.'
+const silent = 'The owner does not respond. It is waiting for a disk, running code that does not yield, or restarting.'
 
 export class OwnerReadiness {
   readonly #link: Link
@@ -39,7 +39,7 @@ export class OwnerReadiness {
     if (answer !== late) return answer
     if (this.#last !== null) return this.#last
     if (this.#checkup === null) this.#asking = null
-    throw new HeadraceError('not-ready', `The app did not tell its state within ${this.#timeoutMs} ms.`)
+    throw new HeadraceError('not-ready', `The app did not report its state within ${this.#timeoutMs} ms.`)
   }
 
   /** Whether the last answer stands, and said so. */

@@ -142,7 +142,7 @@ function answerNotFound(request: FastifyRequest, reply: FastifyReply): void {
     problemOf(
       new HeadraceError(
         'route-unknown',
-        `There is no route ${request.method} ${JSON.stringify(pathOf(request.url).slice(0, 128))}. The OpenAPI document of the app has its routes.`,
+        `There is no route ${request.method} ${JSON.stringify(pathOf(request.url).slice(0, 128))}. The app's OpenAPI document lists its routes.`,
       ),
     ),
   )

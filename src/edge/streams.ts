@@ -69,7 +69,7 @@ export class Streams {
     newest.drain(
       new HeadraceError(
         'streams-full',
-        'All places are taken, and this one goes to a tenant that has fewer. Send the rest after the pause.',
+        'The stream limit is reached, so this stream was closed to make room for a tenant that has fewer streams. Send the rest after the retry delay.',
       ),
     )
     if (this.#leaving.size <= this.#max) return

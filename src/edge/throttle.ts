@@ -59,7 +59,7 @@ export class Throttle {
     this.#refusals = new Counters(
       registry,
       'headrace_http_refusals_total',
-      'Commands that HTTP refused by itself, since the owner has refused others like them; by the code of the refusal.',
+      'Commands that an edge refused without contacting the owner, because the owner had refused similar commands, by error code.',
       ['command', 'answer'],
     )
   }

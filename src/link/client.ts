@@ -165,7 +165,7 @@ export class LinkClient implements Link {
   }
 
   /** No owner will come soon: callers hear it now. One that comes all the same is welcome. */
-  lose(reason: HeadraceError, what = 'The process that applies commands is away, and is started anew.'): void {
+  lose(reason: HeadraceError, what = 'The process that applies commands is down and is being restarted.'): void {
     if (this.#state !== 'away') return
     clearTimeout(this.#losing)
     this.#state = 'lost'
@@ -216,7 +216,7 @@ export class LinkClient implements Link {
     if (this.#waiting.size < waitingMax && this.#units < waitingUnitsMax) return null
     return new HeadraceError(
       'overloaded',
-      `${this.#waiting.size} requests (${this.#units} characters) wait for an answer at this process; its limits are ${waitingMax} and ${waitingUnitsMax}.`,
+      `${this.#waiting.size} requests (${this.#units} characters) are waiting for a reply in this process. The limits are ${waitingMax} requests and ${waitingUnitsMax} characters.`,
     )
   }
 
@@ -318,7 +318,7 @@ export class LinkClient implements Link {
       waiting.failed(
         waiting.mayBeDone
           ? endedBefore()
-          : new HeadraceError('query-failed', `The process that was asked ended ${waiting.sent} times before it answered.`),
+          : new HeadraceError('query-failed', `The process that handles this request exited ${waiting.sent} times before it replied.`),
       )
     }
   }

@@ -68,19 +68,19 @@ async function ofOlderOwner(node: Examined): Promise<Finding[]> {
   const blocked = keys.filter(({ retryAt }) => retryAt === null)
   const error = ({ code, message }: DeadLetter): string => `${code}: ${sentence(message.slice(0, quotedMax))}`
   const blocking = letters.find(({ blocks }) => blocks)
-  const example = blocking === undefined ? '' : ` ${JSON.stringify(blocking.key)} by ${error(blocking)}`
+  const example = blocking === undefined ? '' : ` ${JSON.stringify(blocking.key)} is blocked by ${error(blocking)}`
   const dead = `${letters.length === olderLettersMax ? 'At least ' : ''}${some(letters.length, 'dead letter')}.`
-  const remedy = 'See them: headrace dlq ls. Remove the cause, then redrive or drop them.'
+  const remedy = 'List the dead letters: headrace dlq ls. Remove the cause, then redrive or drop them.'
   return [
     ...(blocked.length === 0
       ? []
       : [finding('blocked-keys', 'error', `Dead letters block ${some(blocked.length, 'key')}.${example}`, remedy)]),
-    ...(letters[0] === undefined ? [] : [finding('dead-letters', 'error', `${dead} The oldest with ${error(letters[0])}`, remedy)]),
+    ...(letters[0] === undefined ? [] : [finding('dead-letters', 'error', `${dead} The oldest failed with ${error(letters[0])}`, remedy)]),
     finding(
       'troubles',
       'unknown',
-      'An earlier release of Headrace answers, which does not tell of held rows, tenants, or what home waits for.',
-      'Upgrade the nodes. Until then, read the log of the owner.',
+      'The response comes from an earlier release of Headrace, which does not report locked rows, tenants, or what home is waiting for.',
+      "Upgrade the nodes. Until then, read the owner's log.",
     ),
   ]
 }
@@ -91,37 +91,51 @@ function withoutProcess({ why, error }: { readonly why: string; readonly error: 
       ? finding(
           'process',
           'error',
-          `The process of the app does not answer: a handler holds its thread, the disk under a SQLite file hangs, or it is stopped, or starts anew and waits for a database. ${why}`,
-          'Read the log of this node: a process that hangs in a handler is killed and started again. If the log is silent, look after the disk and the machine.',
+          `The app's process does not respond. Either a handler is blocking its thread, the disk under a SQLite file hangs, the process is suspended, or it is restarting and waiting for a database. ${why}`,
+          "Read this node's log. A process that hangs in a handler is killed and restarted. If the log shows nothing, check the disk and the machine.",
         )
-      : finding('process', 'error', `The app does not run. ${why}`, 'Read the log of this node: it says why.'),
-    finding('troubles', 'unknown', 'Nothing is known of databases, other nodes, keys and tenants.', 'Ask another node, if there is one.'),
+      : finding('process', 'error', `The app is not running. ${why}`, "Read this node's log for the reason."),
+    finding(
+      'troubles',
+      'unknown',
+      'No information is available about databases, other nodes, keys or tenants.',
+      'Run the check against another node, if there is one.',
+    ),
   ]
 }
 
-const unknownDatabases = (why: string): Finding => finding('database', 'unknown', `The databases were not looked at. ${why}`, 'Ask again.')
+const unknownDatabases = (why: string): Finding =>
+  finding('database', 'unknown', `The databases were not checked. ${why}`, 'Run the check again.')
 
 const unknownTroubles = (why: string): Finding =>
   finding(
     'troubles',
     'unknown',
-    `The owner did not tell of keys, rows, tenants and dead letters. ${why}`,
-    'Ask the node that owns home, or read its log: headrace nodes',
+    `The owner did not report on keys, rows, tenants and dead letters. ${why}`,
+    'Run the check against the node that owns home, or read its log. To find that node: headrace nodes',
   )
 
 function ofNodes(nodes: Asked<readonly NodeStatus[]>, databases: readonly Finding[]): Finding[] {
-  if (!('answer' in nodes)) return [finding('nodes', 'unknown', `The nodes are not known. ${nodes.why}`, 'Ask another node.')]
+  if (!('answer' in nodes))
+    return [finding('nodes', 'unknown', `The list of nodes is not available. ${nodes.why}`, 'Run the check against another node.')]
   const isShared = nodes.answer.length > 1
   if (isShared && databases.some(({ level }) => level === 'error'))
-    return [finding('nodes', 'unknown', 'Nodes hear of each other through the database, so their list may be old.', 'Ask each node.')]
+    return [
+      finding(
+        'nodes',
+        'unknown',
+        'Nodes discover each other through the database, so the list of nodes may be stale.',
+        'Run the check against each node.',
+      ),
+    ]
   return nodeFindings(nodes.answer)
 }
 
 function readiness(status: Asked<OwnerStatus>, nodes: Asked<readonly NodeStatus[]>): Finding {
-  const remedy = 'Remove the cause: balancers that heed /readyz send this node nothing until then.'
-  if (!('answer' in status)) return finding('ready', 'error', `This node is not ready: it does not tell its state. ${status.why}`, remedy)
+  const remedy = 'Fix the cause. Until then, balancers that check /readyz send no requests to this node.'
+  if (!('answer' in status)) return finding('ready', 'error', `This node is not ready: it does not report its state. ${status.why}`, remedy)
   const { state, reason } = status.answer
-  if (state === 'ready' && reason === null) return finding('ready', 'ok', 'This node takes commands.')
+  if (state === 'ready' && reason === null) return finding('ready', 'ok', 'This node accepts commands.')
   const drains = 'answer' in nodes && nodes.answer.some((node) => node.state === 'draining' && reason?.includes(`'${node.name}' drains`))
   const found = `This node is not ready. ${reason ?? `The app is ${state}.`}`
   return drains ? finding('ready', 'info', found) : finding('ready', 'error', found, remedy)

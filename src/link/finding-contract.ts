@@ -46,7 +46,7 @@ export const quotedMax = 300
 export async function asked<T>(ask: () => Promise<T>, ms: number): Promise<Asked<T>> {
   try {
     const answer = await within(ask(), ms)
-    return answer === late ? { why: `No answer within ${span(ms)}.`, error: late } : { answer }
+    return answer === late ? { why: `No response within ${span(ms)}.`, error: late } : { answer }
   } catch (error) {
     return { why: sentence(errorMessage(error, quotedMax)), error }
   }

@@ -85,7 +85,7 @@ export class Frame {
   constructor(bytes: Buffer) {
     const numbers = bytes.readUInt32LE(4)
     const textAt = headBytes + numbers * 4
-    if (textAt > bytes.length) throw broken('a frame is shorter than it says')
+    if (textAt > bytes.length) throw broken('a frame that is shorter than its declared length')
     this.#numbers = new DataView(bytes.buffer, bytes.byteOffset + headBytes, numbers * 4)
     this.#text = bytes.toString('utf8', textAt)
   }
@@ -95,7 +95,7 @@ export class Frame {
   }
 
   number(): number {
-    if (this.ended) throw broken('a message ends too early')
+    if (this.ended) throw broken('a truncated message')
     const value = this.#numbers.getUint32(this.#at, true)
     this.#at += 4
     return value
@@ -104,7 +104,7 @@ export class Frame {
   text(): string {
     const from = this.#textAt
     this.#textAt += this.number()
-    if (this.#textAt > this.#text.length) throw broken('a text ends too early')
+    if (this.#textAt > this.#text.length) throw broken('a truncated string')
     return this.#text.slice(from, this.#textAt)
   }
 }
@@ -148,5 +148,5 @@ export class FrameReader {
 }
 
 export function broken(what: string): HeadraceError {
-  return new HeadraceError('link-broken', `The other side of a link sent what it must not: ${what}.`)
+  return new HeadraceError('link-broken', `The other side of a link sent invalid data: ${what}.`)
 }

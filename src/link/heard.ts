@@ -148,4 +148,4 @@ export class RemoteRequest implements Heard {
 }
 
 const tooLarge = (): HeadraceError =>
-  new HeadraceError('message-too-large', `The answer has more than ${textBytesMax} bytes. Ask for less at a time.`)
+  new HeadraceError('message-too-large', `The result has more than ${textBytesMax} bytes. Request less data at a time.`)

@@ -15,16 +15,22 @@ export function nodeFindings(nodes: readonly NodeStatus[]): Finding[] {
       finding(
         'nodes',
         'error',
-        `No sign of life from ${named(gone, ({ name, silentMs }) => `'${name}' for ${span(silentMs)}`)}.`,
-        'Start the node again, or look at its machine and its way to the database. The list forgets it after a minute.',
+        `No heartbeat from ${named(gone, ({ name, silentMs }) => `'${name}' for ${span(silentMs)}`)}.`,
+        'Restart the node, or check its machine and its connection to the database. The node is removed from the list after a minute.',
         { gone: gone.map(({ name }) => name) },
       ),
     )
   if (draining.length > 0)
     findings.push(
-      finding('draining', 'warn', `Draining: ${named(draining, ({ name }) => `'${name}'`)}.`, 'To end that: headrace nodes resume NAME', {
-        draining: draining.map(({ name }) => name),
-      }),
+      finding(
+        'draining',
+        'warn',
+        `Draining: ${named(draining, ({ name }) => `'${name}'`)}.`,
+        'To stop draining: headrace nodes resume NAME',
+        {
+          draining: draining.map(({ name }) => name),
+        },
+      ),
     )
   if (gone.length === 0) findings.push(finding('nodes', 'ok', `${some(nodes.length, 'node')}, none gone.`))
   return findings
@@ -36,7 +42,7 @@ function ownerFinding(owner: NodeStatus | undefined): Finding {
     'owner',
     'error',
     owner === undefined ? 'No node owns home, so no command is applied.' : `The owner '${owner.name}' is gone, and no node has taken over.`,
-    "If this lasts, look for 'This node cannot become the owner' in the logs of the nodes, and resume one that drains.",
+    "If this lasts, look for 'This node cannot become the owner' in the logs of the nodes, and resume a node that is draining.",
   )
 }
 

@@ -7,7 +7,7 @@ import { commandFlags, toOwner } from './protocol.ts'
 
 /** The answer to a request that is asked only once, when its owner has gone. */
 export const endedBefore = (): HeadraceError =>
-  new HeadraceError('not-ready', 'The owner ended before it answered. Look whether it was done.')
+  new HeadraceError('not-ready', 'The owner exited before it replied. Check whether the operation was carried out.')
 
 export interface Sent {
   /** UTF-16 units of its text. */

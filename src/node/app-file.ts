@@ -58,7 +58,7 @@ export async function loadApp(file: string): Promise<App> {
   const names = Object.keys(exported).join(', ')
   throw new HeadraceError(
     'app-missing',
-    `${file} exports no app${names === '' ? '' : ` (it exports ${names})`}. End it with: export default defineApp({ … })`,
+    `${file} exports no app${names === '' ? '' : ` (it exports ${names})`}. End the file with: export default defineApp({ … })`,
   )
 }
 
@@ -78,7 +78,7 @@ function describe(error: unknown): string {
   const [, missing, below] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)(\/)?/.exec(message) ?? []
   // '@/db' and 'src/db' are no packages, and whoever installs them gets a stranger's.
   if (missing !== undefined && (/^(?:@$|[~#])/.test(missing) || (below !== undefined && existsSync(missing))))
-    return `${message.split('\n')[0]}. The paths and baseUrl of tsconfig.json are not read: import it by a relative path.`
+    return `${message.split('\n')[0]}. The paths and baseUrl of tsconfig.json are not supported. Import the module by a relative path.`
   if (missing !== undefined) return `the package ${missing} is missing: npm install ${missing}`
   const places = textFieldOf(error, 'stack')
     .split('\n')

@@ -82,7 +82,7 @@ export class HeadraceApp implements App {
 
   async start(options: StartOptions = {}): Promise<void> {
     const before = this.#life.isOver ? 'stopped' : this.#starting !== null ? 'started' : null
-    if (before !== null) throw new HeadraceError('app-invalid', `The app '${this.name}' was ${before} before; define a new one.`)
+    if (before !== null) throw new HeadraceError('app-invalid', `The app '${this.name}' was already ${before}. Define a new app.`)
     this.definition.deprecations.forEach(warnDeprecated)
     this.#starting = this.#start(options)
     try {

@@ -151,7 +151,7 @@ export class Child<Order> {
         break
       }
       if (error !== null) {
-        this.#options.log.error({}, `The ${this.#options.name} failed, and is started again: ${error.message}`)
+        this.#options.log.error({}, `The ${this.#options.name} failed and is being restarted: ${error.message}`)
         this.#options.cannotStart(error)
       }
       const delay = error === null ? shortLives - shortLivesMax : failures
@@ -216,11 +216,11 @@ export class Child<Order> {
       killed: signal !== null && !this.#killedByUs && !ownSignals.has(signal),
       signs: this.#signs.map((sign) => sign.read()),
     }
-    const how = this.#killedByUs ? 'hung, and was killed' : signal === null ? `ended with code ${code}` : `ended by ${signal}`
+    const how = this.#killedByUs ? 'hung and was killed' : signal === null ? `exited with code ${code}` : `was terminated by ${signal}`
     // It may have begun with what waited in home, and ended by that: no reason not to start.
     if (error === null && ended.signs.some(({ turn }) => turn > 0)) ran = true
     if (!ran) error ??= new HeadraceError('app-failed', `The ${name} ${how} before it was ready.`)
-    if (error === null && !this.#lifetime.isOver) log.error({ pid: child.pid }, `The ${name} ${how}; it is started again.`)
+    if (error === null && !this.#lifetime.isOver) log.error({ pid: child.pid }, `The ${name} ${how}. It is being restarted.`)
     return { ran, error, ended }
   }
 

@@ -76,7 +76,7 @@ export function obey<Order extends { readonly paths: NodePaths }>(start: (order:
 export function strayRejections(app: string, blame: (error: unknown) => boolean = () => false): void {
   process.on('unhandledRejection', (error) => {
     if (blame(error)) return
-    const message = `The code of the app left a rejected promise behind: ${errorMessage(error)}`
+    const message = `The app's code has an unhandled promise rejection: ${errorMessage(error)}`
     publish('headrace:notice', () => ({ app, level: 'warn', message }))
   })
 }

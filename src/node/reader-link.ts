@@ -40,7 +40,7 @@ export class ReaderLink implements QueryLoader {
       return await this.#link().ask(message, late.signal)
     } catch (error) {
       if (!late.signal.aborted) throw error
-      throw new HeadraceError('query-timeout', `The query '${message.query}' did not end within ${timeoutMs} ms.`)
+      throw new HeadraceError('query-timeout', `The query '${message.query}' did not finish within ${timeoutMs} ms.`)
     } finally {
       endLimit()
     }
@@ -54,7 +54,7 @@ export class ReaderLink implements QueryLoader {
       return await this.#link().identify(headers, late.signal)
     } catch (error) {
       if (HeadraceError.is(error) && answers.has(error.code)) throw error
-      const why = late.signal.aborted ? `did not end within ${timeoutMs} ms` : `got no answer: ${errorMessage(error)}`
+      const why = late.signal.aborted ? `did not finish within ${timeoutMs} ms` : `got no reply: ${errorMessage(error)}`
       throw new HeadraceError('identify-failed', `The check of identify ${why}.`, { cause: error, retryAfterMs: 1_000 })
     } finally {
       endLimit()

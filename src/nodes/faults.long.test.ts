@@ -87,7 +87,7 @@ it.skipIf(missing !== null)(
     const start = app.start().catch((error: unknown) => error)
     await expect.poll(() => proxy.connections).toBeGreaterThan(0)
     await app.stop()
-    expect(await start).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining('was to stop') })
+    expect(await start).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining('was asked to stop') })
   },
 )
 

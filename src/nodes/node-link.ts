@@ -204,7 +204,7 @@ export class NodeLink implements Link, Holder {
     const early = new Set([...names].filter((name) => this.#isEarly(name)))
     for (const command of held) {
       if (early.has(command.name) && (command.isLate || !this.#mayServe(command.name)))
-        command.giveUp(new HeadraceError('not-ready', `No node that knows the command '${command.name}' can apply commands now.`))
+        command.giveUp(new HeadraceError('not-ready', `No node that defines the command '${command.name}' can apply commands right now.`))
       else if (early.has(command.name) || this.#held.precede(command)) this.#keep(command)
       else this.#checking(command.name, command.sent, () => command.send(link))
     }
@@ -309,7 +309,7 @@ export class NodeLink implements Link, Holder {
     const { name } = this.#parts
     const { role, owner, beats, trouble } = this.#tenure
     const drains = beats.census.nodes.some((node) => node.name === name && node.draining)
-    const reason = drains ? `The node '${name}' drains: it wants no new requests.` : trouble
+    const reason = drains ? `The node '${name}' drains and should receive no new requests.` : trouble
     const own = role === 'owner' ? owner?.readiness : undefined
     return { state: own?.state ?? (role === 'ended' ? 'stopped' : 'ready'), reason: own?.reason ?? reason }
   }
@@ -366,7 +366,7 @@ export class NodeLink implements Link, Holder {
         const { census, signs } = this.#tenure.beats
         if (draining && successorOf({ self: node, census, signs }) === null) throw new HeadraceError('node-alone')
         if (!(await home.drain(node, draining)))
-          throw new HeadraceError('node-unknown', `There is no node '${node}'. List them: headrace nodes.`)
+          throw new HeadraceError('node-unknown', `There is no node '${node}'. List the nodes: headrace nodes.`)
         this.#tenure.beats.look()
       },
       reached: async (url, operationsUrl, ownServer) => {
@@ -409,8 +409,8 @@ function troublesOf(beats: Beats): Sighting[] {
     return nodeFindings(nodesOf(beats)).flatMap((found) =>
       found.level === 'error' ? [{ check: found.check, explain: () => [found] }] : [],
     )
-  const found = `This node does not reach home. ${sentence(errorMessage(beats.trouble, quotedMax))}`
-  const remedy = 'Look after its server, and the network between it and this node.'
+  const found = `This node cannot reach home. ${sentence(errorMessage(beats.trouble, quotedMax))}`
+  const remedy = "Check home's database server, and the network between that server and this node."
   return [{ check: 'database', hides: ['owner', 'nodes'], explain: () => [finding('database', 'error', found, remedy)] }]
 }
 

@@ -334,7 +334,7 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     const url = await database()
     // Nobody has this address, so it cannot be listened at; whoever forwards it is not here.
     await started(countingApp(url, { linkHost: '203.0.113.7' }))
-    expect(() => countingApp(url, { linkHost: '0.0.0.0' })).toThrow('leads them nowhere')
+    expect(() => countingApp(url, { linkHost: '0.0.0.0' })).toThrow('cannot connect to 0.0.0.0')
   })
 
   it('have each a name of its own', async () => {

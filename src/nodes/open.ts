@@ -65,7 +65,7 @@ export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
 /** In the first release `outcomesMax` made room for new commands, and today it refuses them. An app that still has its value of then must not stop for it. */
 function withRoomForOutcomes({ name: app, options }: Definition): Definition['options'] {
   const outcomesMax = limitTable.outcomesMax.default
-  const message = `outcomesMax is ${options.outcomesMax}, as it was when the oldest ids were forgotten past it. None is forgotten early now, so ${outcomesMax} applies. Remove the option, or give it another value: past that, commands are refused.`
+  const message = `outcomesMax is ${options.outcomesMax}, a value from the release that deleted the oldest ids at this limit. Ids are no longer deleted early, so ${outcomesMax} applies instead. Remove the option, or set a different value. At that value, new commands are refused.`
   tell('headrace:notice', () => ({ app, level: 'warn', message }))
   return { ...options, outcomesMax }
 }

@@ -99,5 +99,5 @@ export class OtherNames {
 }
 
 function elsewhere(kind: 'command' | 'query', name: string): HeadraceError {
-  return new HeadraceError('not-ready', `The ${kind} '${name}' is only in the app of a node that is not the owner. Send it again.`)
+  return new HeadraceError('not-ready', `The ${kind} '${name}' is defined only on a node that is not the owner. Retry the request.`)
 }

@@ -61,7 +61,7 @@ export async function listenForPeers(
   } catch (error) {
     throw new HeadraceError(
       'listen-failed',
-      `This node cannot listen for the others at ${host}:${port}: ${errorMessage(error)}. Name an address of this machine (linkHost), and a port that is free (linkPort).`,
+      `This node cannot listen for other nodes at ${host}:${port}: ${errorMessage(error)}. Specify an address of this machine (linkHost) and a free port (linkPort).`,
       { cause: error },
     )
   }
@@ -77,7 +77,7 @@ export function connectToPeer({ host, port }: Address, pass: Pass): Socket {
     // Whatever NODE_TLS_REJECT_UNAUTHORIZED says.
     rejectUnauthorized: true,
     // Asked only when the other side has shown a certificate in place of the key.
-    checkServerIdentity: () => new HeadraceError('link-broken', `Whoever answers at ${host}:${port} does not have the key of home.`),
+    checkServerIdentity: () => new HeadraceError('link-broken', `The server at ${host}:${port} does not have home's key.`),
   })
   socket.setNoDelay(true)
   return socket

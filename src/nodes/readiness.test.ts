@@ -38,7 +38,7 @@ test('a home that is silent for two seconds does not show, and one that is silen
     home.answers = false
     expect(await says(2_000)).toEqual([null])
   }
-  expect((await says(1_000)).at(-1)).toBe('Home does not answer.')
+  expect((await says(1_000)).at(-1)).toBe('Home does not respond.')
 })
 
 test('one owner that fails does not show', async () => {
@@ -55,7 +55,7 @@ test.each([{ lacks: null }, { batch: 2 }, { owner: 'b' }])('what an owner lacks 
   home.lacks = 'No grant.'
   readiness.ownerFailed(new Error('Denied.'))
   await says(4_000)
-  expect(await says(10_000)).toEqual(['The owner fails again and again: No grant.'])
+  expect(await says(10_000)).toEqual(['The owner keeps failing: No grant.'])
   Object.assign(home, change)
   expect((await says(1_200)).at(-1)).toBeNull()
   expect(readiness.told).toBeUndefined()

@@ -90,12 +90,12 @@ export class Readiness {
 
   #failed(error: unknown, pauseMs: number): void {
     this.#failure = { triesFrom: performance.now() + pauseMs, batch: this.#census.batch }
-    this.#owners.seen(`The owner fails again and again: ${errorMessage(error)}`)
+    this.#owners.seen(`The owner keeps failing: ${errorMessage(error)}`)
   }
 
   #look(): void {
     const missed = this.#parts.missed()
-    this.#signs.seen(missed === null ? 'Home does not answer.' : `Home takes no writes: ${errorMessage(missed)}`)
+    this.#signs.seen(missed === null ? 'Home does not respond.' : `Home does not accept writes: ${errorMessage(missed)}`)
     const failure = this.#failure
     if (failure !== null && !this.#isTrying && performance.now() >= failure.triesFrom) detach(this.#tryNeeds(failure))
   }

@@ -97,7 +97,7 @@ export class StandbyLink {
     else if (this.#reach.isBroken(`${owner.name} ${owner.beat}`, isConnected, now)) {
       if (isConnected) client.leave()
       // Its callers are better off at another node. The try to connect goes on: it may only be slow.
-      else client.lose(new HeadraceError('not-ready', unreached(owner)), 'Nothing can be sent on.')
+      else client.lose(new HeadraceError('not-ready', unreached(owner)), 'Requests cannot be forwarded to the owner.')
     }
   }
 
@@ -114,15 +114,15 @@ export class StandbyLink {
   get trouble(): string | null {
     if (!this.#isUnreached || (this.#client?.state !== 'lost' && performance.now() - this.#reachedAt < unreachedMsMax)) return null
     const { census, proofs, trouble } = this.#beats()
-    if (trouble !== null) return `Home does not answer: ${errorMessage(trouble)}`
+    if (trouble !== null) return `Home does not respond: ${errorMessage(trouble)}`
     const owner = census.nodes.find(({ name }) => name === census.ownership?.node)
     if (owner === undefined) return 'No node owns home.'
     if (!proofs.isProven(owner))
-      return `The node '${owner.name}', which owns home, does not show that it uses this database. If this is a copy that still receives the rows of its original, leave the tables of Headrace out of the replication.`
+      return `The node '${owner.name}', which owns home, has not proved that it uses this database. If this database is a copy that still replicates from the original, exclude Headrace's tables from the replication.`
     return unreached(owner)
   }
 }
 
 function unreached({ name, about }: NodeRow): string {
-  return `This node cannot reach the node '${name}', which owns home, at ${about.host}:${about.port}. Look at the network between them, and let that one listen where others reach it: linkHost, linkPort.`
+  return `This node cannot reach the node '${name}', which owns home, at ${about.host}:${about.port}. Check the network between the two nodes, and set the owner's linkHost and linkPort to an address that other nodes can reach.`
 }

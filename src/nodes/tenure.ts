@@ -363,5 +363,5 @@ function noOwner(): never {
 }
 
 function stoppedEarly(): never {
-  throw new HeadraceError('engine-unavailable', 'The app was to stop before its queue had answered.')
+  throw new HeadraceError('engine-unavailable', 'The app was asked to stop before its queue had responded.')
 }

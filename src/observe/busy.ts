@@ -3,10 +3,10 @@ import { Counter, Gauge, type Registry } from 'prom-client'
 
 export function countBusyTime(registry: Registry, process: 'edge' | 'owner' | 'reader'): void {
   const shared = { labelNames: ['process'], registers: [registry] }
-  new Gauge({ name: 'headrace_processes', help: 'Processes that run.', ...shared }).set({ process }, 1)
+  new Gauge({ name: 'headrace_processes', help: 'Running processes.', ...shared }).set({ process }, 1)
   new Counter({
     name: 'headrace_busy_seconds_total',
-    help: 'Time in which a process had something to do: one second in each is all that it has.',
+    help: 'Time that a process was busy. A rate of one second per second means that the process is saturated.',
     ...shared,
     collect() {
       this.reset()

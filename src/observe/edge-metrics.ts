@@ -17,7 +17,7 @@ export function timeFailures(registry: Registry, now: () => number = () => perfo
   let last = first
   new Gauge({
     name: 'headrace_http_failing_seconds',
-    help: 'For how long commands have kept getting an error of the node in place of an outcome; an overload or a stop does not count.',
+    help: 'How long commands have kept getting a node error instead of an outcome. Errors caused by overload or a stop do not count.',
     registers: [registry],
     aggregator: 'max',
     collect() {
@@ -35,11 +35,11 @@ export function timeFailures(registry: Registry, now: () => number = () => perfo
 export function countConnections(registry: Registry, server: Server): void {
   if (!Number.isFinite(server.maxConnections)) return
   const shared = { registers: [registry], aggregator: 'min' as const }
-  const help = 'Connections that an edge takes at once.'
+  const help = 'Maximum number of open connections per edge.'
   new Gauge({ name: 'headrace_http_connections_max', help, ...shared }).set(server.maxConnections)
   new Gauge({
     name: 'headrace_http_connections_left',
-    help: 'Connections that the fullest edge would still take.',
+    help: 'Connections that the fullest edge can still accept.',
     ...shared,
     async collect() {
       const open = await new Promise<number>((resolve) => server.getConnections((error, count) => resolve(error === null ? count : 0)))

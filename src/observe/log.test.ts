@@ -65,7 +65,7 @@ test('a parked saga is an alarm, whatever the app: which one, where it stands, a
   expect(lines).toEqual([
     {
       level: 'error',
-      message: "The saga 'trip' is parked and waits for you (headrace saga show trip-1): HTTP 409",
+      message: "The saga 'trip' is parked and needs an operator (headrace saga show trip-1): HTTP 409",
       fields: { kind: 'saga', name: 'trip', id: 'trip-1', branch: 'flight', operation: 'undo', code: 'call-refused' },
     },
   ])

@@ -90,13 +90,13 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
     on('headrace:saga-parked', ({ kind, name, id, branch, operation, code, message }, leftOut) =>
       logger.error(
         { kind, name, id, branch, operation, code, ...leftOut },
-        `The ${kind} '${name}' is parked and waits for you (headrace saga show ${shellOperand(id)}): ${message}`,
+        `The ${kind} '${name}' is parked and needs an operator (headrace saga show ${shellOperand(id)}): ${message}`,
       ),
     ),
     on('headrace:recovery', ({ queued, redone, ms }, leftOut) =>
       logger.info(
         { app, queued, redone, ms: tenths(ms), ...leftOut },
-        `Recovered: ${queued} commands wait, ${redone} batches were finished.`,
+        `Recovered: ${queued} commands are waiting, ${redone} batches were finished.`,
       ),
     ),
     ...(wantsCommands(logger) ? logCommands(app, logger, budget(commandLinesMax)) : []),
@@ -135,7 +135,7 @@ function logCommands(app: string, logger: Logger, take: () => LeftOut | null): (
 const tenths = (ms: number): number => Math.round(ms * 10) / 10
 
 const retryWords: Readonly<Record<DiagnosticEvents['headrace:retry']['way'], string>> = {
-  whole: 'A batch failed and is tried again whole.',
+  whole: 'A batch failed and is retried as a whole.',
   split: 'A batch failed and is split in half.',
-  alone: 'A command failed alone and is tried again.',
+  alone: 'A command failed when run alone and is retried.',
 }

@@ -58,7 +58,7 @@ export function createMetrics(source: MetricsSource): Metrics {
   ]
   const show = stateGauges(registry)
   addOldMetrics(registry)
-  new Gauge({ name: 'headrace_batch_commands_max', help: 'Commands that one batch may have.', registers: [registry] }).set(
+  new Gauge({ name: 'headrace_batch_commands_max', help: 'Maximum number of commands in one batch.', registers: [registry] }).set(
     source.options.batchCommandsMax,
   )
   // Whoever reads the counters of a node sees from it that they began anew.
@@ -95,17 +95,23 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
   const admissions = new Counters(
     registry,
     'headrace_admissions_total',
-    'Commands that came, by the answer they got: taken, or the code of the refusal. Who was taken and had to go counts in both.',
+    'Commands received, by answer: taken, or the error code of the refusal. A command that was accepted and later refused counts under both.',
     ['command', 'answer'],
   )
-  const outcomes = new Counters(registry, 'headrace_outcomes_total', 'Outcomes given, repeated ones included.', ['command', 'status'])
-  const rejections = new Counters(registry, 'headrace_rejections_total', 'Rejections by the rules of the app, by code.', [
+  const outcomes = new Counters(registry, 'headrace_outcomes_total', 'Outcomes returned, including repeated outcomes.', [
+    'command',
+    'status',
+  ])
+  const rejections = new Counters(registry, 'headrace_rejections_total', "Rejections by the app's business rules, by code.", [
     'command',
     'code',
   ])
-  const repeats = new Counters(registry, 'headrace_repeated_outcomes_total', 'Outcomes that were given again to a repeated id.', [
-    'command',
-  ])
+  const repeats = new Counters(
+    registry,
+    'headrace_repeated_outcomes_total',
+    'Stored outcomes that were returned again for a repeated id.',
+    ['command'],
+  )
   const commandTime = new Histograms(
     registry,
     'headrace_command_duration_seconds',
@@ -118,21 +124,21 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
   const phaseTime = new Histograms(
     registry,
     'headrace_batch_phase_duration_seconds',
-    'Time of each phase of a batch.',
+    'Duration of each phase of a batch.',
     ['phase'],
     durations,
   )
-  const queueWait = new Histograms(registry, 'headrace_queue_wait_seconds', 'Wait of the oldest command of a batch.', [], durations)
+  const queueWait = new Histograms(registry, 'headrace_queue_wait_seconds', 'Wait time of the oldest command in a batch.', [], durations)
   const retries = new Counters(
     registry,
     'headrace_batch_retries_total',
-    'Batches that failed and were tried again: whole, split, or a command alone.',
+    'Batches that failed and were retried: as a whole, split, or as a single command.',
     ['way'],
   )
   const conflicts = new Counters(
     registry,
     'headrace_row_conflicts_total',
-    'Times that a command gave way to another transaction that held its rows.',
+    'Times that a command was postponed because another transaction had locked its rows.',
     ['command'],
   )
   const dead = new Counters(
@@ -141,11 +147,11 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
     'Commands that were dead-lettered, by the code of their error.',
     ['command', 'code'],
   )
-  const appendTime = new Histograms(registry, 'headrace_append_duration_seconds', 'Time to put waiting commands into home.', [], durations)
-  const appended = new Counters(registry, 'headrace_appended_commands_total', 'Waiting commands that were put into home.', [])
-  const queryTime = new Histograms(registry, 'headrace_query_duration_seconds', 'Time of a query.', ['query', 'ok'], durations)
-  const recoveryTime = new Histograms(registry, 'headrace_recovery_duration_seconds', 'Time of the recovery at start.', [], durations)
-  const redone = new Counters(registry, 'headrace_recovery_redone_batches_total', 'Batches that recovery brought into a database.', [])
+  const appendTime = new Histograms(registry, 'headrace_append_duration_seconds', 'Time to write waiting commands to home.', [], durations)
+  const appended = new Counters(registry, 'headrace_appended_commands_total', 'Waiting commands that were written to home.', [])
+  const queryTime = new Histograms(registry, 'headrace_query_duration_seconds', 'Duration of a query.', ['query', 'ok'], durations)
+  const recoveryTime = new Histograms(registry, 'headrace_recovery_duration_seconds', 'Duration of recovery at startup.', [], durations)
+  const redone = new Counters(registry, 'headrace_recovery_redone_batches_total', 'Batches that recovery applied to a database.', [])
   const notices = new Counters(registry, 'headrace_notices_total', 'Notices to the operator, by level; see the log.', ['level'])
 
   return [
@@ -184,16 +190,14 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
 
 /** Locks belong to the process, not to an app. */
 function listenToLocks(registry: Registry): () => void {
-  const events = new Counters(
-    registry,
-    'headrace_lock_events_total',
-    'What happened with locks: waiting, granted, refused, released, lost.',
-    ['engine', 'event'],
-  )
+  const events = new Counters(registry, 'headrace_lock_events_total', 'Lock events: waiting, granted, refused, released, lost.', [
+    'engine',
+    'event',
+  ])
   const wait = new Histograms(
     registry,
     'headrace_lock_wait_seconds',
-    'Wait for a lock, until it was granted or refused.',
+    'Time spent waiting for a lock, until it was granted or refused.',
     ['engine'],
     durations,
   )
@@ -212,7 +216,7 @@ function listenToLocks(registry: Registry): () => void {
   })
   const waiting = new Gauge({
     name: 'headrace_lock_waiters',
-    help: 'Callers of this process that wait for a lock.',
+    help: 'Callers in this process that are waiting for a lock.',
     labelNames: ['engine'],
     registers: [registry],
   })
@@ -229,19 +233,19 @@ function listenToLocks(registry: Registry): () => void {
 function stateGauges(registry: Registry): (status: OwnerStatus) => void {
   const gauge = (name: string, help: string): Gauge => new Gauge({ name, help, registers: [registry] })
   const known: readonly (readonly [Gauge, (status: OwnerStatus) => number])[] = [
-    [gauge('headrace_ready', '1 while the app takes commands.'), ({ state, reason }) => (state === 'ready' && reason === null ? 1 : 0)],
+    [gauge('headrace_ready', '1 while the app accepts commands.'), ({ state, reason }) => (state === 'ready' && reason === null ? 1 : 0)],
     [gauge('headrace_in_flight_commands', 'Commands that callers wait for.'), ({ inFlight }) => inFlight],
-    [gauge('headrace_expected_wait_seconds', 'The wait that a new command would meet.'), ({ expectedWaitMs }) => expectedWaitMs / 1_000],
-    [gauge('headrace_waiting_commands', 'Commands that wait in home, the parked ones included.'), ({ counts }) => counts.waiting],
-    [gauge('headrace_waiting_bytes', 'Bytes of their inputs.'), ({ counts }) => counts.waitingBytes],
+    [gauge('headrace_expected_wait_seconds', 'The expected wait of a new command.'), ({ expectedWaitMs }) => expectedWaitMs / 1_000],
+    [gauge('headrace_waiting_commands', 'Waiting commands in home, including parked commands.'), ({ counts }) => counts.waiting],
+    [gauge('headrace_waiting_bytes', 'Total input size of the waiting commands in home.'), ({ counts }) => counts.waitingBytes],
     [gauge('headrace_parked_commands', 'Commands that wait behind a blocked key.'), ({ counts }) => counts.parked],
-    [gauge('headrace_blocked_keys', 'Keys that are not applied for now.'), ({ counts }) => counts.blockedKeys],
-    [gauge('headrace_waiting_events', 'Events of commands that wait to be published.'), ({ counts }) => counts.events],
-    [gauge('headrace_dead_events', 'Events that were set aside, and wait for an operator.'), ({ counts }) => counts.deadEvents ?? 0],
-    [gauge('headrace_stored_outcomes', 'Outcomes that are kept to answer repeated ids.'), ({ counts }) => counts.outcomes],
+    [gauge('headrace_blocked_keys', 'Blocked keys, whose commands are currently not applied.'), ({ counts }) => counts.blockedKeys],
+    [gauge('headrace_waiting_events', 'Events that are waiting to be published.'), ({ counts }) => counts.events],
+    [gauge('headrace_dead_events', 'Dead events that wait for an operator.'), ({ counts }) => counts.deadEvents ?? 0],
+    [gauge('headrace_stored_outcomes', 'Outcomes stored so that they can be returned for repeated ids.'), ({ counts }) => counts.outcomes],
     [gauge('headrace_dead_letters', 'Dead letters that wait for an operator.'), ({ counts }) => counts.dead],
     [
-      gauge('headrace_oldest_waiting_age_seconds', 'Age of the oldest waiting command; 0 when none waits.'),
+      gauge('headrace_oldest_waiting_age_seconds', 'Age of the oldest waiting command; 0 if there is none.'),
       ({ counts }) => ageSeconds(counts.oldestAcceptedAt),
     ],
   ]

@@ -49,7 +49,7 @@ export function listenToQueues(
   const failures = new Counters(
     registry,
     'headrace_queue_look_failures_total',
-    'Scrapes for which an engine did not tell the depths of its queues in time.',
+    'Scrapes for which an engine did not report its queue depths in time.',
     ['engine'],
   )
   const during = showDepths(registry, () => askQueues(lookTimeoutMs, (engine) => failures.add(1, engine)))
@@ -60,15 +60,20 @@ function listenToPublishers(registry: Registry, durations: readonly number[]): (
   const published = new Counters(registry, 'headrace_queue_published_messages_total', 'Messages that were published and are durable.', [
     'topic',
   ])
-  const duplicates = new Counters(registry, 'headrace_queue_duplicate_messages_total', 'Those of them whose id waited already.', ['topic'])
-  const refused = new Counters(registry, 'headrace_queue_refused_messages_total', 'Messages that publishers were refused, by code.', [
+  const duplicates = new Counters(
+    registry,
+    'headrace_queue_duplicate_messages_total',
+    'Published messages whose id was already in the queue.',
+    ['topic'],
+  )
+  const refused = new Counters(registry, 'headrace_queue_refused_messages_total', 'Messages that were refused at publish, by code.', [
     'topic',
     'code',
   ])
   const time = new Histograms(
     registry,
     'headrace_queue_publish_duration_seconds',
-    'Time from publish to durable, of the oldest message of each call to the engine.',
+    'Time from publish until durable, for the oldest message in each call to the engine.',
     ['topic'],
     durations,
   )
@@ -84,8 +89,8 @@ function listenToPublishers(registry: Registry, durations: readonly number[]): (
 
 function listenToConsumers(registry: Registry, durations: readonly number[]): () => void {
   const labels = ['topic', 'group']
-  const handled = new Counters(registry, 'headrace_queue_handled_messages_total', 'Messages that handlers have done.', labels)
-  const retried = new Counters(registry, 'headrace_queue_retried_messages_total', 'Tries that failed and are repeated, by code.', [
+  const handled = new Counters(registry, 'headrace_queue_handled_messages_total', 'Messages that handlers have processed.', labels)
+  const retried = new Counters(registry, 'headrace_queue_retried_messages_total', 'Attempts that failed and are retried, by code.', [
     ...labels,
     'code',
   ])
@@ -93,14 +98,14 @@ function listenToConsumers(registry: Registry, durations: readonly number[]): ()
     ...labels,
     'code',
   ])
-  const leases = new Counters(registry, 'headrace_queue_leases_total', 'Partitions that consumers got (leased) and lost.', [
+  const leases = new Counters(registry, 'headrace_queue_leases_total', 'Partitions that consumers acquired (leased) and lost.', [
     ...labels,
     'event',
   ])
   const time = new Histograms(
     registry,
     'headrace_queue_delivery_seconds',
-    'Time from published to done, of the oldest message of each call of a handler.',
+    'Time from publish until processed, for the oldest message in each call to a handler.',
     labels,
     durations,
   )
@@ -153,12 +158,12 @@ function showDepths(registry: Registry, ask: () => Promise<Look>): QueueMetrics[
   perPartition('headrace_queue_dead_letters', 'Dead letters that wait for an operator.', ({ dead }) => dead)
   perPartition(
     'headrace_queue_oldest_age_seconds',
-    'Age of the oldest message that is not acknowledged; 0 when none waits, left out when the engine cannot tell.',
+    'Age of the oldest unacknowledged message; 0 if there is none, absent if the engine cannot report it.',
     ({ depth, oldestPublishedAt }) =>
       oldestPublishedAt !== null ? Math.max(0, Date.now() - oldestPublishedAt) / 1_000 : depth === 0 ? 0 : null,
   )
-  perGroup('headrace_queue_leased_partitions', 'Partitions that a consumer has, in whichever process.', ({ leased }) => leased)
-  perGroup('headrace_queue_unread_messages', 'Messages of a group that has no consumer, and is not paused.', ({ unread }) => unread)
+  perGroup('headrace_queue_leased_partitions', 'Partitions that are leased to a consumer in any process.', ({ leased }) => leased)
+  perGroup('headrace_queue_unread_messages', 'Messages of a group that has no consumer and is not paused.', ({ unread }) => unread)
   perGroup('headrace_queue_paused', '1 while the group is paused.', ({ paused }) => (paused ? 1 : 0))
   return async (scrape) => {
     const own = look()

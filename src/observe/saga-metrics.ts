@@ -21,54 +21,54 @@ export function listenToSagas(registry: Registry, durations: readonly number[]):
     'Runs of sagas, TCCs and three-phase commits that were started.',
     names,
   )
-  const ended = new Counters(registry, 'headrace_saga_ended_total', 'Runs that ended, by how: completed, undone, parked.', [
+  const ended = new Counters(registry, 'headrace_saga_ended_total', 'Runs that ended, by result: completed, undone, parked.', [
     ...names,
     'status',
   ])
   const time = new Histograms(
     registry,
     'headrace_saga_duration_seconds',
-    'Time from the start of a run to its end; that of a parked one to when it was parked.',
+    'Time from the start of a run until it ended or was parked.',
     [...names, 'status'],
     runDurations,
   )
   const taken = new Counters(
     registry,
     'headrace_saga_claimed_total',
-    'Runs that this process took up: given free, or left by a process that died.',
+    'Runs that this process took over, because they were released or their process died.',
     names,
   )
   const lost = new Counters(
     registry,
     'headrace_saga_lost_total',
-    'Runs that this process had to leave: another one took them, or the log did not answer.',
+    'Runs that this process lost, because another process took them over or the saga log did not respond.',
     [...names, 'code'],
   )
-  const redriven = new Counters(registry, 'headrace_saga_redriven_total', 'Parked runs that a person let go on from this process.', names)
+  const redriven = new Counters(registry, 'headrace_saga_redriven_total', 'Parked runs that an operator redrove from this process.', names)
   const turned = new Counters(
     registry,
     'headrace_saga_turned_back_total',
-    'Runs that began to undo what they had done, by the step that failed.',
+    'Runs that began to undo their steps, by the step that failed.',
     [...names, 'step', 'code'],
   )
-  const calls = new Counters(registry, 'headrace_saga_calls_total', 'Attempts to call a step, those that are repeated included.', step)
+  const calls = new Counters(registry, 'headrace_saga_calls_total', 'Attempts to call a step, including retries.', step)
   const failures = new Counters(
     registry,
     'headrace_saga_call_failures_total',
-    'Attempts that failed: again, when the step is called once more; for-good, when it is not.',
+    'Failed attempts, by end: again if the step is retried, for-good if it is not.',
     [...step, 'end', 'code'],
   )
   const callTime = new Histograms(
     registry,
     'headrace_saga_call_duration_seconds',
-    'Time of one attempt to call a step.',
+    'Duration of one attempt to call a step.',
     [...step, 'ok'],
     durations,
   )
   const gauge = (name: string, help: string): Gauge => new Gauge({ name, help, labelNames: names, registers: [registry] })
-  const running = gauge('headrace_saga_running', 'Runs in the log that go on.')
-  const parked = gauge('headrace_saga_parked', 'Runs in the log that are parked, and wait for a person.')
-  const oldestRunning = gauge('headrace_saga_oldest_running_age_seconds', 'How long ago the oldest of the runs that go on was started.')
+  const running = gauge('headrace_saga_running', 'Runs in the saga log that are in progress.')
+  const parked = gauge('headrace_saga_parked', 'Runs in the saga log that are parked and wait for an operator.')
+  const oldestRunning = gauge('headrace_saga_oldest_running_age_seconds', 'Time since the oldest run in progress was started.')
   const oldestParked = gauge('headrace_saga_oldest_parked_age_seconds', 'How long ago the oldest of the parked runs was started.')
 
   return [

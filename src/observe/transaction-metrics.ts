@@ -10,30 +10,30 @@ export function listenToTransactions(registry: Registry, durations: readonly num
   const attempts = new Counters(
     registry,
     'headrace_transaction_attempts_total',
-    'Attempts of global transactions, by their databases and how they ended; withdrawn: undone by its caller, a deadline or a signal.',
+    'Attempts of global transactions, by their databases and how they ended. withdrawn means rolled back by the caller, a deadline or a signal.',
     ['databases', 'protocol', 'end', 'attempt'],
   )
   const failures = new Counters(
     registry,
     'headrace_transaction_failures_total',
-    'What ended attempts of global transactions, by database: a statement, a prepare or a commit.',
+    'Failures that ended attempts of global transactions, by database and kind: a statement, a prepare or a commit.',
     ['database', 'kind'],
   )
   const time = new Histograms(
     registry,
     'headrace_transaction_duration_seconds',
-    'Time of an attempt of a global transaction.',
+    'Duration of one attempt of a global transaction.',
     ['protocol', 'end'],
     durations,
   )
   const gauge = (name: string, help: string): Gauge => new Gauge({ name, help, labelNames: ['deployment'], registers: [registry] })
-  const inDoubt = gauge('headrace_transactions_in_doubt', 'Transactions in doubt, as the last pass of recovery saw them.')
-  const oldest = gauge('headrace_oldest_doubt_age_seconds', 'How long the oldest of them has been seen.')
+  const inDoubt = gauge('headrace_transactions_in_doubt', 'Transactions in doubt, as of the last recovery pass.')
+  const oldest = gauge('headrace_oldest_doubt_age_seconds', 'Time since recovery first saw the oldest transaction in doubt.')
   const unfinished = gauge(
     'headrace_unfinished_transactions',
     'Transactions of this process that are decided, and whose branches have not all ended.',
   )
-  const away = gauge('headrace_databases_away', 'Databases that did not answer the last pass of recovery.')
+  const away = gauge('headrace_databases_away', 'Databases that did not respond in the last recovery pass.')
 
   return [
     listen('headrace:transaction', ({ databases, protocol, end, attempt, failures: blamed, ms }) => {

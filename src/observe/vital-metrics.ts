@@ -20,7 +20,10 @@ const label = (text: string): string => shown(text.slice(0, labelUnitsMax))
 
 /** An edge tells these two itself while the owner does not answer. */
 export const hasOwnerGauge = { name: 'headrace_has_owner', help: '1 while this node applies the commands, or reaches the node that does.' }
-export const commitAgeGauge = { name: 'headrace_commit_age_seconds', help: 'For how long the commit under way has run; 0 without one.' }
+export const commitAgeGauge = {
+  name: 'headrace_commit_age_seconds',
+  help: 'How long the current commit has been running; 0 if there is none.',
+}
 
 type Series = readonly [value: number, labels?: Readonly<Record<string, string>>]
 
@@ -48,7 +51,11 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
   const one = (value: number | null | undefined, per = 1): Series[] => (value == null ? [] : [[value / per]])
 
   gauge(
-    { name: 'headrace_info', help: 'Always 1: the app, and the name of a node on a shared home.', labelNames: ['app_name', 'node_name'] },
+    {
+      name: 'headrace_info',
+      help: "Always 1. The labels give the app's name and, on a shared home, the node's name.",
+      labelNames: ['app_name', 'node_name'],
+    },
     ({ shared }) => [[1, { app_name: app, node_name: shared?.name ?? '' }]],
   )
   gauge({ name: 'headrace_owner', help: '1 on the node that applies the commands.' }, ({ owner }) => one(Number(owner !== null)))
@@ -56,64 +63,74 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
   gauge(
     {
       name: 'headrace_node_up',
-      help: 'The nodes as this one sees them: 0 for one that fell silent without leaving.',
+      help: 'The state of each node as seen by this node; 0 for a node that stopped responding without a clean stop.',
       labelNames: ['node_name'],
     },
     ({ shared }) => shared?.nodes.map(({ name, isUp }) => [Number(isUp), { node_name: name }]) ?? [],
   )
-  gauge({ name: 'headrace_home_silent_seconds', help: 'Time since a shared home last answered this node.' }, ({ shared }) =>
+  gauge({ name: 'headrace_home_silent_seconds', help: 'Time since a shared home last responded to this node.' }, ({ shared }) =>
     one(shared?.homeSilentMs, 1_000),
   )
-  gauge({ name: 'headrace_home_connections_left', help: 'Connections that the server of a shared home would still give.' }, ({ shared }) =>
-    one(shared?.connectionsLeft),
+  gauge(
+    { name: 'headrace_home_connections_left', help: "Connections that a shared home's database server can still accept." },
+    ({ shared }) => one(shared?.connectionsLeft),
   )
   gauge(
     {
       name: 'headrace_storage_trouble',
-      help: '1 while writes fail: a disk is full, a server is crowded or away, or a file is locked.',
+      help: '1 while writes fail: a disk is full, a server is out of connections or unavailable, or a file is locked.',
       labelNames: ['trouble'],
     },
     ({ troubles }) => storageTroubles.map((trouble) => [Number(troubles.includes(trouble)), { trouble }]),
   )
   gauge(
-    { name: 'headrace_batch_age_seconds', help: 'For how long the batch under way has run, all tries counted; 0 without one.' },
+    {
+      name: 'headrace_batch_age_seconds',
+      help: 'How long the current batch has been running, including all attempts; 0 if there is none.',
+    },
     ({ owner }) => one(owner?.batchMs, 1_000),
   )
   gauge(commitAgeGauge, ({ owner }) => one(owner?.commitMs, 1_000))
-  gauge({ name: 'headrace_recent_commit_seconds', help: 'Time of the fastest of the last three commits; 0 while idle.' }, ({ owner }) =>
+  gauge({ name: 'headrace_recent_commit_seconds', help: 'Duration of the fastest of the last three commits; 0 while idle.' }, ({ owner }) =>
     one(owner && recentCommitMs(), 1_000),
   )
   gauge(
     {
       name: 'headrace_held_row_age_seconds',
-      help: 'For how long commands have waited for a row that another transaction holds; of five tables at most.',
+      help: 'How long commands have waited for a row that another transaction has locked, for at most five tables.',
       labelNames: ['database', 'table'],
     },
     ({ owner }) => owner?.held.map(({ database, table, ms }) => [ms / 1_000, { database, table: label(table ?? '') }]) ?? [],
   )
   gauge(
-    { name: 'headrace_oldest_unparked_age_seconds', help: 'Age of the oldest waiting command whose key is not blocked; 0 without one.' },
+    {
+      name: 'headrace_oldest_unparked_age_seconds',
+      help: 'Age of the oldest waiting command whose key is not blocked; 0 if there is none.',
+    },
     ({ owner }) => one(owner?.unparkedMs, 1_000),
   )
-  gauge({ name: 'headrace_log_behind_messages', help: 'Messages that wait in the log beside the path.' }, ({ owner }) =>
+  gauge({ name: 'headrace_log_behind_messages', help: 'Messages that are waiting in the log (Kafka or RocketMQ).' }, ({ owner }) =>
     one(owner?.log?.behind),
   )
   gauge(
-    { name: 'headrace_log_trouble_seconds', help: 'For how long no commands can be taken from the log, or from a part of it.' },
+    { name: 'headrace_log_trouble_seconds', help: 'How long commands could not be read from the log, or from a part of the log.' },
     ({ owner }) => one(owner?.log?.troubleMs, 1_000),
   )
   gauge(
-    { name: 'headrace_refused_commands_per_second', help: 'Commands that the owner has lately refused since it had no room.' },
+    { name: 'headrace_refused_commands_per_second', help: 'Commands per second that the owner recently refused for lack of capacity.' },
     ({ owner }) => one(owner?.refusedPerSecond),
   )
   gauge(
-    { name: 'headrace_rate_limited_commands_per_second', help: 'Commands that the owner has lately refused for a rate limit.' },
+    {
+      name: 'headrace_rate_limited_commands_per_second',
+      help: 'Commands per second that the owner recently refused because of a rate limit.',
+    },
     ({ owner }) => one(owner?.limitedPerSecond),
   )
   gauge(
     {
       name: 'headrace_tenant_commands_per_second',
-      help: 'While the owner refuses commands: what it has taken and refused of the five tenants that send most.',
+      help: 'Commands per second that the owner accepted and refused, for the five busiest tenants. Present only while the owner refuses commands.',
       labelNames: ['tenant', 'answer'],
     },
     ({ owner }) =>
@@ -130,16 +147,18 @@ export function vitalMetrics(registry: Registry, app: string): { show(vitals: Vi
     )
   limitGauge(
     'headrace_limit_used_ratio',
-    'The used share of each limit that refuses commands, of the disk and of memory.',
+    'The fraction in use of the disk, of memory, and of each limit at which commands are refused.',
     ({ share }) => share,
   )
   limitGauge(
     'headrace_limit_reached_in_seconds',
-    'When outcomes will have used up the limit at the recent rate; absent when they will not.',
+    'Time until stored outcomes reach the limit at the recent rate; absent if they will not reach it.',
     ({ reachedInMs }) => reachedInMs && reachedInMs / 1_000,
   )
-  limitGauge('headrace_limit_near', '1 while the owner warns of the limit, for its used share or its forecast.', ({ isNear }) =>
-    Number(isNear),
+  limitGauge(
+    'headrace_limit_near',
+    '1 while the owner warns about the limit, because of its current usage or its forecast.',
+    ({ isNear }) => Number(isNear),
   )
   return {
     show: (vitals) => {

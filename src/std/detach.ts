@@ -15,7 +15,7 @@ export function detach(work: PromiseLike<unknown> | undefined): void {
 
 /** Tells of something that was thrown where nobody can hear it. */
 export function tellDefect(thrown: unknown): void {
-  const message = `Work of Headrace failed where nobody waits for it: ${errorMessage(thrown)}. Please report it.`
+  const message = `A background task of Headrace failed: ${errorMessage(thrown)}. Please report this bug.`
   const frames = textFieldOf(thrown, 'stack').match(/^ {4}at .*/gm) ?? []
   process.emitWarning(shown(message), { code: defectCode, detail: frames.map((frame) => shown(frame)).join('\n') })
 }

@@ -91,7 +91,10 @@ export function bodyText(bytes: Buffer, depthMax: number, source: JsonSource = b
 export function parseBody(bytes: Buffer, depthMax: number, source: JsonSource = body): unknown {
   checkUtf8(bytes, source)
   if (tooDeep(bytes, 0, bytes.length, depthMax))
-    throw new HeadraceError('body-too-deep', `This nests more than ${depthMax} levels deep. Flatten the document, or raise jsonDepthMax.`)
+    throw new HeadraceError(
+      'body-too-deep',
+      `The JSON is nested more than ${depthMax} levels deep. Flatten the document, or raise jsonDepthMax.`,
+    )
   const text = bytes.toString('utf8')
   const value = parseJson(text, source)
   if (suspicious(text) && hasForbiddenKey(value)) throw new HeadraceError('body-forbidden-key')

@@ -103,14 +103,14 @@ function afterValue(text: string, at: number, closer: string | undefined): JsonF
     if (character === '}' || character === ']') return wrong(at, `this ${character} closes nothing`, 'Remove it.')
     return wrong(at, 'more text follows the value', 'Remove that text.')
   }
-  if (character === '}' || character === ']') return wrong(at, `${character} comes where ${closer} must close`, 'Match the brackets.')
+  if (character === '}' || character === ']') return wrong(at, `${character} appears where ${closer} is expected`, 'Match the brackets.')
   if (text[at - 1] === '"')
     return wrong(at, `a comma or ${closer} is missing after a string`, 'Add it, or write a quotation mark inside a string as \\".')
   return wrong(at, `a comma or ${closer} is missing`, 'Add it.')
 }
 
 function notKey(text: string, at: number): JsonFault {
-  if (text[at] === ',') return wrong(at, 'a comma comes where a key must be', 'Remove the comma.')
+  if (text[at] === ',') return wrong(at, 'a comma appears where a key is expected', 'Remove the comma.')
   if (skip(word, text, at) > at)
     return wrong(at, 'a key has no double quotes', 'Write "key": value. If a shell removed the quotes, pass the text in a file.')
   return wrong(at, 'a key is missing', 'Write "key": value.')
@@ -119,12 +119,12 @@ function notKey(text: string, at: number): JsonFault {
 /** What other languages and word processors put where JSON has its tokens. */
 function foreign(text: string, at: number): JsonFault | null {
   const next = text.slice(at, at + 3)
-  if (/^(?:```|~~~)/.test(next)) return wrong(at, 'a Markdown fence surrounds the text', 'Remove the lines of the fence.')
+  if (/^(?:```|~~~)/.test(next)) return wrong(at, 'a Markdown fence surrounds the text', 'Remove the fence lines.')
   if (/^(?:\/[/*]|#)/.test(next)) return wrong(at, 'a comment begins', 'Remove it: JSON has no comments.')
   if (/^['`]/.test(next)) return wrong(at, `${next[0] === "'" ? 'a single quote' : 'a backtick'} is used`, 'Use double quotes (").')
   if (/^[\u2018-\u201f«»\uff02]/.test(next)) return wrong(at, 'a typographic quote is used', 'Use straight double quotes (").')
   if (next.startsWith('\\"')) return wrong(at, 'a quotation mark is escaped outside a string', 'Remove the backslash.')
-  if (next.startsWith('\0')) return wrong(at, 'a zero byte is here, as in UTF-32, or UTF-16 without a byte order mark', 'Use UTF-8.')
+  if (next.startsWith('\0')) return wrong(at, 'there is a zero byte, as in UTF-32, or UTF-16 without a byte order mark', 'Use UTF-8.')
   if (/^[\p{Cc}\p{Cf}\p{Z}]/u.test(next))
     return wrong(at, `the invisible character ${nameOf(text, at)} is outside a string`, 'Remove it, or use a plain space.')
   return null
@@ -148,7 +148,8 @@ function endOfString(text: string, start: number): number | JsonFault {
       continue
     }
     const end = Math.max(skip(escapeSequence, text, at), skip(cutEscape, text, at))
-    if (end === at) return wrong(at, 'a backslash begins no escape of JSON', 'Write a backslash as \\\\, and a character as \\uXXXX.')
+    if (end === at)
+      return wrong(at, 'a backslash does not start a valid JSON escape', 'Write a backslash as \\\\, and a character as \\uXXXX.')
     at = end
   }
   return {
@@ -171,16 +172,16 @@ function endOfWord(text: string, at: number): number | JsonFault {
   if (found === '') return foreign(text, at) ?? notValue(text, at)
   if (end === text.length && (number.test(`${found}0`) || keywords.some((keyword) => keyword.startsWith(found))))
     return { kind: 'unfinished', at, what: 'the text ends inside a value', remedy: 'Check whether the text was cut off.' }
-  if (/^[+-]?(?:nan|inf|infinity)$/i.test(found)) return wrong(at, `${found} is not a number of JSON`, 'Write a number, a string or null.')
-  if (/^(?:undefined|none|nil|null)$/i.test(found)) return wrong(at, `${found} is not a value of JSON`, 'Write null.')
-  if (/^(?:true|false)$/i.test(found)) return wrong(at, `${found} is not a value of JSON`, `Write ${found.toLowerCase()}.`)
+  if (/^[+-]?(?:nan|inf|infinity)$/i.test(found)) return wrong(at, `${found} is not a JSON number`, 'Write a number, a string or null.')
+  if (/^(?:undefined|none|nil|null)$/i.test(found)) return wrong(at, `${found} is not a JSON value`, 'Write null.')
+  if (/^(?:true|false)$/i.test(found)) return wrong(at, `${found} is not a JSON value`, `Write ${found.toLowerCase()}.`)
   if (/^[\d.+-]/.test(found))
     return wrong(at, 'a number is malformed', 'Write it like 7, -0.5 or 1e9, without leading zeros, or in double quotes as a string.')
   return wrong(at, 'a word has no double quotes', 'Put a string in double quotes, and remove text that is not part of the value.')
 }
 
 function notValue(text: string, at: number): JsonFault {
-  if (text[at] === '<') return wrong(at, 'a tag of HTML or XML begins', 'Use JSON.')
+  if (text[at] === '<') return wrong(at, 'an HTML or XML tag begins', 'Use JSON.')
   if (',:]}'.includes(text[at] as string)) return wrong(at, `a value is missing before "${text[at]}"`, 'Write a value, or null.')
-  return wrong(at, `the character ${nameOf(text, at)} begins no value`, 'Remove it, or put the value in double quotes.')
+  return wrong(at, `the character ${nameOf(text, at)} cannot start a value`, 'Remove it, or put the value in double quotes.')
 }

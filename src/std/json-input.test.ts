@@ -35,8 +35,8 @@ describe('a refusal', () => {
 
   test.each([
     ['[1,\r\n2,\r3,\n]', 3, 2, 'trailing comma'],
-    ['\ufeff{"😀":NaN}', 1, 6, 'NaN is not a number'],
-    ['[-Infinity]', 1, 2, '-Infinity is not a number'],
+    ['\ufeff{"😀":NaN}', 1, 6, 'NaN is not a JSON number'],
+    ['[-Infinity]', 1, 2, '-Infinity is not a JSON number'],
     ['[undefined]', 1, 2, 'Write null'],
     ['[None]', 1, 2, 'Write null'],
     ['[True]', 1, 2, 'Write true'],

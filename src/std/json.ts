@@ -27,7 +27,7 @@ export function jsonText(value: unknown): string {
   const text = JSON.stringify(value)
   // Few texts hold a null, and only they need a second look.
   if (text.includes('null') && hasInfinity(value))
-    throw new HeadraceError('body-not-json', 'A number is too large: the largest is 1.8e308. Send it as a text.')
+    throw new HeadraceError('body-not-json', 'A number is too large: the largest is 1.8e308. Send it as a string.')
   return text
 }
 

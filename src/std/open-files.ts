@@ -15,7 +15,7 @@ export function warnOfOpenFiles(paths: readonly string[]): void {
     .filter((path) => !told.has(path))
   if (open.length === 0 || isToldElsewhere) return
   for (const path of open) told.add(path)
-  const message = `Data of Headrace has a mode that is open to every user of this machine. ${closingAdvice(open)}`
+  const message = `Headrace's data is accessible to every user of this machine. ${closingAdvice(open)}`
   process.emitWarning(shown(message), { code: 'HEADRACE_OPEN_FILES' })
 }
 
@@ -26,5 +26,5 @@ export function leaveWarningsOfOpenFiles(): void {
 
 /** Ends with the command, so that it can be copied. */
 export function closingAdvice(paths: readonly string[]): string {
-  return `Close it (with o= in place of go=, if a group shares it): chmod go= ${paths.map(shellWord).join(' ')}`
+  return `Restrict access (use o= instead of go= if a group shares the data): chmod go= ${paths.map(shellWord).join(' ')}`
 }

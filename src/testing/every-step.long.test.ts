@@ -45,7 +45,7 @@ test.each(['close', 'cut', 'silence', 'silence-and-close'] as const)('passes a c
 
 test('finds an error of a socket that reaches the caller', async () => {
   const scene = echoing(await echoServer(), (error) => error as Error)
-  await expect(atEveryStep('cut', scene)).rejects.toThrow(/With 'cut' at step 0: the call ends with an error that is not one of Headrace/)
+  await expect(atEveryStep('cut', scene)).rejects.toThrow(/With 'cut' at step 0: the call fails with an error that is not a Headrace error/)
 })
 
 test('finds work that begins after close(), at the one await where it can', async () => {

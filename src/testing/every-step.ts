@@ -54,7 +54,7 @@ const stepsMax: Record<Strike, number> = { 'close': 20, 'abort': 20, 'cut': 8, '
 /** Throws at the first step at which something does not hold, and names it. Gives the number of steps that were struck. */
 export async function atEveryStep(strike: Strike, scene: Scene): Promise<number> {
   const { steps } = await run(strike, scene, Number.POSITIVE_INFINITY)
-  if (steps === 0) throw new Error(`The call has no step at which '${strike}' could come.`)
+  if (steps === 0) throw new Error(`The call has no step at which '${strike}' could be injected.`)
   const stride = process.env['HEADRACE_CASES'] === 'all' ? 1 : Math.ceil(steps / stepsMax[strike])
   let struck = 0
   for (let step = Math.floor(Math.random() * stride); step < steps; step += stride, struck += 1) await run(strike, scene, step)
@@ -119,7 +119,7 @@ async function play(strike: Strike, scene: Scene, proxy: TcpProxy | null, at: nu
       const error: unknown = ending.reason
       const isOurs = HeadraceError.is(error) && error.code !== 'internal'
       if (!isOurs && !(caller.signal.aborted && error === caller.signal.reason) && scene.mayThrow?.(error) !== true)
-        throw new Error(`the call ends with an error that is not one of Headrace: ${errorMessage(error)}`, { cause: error })
+        throw new Error(`the call fails with an error that is not a Headrace error: ${errorMessage(error)}`, { cause: error })
     }
     if (isStruck && closes.length === 0) {
       proxy?.heal()
@@ -138,7 +138,8 @@ async function servesAgain(subject: Subject): Promise<void> {
     const again = endingOf(() => subject.again?.() ?? subject.call(new AbortController().signal))
     const ending = await inTime('a call after the fault', again)
     if (ending.status === 'fulfilled') return
-    if (performance.now() > until) throw new Error(`it does not serve again: ${errorMessage(ending.reason)}`, { cause: ending.reason })
+    if (performance.now() > until)
+      throw new Error(`calls still fail after the fault: ${errorMessage(ending.reason)}`, { cause: ending.reason })
   }
 }
 
@@ -160,7 +161,7 @@ async function endingOf(call: () => PromiseLike<unknown>): Promise<Ending> {
 
 async function inTime<T>(what: string, work: Promise<T>): Promise<T> {
   const value = await within(work, patienceMs)
-  if (value === late) throw new Error(`${what} does not end`)
+  if (value === late) throw new Error(`${what} does not finish`)
   return value
 }
 
@@ -186,7 +187,8 @@ class Traces {
   /** A timer that fires soon and sets no other one is gone in time, too: the limit of a call that was on its way. */
   async mustVanish(proxy: TcpProxy | null): Promise<void> {
     for (const until = performance.now() + patienceMs / 3; ; await pause(5)) {
-      if (this.#unheard.length > 0) throw new Error(`nobody heard this: ${errorMessage(this.#unheard[0])}`, { cause: this.#unheard[0] })
+      if (this.#unheard.length > 0)
+        throw new Error(`an error was not handled: ${errorMessage(this.#unheard[0])}`, { cause: this.#unheard[0] })
       const left = this.#timers.find(({ timer, made }) => fieldOf(timer, '_destroyed') === false && !isOfNode(made))
       if (left === undefined && (proxy?.connections ?? 0) === 0) return
       if (performance.now() < until) continue

@@ -20,5 +20,5 @@ export async function endByHand(client: Connection, text: string): Promise<void>
     await client.query(text)
     return
   }
-  throw new Error(`Sessions with transactions did not leave, so nobody can run: ${text}`)
+  throw new Error(`Sessions with open transactions did not disconnect, so this statement cannot run: ${text}`)
 }

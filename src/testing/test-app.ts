@@ -120,7 +120,7 @@ function refuseServers({ databases }: Definition): void {
   if (server !== undefined)
     throw new HeadraceError(
       'option-invalid',
-      `createTestApp runs apps on SQLite files alone, and '${server.name}' is on a server: pass { onSqlite: true } when its SQL fits SQLite too, or start it as it is on a database for tests.`,
+      `createTestApp runs apps only on SQLite files, but '${server.name}' is on a server. Pass { onSqlite: true } if the app's SQL also works on SQLite, or start the app itself against a test database.`,
     )
 }
 

@@ -181,7 +181,7 @@ describe('headrace dlq', () => {
     const { code, stdout } = await headrace(['dlq', 'redrive', '1', '2', '--url', `:${port}`])
     expect(code).toBe(0)
     expect(stdout).toMatch(
-      /^1 {2}Its id was sent again and decided since.*only dropped\.\n2 {2}Its id was sent again, and .* waits.*dropped\.\n$/,
+      /^1 {2}.* same id was resent and already has an outcome.*dropped instead of redriven\.\n2 {2}.* same id was resent and is still queued.*dropped instead of redriven\.\n$/,
     )
     expect(await waits.outcome()).toMatchObject({ status: 'committed' })
     expect(runs).toEqual(['applied', 'waits'])

@@ -94,7 +94,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${because(noPostgr
     ])
 
     await standby.stop('SIGKILL')
-    await cause(owner, 'nodes', /^No sign of life from '/)
+    await cause(owner, 'nodes', /^No heartbeat from '/)
     await Promise.all([owner.line(/Trouble ended \(held-row\)/), owner.line(/Trouble began \(nodes\)/)])
   })
 

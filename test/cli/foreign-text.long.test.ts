@@ -84,7 +84,7 @@ test('in the log for people, and in the crash of a process', async () => {
       said += text
     })
     await post(url, 'say', 'crash', { how: 'crash', text: `it ${foreign}` })
-    await expect.poll(() => said, { timeout: 30_000 }).toContain('The owner ended with code 1')
+    await expect.poll(() => said, { timeout: 30_000 }).toContain('The owner exited with code 1')
   } finally {
     node.child.kill()
   }

@@ -26,7 +26,7 @@ const app = written(
 )
 const ofTheApp = [
   'queuedCommandsMax of the app is now named waitingCommandsMax.',
-  'lanes of the app does nothing now: one loop applies all batches.',
+  'lanes of the app no longer has any effect: one loop applies all batches.',
 ]
 const warningsOf = ({ stderr }: Ended): string[] => [...stderr.matchAll(/DeprecationWarning: (.*)/g)].map(([, line = '']) => line)
 
@@ -48,10 +48,10 @@ test('under headrace start, also with several edges and after the owner was star
   }
   expect(warningsOf(await node.ended)).toEqual([
     '--window-bytes-max of headrace start is now named --memory-bytes-max.',
-    expect.stringMatching(/^--bulk-retry-ms of headrace start does nothing now/),
+    expect.stringMatching(/^--bulk-retry-ms of headrace start no longer has any effect/),
     ofTheApp[0],
     ofTheApp[1],
-    expect.stringMatching(/^HEADRACE_PARTITIONS in the environment does nothing now: .* HEADRACE_QUEUE_PARTITIONS\.$/),
+    expect.stringMatching(/^HEADRACE_PARTITIONS in the environment no longer has any effect: .* HEADRACE_QUEUE_PARTITIONS\.$/),
   ])
 })
 

@@ -99,7 +99,7 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
       await allPublished(app)
       await expect.poll(async () => (await scene.published()).length).toBe(100)
       expectOnceInOrder(await scene.published(), 100)
-      expect(notices.filter(({ message }) => !message.includes('did not answer in time'))).toEqual([])
+      expect(notices.filter(({ message }) => !message.includes('did not respond in time'))).toEqual([])
     },
   )
 

@@ -38,5 +38,5 @@ test('a check that leaves a rejected promise behind ends no process, be it of a 
   expect(await post(node.url, 'who.checked', '3', { name: 'good' })).toMatchObject({ status: 200 })
   expect(await post(node.url, 'who.sends', '4', {}, { 'x-user': 'ann' })).toMatchObject({ status: 200 })
   expect(parts()).toEqual(before)
-  expect((await node.stop()).stdout).toContain('left a rejected promise behind')
+  expect((await node.stop()).stdout).toContain('has an unhandled promise rejection')
 })

@@ -31,7 +31,7 @@ test('its memory is that of all three processes, and it is not ready while its o
   await whileStopped(reader, () => expect.poll(readersCounted).toBeCloseTo(1, 0))
 
   await whileStopped(owner, async () => {
-    await expect.poll(async () => (await get(`${node.url}/readyz`)).body['detail']).toMatch(/^The owner does not answer/)
+    await expect.poll(async () => (await get(`${node.url}/readyz`)).body['detail']).toMatch(/^The owner does not respond/)
     expect(await metric('headrace_ready')).toBe(0)
   })
   await expect.poll(async () => (await get(`${node.url}/readyz`)).status).toBe(200)

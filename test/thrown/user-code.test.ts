@@ -50,7 +50,7 @@ describe('an app', () => {
         const { position } = await app.submit(each, { at })
         expect(await app.deadLetters.get(position)).toMatchObject({ code: 'handler-failed', message: reasons[at] })
       }
-    expect(lines.filter(({ msg }) => msg.startsWith('A command failed alone'))).toHaveLength(places.length)
+    expect(lines.filter(({ msg }) => msg.startsWith('A command failed when run alone'))).toHaveLength(places.length)
   })
 
   it('refuses a call whose key function, schema or query throws', async () => {
@@ -170,7 +170,7 @@ it('a client fails with an error of its own when its fetch throws', async () => 
       const client = createClient<typeof app>({ urls: [`http://${nowhere}`], timeoutMs: 100, fetch: async () => fail({ at }) })
       const error = await client.query.odd.get({ at }).catch((error: unknown) => error)
       expect(error).toBeInstanceOf(ClientError)
-      expect(error).toMatchObject({ message: expect.stringMatching(/gave no answer: [^.]/) })
+      expect(error).toMatchObject({ message: expect.stringMatching(/did not respond: [^.]/) })
     }),
   )
 })

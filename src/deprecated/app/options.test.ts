@@ -42,7 +42,7 @@ describe.each([
 
 it('lanes changes nothing, and says so', () => {
   expect(resolveOptions({ lanes: 4 }, { HEADRACE_LANES: '2' })).toEqual(resolveOptions({}, {}))
-  expect(deprecationsOf({ lanes: 4 }, {})).toEqual([expect.stringMatching(/^lanes .* does nothing now/)])
+  expect(deprecationsOf({ lanes: 4 }, {})).toEqual([expect.stringMatching(/^lanes .* no longer has any effect/)])
 })
 
 it('an app without old names hears of none', () => {

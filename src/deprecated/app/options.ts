@@ -24,7 +24,10 @@ export const oldLimits = {
   queuedCommandsMax: { now: 'waitingCommandsMax' },
   windowBytesMax: { now: 'memoryBytesMax' },
   windowCommandsMax: { now: 'memoryCommandsMax' },
-  partitions: { now: 'queuePartitions', idle: 'only a queue of commands has partitions, and for those it counts as queuePartitions' },
+  partitions: {
+    now: 'queuePartitions',
+    idle: 'only a command queue has partitions. If the app has a command queue, the value is used as queuePartitions',
+  },
   lanes: { idle: 'one loop applies all batches' },
 } as const satisfies OldOptions & Record<keyof OldLimits, unknown>
 

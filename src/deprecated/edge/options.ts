@@ -6,4 +6,4 @@ export interface OldEdgeOptions {
   readonly bulkRetryMs?: number | undefined
 }
 
-export const oldEdgeOptions: OldOptions = { bulkRetryMs: { idle: 'a line of a bulk request waits for room until bulkMsMax' } }
+export const oldEdgeOptions: OldOptions = { bulkRetryMs: { idle: 'a line of a bulk request waits for capacity until bulkMsMax' } }

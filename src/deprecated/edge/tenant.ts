@@ -12,6 +12,6 @@ export function refuseNamedTenant(named: unknown, link: Pick<Link, 'identity'>):
   if (named === undefined || named === 'default' || link.identity !== null) return
   throw new HeadraceError(
     'tenant-invalid',
-    'A client cannot name its own tenant. Give the app `identify`, which finds out who is calling, or send neither a Headrace-Tenant header nor a tenant in a line.',
+    'A client cannot specify its own tenant. Configure `identify` in the app to authenticate callers, or send neither a Headrace-Tenant header nor a tenant in a line.',
   )
 }

@@ -18,8 +18,10 @@ export interface OldQueueOptions {
 }
 
 export const oldQueueOptions: OldOptions = {
-  locks: { idle: 'every engine makes its own epochs' },
-  companion: { idle: 'every engine holds delayed messages. Remove it when those that it still holds have been delivered' },
+  locks: { idle: 'every engine creates its own epochs' },
+  companion: {
+    idle: 'every engine stores delayed messages itself. Remove the option once the messages that the companion still stores have been delivered',
+  },
 }
 
 export interface OldRunOptions {
@@ -34,7 +36,7 @@ export interface OldRunOptions {
 export const oldRunOptions: OldOptions = {
   leaseRetryMs: { now: 'shareEveryMs' },
   partitionsMax: { idle: 'the consumers of a group share its partitions evenly' },
-  unacknowledgedMax: { idle: 'prefetchMax and parkedMax bound what a consumer holds' },
+  unacknowledgedMax: { idle: 'prefetchMax and parkedMax limit how many messages a consumer holds' },
 }
 
 export interface LeasedCounts extends PartitionCounts {

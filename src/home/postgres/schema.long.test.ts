@@ -134,7 +134,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect(() => postgres('left', { url, headraceSchema: 'a"b' })).toThrow('must name a schema')
     const databases = { left: postgres('left', { url }), right: postgres('right', { url, headraceSchema: 'ops' }) }
     const one = command('one', { input: z.object({}), key: () => 'k', databases, run: () => accept(null) })
-    expect(() => defineApp({ name: 'shop', commands: [one] })).toThrow('give them the same headraceSchema')
+    expect(() => defineApp({ name: 'shop', commands: [one] })).toThrow('Give them the same headraceSchema')
   })
 
   it('stays public until a move, and is never a second, empty one', async () => {

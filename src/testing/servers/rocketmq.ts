@@ -81,7 +81,7 @@ export async function startRocketmq({ tls, beside }: RocketmqServerOptions = {})
       if (route.includes(`"${host}:${ports.broker}"`)) return
       await ask(host, ports.broker, requests.updateSettings, {}, 'brokerPermission=6')
     }
-    throw new Error(`The name server of RocketMQ has not heard of '${topic}' after ${adminMsMax} ms`)
+    throw new Error(`The RocketMQ name server still does not list '${topic}' after ${adminMsMax} ms`)
   }
   const stopBroker = broker.stop.bind(broker)
   return Object.assign(broker, {
