@@ -33,7 +33,7 @@ export class Cache extends Namespace {
       if (options !== undefined)
         throw new HeadraceError(
           'option-invalid',
-          `The cache namespace '${name}' has its options already: give them once, and ask for it without.`,
+          `The cache namespace '${name}' already has options. Pass the options only in the first call of namespace().`,
         )
       return known
     }

@@ -66,7 +66,7 @@ export class Core {
     const refused = starts ? this.admitLoad() : null
     if (refused !== null) return refused
     if (this.stats.waiting >= waitersMax)
-      return new HeadraceError('cache-busy', `In the cache '${this.name}' ${waitersMax} gets wait for loads (waitersMax).`, {
+      return new HeadraceError('cache-busy', `The cache '${this.name}' already has ${waitersMax} gets waiting for loads (waitersMax).`, {
         retryAfterMs: 1_000,
       })
     return null
@@ -76,6 +76,8 @@ export class Core {
   admitLoad(): HeadraceError | null {
     const { loadsMax } = this.limits
     if (this.stats.loading < loadsMax) return null
-    return new HeadraceError('cache-busy', `The cache '${this.name}' has ${loadsMax} loads under way (loadsMax).`, { retryAfterMs: 1_000 })
+    return new HeadraceError('cache-busy', `The cache '${this.name}' already has ${loadsMax} loads in progress (loadsMax).`, {
+      retryAfterMs: 1_000,
+    })
   }
 }

@@ -172,7 +172,7 @@ export class Filler {
       if (leftMs === 0)
         throw new HeadraceError(
           'cache-load-timeout',
-          `The load of cache key ${JSON.stringify(key)} by another process did not end within loadTimeoutMs (${settings.loadTimeoutMs}).`,
+          `The load of cache key ${JSON.stringify(key)} by another process did not finish within loadTimeoutMs (${settings.loadTimeoutMs}).`,
         )
       // Fresh by its time and floor, yet not good here: one of its tags has fallen.
       refresh = lease.state === 'hit'
@@ -306,7 +306,7 @@ export class Filler {
       if (now() + pauseMs >= deadline) {
         throw new HeadraceError(
           'cache-below-floor',
-          `The load of cache key ${JSON.stringify(flight.key)} read version ${version}, and ${Math.max(needed, known)} is needed. Let it read from the primary when its replica is behind the floor it is given.`,
+          `The load of cache key ${JSON.stringify(flight.key)} read version ${version}, but version ${Math.max(needed, known)} is needed. Make the loader read from the primary when its replica is behind the floor that the loader receives.`,
           { details: { version, needed: Math.max(needed, known) } },
         )
       }

@@ -102,7 +102,7 @@ export class Delivery {
       if (this.#pending.size <= pendingChangesMax || !this.#fold(namespace, added)) throw cause
       throw new HeadraceError(
         'cache-busy',
-        `More than ${pendingChangesMax} invalidations wait for the shared cache (pendingChangesMax). This one is in force in this process; elsewhere the namespace '${namespace}' is cleared in its place as soon as that can be done. Send it again if it has a version.`,
+        `More than ${pendingChangesMax} invalidations are queued for the shared cache (pendingChangesMax). This invalidation has been applied in this process. For other processes, the whole namespace '${namespace}' is cleared instead, as soon as possible. Resend the invalidation if it has a version.`,
         { cause },
       )
     }

@@ -13,16 +13,26 @@ const yearMs = 365 * 24 * 3_600_000
 /** What one get may say, and a namespace may say for all of its gets. */
 export const getTable = Object.freeze({
   ttlMs: whole(60_000, 1, yearMs, 'How long a value is fresh.'),
-  negativeTtlMs: whole(1_000, 0, yearMs, 'How long "there is nothing" (null or undefined) is fresh; 0 does not keep it.'),
-  staleMs: whole(0, 0, yearMs, 'How long after its TTL a value is served while it is loaded anew (stale-while-revalidate).'),
+  negativeTtlMs: whole(1_000, 0, yearMs, 'How long an empty result (null or undefined) is fresh. With 0, empty results are not cached.'),
+  staleMs: whole(0, 0, yearMs, 'How long after its TTL a value is served while it is reloaded (stale-while-revalidate).'),
   staleIfErrorMs: whole(0, 0, yearMs, 'How long after its TTL a value is served when the load fails or is late.'),
-  staleAfterRaiseMs: whole(0, 0, yearMs, 'How long a value below its floor is served while it is loaded anew; 0 never serves one.'),
+  staleAfterRaiseMs: whole(
+    0,
+    0,
+    yearMs,
+    'How long a value below its floor is served while it is reloaded. With 0, such a value is never served.',
+  ),
   softTimeoutMs: whole(0, 0, 600_000, 'How long to wait for the load before a stale value is served.'),
-  hardTimeoutMs: whole(5_000, 1, 600_000, 'How long to wait at most; past it 504 cache-load-timeout. The load goes on.'),
-  loadTimeoutMs: whole(10_000, 1, 600_000, 'How long one load may take; past it its signal aborts and what it returns is dropped.'),
-  errorPauseMs: whole(1_000, 0, 600_000, 'How long a stale value that a failed load left in place is served before the next try.'),
+  hardTimeoutMs: whole(5_000, 1, 600_000, 'How long a get waits at most before it fails with 504 cache-load-timeout. The load continues.'),
+  loadTimeoutMs: whole(10_000, 1, 600_000, 'How long one load may take. After that, its signal is aborted and its result is dropped.'),
+  errorPauseMs: whole(1_000, 0, 600_000, 'How long a stale value is served after a failed load, before the load is retried.'),
   earlyRefresh: {
-    ...whole(1, 0, 100, 'How early a value is loaded anew, by chance, in the time its load took (XFetch beta); 0 turns it off.'),
+    ...whole(
+      1,
+      0,
+      100,
+      'How early a value is reloaded at random, as a multiple of its load time (XFetch beta). 0 turns early reloads off.',
+    ),
     fractions: true,
   },
 })
@@ -31,29 +41,29 @@ export const getTable = Object.freeze({
 export const limitTable = Object.freeze({
   bytesMax: whole(64 * 1024 ** 2, 64 * 1024, 2 ** 40, 'Bytes of values kept in process (L1).'),
   entriesMax: whole(1_000_000, 16, 16_000_000, 'Entries kept in process (L1).'),
-  loadsMax: whole(1_000, 1, 1_000_000, 'Loads under way at once; past it 503 cache-busy.'),
-  waitersMax: whole(100_000, 1, 10_000_000, 'Gets that wait for a load at once; past it 503 cache-busy.'),
-  floorsMax: whole(100_000, 16, 16_000_000, 'Floors remembered in process; the oldest go first.'),
-  tagsMax: whole(100_000, 16, 16_000_000, 'Tags known in process; one more empties L1.'),
+  loadsMax: whole(1_000, 1, 1_000_000, 'Concurrent loads. Further loads fail with 503 cache-busy.'),
+  waitersMax: whole(100_000, 1, 10_000_000, 'Gets that wait for a load at the same time. Further gets fail with 503 cache-busy.'),
+  floorsMax: whole(100_000, 16, 16_000_000, 'Floors stored in process. The oldest floors are evicted first.'),
+  tagsMax: whole(100_000, 16, 16_000_000, 'Tags stored in process. Exceeding the limit empties L1.'),
   floorKeepMs: whole(
     floorKeepMsDefault,
     1_000,
     yearMs,
-    'How long a floor outlives its last raise in the shared store: longer than any replica lags.',
+    'How long the shared store retains a floor after it was last raised. Must be longer than the lag of any replica.',
   ),
-  leaseMs: whole(2_000, 50, 600_000, 'How long a load that died holds up the others; a live one extends its lease.'),
+  leaseMs: whole(2_000, 50, 600_000, 'How long a load whose process died blocks other loads of its key. A running load extends its lease.'),
   l1TtlMsWithoutBus: whole(1_000, 1, yearMs, 'How long a value stays in L1 when there is a shared store and no bus.'),
   compressOverBytes: whole(16 * 1024, 64, 2 ** 30, 'Bodies larger than this are compressed for the shared store.'),
   storeTimeoutMs: whole(250, 1, 60_000, 'Longest wait for one call to the shared store.'),
-  breakerFailures: whole(5, 1, 1_000, 'Failures in a row that take the shared store out.'),
-  breakerPauseMs: whole(500, 1, 600_000, 'How long the shared store is left alone before it is tried again.'),
+  breakerFailures: whole(5, 1, 1_000, 'Consecutive failures after which the shared store is bypassed.'),
+  breakerPauseMs: whole(500, 1, 600_000, 'How long the shared store is bypassed before it is retried.'),
   pendingChangesMax: whole(
     10_000,
     1,
     1_000_000,
-    'Invalidations that wait for a store or bus that does not answer; past it 503 cache-busy, and the whole namespace falls in their place.',
+    'Invalidations queued for a store or bus that does not respond. Further invalidations fail with 503 cache-busy, and their whole namespace is cleared instead.',
   ),
-  hotKeysMax: whole(128, 0, 10_000, 'Keys that the hot-key detection follows; 0 turns it off.'),
+  hotKeysMax: whole(128, 0, 10_000, 'Keys that the hot-key detection tracks. 0 turns the detection off.'),
 })
 
 type Numbers<Table> = { -readonly [K in keyof Table]: number }

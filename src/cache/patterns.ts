@@ -17,7 +17,7 @@ export class PatternWarnings {
     if (!name.includes('*') || this.#warned.size >= warningsMax || this.#warned.has(name)) return
     if (kind === 'key' ? local.index.has(name) || local.flights.underWay(name) : local.tags.has(name)) return
     this.#warned.add(name)
-    const message = `The cache has no patterns: ${JSON.stringify(name)} invalidates only the ${kind} of exactly that name, and this process has none in the namespace '${local.namespace}'. To drop many keys, give them one tag and call invalidateTag(), or clear() their namespace.`
+    const message = `The cache does not support patterns. ${JSON.stringify(name)} invalidates only the ${kind} of exactly that name, and this process has no such ${kind} in the namespace '${local.namespace}'. To drop many keys, give them one tag and call invalidateTag(), or clear() their namespace.`
     process.emitWarning(shown(message), { code: 'HEADRACE_CACHE_PATTERN' })
   }
 }

@@ -213,7 +213,7 @@ export class Flight {
     waiter.reject(
       new HeadraceError(
         'cache-load-timeout',
-        `The load of cache key ${JSON.stringify(this.key)} took longer than hardTimeoutMs (${waiter.settings.hardTimeoutMs}). It goes on; ask again, make it cheaper, or raise hardTimeoutMs.`,
+        `The load of cache key ${JSON.stringify(this.key)} took longer than hardTimeoutMs (${waiter.settings.hardTimeoutMs}). The load continues. Retry the get, make the load cheaper, or raise hardTimeoutMs.`,
       ),
     )
   }

@@ -96,7 +96,7 @@ export class Tiers {
         tell('headrace:notice', () => ({
           app: this.#core.name,
           level: 'warn',
-          message: `The cache bus ${name} is out of touch: ${reason}`,
+          message: `The cache bus ${name} is disconnected: ${reason}`,
         }))
       },
       regained: (missed) => {
@@ -105,7 +105,7 @@ export class Tiers {
         tell('headrace:notice', () => ({
           app: this.#core.name,
           level: 'info',
-          message: `The cache bus ${name} is in touch${missed ? '; L1 starts empty' : ''}.`,
+          message: `The cache bus ${name} is connected${missed ? '; L1 starts empty' : ''}.`,
         }))
       },
     })
@@ -117,6 +117,6 @@ function storesOf(store: CacheOptions['store']): readonly CacheStore[] {
   const stores = Array.isArray(store) ? (store as readonly CacheStore[]) : [store as CacheStore]
   const names = new Set(stores.map(({ name }) => name))
   if (names.size !== stores.length)
-    throw new HeadraceError('option-invalid', 'Two of the cache stores have the same name: name each server once.')
+    throw new HeadraceError('option-invalid', 'Two of the cache stores have the same name. Specify each server only once.')
   return stores
 }

@@ -39,7 +39,7 @@ export async function lend<Client extends object, T>(
     if (ended || isOver())
       throw new HeadraceError(
         'transaction-closed',
-        'This call was not sent: its transaction has ended. Await every statement before the function returns, also when another one fails, and let none of them end the transaction.',
+        'This call was not sent: its transaction has ended. Await every statement before the function returns, even when another statement fails. Do not send a statement that ends the transaction.',
       )
   }
   try {

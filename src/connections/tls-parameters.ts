@@ -111,13 +111,15 @@ export function tlsOf(source: string, parameters: readonly Parameter[], profiles
       const object = objectIn(value)
       const { rejectUnauthorized, verifyIdentity, ...others } = object ?? {}
       if (object === null || !Object.keys(others).every((each) => inlineNames.includes(each)))
-        throw invalid(`has ${name}={…}, which must be JSON with no more than rejectUnauthorized, verifyIdentity, ${inlineNames.join(', ')}`)
+        throw invalid(
+          `has ${name}={…}, which must be JSON with no fields other than rejectUnauthorized, verifyIdentity, ${inlineNames.join(', ')}`,
+        )
       Object.assign(inline, others)
       said.push({ by: name, ...(rejectUnauthorized === false ? unchecked : verifyIdentity === false ? signed : on) })
     } else {
       const meaning = lookUp(known, value)
       const shown = Object.keys(known === modes ? usualModes : known)
-      if (meaning === undefined) throw invalid(`has a value of ${name} that is not known: write one of ${shown.join(', ')}`)
+      if (meaning === undefined) throw invalid(`has an unknown value for ${name}: write one of ${shown.join(', ')}`)
       said.push({ by: name, ...meaning })
     }
   }
@@ -125,7 +127,7 @@ export function tlsOf(source: string, parameters: readonly Parameter[], profiles
   const refuseBoth = (one: (each: Said) => boolean, other: (each: Said) => boolean, what: string): void => {
     const [first, second] = [said.find(one), said.find(other)]
     if (first !== undefined && second !== undefined)
-      throw invalid(`asks for ${what} by ${first.by}, and forbids it by ${second.by}: leave one of them out`)
+      throw invalid(`requires ${what} with ${first.by}, but forbids it with ${second.by}: leave one of them out`)
   }
   refuseBoth(
     (each) => each.encrypted === true,
@@ -137,7 +139,7 @@ export function tlsOf(source: string, parameters: readonly Parameter[], profiles
   refuseBoth(
     (each) => each.check === 'name' || each.check === 'authority' || each.binding === 'required',
     (each) => each.check === 'none',
-    'a check of the certificate',
+    'a certificate check',
   )
   if (!said.some((each) => each.encrypted === true || each.check !== undefined) && Object.keys(named).length === 0) return undefined
 

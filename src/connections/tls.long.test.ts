@@ -58,7 +58,7 @@ function certify(name: string, ...more: string[]): void {
 
 /** By the name of their file: from when to when certificates are valid, and what is said of them. */
 const times = {
-  expired: ['20000101000000Z', '20010101000000Z', 'has an expired certificate', 'Renew it'],
+  expired: ['20000101000000Z', '20010101000000Z', 'has an expired certificate', 'Renew the certificate or its CA certificate'],
   early: ['20900101000000Z', '20910101000000Z', 'has a certificate that is not yet valid', 'Correct the clock'],
 } as const
 

@@ -84,7 +84,7 @@ const timeTroubles: readonly Trouble[] = [
   [
     /certificate has expired/,
     'has an expired certificate',
-    'Renew it, or the certificate of its authority; or correct the clock of this machine.',
+    'Renew the certificate or its CA certificate, or correct the clock of this machine.',
   ],
   [
     /certificate is not yet valid/,
@@ -98,26 +98,30 @@ export const certificateTimeRemedy = (said: string): string | null => timeTroubl
 
 const troubles: readonly Trouble[] = [
   ...timeTroubles,
-  [/alert certificate expired/, 'refuses the certificate of this client as expired', 'Renew the file that sslcert names in its url.'],
+  [
+    /alert certificate expired/,
+    'refuses the certificate of this client as expired',
+    'Renew the certificate that sslcert in the url points to.',
+  ],
   [
     /Hostname\/IP does not match certificate's altnames/,
     'has a certificate for another host',
-    'Connect by a name that it has; or check only its authority, by sslmode=verify-ca&sslrootcert=FILE in its url.',
+    'Connect with a host name that the certificate lists, or verify only the CA: add sslmode=verify-ca&sslrootcert=FILE to the url.',
   ],
   [
     /self.signed certificate|unable to (get (local )?issuer|verify the first) certificate|certificate signature failure|invalid CA certificate|unsu\w+ certificate purpose/,
     'has a certificate that is not trusted here',
-    'Name the file of the authority that signed it, by sslmode=verify-full&sslrootcert=FILE in its url.',
+    'Specify the certificate of the CA that signed it: add sslmode=verify-full&sslrootcert=FILE to the url.',
   ],
   [
     /alert (certificate \w+|bad certificate|unknown ca|handshake failure)/,
     'refuses the TLS handshake',
-    'If it asks for a certificate of the client, name one that it trusts, by sslcert=FILE&sslkey=FILE in its url.',
+    'If the server requires a client certificate, specify a certificate that the server trusts: add sslcert=FILE&sslkey=FILE to the url.',
   ],
   [
     /erver does not support (SSL|secure) connection|wrong version number|packet length too long/,
-    'takes no encrypted connections at this port',
-    'Turn TLS on there (on PostgreSQL: ssl = on), or correct the port; for plain text, ask for no TLS in its url.',
+    'does not accept encrypted connections on this port',
+    'Enable TLS on the server (on PostgreSQL: ssl = on), or correct the port. For plain text, turn TLS off in the url.',
   ],
 ]
 

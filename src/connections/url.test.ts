@@ -70,13 +70,13 @@ describe('the parameters of a url', () => {
   })
 
   it.each([
-    ['sslmode=requir', /value of sslmode.*verify-full/],
-    ['sslmode=', /value of sslmode/],
+    ['sslmode=requir', /unknown value for sslmode.*verify-full/],
+    ['sslmode=', /unknown value for sslmode/],
     [`ssl={"passphrase":${secret}}`, /must be JSON/],
     ['ssl={"rejectUnauthorised":true}', /must be JSON/],
-    ['sslmode=require&ssl=false', /by sslmode, and forbids it by ssl/],
-    ['sslmode=verify-full&sslaccept=accept_invalid_certs', /by sslmode, and forbids it by sslaccept/],
-    ['sslmode=no-verify&channel_binding=require', /by channel_binding, and forbids it by sslmode/],
+    ['sslmode=require&ssl=false', /with sslmode, but forbids it with ssl/],
+    ['sslmode=verify-full&sslaccept=accept_invalid_certs', /with sslmode, but forbids it with sslaccept/],
+    ['sslmode=no-verify&channel_binding=require', /with channel_binding, but forbids it with sslmode/],
     ['gssencmode=require', /GSSAPI/],
     ['schema=public?sslmode=require', /put & between/],
     [`password=${secret}#1&sslmode=require`, /put & between/],
@@ -92,7 +92,7 @@ describe('the parameters of a url', () => {
   )
 
   it('cannot forbid what the scheme asks for', () => {
-    expect(refusal(() => read('ssl=false', 'rediss')).message).toContain('by its scheme')
+    expect(refusal(() => read('ssl=false', 'rediss')).message).toContain('with its scheme')
   })
 
   it('are not named where they may be the rest of a password', () => {

@@ -50,7 +50,7 @@ export function readUrl(of: string, url: string, { parameters: ofClient, profile
   const path = place.replace(/^[^/]*\/\/(?:.*@)?/, '')
   const misplaced = [...`${path} ${fragment}`.matchAll(/[#?&;,/]([\w-]+)=/g), ...query.matchAll(/[?;,]([\w-]+)=/g)]
   if (misplaced.some(([, name = '']) => isAboutTls(name) || /^(ssl|tls)/i.test(name)))
-    throw invalid('has a parameter of TLS where it is not read: put & between parameters, and ? before the first')
+    throw invalid('has a TLS parameter in a position where it is not read: put & between parameters, and ? before the first')
   const kept: string[] = []
   const parameters = new Map<string, string>()
   const aboutTls: Parameter[] = /^\s*(rediss|amqps):/i.test(place) ? [{ name: 'its scheme', value: 'true' }] : []
@@ -60,7 +60,7 @@ export function readUrl(of: string, url: string, { parameters: ofClient, profile
     const [name = '', ...rest] = written.split('=').map((part) => decoded(part.replaceAll('+', ' ')))
     const parameter = { name, value: rest.join('=') }
     if (folded(name) === 'gssencmode' && /^require$/i.test(parameter.value))
-      throw invalid('asks for encryption by GSSAPI, which its client cannot give: write sslmode=require in place of gssencmode')
+      throw invalid('requires GSSAPI encryption, which its client does not support: write sslmode=require instead of gssencmode')
     if (isAboutTls(name)) aboutTls.push(parameter)
     else if (ofClient.includes(name)) {
       kept.push(written)
@@ -93,8 +93,8 @@ function unknown(of: string, name: string, mayBeSecret: boolean, ofClient: reado
   const proposal = nearest(name, [...tlsNames, ...ofClient])
   const named =
     mayBeSecret || !/^[\w.;-]{1,64}$/.test(name)
-      ? 'a parameter that is not known. It is not shown, as it may be a part of a password, where ? is written %3F and & is written %26'
-      : `the parameter '${name}', which neither Headrace nor its client knows`
+      ? 'an unknown parameter. Its name is not shown, because it may be part of a password. In a password, write ? as %3F and & as %26'
+      : `the parameter '${name}', which neither Headrace nor its client recognizes`
   return new HeadraceError(
     'option-unknown',
     `The url of ${of} has ${named}. ${proposal === null ? 'Leave it out.' : `Did you mean '${proposal}'?`}`,

@@ -131,7 +131,7 @@ export interface Fenceable {
 export const commitUnknown = (server: string, cause: unknown): HeadraceError =>
   new HeadraceError(
     'transaction-unknown',
-    `The connection to ${server} was lost at the COMMIT of a fenced transaction: ${errorMessage(cause)}. Read what it wrote to find out whether it is committed.`,
+    `The connection to ${server} was lost at the COMMIT of a fenced transaction: ${errorMessage(cause)}. To find out whether the transaction committed, read the data that it wrote.`,
     { cause },
   )
 
@@ -144,10 +144,10 @@ export class FencedError extends HeadraceError {
   readonly highest: number | undefined
 
   constructor(key: string, token: number, highest?: number) {
-    const seen = highest === undefined ? 'a newer one' : String(highest)
+    const seen = highest === undefined ? 'a newer token' : String(highest)
     super(
       'fenced',
-      `The token ${token} of the lock ${JSON.stringify(key)} is too old: the database has seen ${seen}. Another owner has taken over; stop writing, take the lock again and start over.`,
+      `The token ${token} of the lock ${JSON.stringify(key)} is too old: the database has seen ${seen}. Another owner has taken over. Stop writing, take the lock again and start over.`,
       {
         details: { key, token, ...(highest === undefined ? {} : { highest }) },
       },

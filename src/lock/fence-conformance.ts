@@ -168,7 +168,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       const [a, b] = [newName(), newName()]
       await assert.rejects(
         harness.careless(withTokens([a, 1]), [{ write: a, value: 1 }, 'undo', { write: b, value: 1 }]),
-        (error) => HeadraceError.is(error) && !error.retryable && /undone|undid/.test(error.message),
+        (error) => HeadraceError.is(error) && !error.retryable && /rolled (it )?back/.test(error.message),
       )
       assert.equal(await harness.read(a), 0)
       if (harness.holdsAfterEnd) assert.equal(await harness.read(b), 0)

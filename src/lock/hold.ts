@@ -119,7 +119,7 @@ export class Hold {
   async extend(ttlMs: number = this.ttlMs): Promise<void> {
     checkWhole('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
     const { engine, clock } = this.#owner
-    if (!this.held) throw this.#lose('it had run out')
+    if (!this.held) throw this.#lose('it had expired')
     const sentAt = clock.now()
     const asked = termOf(sentAt, ttlMs)
     const call = { ttlMs, sure: termOf(sentAt, Math.min(ttlMs, this.#unansweredMs)) }
@@ -186,7 +186,7 @@ export class Hold {
   #lossFor(why: string): HeadraceError {
     return new HeadraceError(
       'lease-lost',
-      `The lease of the lock ${JSON.stringify(this.key)} was lost: ${why}. Stop writing under it; take the lock again and start over.`,
+      `The lease of the lock ${JSON.stringify(this.key)} was lost: ${why}. Stop writing under this lease, take the lock again and start over.`,
       { details: { key: this.key, token: this.token } },
     )
   }

@@ -63,7 +63,7 @@ export class KeysLease implements Lease {
 
   assertHeld(): void {
     if (this.held) return
-    const why = this.#released === null ? 'it may be over' : 'it was released'
+    const why = this.#released === null ? 'it may have expired' : 'it was released'
     throw (
       this.#lost ??
       new HeadraceError('lease-lost', `The lease of ${this.keys.map((key) => JSON.stringify(key)).join(', ')} is not held: ${why}.`)

@@ -270,8 +270,8 @@ describe('holding a lock', () => {
     const lease = await locks.acquire('k')
     clock.stopFor(1_001)
     expect(lease.held).toBe(false)
-    expect(() => lease.assertHeld()).toThrow(/may be over/)
-    await expect(lease.extend()).rejects.toThrow(/had run out/)
+    expect(() => lease.assertHeld()).toThrow(/may have expired/)
+    await expect(lease.extend()).rejects.toThrow(/had expired/)
     expect(lease.signal.aborted).toBe(true)
   })
 

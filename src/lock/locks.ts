@@ -205,7 +205,7 @@ class EngineLocks implements Locks, HoldOwner {
         if (asked.waitMs === 0) return null
         throw new HeadraceError(
           'lock-timeout',
-          `The lease of ${keys.map((key) => JSON.stringify(key)).join(', ')} was over again before the caller had it, and waitMs is over.`,
+          `The lease of ${keys.map((key) => JSON.stringify(key)).join(', ')} was granted but ended before the caller received it, and waitMs has elapsed.`,
         )
       }
     }
@@ -244,19 +244,19 @@ class EngineLocks implements Locks, HoldOwner {
       if (!asked.reentrant) {
         throw new HeadraceError(
           'lock-reentered',
-          `This call already holds the lock ${name}: taking it again would wait for itself. Pass the lease on, or ask for it: { reentrant: true }.`,
+          `This call already holds the lock ${name}, so taking it again would deadlock. Pass the lease on, or set { reentrant: true }.`,
         )
       }
       if (held.shared && share.permits > 1) {
         throw new HeadraceError(
           'lock-reentered',
-          `This call holds the lock ${name} as shared: two such calls would wait for each other to make it exclusive. Take it exclusive from the start.`,
+          `This call holds the lock ${name} in shared mode. Two such calls would deadlock if both upgraded to exclusive mode. Take the lock in exclusive mode from the start.`,
         )
       }
       if (!keys.every((other) => held.lease.tokens.has(other))) {
         throw new HeadraceError(
           'lock-reentered',
-          `This call holds ${name} but not all of the keys it asks for: taking the rest now would leave the sorted order. Take all keys at once.`,
+          `This call holds ${name} but not all of the keys that it requests. Taking the rest now would break the sorted order of keys. Take all keys in one call.`,
         )
       }
       return new NestedLease(held.lease)
@@ -316,7 +316,7 @@ class EngineLocks implements Locks, HoldOwner {
         (lease as KeysLease | NestedLease).lost ??
         new HeadraceError(
           'lease-lost',
-          `The lease of ${keys.map((key) => JSON.stringify(key)).join(', ')} was over before the work under it ended.`,
+          `The lease of ${keys.map((key) => JSON.stringify(key)).join(', ')} ended before the work under it finished.`,
         )
       )
     }

@@ -18,7 +18,7 @@ export function timedOut(request: LockRequest): HeadraceError {
 export function limitDiffers(request: LockRequest, limit: number): HeadraceError {
   return new HeadraceError(
     'lock-limit-differs',
-    `The lock ${JSON.stringify(request.key)} is in use with the limit ${limit}, not ${request.limit}. Use one limit for a semaphore everywhere, and another key for another lock.`,
+    `The lock ${JSON.stringify(request.key)} is in use with the limit ${limit}, not ${request.limit}. Use one limit for a semaphore everywhere, and a different key for each lock.`,
     {
       details: { key: request.key, limit },
     },

@@ -148,7 +148,7 @@ export class Waiters {
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error)
     if (this.#waiters.size >= this.#waitersMax) {
       return Promise.reject(
-        new HeadraceError('lock-queue-full', `${this.#waitersMax} callers of this process wait for locks already (waitersMax).`),
+        new HeadraceError('lock-queue-full', `${this.#waitersMax} callers in this process are already waiting for locks (waitersMax).`),
       )
     }
     const now = this.#clock.now()

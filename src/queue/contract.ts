@@ -421,7 +421,7 @@ export const fullRetryAfterMs = 1_000
 export const topicFull = (topic: string): HeadraceError =>
   new HeadraceError(
     'queue-full',
-    `The topic '${topic}' holds as many messages for this key's partition as it may. Publish it again later.`,
+    `The topic '${topic}' has reached its message limit in this key's partition. Publish the message again later.`,
     {
       retryAfterMs: fullRetryAfterMs,
     },
@@ -430,7 +430,7 @@ export const topicFull = (topic: string): HeadraceError =>
 export const queueLeaseLost = (topic: string, group: string, partition: number): HeadraceError =>
   new HeadraceError(
     'lease-lost',
-    `The lease of partition ${partition} of topic '${topic}' for group '${group}' is over. Stop working on its messages: another consumer has them.`,
+    `The lease of partition ${partition} of topic '${topic}' for group '${group}' has ended. Stop working on its messages: another consumer has them.`,
     { details: { topic, group, partition } },
   )
 

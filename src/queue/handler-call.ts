@@ -80,7 +80,7 @@ export class HandlerCall {
   #timeOut(): never {
     this.#late = new HeadraceError(
       'handler-timeout',
-      `The handler did not end within ${this.#timeoutMs} ms. Bound its waits, or raise handlerTimeoutMs.`,
+      `The handler did not finish within ${this.#timeoutMs} ms. Add timeouts to the calls that it awaits, or raise handlerTimeoutMs.`,
     )
     this.#controller?.abort(this.#late)
     throw this.#late

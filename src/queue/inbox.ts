@@ -246,7 +246,11 @@ function throwInWork(error: unknown): never {
 /** Two consumers had a message at once, and the transaction of the other one was first. */
 class DoneMeanwhile extends HeadraceError {
   constructor(cause: HeadraceError) {
-    super('sql-conflict', 'Another consumer has handled the message meanwhile. Repeat the transaction: it finds that.', { cause })
+    super(
+      'sql-conflict',
+      'Another consumer has handled the message in the meantime. Retry the transaction: the retry detects that the message was handled.',
+      { cause },
+    )
   }
 }
 

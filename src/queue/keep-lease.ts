@@ -52,7 +52,7 @@ export function keepLease(lease: QueueLease, ttlMs: number, onLost: () => void, 
     if (!isSure()) await lease.record([])
     return lease.extend()
   }
-  const life = new Lifetime(() => new HeadraceError('lease-lost', 'The lease of this partition is over.'))
+  const life = new Lifetime(() => new HeadraceError('lease-lost', 'The lease of this partition has ended.'))
   const lose = (): void => {
     if (life.isOver) return
     life.end()

@@ -95,7 +95,7 @@ export function newMessage(value: unknown, options: PublishOptions, topic: Parti
   }
   const { key = '', id = newId(now), headers: given = noHeaders, priority = 'normal', track = false } = options
   if (typeof key !== 'string' || Buffer.byteLength(key) > messageKeyBytesMax || !isStorable(key))
-    throw invalid(`The key of a message must be a text of up to ${messageKeyBytesMax} bytes, without zero characters.`)
+    throw invalid(`The key of a message must be a string of up to ${messageKeyBytesMax} bytes, without NUL characters.`)
   if (typeof id !== 'string' || id.length > messageIdCharactersMax || !idPattern.test(id))
     throw invalid(`The id of a message must be 1 to ${messageIdCharactersMax} visible ASCII characters.`)
   checkHeaders(given)
@@ -156,12 +156,12 @@ export function bodyOf(value: unknown, bytesMax: number, bound: string): string 
 
 function checkHeaders(headers: unknown): asserts headers is MessageHeaders {
   if (headers === noHeaders) return
-  if (typeof headers !== 'object' || headers === null) throw invalid('The headers of a message must be an object of texts.')
+  if (typeof headers !== 'object' || headers === null) throw invalid('The headers of a message must be an object with string values.')
   let bytes = 0
   for (const [name, value] of Object.entries(headers)) {
     if (!headerPattern.test(name))
       throw invalid(`The header name ${JSON.stringify(name)} is not valid: use lower-case letters, digits, dots, dashes and underscores.`)
-    if (typeof value !== 'string' || !isStorable(value)) throw invalid(`The header '${name}' must be a text without zero characters.`)
+    if (typeof value !== 'string' || !isStorable(value)) throw invalid(`The header '${name}' must be a string without NUL characters.`)
     bytes += name.length + Buffer.byteLength(value)
   }
   if (bytes > headerBytesMax) throw invalid(`The headers have ${bytes} bytes; at most ${headerBytesMax} are allowed.`)
@@ -169,9 +169,9 @@ function checkHeaders(headers: unknown): asserts headers is MessageHeaders {
 
 function dueAt({ delay, at }: PublishOptions, now: number): number | null {
   if (delay === undefined && at === undefined) return null
-  if (delay !== undefined && at !== undefined) throw invalid('Give a delay or a moment (at), not both.')
+  if (delay !== undefined && at !== undefined) throw invalid('Give a delay or a time (at), not both.')
   if (delay !== undefined && (!Number.isSafeInteger(delay) || delay < 0))
-    throw invalid('The delay must be a whole number of milliseconds from 0.')
+    throw invalid('The delay must be a whole number of milliseconds, 0 or more.')
   const due = delay !== undefined ? now + delay : timeOf(at)
   if (due > now + delayMsMax) throw invalid('The message would be due in more than ten years: a delay is in milliseconds.')
   return due <= now ? null : due
@@ -180,7 +180,7 @@ function dueAt({ delay, at }: PublishOptions, now: number): number | null {
 /** The moment that a user gives, in milliseconds since 1970. Throws 'message-invalid'. */
 export function timeOf(at: unknown): number {
   const time = isDate(at) ? at.getTime() : Number.NaN
-  if (Number.isNaN(time)) throw invalid('The moment at which a message is due must be a valid Date.')
+  if (Number.isNaN(time)) throw invalid('The time at which a message is due must be a valid Date.')
   return time
 }
 

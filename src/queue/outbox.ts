@@ -90,10 +90,14 @@ export class OutboxRelay implements AsyncDisposable {
       {
         held: (topic, cause) => {
           if (cause.code === 'queue-closed') detach(this.close())
-          else tellError(onError, new HeadraceError(cause.code, `${cause.message} The messages of '${topic}' wait in ${table}.`, { cause }))
+          else
+            tellError(
+              onError,
+              new HeadraceError(cause.code, `${cause.message} The messages of '${topic}' stay queued in ${table}.`, { cause }),
+            )
         },
         setAside: (count, { item, refusal }) => {
-          const message = `${refusal.message} Messages of '${item.topic}' were set aside in ${table} (${count}): see deadLetters() of the relay.`
+          const message = `${refusal.message} Messages of '${item.topic}' became dead letters in ${table} (${count}): see deadLetters() of the relay.`
           tellError(onError, new HeadraceError(refusal.code as ErrorCode, message))
         },
         failed: (error) => tellError(onError, error),

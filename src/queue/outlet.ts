@@ -136,7 +136,7 @@ function lettersOf<Item extends FeedItem>(items: readonly Item[], topic: OpenTop
     const { key, id, body, at, serial = '' } = item
     try {
       const headers = JSON.parse(item.headers) as MessageHeaders
-      if (headers === null || typeof headers !== 'object') throw new TypeError('they are no object')
+      if (headers === null || typeof headers !== 'object') throw new TypeError('they are not an object')
       const message = { partition: placeOf(key, topic, headers), key, id, headers, body, publishedAt: at, availableAt: null }
       letters.push({
         item,

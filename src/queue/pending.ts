@@ -56,5 +56,5 @@ export class Pending {
 export const notDurableInTime = (topic: string, timeoutMs: number): HeadraceError =>
   new HeadraceError(
     'engine-timeout',
-    `The message to '${topic}' was not known to be durable within ${timeoutMs} ms. Publish it again under the same id.`,
+    `The message to '${topic}' was not confirmed as durable within ${timeoutMs} ms. Publish it again under the same id.`,
   )

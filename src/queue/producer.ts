@@ -169,6 +169,6 @@ export class TopicProducer {
 
 function overloaded(topic: string, option: string, bound: number, onFull: OnFull): HeadraceError {
   const remedy = onFull === 'wait' ? 'or raise that option' : "raise that option, or set onFull: 'wait'"
-  const message = `Too many messages are on their way to '${topic}' for ${option} (${bound}). Publish it again later, ${remedy}.`
+  const message = `Too many messages are in flight to '${topic}': ${option} (${bound}) is reached. Publish the message again later, ${remedy}.`
   return new HeadraceError('overloaded', message, { retryAfterMs: fullRetryAfterMs })
 }

@@ -153,7 +153,10 @@ class MessageQueue implements Queue {
 
   constructor(options: QueueOptions) {
     if (isLog(options?.engine))
-      throw new HeadraceError('option-invalid', 'createQueue does not run on Kafka or RocketMQ. Give a log to defineApp, as its queue.')
+      throw new HeadraceError(
+        'option-invalid',
+        'createQueue does not run on Kafka or RocketMQ. Pass the log to defineApp as the queue option.',
+      )
     if (typeof options?.engine?.declare !== 'function')
       throw new HeadraceError('option-invalid', 'createQueue needs an engine, such as sqliteQueue({ file }).')
     checkNames('createQueue', renamedWithWarning('of createQueue', options, oldQueueOptions), queueNames)

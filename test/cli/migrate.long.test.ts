@@ -218,7 +218,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     [['--url', `a=redis://${nowhere}`], 'not the URL of a database server'],
     [['--url', `a=postgres://${nowhere}/x`, '--only', 'b'], "no server database named 'b'"],
     [['--url', `A b=postgres://${nowhere}/x`], 'not valid'],
-    [['--url', `a=mysql://${nowhere}`], 'names no database'],
+    [['--url', `a=mysql://${nowhere}`], 'has no database'],
     [['nowhere.ts'], 'no file'],
     [['--url', `a=postgres://${nowhere}/x`, '--release'], 'needs the app file'],
     [['--release', '--check', '--yes'], 'cannot be used with'],

@@ -119,7 +119,7 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
     await scene.send(steps(0, 1))
     await expect
       .poll(() => notices.map(({ message }) => message).join('\n'))
-      .toMatch(/Grant DescribeConfigs.*\n.*Grant Write on it, and on '.*receipts'/)
+      .toMatch(/Grant DescribeConfigs.*\n.*Grant Write on the topic, and on '.*receipts'/)
     await grant(rights.slice(5))
     await allPublished(app)
   })
@@ -127,14 +127,14 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
   it('is told what is wrong with its url, and never its password', async () => {
     const scene = await Scene.open(kafka)
     const cases: [url: string, said: RegExp][] = [
-      [urls.plain().replace('app:', 'app:wrong-secret'), /refuses the user or the password, by PLAIN/],
-      [urls.scram().replace('app:', 'app:wrong-secret'), /refuses the user or the password, by SCRAM-SHA-512/],
-      [urls.scram().replace('mechanism=scram-sha-512&', ''), /does not take the mechanism PLAIN.*SCRAM-SHA-512/],
-      [`kafka://${user}127.0.0.1:${kafka.server.port}`, /asks for no user at this port/],
-      [urls.plain().replace(user, ''), /may ask for .*a user and a password/],
-      [urls.scram().replace(/&.*/, ''), /may ask for TLS/],
+      [urls.plain().replace('app:', 'app:wrong-secret'), /refuses the user or the password \(mechanism PLAIN\)/],
+      [urls.scram().replace('app:', 'app:wrong-secret'), /refuses the user or the password \(mechanism SCRAM-SHA-512\)/],
+      [urls.scram().replace('mechanism=scram-sha-512&', ''), /does not accept the mechanism PLAIN.*SCRAM-SHA-512/],
+      [`kafka://${user}127.0.0.1:${kafka.server.port}`, /does not require a user on this port/],
+      [urls.plain().replace(user, ''), /may require .*a user and a password/],
+      [urls.scram().replace(/&.*/, ''), /may require TLS/],
       [urls.scram().replace(/&.*/, '&sslmode=require'), /certificate that is not trusted here/],
-      [`${urls.plain()}?sslmode=require`, /no encrypted connections/],
+      [`${urls.plain()}?sslmode=require`, /not accept encrypted connections/],
       [urls.certificate().replace(/&.*/, ''), /refuses the TLS handshake/],
     ]
     for (const [url, said] of cases) {

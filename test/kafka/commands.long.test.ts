@@ -263,9 +263,9 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
       return `${code}: ${message}`
     }
     expect(await refusal({ url: `kafka://${nowhere}` })).toMatch(
-      /^engine-unavailable: Kafka at 127.0.0.1:\d+ is not reached: .*ECONNREFUSED/,
+      /^engine-unavailable: Kafka at 127.0.0.1:\d+ cannot be reached: .*ECONNREFUSED/,
     )
-    expect(await refusal({ topics: ['absent'] })).toMatch(/^topic-unknown: Kafka has no topic 'absent'. Make it: /)
+    expect(await refusal({ topics: ['absent'] })).toMatch(/^topic-unknown: Kafka has no topic 'absent'. Create it: /)
     expect(await refusal({ topics: [`${scene.name}.compacted`] })).toMatch(/^topic-invalid: .* is compacted/)
   })
 

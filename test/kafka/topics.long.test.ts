@@ -81,7 +81,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     await deleteBefore(scene.commands, 8)
     const { message, passGap } = await gapAtStart(scene)
     expect(message).toBe(
-      `Reading from Kafka has stopped. Offsets 3 to 7 of ${scene.commands}/0 were deleted before they were read. To go on without what is missing, start with passGap=${passGap} in the url.`,
+      `Reading from Kafka has stopped. Offsets 3 to 7 of ${scene.commands}/0 were deleted before they were read. To continue without the missing messages, start with passGap=${passGap} in the url.`,
     )
     expect((await gapAtStart(scene, { log: { passGap: 'another' } })).passGap).toBe(passGap)
     expect(await numbers(scene)).toEqual([0, 1, 2])
@@ -90,7 +90,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     const log = { url: `${kafka.server.url}?passGap=${passGap}` }
     const app = await scene.start({ log })
     await expect.poll(() => numbers(scene)).toEqual([0, 1, 2, 8, 9])
-    expect(notices).toMatchObject([{ level: 'error', message: expect.stringMatching(/^Offsets 3 to 7 .* as passGap says/) }])
+    expect(notices).toMatchObject([{ level: 'error', message: expect.stringMatching(/^Offsets 3 to 7 .* because passGap allows it/) }])
     await app.stop()
 
     await scene.send(steps(10, 12))
@@ -137,7 +137,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     await kafka.producer.makeTopic(scene.commands, 1)
     await scene.send(to(0, 4, 10))
     const { message, passGap } = await gap
-    expect(message).toMatch(/was made anew. Whatever the old one had in \S+\/0 from offset 3, \S+\/1 from offset 1 to its end/)
+    expect(message).toMatch(/was recreated. Any messages of the old topic in \S+\/0 from offset 3, \S+\/1 from offset 1 to its end/)
     await pause(500)
     await app.stop()
     expect(await scene.count()).toBe(4)
@@ -170,7 +170,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
       const count = index === 0 ? 7 : 12
       await scene.send(withoutIds(6, count))
       const { message, passGap } = await gapAtStart(scene)
-      expect(message).toContain('was read up to offset 6, and has lost what it had from offset 3 on')
+      expect(message).toContain('was read up to offset 6, but has lost its messages from offset 3 on')
       await scene.start({ log: { passGap } })
       await expect.poll(() => numbers(scene)).toEqual([...Array(count).keys()])
     }

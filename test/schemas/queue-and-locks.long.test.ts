@@ -138,7 +138,7 @@ describe.skipIf(missing !== null).each(parts)(
       const { sql, take } = await database()
       await take('a')
       await sql(`create schema ops; ${tables.after('ops')}`)
-      await expect(take('a', { headraceSchema: 'ops' })).rejects.toThrow('programs without headraceSchema use those in public')
+      await expect(take('a', { headraceSchema: 'ops' })).rejects.toThrow('programs without headraceSchema use the tables in public')
     })
 
     it('stays when a second app of the database moves', async () => {

@@ -120,7 +120,7 @@ export const json: Serializer = Object.freeze({
   id: 'json',
   write(value: unknown): Uint8Array {
     const text = JSON.stringify(value) as string | undefined
-    if (text === undefined) throw new TypeError(`JSON has no ${typeof value}`)
+    if (text === undefined) throw new TypeError(`JSON cannot represent a value of type ${typeof value}`)
     return Buffer.from(text)
   },
   read(bytes: Uint8Array): unknown {

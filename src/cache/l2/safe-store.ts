@@ -88,7 +88,11 @@ export class SafeStore {
   #succeeded(): void {
     this.lastError = null
     if (!this.#breaker.succeeded()) return
-    tell('headrace:notice', () => ({ app: this.#core.name, level: 'info', message: `The cache store ${this.driver.name} answers again.` }))
+    tell('headrace:notice', () => ({
+      app: this.#core.name,
+      level: 'info',
+      message: `The cache store ${this.driver.name} is available again.`,
+    }))
     this.#recovered()
   }
 
@@ -100,7 +104,7 @@ export class SafeStore {
     tell('headrace:notice', () => ({
       app: this.#core.name,
       level: 'warn',
-      message: `The cache store ${this.driver.name} does not answer; reads go to the database until it does: ${errorMessage(error)}`,
+      message: `The cache store ${this.driver.name} does not answer, so reads go to the database until the store is available again: ${errorMessage(error)}`,
     }))
   }
 }

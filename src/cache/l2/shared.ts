@@ -318,7 +318,7 @@ export class Shared {
   #readBack(body: Uint8Array, format: string, loaded: Loaded): Loaded {
     const packed = unpack(body, this.#serializer, format)
     if (packed === null)
-      throw new HeadraceError('cache-value-invalid', `The serializer '${this.#serializer.id}' cannot read what it has written.`)
+      throw new HeadraceError('cache-value-invalid', `The serializer '${this.#serializer.id}' cannot read its own output.`)
     return { ...loaded, value: packed.value }
   }
 

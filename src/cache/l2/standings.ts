@@ -99,7 +99,7 @@ export class Standings {
     }
     this.refused ??= new HeadraceError(
       'cache-namespace-taken',
-      `The cache namespace '${namespace}' is in use with the serializer '${serializer}', and this app has '${mine}': use another namespace, or the same serializer. Until then this app reads past the shared store.`,
+      `The cache namespace '${namespace}' is in use with the serializer '${serializer}', but this app has '${mine}'. Use another namespace or the same serializer. Until then, the reads of this app bypass the shared store.`,
     )
     const { message } = this.refused
     tell('headrace:notice', () => ({ app: this.#core.name, level: 'error', message }))

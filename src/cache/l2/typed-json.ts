@@ -117,6 +117,6 @@ function restoredBytes(type: string, base64: string): unknown {
   const { buffer } = new Uint8Array(Buffer.from(base64, 'base64'))
   if (type === 'ArrayBuffer') return buffer
   if (type === 'Buffer') return Buffer.from(buffer)
-  if (!viewTypes.test(type)) throw new TypeError(`${type} is no known type`)
+  if (!viewTypes.test(type)) throw new TypeError(`${type} is not a known type`)
   return Reflect.construct(Reflect.get(globalThis, type), [buffer])
 }

@@ -135,16 +135,16 @@ export class MemcachedConnection {
     const failure = tlsFailure(where, message, details.details)
     if (failure !== null) return failure
     if (/timeout/i.test(message))
-      return new HeadraceError('engine-timeout', `${where} did not answer ${what} within ${this.#timeoutMs} ms.`, details)
+      return new HeadraceError('engine-timeout', `${where} did not answer within ${this.#timeoutMs} ms while ${what}.`, details)
     if (/^(NOT_STORED|EXISTS|NOT_FOUND)/.test(message))
-      return new HeadraceError('engine-failed', `${where} answered ${what} with ${message}.`, {
+      return new HeadraceError('engine-failed', `${where} returned ${message} while ${what}.`, {
         details: { answer: message.split(' ')[0] },
       })
     if (/out of memory/.test(message))
-      return new HeadraceError('engine-refused', `${where} has no memory for what is written: give it more (-m).`, details)
+      return new HeadraceError('engine-refused', `${where} has no memory left for this write. Raise its memory limit (-m).`, details)
     if (/^(SERVER_ERROR|CLIENT_ERROR|ERROR)/.test(message))
-      return new HeadraceError('engine-failed', `${where} answered ${what} with an error: ${message.slice(0, 200)}.`, details)
-    return new HeadraceError('engine-unavailable', `${where} cannot be reached for ${what}: ${message.slice(0, 200)}.`, details)
+      return new HeadraceError('engine-failed', `${where} returned an error while ${what}: ${message.slice(0, 200)}.`, details)
+    return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${what}: ${message.slice(0, 200)}.`, details)
   }
 
   /** Memcached takes 250 bytes without blanks and control characters; other keys go by their digest. */

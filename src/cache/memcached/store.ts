@@ -210,7 +210,7 @@ class MemcachedCacheStore implements CacheStore {
         if (tooLarge === undefined)
           throw new HeadraceError(
             'engine-failed',
-            `${this.name} does not take a record of ${bytes.length} bytes: raise its -I, or lower itemBytesMax.`,
+            `${this.name} does not accept a record of ${bytes.length} bytes: raise its -I, or lower itemBytesMax.`,
           )
         await this.#giveUp(key)
         return tooLarge
@@ -272,7 +272,10 @@ class MemcachedCacheStore implements CacheStore {
   }
 
   #crowded(key: string): HeadraceError {
-    return new HeadraceError('engine-unavailable', `${this.name}: too many write ${JSON.stringify(key.slice(0, 80))} at once.`)
+    return new HeadraceError(
+      'engine-unavailable',
+      `${this.name}: too many concurrent writes to the key ${JSON.stringify(key.slice(0, 80))}.`,
+    )
   }
 }
 

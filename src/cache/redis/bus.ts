@@ -148,7 +148,7 @@ class RedisCacheBus implements CacheBus {
 
   async #publishOne(text: string): Promise<void> {
     this.#life.check()
-    const reply = (await this.#run('telling of invalidations', this.#scripts.publish, text)) as [string, ...(string | number)[]]
+    const reply = (await this.#run('publishing invalidations', this.#scripts.publish, text)) as [string, ...(string | number)[]]
     const [epoch, number, youngMs, heardBy, ...trusted] = reply
     const now = performance.now()
     const nodes = new Map<string, number>()
@@ -207,7 +207,7 @@ class RedisCacheBus implements CacheBus {
     for (const [publisher, applied] of this.#owed) {
       // Lost answers cost the publisher our trust's time, no more.
       this.#connection
-        .call('answering an invalidation', (client) => client.publish(this.#acks + publisher, `${applied} ${this.#client}`))
+        .call('acknowledging an invalidation', (client) => client.publish(this.#acks + publisher, `${applied} ${this.#client}`))
         .catch(() => {})
     }
     this.#owed.clear()

@@ -173,7 +173,8 @@ export class Channel {
       const status = Number(headers[':status'])
       // A proxy in front answers 5xx for a member that is away.
       if (status >= 500) end(lost(this.where))
-      else if (status !== 200) end(failed(this.where, `it answers with HTTP ${status}. Check that its url names the client port of etcd`))
+      else if (status !== 200)
+        end(failed(this.where, `it responded with HTTP ${status}. Check that its url points to the client port of etcd`))
     })
     stream.on('trailers', (headers: IncomingHttpHeaders) => {
       trailers = headers

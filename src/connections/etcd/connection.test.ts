@@ -136,7 +136,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
   it('never falls back to plain text', async () => {
     await expect(write(open(`${server.url}?sslmode=require`))).rejects.toMatchObject({
       code: 'engine-unavailable',
-      message: expect.stringMatching(/ask for no TLS/),
+      message: expect.stringMatching(/turn TLS off in the url/),
     })
   })
 })

@@ -36,7 +36,7 @@ export interface EtcdConnectionOptions {
 
 export const etcdConnectionOptions = ['url', 'prefix', 'timeoutMs']
 
-const boundTable = { timeoutMs: numberOption(5_000, 10, 60_000, 'Longest time of one request.') }
+const boundTable = { timeoutMs: numberOption(5_000, 10, 60_000, 'Timeout of one request.') }
 
 /** Requests on their way at once, and those that wait for their turn. */
 const callsMax = 128
@@ -167,13 +167,14 @@ export class EtcdConnection {
     return this.#life.call(async () => {
       const deadline = performance.now() + this.timeoutMs
       const waits = this.#turns.taken >= callsMax
-      if (this.#turns.waiting >= waitingMax) throw unsent(`${waitingMax} calls wait for etcd already: there is no room for ${what}.`)
+      if (this.#turns.waiting >= waitingMax)
+        throw unsent(`${waitingMax} calls are already queued for etcd, so the call for ${what} was refused.`)
       // The wait for a turn needs no limit of its own: that of each call in front comes earlier.
       return this.#turns.use(() => {
         // A try with almost no time would take a member for silent that is only busy.
         if (!waits || deadline - performance.now() >= Math.min(firstTryMs, this.timeoutMs) / 2)
           return this.#insist(what, heard, send, deadline)
-        throw unsent(`${callsMax} earlier calls kept etcd busy for ${this.timeoutMs} ms (timeoutMs): there was no turn for ${what}.`)
+        throw unsent(`${callsMax} earlier calls kept etcd busy for ${this.timeoutMs} ms (timeoutMs), so the call for ${what} was not sent.`)
       })
     })
   }

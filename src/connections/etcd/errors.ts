@@ -57,11 +57,11 @@ const refused = (message: string): HeadraceError => new HeadraceError('engine-re
 /** `where` is 'etcd at host:port'. */
 export function unreachable(where: string, said: string, isSecure: boolean): Failure {
   const wasReached = !/ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UNREACH|ETIMEDOUT/.test(said)
-  const ofTls = isSecure ? 'If it speaks plain text there, ask for no TLS.' : 'If it expects TLS, add sslmode=require.'
+  const ofTls = isSecure ? 'If it does not use TLS on that port, turn TLS off in the url.' : 'If it expects TLS, add sslmode=require.'
   const remedy = `Start it, or correct its url.${wasReached ? ` ${ofTls}` : ''}`
   return new Failure(
     'unreachable',
-    (what) => tlsFailure(where, said) ?? unavailable(`${where} cannot be reached for ${what}: ${clean(said)}. ${remedy}`),
+    (what) => tlsFailure(where, said) ?? unavailable(`${where} cannot be reached while ${what}: ${clean(said)}. ${remedy}`),
   )
 }
 
@@ -74,7 +74,7 @@ export const silent = (where: string, timeoutMs: number): Failure =>
     (what) =>
       new HeadraceError(
         'engine-timeout',
-        `${where} did not answer within ${timeoutMs} ms (timeoutMs) while ${what}. Check that a majority of its members runs.`,
+        `${where} did not answer within ${timeoutMs} ms (timeoutMs) while ${what}. Check that a majority of its members are running.`,
       ),
   )
 
@@ -86,18 +86,18 @@ export function answered(where: string, status: number, said: string, hasAccount
   const text = clean(said)
   if (/no leader/.test(said))
     return new Failure('no-leader', (what) =>
-      unavailable(`${where} has no leader for ${what}. A majority of its members must run, and reach each other.`),
+      unavailable(`${where} has no leader while ${what}. A majority of its members must be running and able to reach each other.`),
     )
   if (/invalid auth token|revision (of auth store|in header) is old|user name is empty/.test(said))
     return hasAccount
       ? new Failure('token-expired', (what) => unavailable(`${where} did not accept its own token while ${what}: ${text}.`))
-      : new Failure('denied', (what) => refused(`${where} asks for a user while ${what}. Write etcd://user:password@host:port.`))
+      : new Failure('denied', (what) => refused(`${where} requires a user while ${what}. Write etcd://user:password@host:port.`))
   if (/authentication is not enabled/.test(said)) return new Failure('auth-disabled', () => refused(`${where} has no users.`))
   if (/authentication failed/.test(said))
     return new Failure('denied', (what) => refused(`${where} refused the user or password while ${what}. Correct them in its url.`))
   if (/permission denied/.test(said))
     return new Failure('denied', (what) =>
-      refused(`${where} denied the permission for ${what}. The user needs readwrite on the prefix: see docs/etcd.md.`),
+      refused(`${where} denied permission for ${what}. The user needs readwrite on the prefix: see docs/etcd.md.`),
     )
   if (/database space exceeded/.test(said))
     return new Failure('full', (what) =>

@@ -69,7 +69,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
     await addUser((...args) => etcdctl(server, ...args))
     for (const [locks, said] of [
       [locksAt(as(server, 'wr0ng')), /refused the user or password/],
-      [locksAt(server.url), /asks for a user|denied the permission/],
+      [locksAt(server.url), /requires a user|denied permission/],
       [locksAt(as(server), 'other/'), /needs readwrite on the prefix/],
     ] as const) {
       const error: unknown = await locks.acquire('key').catch((thrown: unknown) => thrown)

@@ -30,7 +30,7 @@ const invalid = (why: string): HeadraceError =>
 export function parseUrl(given: unknown): Cluster {
   if (typeof given !== 'string' || !/^\s*etcd:\/\//i.test(given)) throw invalid('must start with etcd://, also for TLS (?sslmode=require)')
   // What stands before a # in a password would be taken for the address, and shown.
-  if (given.includes('#')) throw invalid('has a #, which is %23 in a password')
+  if (given.includes('#')) throw invalid('has a # (in a password, encode # as %23)')
   const { url, tls } = readUrl('etcd', given, { parameters: [] })
   const [, login, addresses = ''] = /^etcd:\/\/(?:(.*)@)?(.*?)\/?$/is.exec(url) ?? []
   const members = addresses.split(',').map((written): Member => {

@@ -16,7 +16,7 @@ const none: Buffer = Buffer.alloc(0)
 export type Field = readonly [number, bigint | number | boolean | string | Buffer | undefined]
 
 const unreadable = (what: string): HeadraceError =>
-  new HeadraceError('engine-failed', `An answer of etcd cannot be read: ${what}. Check that its url names the client port of etcd.`)
+  new HeadraceError('engine-failed', `A response from etcd cannot be read: ${what}. Check that its url points to the client port of etcd.`)
 
 export function encode(fields: readonly Field[]): Buffer {
   let room = 0
@@ -137,7 +137,7 @@ export class Frames {
 }
 
 function lengthOf(head: Buffer): number {
-  if (head[0] !== 0) throw unreadable('a frame is compressed, or is none of gRPC')
+  if (head[0] !== 0) throw unreadable('a frame is compressed, or is not a gRPC frame')
   const length = head.readUInt32BE(1)
   if (length > messageBytesMax) throw unreadable(`a message has more than ${messageBytesMax} bytes`)
   return length

@@ -38,7 +38,7 @@ export function refusalOf(client: Client, code: number, { what, rights }: Attemp
   if (fenced.includes(id))
     return new HeadraceError(
       'engine-unavailable',
-      `Kafka could not ${what}: a newer writer has fenced this one, or it took too long (${id}).`,
+      `Kafka could not ${what}: a newer writer has fenced this writer, or the transaction took too long (${id}).`,
       {
         details,
       },
@@ -62,11 +62,14 @@ export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaU
   const where = `Kafka at ${address}`
   if (has(/suitable SASL mechanism/) && causes.some((each) => fieldOf(each, 'response') !== undefined)) {
     const offered = causes.flatMap((each) => fieldOf(fieldOf(each, 'response'), 'mechanisms') ?? []).join(', ')
-    const remedy = offered === '' ? 'It asks for no user at this port.' : `Name one that it offers by ?mechanism= in the url: ${offered}.`
-    return new HeadraceError('engine-refused', `${where} does not take the mechanism ${sasl?.mechanism}. ${remedy}`)
+    const remedy =
+      offered === ''
+        ? 'It does not require a user on this port.'
+        : `Set ?mechanism= in the url to a mechanism that Kafka offers: ${offered}.`
+    return new HeadraceError('engine-refused', `${where} does not accept the mechanism ${sasl?.mechanism}. ${remedy}`)
   }
   if (has(/SASL authentication failed/))
-    return new HeadraceError('engine-refused', `${where} refuses the user or the password, by ${sasl?.mechanism}. Correct the url.`)
+    return new HeadraceError('engine-refused', `${where} refuses the user or the password (mechanism ${sasl?.mechanism}). Correct the url.`)
   const last = said.at(-1) ?? ''
   const ofTls = tls === undefined ? null : tlsFailure(where, last)
   if (ofTls !== null) return ofTls
@@ -74,10 +77,10 @@ export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaU
   const lacks = [...(tls === undefined ? ['TLS (sslmode=verify-full)'] : []), ...(sasl === undefined ? ['a user and a password'] : [])]
   const hangsUp =
     lacks.length > 0 && has(/^Connection (closed|error)|requires TLS/)
-      ? ` If that is so each time, it may ask for ${lacks.join(', or ')}.`
+      ? ` If this happens every time, Kafka may require ${lacks.join(', or ')}.`
       : ''
-  const hint = has(/TLS handshake failed/) ? ' It may take no encrypted connections at this port.' : hangsUp
-  return new HeadraceError('engine-unavailable', `${where} is not reached: ${last.replace(/\.$/, '')}.${hint}`)
+  const hint = has(/TLS handshake failed/) ? ' Kafka may not accept encrypted connections on this port.' : hangsUp
+  return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${last.replace(/\.$/, '')}.${hint}`)
 }
 
 /** An error, and its causes to the deepest. A name with several addresses fails with a list. */

@@ -25,8 +25,8 @@ it('takes a password with slashes and at signs as it is, and escapes too', () =>
 })
 
 it.each([
-  [undefined, /must be like kafka:/],
-  ['one:9092', /must be like kafka:/],
+  [undefined, /must have the form kafka:/],
+  ['one:9092', /must have the form kafka:/],
   ['kafka://', /host:port/],
   ['kafka://one:99999', /host:port/],
   ['kafka://one;two', /host:port/],
@@ -39,7 +39,7 @@ it.each([
   ['kafka://one?topic=orders', /Did you mean 'topics'/],
   ['kafka://one?topics=a,a', /has 'a' twice/],
   ['kafka://one?topics=a b', /letters, digits/],
-  ['kafka://one?topics=orders:', /no name of a command/],
+  ['kafka://one?topics=orders:', /no valid command name/],
 ])('refuses %s with the cause', (url, said) => {
   expect(() => kafkaLog({ url })).toThrow(said)
 })

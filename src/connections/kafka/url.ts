@@ -22,7 +22,7 @@ const invalid = (why: string): HeadraceError => new HeadraceError('option-invali
 
 /** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
 export function kafkaUrl(given: unknown, others: readonly string[]): KafkaUrl {
-  if (typeof given !== 'string' || !/^\s*kafka:\/\//i.test(given)) throw invalid('must be like kafka://host:9092,other:9092')
+  if (typeof given !== 'string' || !/^\s*kafka:\/\//i.test(given)) throw invalid('must have the form kafka://host:9092,other:9092')
   const { url, parameters, tls } = readUrl('Kafka', given, { parameters: ['mechanism', ...others] })
   // The rest of a password with ? or # would be taken for parameters, and its start for a host.
   if (/[?#].*@/s.test(given.replace(/sslpassword=[^&]*/i, ''))) throw invalid('has ? or # before its @: in a password, write %3F and %23')
@@ -31,21 +31,21 @@ export function kafkaUrl(given: unknown, others: readonly string[]): KafkaUrl {
 }
 
 function brokerOf(text: string): Broker {
-  if (/^[^/]+\/[^/]/.test(text)) throw invalid('has a path: name topics by ?topics=one,other')
+  if (/^[^/]+\/[^/]/.test(text)) throw invalid('has a path: specify topics with ?topics=one,other')
   const broker = addressIn(text.trim(), defaultPort)
-  if (broker === null) throw invalid('must name its brokers as host:port, with commas between them')
+  if (broker === null) throw invalid('must list its brokers as host:port, separated by commas')
   return broker
 }
 
 function saslOf(login: string | undefined, named: string | undefined): KafkaUrl['sasl'] {
   const mechanism = mechanisms.find((each) => each === (named ?? 'plain').toUpperCase().replaceAll('_', '-'))
-  if (mechanism === undefined) throw invalid(`has a mechanism that is not known: write one of ${mechanisms.join(', ').toLowerCase()}`)
+  if (mechanism === undefined) throw invalid(`has an unknown mechanism: write one of ${mechanisms.join(', ').toLowerCase()}`)
   if (login === undefined && named === undefined) return undefined
   const [, username, password] = /^([^:]+):(.+)$/s.exec(login ?? '') ?? []
   if (username === undefined || password === undefined) throw invalid('needs both a user and a password: kafka://user:password@host')
   try {
     return { mechanism, username: decodeURIComponent(username), password: decodeURIComponent(password) }
   } catch {
-    throw invalid('has a % in its user or password that begins no escape: write %25')
+    throw invalid('has a % in its user or password that does not start an escape sequence: write %25')
   }
 }

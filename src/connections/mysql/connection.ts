@@ -227,11 +227,11 @@ function stopped(
     case 'engine-timeout':
       return new HeadraceError(
         code,
-        `MySQL '${context.name}' at ${context.address} did not end a statement within ${options.timeoutMs} ms${statement}`,
+        `MySQL '${context.name}' at ${context.address} did not finish a statement within ${options.timeoutMs} ms${statement}`,
       )
     case 'wait-aborted':
-      return new HeadraceError(code, `The caller ended a statement of MySQL '${context.name}'${statement}`)
+      return new HeadraceError(code, `The caller aborted a statement on MySQL '${context.name}'${statement}`)
     case 'transaction-closed':
-      return new HeadraceError(code, `The transaction of MySQL '${context.name}' ended while a statement was under way${statement}`)
+      return new HeadraceError(code, `The transaction of MySQL '${context.name}' ended while a statement was running${statement}`)
   }
 }

@@ -68,15 +68,15 @@ const refusals: ReadonlyMap<number, string> = new Map([
   [1044, 'Grant the account SELECT, INSERT, UPDATE and DELETE on the database, or correct the name of the database in the url.'],
   [
     1045,
-    'Correct the user or the password in the url. An account that requires TLS needs sslmode=require there, and maybe sslcert and sslkey.',
+    'Correct the user or the password in the url. An account that requires TLS needs sslmode=require in the url, and possibly sslcert and sslkey.',
   ],
-  [1049, 'Correct the name of the database in the url, or create it.'],
-  [1142, 'Grant the account the right that the message names.'],
-  [1143, 'Grant the account the right that the message names.'],
-  [1227, 'Grant the account the right that the message names.'],
-  [1290, 'Connect to the primary, or end its read-only mode.'],
-  [1836, 'Connect to the primary, or end its read-only mode.'],
-  [3159, 'Encrypt the connection, by sslmode=require in the url.'],
+  [1049, 'Correct the name of the database in the url, or create the database.'],
+  [1142, 'Grant the account the privilege that the message names.'],
+  [1143, 'Grant the account the privilege that the message names.'],
+  [1227, 'Grant the account the privilege that the message names.'],
+  [1290, 'Connect to the primary, or turn off read-only mode on the server.'],
+  [1836, 'Connect to the primary, or turn off read-only mode on the server.'],
+  [3159, 'Encrypt the connection: add sslmode=require to the url.'],
 ])
 
 /** The number that the server has given an error, which is the client's or ours; null when there is none. */
@@ -161,13 +161,13 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
       details,
     })
   if (passing.has(number))
-    return new HeadraceError('engine-unavailable', `MySQL '${name}' at ${address} takes no calls now: ${said}`, { details })
+    return new HeadraceError('engine-unavailable', `MySQL '${name}' at ${address} is not accepting calls now: ${said}`, { details })
   const blocked = number === errno.lockWaitTimeout && context.own === true ? 'sql-busy' : undefined
   const code = blocked ?? codes.get(number) ?? (number > 0 && number < 2000 ? 'sql-failed' : number >= 3000 ? 'sql-failed' : null)
   if (code === 'engine-refused')
     return new HeadraceError(
       code,
-      `MySQL '${name}' at ${address} refuses: ${said} ${refusals.get(number) ?? 'Correct the account or the setting that the message names.'}`,
+      `MySQL '${name}' at ${address} refused the call: ${said} ${refusals.get(number) ?? 'Correct the account or the setting that the message names.'}`,
       { details },
     )
   if (code !== null) return new HeadraceError(code, `MySQL '${name}': ${said}${inStatement(context.statement)}`, { details })
@@ -218,14 +218,14 @@ function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: Mysql
 /** The server is there, and the client will not log in as it asks: what it asks, and the remedy. */
 function loginFailure(error: unknown): string | null {
   const said = errorMessage(error)
-  if (said.includes('allowPublicKeyRetrieval')) return `asks for the password itself, as it does after each restart. ${plainLoginRemedy}`
+  if (said.includes('allowPublicKeyRetrieval')) return `requires the full password, as it does after each restart. ${plainLoginRemedy}`
   if (!/Server request(s|ed) authentication using/.test(said)) return null
-  return `asks for a way to log in that the client refuses: ${firstLine(said)} Give the account another authentication plugin, or add sslmode=require and what the message names to the url.`
+  return `requires an authentication method that the client refuses: ${firstLine(said)} Give the account another authentication plugin, or add sslmode=require and the option from that message to the url.`
 }
 
 /** For a login with a password and without TLS, which the client refuses once the server has forgotten it. */
 export const plainLoginRemedy =
-  'Encrypt the connection, by sslmode=verify-ca&sslrootcert=FILE in the url, with ca.pem of the server. On a network that you trust, allowPublicKeyRetrieval=true will do: whoever is in between could then read the password.'
+  'Encrypt the connection: add sslmode=verify-ca&sslrootcert=FILE to the url, where FILE is the ca.pem of the server. On a network that you trust, you can use allowPublicKeyRetrieval=true instead, but a man in the middle could then read the password.'
 
 function inStatement(statement: string | undefined): string {
   if (statement === undefined) return ''

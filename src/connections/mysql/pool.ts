@@ -68,11 +68,11 @@ export function limitOf(pool: Pool): number {
 
 export function checkPool(name: string, pool: Pool): void {
   if (typeof (pool as { getConnection?: unknown } | null)?.getConnection !== 'function' || configOf(pool).connectionConfig === undefined)
-    throw new HeadraceError('option-invalid', `The pool of MySQL '${name}' must be one of mysql2/promise: createPool(…).`)
+    throw new HeadraceError('option-invalid', `The pool of MySQL '${name}' must come from createPool(…) of mysql2/promise.`)
   if (limitOf(pool) < 2)
     throw new HeadraceError(
       'option-invalid',
-      `The pool of MySQL '${name}' has a connectionLimit of 1: recovery needs a connection besides that of a branch.`,
+      `The pool of MySQL '${name}' has a connectionLimit of 1. Recovery needs a connection in addition to the connection of a branch.`,
     )
   if (configOf(pool).resetOnRelease === true)
     throw new HeadraceError(

@@ -135,7 +135,7 @@ export class Connections implements ConnectionHost {
 
   acquire(use: Use): Promise<Connection> {
     const refuse = (): never => {
-      throw new HeadraceError('wait-aborted', `The caller ended the wait for a connection to MySQL '${this.context.name}'.`)
+      throw new HeadraceError('wait-aborted', `The caller aborted the wait for a connection to MySQL '${this.context.name}'.`)
     }
     return unless(this.#acquire(use), use.signal, refuse, (unwanted) => unwanted.release())
   }
@@ -221,7 +221,10 @@ export class Connections implements ConnectionHost {
     const giveBack = (unwanted: PoolConnection): void => unwanted.release()
     const refuse = (): never => {
       const { name, address } = this.context
-      throw new HeadraceError('engine-timeout', `MySQL '${name}' at ${address} gave no connection within ${Math.round(timeoutMs)} ms.`)
+      throw new HeadraceError(
+        'engine-timeout',
+        `MySQL '${name}' at ${address} did not provide a connection within ${Math.round(timeoutMs)} ms.`,
+      )
     }
     return within(life.during(pool.getConnection(), giveBack), timeoutMs, refuse, giveBack)
   }

@@ -98,7 +98,7 @@ export const selectVersion = (tables: Tables): string => `select coalesce(${reco
 export async function lockMysqlSteps(ask: Ask, where: string, waitS: number): Promise<void> {
   await ask(`set autocommit = 1, wait_timeout = ${idleSMax}`)
   const [got] = await ask(`select get_lock(${lock}, ${waitS}) as locked`)
-  if (Number(got?.['locked']) !== 1) throw new HeadraceError('sql-busy', `Another migration of ${where} is under way.`)
+  if (Number(got?.['locked']) !== 1) throw new HeadraceError('sql-busy', `Another migration of ${where} is in progress.`)
 }
 
 /**

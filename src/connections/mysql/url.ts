@@ -34,12 +34,12 @@ const keyRetrieval = 'allowPublicKeyRetrieval'
 export function mysqlTarget(of: string, given: string): MysqlTarget {
   const refuse = (why: string): HeadraceError =>
     new HeadraceError('option-invalid', `The url of ${of} ${why}: write mysql://user:password@host:port/database.`)
-  if (typeof given !== 'string') throw refuse('is not a text')
+  if (typeof given !== 'string') throw refuse('is not a string')
   if (!URL.canParse(given)) throw refuse('is not a URL')
   const { protocol, hostname, port: givenPort, pathname } = new URL(given)
   if (protocol !== 'mysql:' && protocol !== 'mariadb:') throw refuse(`must start with mysql:// or mariadb://, not ${protocol}//`)
-  if (hostname === '') throw refuse('names no host')
-  if (pathname.length < 2) throw refuse('names no database')
+  if (hostname === '') throw refuse('has no host')
+  if (pathname.length < 2) throw refuse('has no database')
   const { url, parameters, tls } = readUrl(of, given, dialect)
   const uri = url.replace(/^mariadb:/, 'mysql:')
   const [host, port] = [hostname.replace(/^\[|\]$/g, ''), Number(givenPort || 3306)]

@@ -117,7 +117,7 @@ export class PostgresConnection {
   /** Why it takes no queries any more; null while it does. Made when it is asked for: each transaction gives its connection back. */
   get lost(): HeadraceError | null {
     if (this.#lost === null && this.#done)
-      this.#lost = new HeadraceError('engine-unavailable', `The connection to PostgreSQL '${this.#name}' was given back, or closed.`)
+      this.#lost = new HeadraceError('engine-unavailable', `The connection to PostgreSQL '${this.#name}' was released or closed.`)
     return this.#lost
   }
 
@@ -248,7 +248,7 @@ export class PostgresConnection {
         if (doing === 'commit')
           throw new HeadraceError(
             'transaction-unknown',
-            `PostgreSQL '${this.#name}' did not answer COMMIT in time. Whether it is committed, its marker tells.`,
+            `PostgreSQL '${this.#name}' did not answer COMMIT in time. The marker of the transaction shows whether it committed.`,
             { details: { database: this.#name }, cause: error },
           )
         throw late
@@ -348,15 +348,19 @@ export function bytesReadBy(client: object): number | undefined {
 }
 
 const cancelled = (name: string): HeadraceError =>
-  new HeadraceError('engine-timeout', `PostgreSQL '${name}' was told to end a statement, and gets none after it.`, {
-    details: { database: name },
-  })
+  new HeadraceError(
+    'engine-timeout',
+    `PostgreSQL '${name}' was asked to cancel a statement, so no further statement is sent on this connection.`,
+    {
+      details: { database: name },
+    },
+  )
 
 const late = (name: string, deadlineMs?: number): HeadraceError =>
   new HeadraceError(
     'engine-timeout',
     deadlineMs === undefined
-      ? `PostgreSQL '${name}' did not end a statement that was cancelled; the connection is closed.`
+      ? `PostgreSQL '${name}' did not stop a statement that was cancelled; the connection is closed.`
       : `PostgreSQL '${name}' did not answer within ${deadlineMs} ms; the connection is closed.`,
     { details: { database: name } },
   )

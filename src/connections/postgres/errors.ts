@@ -28,7 +28,7 @@ interface PostgresError extends Error {
 }
 
 const what: Readonly<Record<Doing, string>> = {
-  connect: 'connecting',
+  connect: 'a new connection',
   statement: 'a statement',
   prepare: 'PREPARE TRANSACTION',
   commit: 'COMMIT',
@@ -72,7 +72,7 @@ export class OutdatedParameters extends Error {
   readonly code = '0A000'
 
   constructor() {
-    super('a parameter has another type than before')
+    super('the type of a parameter has changed')
   }
 }
 
@@ -150,26 +150,26 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
   if (connectionLost(error) && !tellsWhy(code, doing)) {
     // No second try mends it, though no server has said it: the client gives up while it connects.
     if (said.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
-      return make('engine-refused', 'asks for a password, and there is none in its url.')
+      return make('engine-refused', 'requires a password, but its url has none.')
     if (doing === 'commit')
-      return make('transaction-unknown', `was lost during COMMIT: ${said}. Whether it is committed, its marker tells.`)
+      return make('transaction-unknown', `was lost during COMMIT: ${said}. The marker of the transaction shows whether it committed.`)
     const failure = tlsFailure(`PostgreSQL '${name}'`, said, { database: name })
     if (failure !== null) return failure
     if (said === noneFreeText)
       return make(
         'engine-timeout',
-        'has no free connection in its pool in time: raise poolMax, or connectTimeoutMs (of a queue or locks: connectionsMax, or timeoutMs).',
+        'had no free connection in its pool before the timeout. Raise poolMax or connectTimeoutMs (for a queue or locks: connectionsMax or timeoutMs).',
       )
     // By `query_timeout` of the url, or of a pool of the user.
     if (said === 'Query read timeout') return make('engine-timeout', `did not answer ${what[doing]} in time.`)
     return make('engine-unavailable', `cannot be reached for ${what[doing]}: ${said}.`)
   }
-  if (isPlanTrouble(error)) return make('sql-conflict', `has changed under a statement that it had planned: ${said}${at}.`)
-  if (isTypeChange(error, statement)) return make('sql-conflict', `has a column of another type than before: ${said}${at}.`)
+  if (isPlanTrouble(error)) return make('sql-conflict', `can no longer use a prepared statement: ${said}${at}.`)
+  if (isTypeChange(error, statement)) return make('sql-conflict', `has a column whose type has changed: ${said}${at}.`)
   switch (code) {
     case '40001':
     case '40P01':
-      return make('sql-conflict', `ended the transaction for another: ${said}${at}.`)
+      return make('sql-conflict', `aborted the transaction because of a conflict with another transaction: ${said}${at}.`)
     case '55P03':
       return make(doing === 'statement' ? 'row-locked' : 'sql-busy', `kept ${what[doing]} waiting for a lock: ${said}${at}.`)
     case '57014':
@@ -178,8 +178,8 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
       return make(
         'engine-refused',
         said.endsWith('no encryption')
-          ? `refuses the connection: ${said}. Encrypt it, by sslmode=verify-full in its url, or allow it in pg_hba.conf.`
-          : `refuses the connection: ${said}. Correct the user in its url, or allow it in pg_hba.conf.`,
+          ? `refuses the connection: ${said}. Encrypt the connection with sslmode=verify-full in the url, or allow the connection in pg_hba.conf.`
+          : `refuses the connection: ${said}. Correct the user in the url, or allow the connection in pg_hba.conf.`,
       )
     case '28P01':
       return make('engine-refused', 'refuses the user or the password. Correct them in its url, or in pg_hba.conf.')
@@ -196,7 +196,7 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
         )
       return make(
         'engine-refused',
-        `does not allow ${what[doing]}: ${said}. Grant the right to the user of its url (docs/postgres.md)${at}.`,
+        `does not allow ${what[doing]}: ${said}. Grant the privilege to the user in the url (docs/postgres.md)${at}.`,
       )
     case '53100':
       return make('disk-full', `has no disk space left: ${said}.`)
@@ -205,14 +205,18 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
     case '53200':
       // PREPARE also runs deferred triggers, which may use up the locks.
       return doing === 'prepare' && /^(?:MarkAsPreparing)?$/.test(textFieldOf(error, 'routine'))
-        ? make('prepare-full', 'holds as many prepared transactions as it may. Wait, or raise max_prepared_transactions and restart it.')
+        ? make(
+            'prepare-full',
+            'has reached its limit of prepared transactions. Wait, or raise max_prepared_transactions and restart PostgreSQL.',
+          )
         : make('engine-unavailable', `is out of memory: ${said}.`)
     case '55000':
       if (doing === 'connect') return make('engine-refused', `refuses the connection: ${said}. Set ALLOW_CONNECTIONS of the database.`)
-      if (doing === 'prepare') return make('prepare-unavailable', 'has max_prepared_transactions = 0. Set it to 64, and restart it.')
+      if (doing === 'prepare')
+        return make('prepare-unavailable', 'has max_prepared_transactions = 0. Set it to 64, and restart PostgreSQL.')
       break
     case '42710':
-      if (doing === 'prepare') return make('gid-taken', `holds a prepared transaction of this name: ${said}.`)
+      if (doing === 'prepare') return make('gid-taken', `already has a prepared transaction of this name: ${said}.`)
       break
     case '42P01':
       if (ownTable(said)) return make('tables-missing', `lacks a table of Headrace: ${said}. Run headrace migrate.`)
@@ -220,15 +224,15 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
     case stepsRefused:
       return make('tables-outdated', `refuses the migration. ${errorMessage(error)}`)
     case '42703':
-      if (ownTable(said)) return make('tables-outdated', `has tables of Headrace of another version: ${said}. Run headrace migrate.`)
+      if (ownTable(said)) return make('tables-outdated', `has another version of the Headrace tables: ${said}. Run headrace migrate.`)
       break
     case '23505':
       if (/^headrace_(branch|decision)_/.test(constraint))
         return make(
           'gid-taken',
           constraint.startsWith('headrace_branch')
-            ? 'has a marker under this gid: the branch was refused for good, or the gid is not new.'
-            : 'has a decision under this gid: somebody decided first.',
+            ? 'has a marker under this gid: the branch was permanently refused, or the gid was used before.'
+            : 'already has a decision under this gid: another decision was recorded first.',
         )
       break
   }

@@ -61,19 +61,19 @@ export async function moveTables(run: Run, movable: Movable, { to, named, databa
     const [{ others } = {}] = await run(`select ${allSchemas(movable)} as others`)
     if (typeof others === 'string')
       throw refusal(
-        `has ${name} in ${others}, where the search path of this account does not lead. Give the url the search path of the app (?options=-c%20search_path%3D…), or the app their schema as headraceSchema. If they are those of another app, leave --schema out.`,
+        `has ${name} in ${others}, which the search path of this account does not lead to. Add the app's search path to the url (?options=-c%20search_path%3D…), or set the app's headraceSchema to the schema of the tables. If the tables belong to another app, leave --schema out.`,
       )
   }
   if (sets.every((schema) => schema === to)) return []
   if (isTaken && !sets.includes(to))
-    throw refusal(`has ${name} in ${sets.join(' and ')}, and those of another app in ${to}. Name another schema.`)
+    throw refusal(`has ${name} in ${sets.join(' and ')}, and the tables of another app in ${to}. Specify another schema.`)
 
   const found: Found[] = []
   for (const schema of sets) found.push(await locked(run, movable, schema, { to, database }, sets.length === 1))
   const used = found.filter(({ isUsed }) => isUsed)
   if (used.length > 1)
     throw refusal(
-      `has ${name} in ${used.map(({ schema }) => schema).join(' and ')}, and each were used. Drop those that you do not need, and run this again. ${used.map((each) => `For ${each.schema}: ${dropSql(each)}`).join(' ')}`,
+      `has ${name} in ${used.map(({ schema }) => schema).join(' and ')}, and each set has been used. Drop the sets that you do not need, and run this again. ${used.map((each) => `For ${each.schema}: ${dropSql(each)}`).join(' ')}`,
     )
   const kept = used[0] ?? found.find(({ schema }) => schema === to) ?? (found[0] as Found)
   const done: string[] = []
@@ -116,7 +116,7 @@ from pg_class where ${own} and not pg_has_role(relowner, 'usage')`,
   if (schema !== to && typeof grants === 'string')
     throw new HeadraceError(
       'engine-refused',
-      `${database} lets only their owner move ${movable.name} in ${schema}. Use that account or a superuser, or let one run: ${grants} Nothing was changed.`,
+      `${database} allows only the table owner to move ${movable.name} in ${schema}. Use that account or a superuser, or have one of them run: ${grants} Nothing was changed.`,
     )
   refuseRowSecurity(database, hidden)
   const look = async (): Promise<boolean> => {

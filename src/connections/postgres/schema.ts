@@ -32,7 +32,7 @@ export function checkSchemaName(what: string, name: unknown): asserts name is st
   if (typeof name === 'string' && /^(?!pg_)[A-Za-z_]\w{0,62}$/.test(name)) return
   throw new HeadraceError(
     'option-invalid',
-    `${what} must name a schema: up to 63 letters, digits and underscores, with neither a digit nor pg_ at the start.`,
+    `${what} must be a schema name: up to 63 letters, digits and underscores, not starting with a digit or pg_.`,
   )
 }
 
@@ -150,7 +150,7 @@ export function rowSecurityWords(tables: string): { readonly problem: string; re
   const statements = tables.split(', ').map((table) => `ALTER TABLE ${table} DISABLE ROW LEVEL SECURITY;`)
   return {
     problem: `has row-level security on ${tables}, which can hide rows from its user: Headrace would take them for missing.`,
-    remedy: `Give that user a policy on each (CREATE POLICY headrace ON … TO … USING (true)) and no restrictive one, or turn it off as their owner: ${statements.join(' ')}`,
+    remedy: `Give that user a policy on each table (CREATE POLICY headrace ON … TO … USING (true)) and no restrictive policy, or turn row-level security off as the table owner: ${statements.join(' ')}`,
   }
 }
 

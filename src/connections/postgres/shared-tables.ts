@@ -87,15 +87,15 @@ export function placeOf(tables: SharedTables, options: SchemaOptions, row: Reado
   if (named !== undefined && first !== undefined && wanted.isMade && !found.includes(named))
     throw new HeadraceError(
       'tables-outdated',
-      `PostgreSQL has ${tables.name} in ${named}, but programs without headraceSchema use those in ${first}. Drop the ones that you do not need; headrace migrate --schema ${named} then moves those in ${first}. For a separate set, give schema in place of headraceSchema.`,
+      `PostgreSQL has ${tables.name} in ${named}, but programs without headraceSchema use the tables in ${first}. Drop the set that you do not need. If you keep the set in ${first}, move it with headrace migrate --schema ${named}. For a separate set, use the option schema instead of headraceSchema.`,
     )
   if (named !== undefined && first !== undefined && !wanted.isMade)
     throw new HeadraceError(
       'tables-outdated',
-      `PostgreSQL has ${tables.name} in the schema ${first}, not in ${named}. Leave headraceSchema out, or move them: headrace migrate --schema ${named}.`,
+      `PostgreSQL has ${tables.name} in the schema ${first}, not in ${named}. Leave headraceSchema out, or move the tables: headrace migrate --schema ${named}.`,
     )
   const place = named === undefined && first !== undefined ? { schema: first, isMade: true } : wanted
-  checkSchemaName(`The place of ${tables.name}`, place.schema)
+  checkSchemaName(`The location of ${tables.name}`, place.schema)
   return place
 }
 

@@ -250,7 +250,7 @@ export class RedisConnection {
     const reason = this.#reason(message)
     const failure = tlsFailure(where, reason)
     if (failure !== null) return failure
-    return new HeadraceError('engine-unavailable', `${where} cannot be reached for ${what}: ${reason}`)
+    return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${what}: ${reason}`)
   }
 
   /** Closes the subscribers, and the client when it was made here. Calls in flight are answered 'engine-unavailable'. */
@@ -280,7 +280,7 @@ export class RedisConnection {
   #timedOut(what: string): HeadraceError {
     return new HeadraceError(
       'engine-timeout',
-      `Redis at ${this.address} did not answer ${what} within ${this.timeoutMs} ms${this.#lastError === null ? '' : ` (last: ${clean(errorMessage(this.#lastError))})`}.`,
+      `Redis at ${this.address} did not answer within ${this.timeoutMs} ms while ${what}${this.#lastError === null ? '' : ` (last: ${clean(errorMessage(this.#lastError))})`}.`,
     )
   }
 

@@ -11,28 +11,28 @@ export function redisRefusal(where: string, what: string, error: unknown): Headr
   if (/^(NOPERM|ERR unknown command|ERR This instance has)|The user executing the script|ACL failure in script/.test(message)) {
     return new HeadraceError(
       'engine-refused',
-      `${where} does not allow what ${what} needs: ${clean(message)} The user needs +eval +evalsha, each command in the scripts, its keys and its channels: docs/redis.md lists the rights.`,
+      `${where} denied permission for ${what}: ${clean(message)} The user needs +eval +evalsha, each command in the scripts, and access to the keys and channels. docs/redis.md lists the permissions.`,
     )
   }
   if (isReadOnly(message))
     return new HeadraceError(
       'engine-unavailable',
-      `${where} is a read-only replica: ${what} needs the primary. Unless a failover is under way, correct its url.`,
+      `${where} is a read-only replica: ${what} needs the primary. Unless a failover is in progress, correct its url.`,
     )
   if (/^(MOVED|ASK) /.test(message))
     return new HeadraceError(
       'engine-refused',
-      `${where} is one node of a cluster, and ${what} needs another. Pass client: new Cluster([{ host, port }]) of ioredis instead.`,
+      `${where} is one node of a cluster, and ${what} needs another node. Pass client: new Cluster([{ host, port }]) of ioredis instead.`,
     )
   if (message.startsWith('MISCONF'))
     return new HeadraceError(
       'engine-refused',
-      `${where} refuses writes because it cannot save to its disk: free space there, or correct its settings.`,
+      `${where} refuses writes because it cannot save to its disk. Free up disk space, or correct its settings.`,
     )
   if (/(^|-)OOM /.test(message))
     return new HeadraceError(
       'engine-refused',
-      `${where} is full while ${what}: raise its maxmemory, or delete keys. If it holds locks, keep its policy at noeviction: an evicted lock gets a second holder.`,
+      `${where} is full while ${what}: raise its maxmemory, or delete keys. If it holds locks, keep its policy at noeviction: an evicted lock can be granted to a second holder.`,
     )
   if (message.startsWith('CROSSSLOT'))
     return new HeadraceError('engine-failed', `${where} is a cluster, and ${what} touched keys of several slots.`)
@@ -40,7 +40,7 @@ export function redisRefusal(where: string, what: string, error: unknown): Headr
     return new HeadraceError('engine-unavailable', `${where} is not ready for ${what}: ${clean(message)}`)
   }
   if (fieldOf(error, 'name') === 'ReplyError')
-    return new HeadraceError('engine-failed', `${where} answered ${what} with an error: ${clean(message)}`)
+    return new HeadraceError('engine-failed', `${where} returned an error while ${what}: ${clean(message)}`)
   return null
 }
 

@@ -95,9 +95,13 @@ export class Session {
     const queues = all.filter(
       (queue) => queue.getBroker()?.getId() === client.MASTER_BROKER_ID && permitted.includes(queue.getPermission()),
     )
-    if (queues.length === 0) throw new HeadraceError('engine-unavailable', `RocketMQ has no queue of the topic '${topic}' to ${use} now.`)
+    if (queues.length === 0)
+      throw new HeadraceError('engine-unavailable', `RocketMQ currently has no queue to ${use} for the topic '${topic}'.`)
     if (!queues.every((queue) => queue.getAcceptMessageTypesList().includes(MessageType.FIFO)))
-      throw new HeadraceError('engine-refused', `The topic '${topic}' of RocketMQ keeps no order. Make it with -a +message.type=FIFO.`)
+      throw new HeadraceError(
+        'engine-refused',
+        `The RocketMQ topic '${topic}' does not preserve order. Create it with -a +message.type=FIFO.`,
+      )
     // A proxy inside a broker reaches only that broker. Where all have the same proxies, the url knows better how to reach them.
     const differ = new Set(all.map((queue) => proxiesOf(queue).map(addressOf).join())).size > 1
     return [...groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
@@ -143,9 +147,9 @@ export class Session {
       const code = grpc === invalidArgument ? 'engine-refused' : 'engine-unavailable'
       return new HeadraceError(code, `${where} answers with gRPC status ${grpc}: ${words}.`, { details: { grpc } })
     }
-    const hint = 'The url must name the gRPC port of a proxy, and ask for TLS if the proxy does.'
+    const hint = 'The url must point to the gRPC port of a proxy, and must enable TLS if the proxy requires TLS.'
     const ofTls = this.#url.tls === undefined ? null : tlsFailure(where, said)
-    return ofTls ?? new HeadraceError('engine-unavailable', `${where} is not reached: ${said}. ${hint}`)
+    return ofTls ?? new HeadraceError('engine-unavailable', `${where} cannot be reached: ${said}. ${hint}`)
   }
 }
 
@@ -160,14 +164,14 @@ export function check(status: definition.Status | undefined, what: string): void
   if (code === Code.UNAUTHORIZED)
     throw new HeadraceError(
       'engine-refused',
-      `${failed}. Correct the access key and secret in the url, or the rights of that key.`,
+      `${failed}. Correct the access key and secret in the url, or the permissions of that key.`,
       options,
     )
   // It says the same of a topic whose brokers are away, so this may pass.
   if (code === Code.TOPIC_NOT_FOUND)
     throw new HeadraceError(
       'engine-unavailable',
-      `${failed}. Make it by mqadmin updateTopic, with -a +message.type=FIFO, or start its broker.`,
+      `${failed}. Create the topic with mqadmin updateTopic and -a +message.type=FIFO, or start its broker.`,
       options,
     )
   const passes = code >= Code.INTERNAL_ERROR || [Code.TOO_MANY_REQUESTS, Code.REQUEST_TIMEOUT, Code.CODE_UNSPECIFIED].includes(code)

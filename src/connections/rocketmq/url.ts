@@ -18,7 +18,7 @@ const invalid = (why: string): HeadraceError => new HeadraceError('option-invali
 
 /** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
 export function rocketmqUrl(given: unknown, others: readonly string[]): RocketmqUrl {
-  if (typeof given !== 'string' || !/^\s*rocketmq:\/\//i.test(given)) throw invalid('must be like rocketmq://host:8081,other:8081')
+  if (typeof given !== 'string' || !/^\s*rocketmq:\/\//i.test(given)) throw invalid('must have the form rocketmq://host:8081,other:8081')
   // The rest of a secret with ? or # would be taken for parameters, and its start for a host.
   if (/[?#].*@/s.test(given.replace(/sslpassword=[^&]*/i, ''))) throw invalid('has ? or # before its @: in a secret, write %3F and %23')
   const { url, parameters, tls } = readUrl('RocketMQ', given, { parameters: others })
@@ -28,7 +28,7 @@ export function rocketmqUrl(given: unknown, others: readonly string[]): Rocketmq
 
 function proxyOf(text: string): Address {
   const proxy = addressIn(text.trim(), defaultPort)
-  if (proxy === null) throw invalid('must name its proxies as host:port, with commas between them, and have no path')
+  if (proxy === null) throw invalid('must list its proxies as host:port, separated by commas, and have no path')
   return proxy
 }
 
@@ -45,6 +45,6 @@ function unescaped(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {
-    throw invalid('has a % in its access key or secret that begins no escape: write %25')
+    throw invalid('has a % in its access key or secret that does not start an escape sequence: write %25')
   }
 }

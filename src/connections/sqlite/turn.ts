@@ -62,10 +62,10 @@ async function waitInLine(file: unknown, line: Line, { name, life }: Writer, { g
   if (gid !== null && line.holder === gid)
     throw new HeadraceError(
       'protocol-unavailable',
-      `SQLite '${name}' is the file ${String(file)}, which this transaction uses under another name: name each file once.`,
+      `SQLite '${name}' is the file ${String(file)}, which this transaction already uses under another name. Give each file only one name.`,
       { details: { database: name, gid } },
     )
-  if (line.waiting.size >= waitersMax) throw busy(name, `${waitersMax} writers wait for it already`)
+  if (line.waiting.size >= waitersMax) throw busy(name, `${waitersMax} writers are already waiting`)
   const turn = deferred<void>()
   const waiter: Waiter = { gid, go: turn.resolve }
   line.waiting.add(waiter)
@@ -73,7 +73,7 @@ async function waitInLine(file: unknown, line: Line, { name, life }: Writer, { g
     throw waitAborted(name, signal)
   }
   const whenLate = (): never => {
-    throw busy(name, `others of this process wrote to it for longer than ${waitMs} ms`)
+    throw busy(name, `other writers in this process kept it busy for longer than ${waitMs} ms`)
   }
   try {
     await within(unless(life.during(turn.promise), signal, whenAborted), waitMs, whenLate)
@@ -87,7 +87,7 @@ async function waitInLine(file: unknown, line: Line, { name, life }: Writer, { g
 }
 
 export function waitAborted(name: string, signal: AbortSignal | undefined): HeadraceError {
-  return new HeadraceError('wait-aborted', `The wait for SQLite '${name}' was given up by its signal.`, { cause: signal?.reason })
+  return new HeadraceError('wait-aborted', `The wait for SQLite '${name}' was aborted by its signal.`, { cause: signal?.reason })
 }
 
 function busy(name: string, why: string): HeadraceError {

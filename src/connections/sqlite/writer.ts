@@ -184,7 +184,7 @@ export class SqliteWriter {
     try {
       if (this.database.isOpen && this.database.isTransaction) this.database.exec('rollback')
     } catch (error) {
-      this.stop('could not undo a transaction', sqliteError(this.name, error))
+      this.stop('could not roll back a transaction', sqliteError(this.name, error))
     }
     this.#endTurn?.()
     this.#endTurn = null
@@ -203,7 +203,7 @@ export class SqliteWriter {
   /** The error of a statement that writes, as one of the table. Any of them may sync: a transaction that outgrows its memory spills into the log. */
   failed(error: unknown): HeadraceError {
     const known = sqliteError(this.name, error)
-    if (mayBeFailedSync(known)) this.stop('could not be brought to disk', known)
+    if (mayBeFailedSync(known)) this.stop('could not be synced to disk', known)
     return known
   }
 
@@ -211,7 +211,7 @@ export class SqliteWriter {
   stop(what: string, cause: HeadraceError): void {
     this.#stopped ??= new HeadraceError(
       'storage-failed',
-      `SQLite '${this.name}' ${what} (${cause.message}). Nothing is written here any more: look after the disk, then start the process again.`,
+      `SQLite '${this.name}' ${what} (${cause.message}). This process no longer writes to the file. Check the disk, then restart the process.`,
       { details: { database: this.name }, cause },
     )
   }

@@ -205,7 +205,7 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
   it('a url that asks for TLS, which it does not speak', async () => {
     for (const query of ['ssl-mode=REQUIRED', 'sslmode=prefer']) {
       const error = await refusal(begin(await open('root', { database: `test?${query}` })))
-      expect(error).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining('takes no encrypted connections') })
+      expect(error).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining('does not accept encrypted connections') })
     }
   })
 

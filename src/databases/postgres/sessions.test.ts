@@ -114,7 +114,7 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
     const url = server.url.replace('postgres@', 'changing@')
     await using({ url }, async (participant) => {
       expect(await codeOf(participant.marker('none'))).toBe('engine-refused')
-      expect((await participant.check())[0]?.message).toContain('asks for a password')
+      expect((await participant.check())[0]?.message).toContain('requires a password')
     })
     let password = 'first'
     const pool = new pg.Pool({

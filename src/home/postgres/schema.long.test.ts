@@ -112,7 +112,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     await visit(along('shop'))
     await expect(migrate(along('first,shop'))).rejects.toThrow("Set headraceSchema to 'headrace_shop'")
     const named = { headraceSchema: 'ops' }
-    await expect(move('ops', named)).rejects.toThrow('in headrace_shop, where the search path of this account does not lead')
+    await expect(move('ops', named)).rejects.toThrow('in headrace_shop, which the search path of this account does not lead to')
     await migrate(named)
     await expect(open({ ...along('shop'), ...named })).rejects.toThrow('has the tables of this app in headrace_shop')
   })
@@ -131,7 +131,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
 
   it('is one for all names of the database, and has a plain name', () => {
     const url = 'postgres://shop/shop'
-    expect(() => postgres('left', { url, headraceSchema: 'a"b' })).toThrow('must name a schema')
+    expect(() => postgres('left', { url, headraceSchema: 'a"b' })).toThrow('must be a schema name')
     const databases = { left: postgres('left', { url }), right: postgres('right', { url, headraceSchema: 'ops' }) }
     const one = command('one', { input: z.object({}), key: () => 'k', databases, run: () => accept(null) })
     expect(() => defineApp({ name: 'shop', commands: [one] })).toThrow('Give them the same headraceSchema')

@@ -34,9 +34,9 @@ export interface EtcdLocksOptions extends EtcdConnectionOptions {
 }
 
 const boundTable = {
-  waitersMax: numberOption(1_000, 1, 10_000, 'How many may wait for one key.'),
+  waitersMax: numberOption(1_000, 1, 10_000, 'How many callers may wait for one key.'),
   tokenMemoryMs: numberOption(600_000, 1_000, 86_400_000, 'How long the last token of a key is kept.'),
-  clientTtlMs: numberOption(5_000, 2_000, 600_000, 'How long a process may be silent.'),
+  clientTtlMs: numberOption(5_000, 2_000, 600_000, 'How long a process may be unresponsive before its waiters are skipped.'),
 }
 
 type Counts = Pick<LockState, 'lastSerial' | 'breaks'>

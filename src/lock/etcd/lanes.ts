@@ -49,7 +49,7 @@ export class Lanes {
   async run(what: string, key: string, work: Work): Promise<Change> {
     const lane: Lane = this.#lanes.get(key) ?? { calls: [], rounds: new Rounds(() => this.#round(key, lane)) }
     if (lane.calls.length >= callsMax)
-      throw new HeadraceError('lock-queue-full', `${callsMax} calls for the lock ${JSON.stringify(key)} wait for etcd already.`)
+      throw new HeadraceError('lock-queue-full', `${callsMax} calls for the lock ${JSON.stringify(key)} are already queued for etcd.`)
     this.#lanes.set(key, lane)
     const done = deferred<Change>()
     lane.calls.push({ what, work, done, opening: 'unasked' })

@@ -117,12 +117,15 @@ export class LockStore {
         }
       }
       if (performance.now() > deadline)
-        throw new HeadraceError('engine-timeout', `etcd is too slow for ${what}, or too many processes change that lock at once.`)
+        throw new HeadraceError(
+          'engine-timeout',
+          `etcd is too slow for ${what}, or too many processes are changing that lock at the same time.`,
+        )
     }
   }
 
   async status(key: string): Promise<LockStatus | null> {
-    const what = 'looking at a lock'
+    const what = 'inspecting a lock'
     const { found } = await this.#connection.call(what, transaction([], [get(this.#prefix + key)]))
     return statusOf(key, (await this.#read(what, key, found[0]?.[0], performance.now())).state, performance.now())
   }

@@ -154,7 +154,7 @@ async function mustBeOpen(connection: MysqlFenceConnection): Promise<void> {
     if (errnoOf(error) !== errno.savepointMissing) throw error
     throw new HeadraceError(
       'transaction-closed',
-      'The fenced transaction ended before its COMMIT. Either MySQL has undone it for a deadlock, whose error was caught: let that error through, and run all of it again. Or a statement in it commits, such as START TRANSACTION or ALTER TABLE: what came before that is written, and the rest is undone.',
+      'The fenced transaction ended before its COMMIT. There are two possible causes. If MySQL rolled the transaction back because of a deadlock and your code caught the error, rethrow that error and retry the whole transaction. If a statement committed the transaction, such as START TRANSACTION or ALTER TABLE, the earlier writes are committed and the rest is rolled back.',
     )
   })
 }

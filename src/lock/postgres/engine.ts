@@ -136,7 +136,7 @@ class PostgresLockEngine implements LockEngine {
       tokenMemoryMs = 86_400_000,
     } = options
     if ((url === undefined) === (pool === undefined))
-      throw new HeadraceError('option-invalid', 'Give the url of PostgreSQL or a pool of your own: one of them.')
+      throw new HeadraceError('option-invalid', 'Give the url of PostgreSQL or a pool of your own (exactly one of the two).')
     checkSchemaOptions('postgresLocks', options)
     checkWhole('timeoutMs', timeoutMs, 10, 60_000)
     checkWhole('connectionsMax', connectionsMax, 1, 1_000)
@@ -209,7 +209,7 @@ class PostgresLockEngine implements LockEngine {
   /** Throws 'engine-refused' when row-level security may be the reason why a call found nothing. If this look fails, its answer stands. */
   async #refuseHidden(): Promise<void> {
     if (performance.now() < this.#trustedUntil) return
-    const [rights] = await this.#query('looking at its tables', this.#hiddenSql, []).catch(() => [])
+    const [rights] = await this.#query('checking its tables', this.#hiddenSql, []).catch(() => [])
     refuseRowSecurity('PostgreSQL', rights?.['hidden'])
     this.#trustedUntil = performance.now() + trustMs
   }
@@ -265,7 +265,7 @@ class PostgresLockEngine implements LockEngine {
     const { schema } = place
     this.#calls = lockCalls(schema)
     this.#hiddenSql = hiddenSql(sharedLocks, schema)
-    const [rights] = await this.#query('looking at its tables', this.#hiddenSql, [])
+    const [rights] = await this.#query('checking its tables', this.#hiddenSql, [])
     refuseRowSecurity('PostgreSQL', rights?.['hidden'])
     // Several statements in one text are one transaction.
     const script = (waitMs: number): string =>
@@ -332,7 +332,7 @@ class PostgresLockEngine implements LockEngine {
   async #within<T>(what: string, work: Promise<T>, giveUp?: () => void): Promise<T> {
     const timedOut = (): never => {
       giveUp?.()
-      throw new HeadraceError('engine-timeout', `PostgreSQL did not answer ${what} within ${this.#timeoutMs} ms.`)
+      throw new HeadraceError('engine-timeout', `PostgreSQL did not answer within ${this.#timeoutMs} ms while ${what}.`)
     }
     try {
       return await within(work, this.#timeoutMs, timedOut)
@@ -394,7 +394,7 @@ function asErrorOfLocks(error: HeadraceError): HeadraceError {
   if (code === 'tables-missing' || code === 'tables-outdated')
     return as(
       'engine-failed',
-      `PostgreSQL lacks the tables of locks: ${errorMessage(cause)}. Run postgresLocksSql() in a migration. If they were moved, restart this program.`,
+      `PostgreSQL lacks the lock tables: ${errorMessage(cause)}. Run postgresLocksSql() in a migration. If the tables were moved, restart this program.`,
     )
   if (details['sqlState'] === '42501' && refusedByPolicy(cause) === null)
     return as(code, `${message} Or run postgresLocksSql() as the owner.`)

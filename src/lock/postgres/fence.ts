@@ -125,11 +125,11 @@ export async function postgresFenced<T>(
 const endedBefore = (): HeadraceError =>
   new HeadraceError(
     'transaction-closed',
-    'The fenced transaction ended before its COMMIT: a statement in it ends it, such as the COMMIT of a transaction inside. What came before that is written, unless it was a ROLLBACK.',
+    'The fenced transaction ended before its COMMIT: one of its statements ended it, such as the COMMIT of a nested transaction. The earlier writes are committed, unless that statement was a ROLLBACK.',
   )
 
 const undone = (): HeadraceError =>
   new HeadraceError(
     'sql-failed',
-    'PostgreSQL has undone the fenced transaction: a statement in it failed, and its error was caught. Let the error through, or set a savepoint before a statement that may fail.',
+    'PostgreSQL has rolled back the fenced transaction: one of its statements failed, and your code caught the error. Rethrow the error, or set a savepoint before a statement that may fail.',
   )

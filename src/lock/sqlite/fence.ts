@@ -71,12 +71,12 @@ export function sqliteFenced<T, Database extends SqliteFenceDatabase>(
     if (isOutside(database))
       throw new HeadraceError(
         'transaction-closed',
-        'The fenced transaction ended before its commit. Either SQLite has undone it for an error that was caught: let that error through. Or a statement in it commits. What came after that is written without the fence.',
+        'The fenced transaction ended before its commit. Either one of its statements committed it, or SQLite rolled it back because of an error that your code caught. Rethrow such an error. In both cases, the later writes were made without the fence.',
       )
     if (isThenable(result))
       throw new HeadraceError(
         'sql-failed',
-        'What runs under the fence of SQLite must not be asynchronous: the transaction would end before it.',
+        'A function that runs under the SQLite fence must not be asynchronous: the transaction would end before the function finishes.',
       )
     database.exec('commit')
     return result

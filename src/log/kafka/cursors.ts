@@ -77,7 +77,7 @@ export class Cursors {
     const isSame = known.some(([, position]) => position.startsWith(topicId))
     if (known.length > 0 && !isSame) {
       const ends = known.slice(0, namedMax).map(([lane, position]) => `${lane} from offset ${Math.max(0, offsetIn(position).offset)}`)
-      const what = `The topic '${topic}' was made anew. Whatever the old one had in ${ends.join(', ')}${known.length > namedMax ? ' …' : ''} to its end was not read`
+      const what = `The topic '${topic}' was recreated. Any messages of the old topic in ${ends.join(', ')}${known.length > namedMax ? ' …' : ''} to its end were not read`
       const isAtStart = known.every(([lane]) => !this.all.has(lane))
       if (!this.#mayPass(known[0] as [string, string], what, isAtStart)) return
     }
@@ -143,10 +143,10 @@ export class Cursors {
   #stopError(): HeadraceError {
     const gaps = [...this.#gaps.values()]
     const passGap = this.#token
-    const more = gaps.length > namedMax ? ` ${gaps.length - namedMax} more have gaps.` : ''
+    const more = gaps.length > namedMax ? ` ${gaps.length - namedMax} more partitions have gaps.` : ''
     return new HeadraceError(
       'log-gap',
-      `Reading from Kafka has stopped. ${gaps.slice(0, namedMax).join('. ')}.${more} To go on without what is missing, start with passGap=${passGap} in the url.`,
+      `Reading from Kafka has stopped. ${gaps.slice(0, namedMax).join('. ')}.${more} To continue without the missing messages, start with passGap=${passGap} in the url.`,
       { details: { gaps, passGap } },
     )
   }

@@ -24,7 +24,7 @@ export interface KafkaLogOptions {
   readonly timeoutMs?: number | undefined
 }
 
-const limitTable = { timeoutMs: numberOption(10_000, 1_000, 300_000, 'Longest wait for one answer of a broker.') }
+const limitTable = { timeoutMs: numberOption(10_000, 1_000, 300_000, 'Longest wait for one response from a broker.') }
 
 /**
  * Commands from Kafka and events to Kafka, as `queue` of an app or of its events. It connects when the app starts.
@@ -68,8 +68,8 @@ function topicsOf(given: readonly GivenTopic[] | undefined): Map<string, string 
   for (const each of given as readonly GivenTopic[]) {
     const [name, command] = typeof each === 'string' ? [each, null] : [each?.name, each?.command]
     if (typeof name !== 'string' || !/^[\w.-]{1,249}$/.test(name))
-      throw invalid('has a name that is none: Kafka takes letters, digits, dots, dashes and _')
-    if (command !== null && (typeof command !== 'string' || command === '')) throw invalid(`gives '${name}' no name of a command`)
+      throw invalid('has a name that is not valid: Kafka accepts letters, digits, dots, dashes and _')
+    if (command !== null && (typeof command !== 'string' || command === '')) throw invalid(`has no valid command name for '${name}'`)
     if (topics.has(name)) throw invalid(`has '${name}' twice`)
     topics.set(name, command)
   }

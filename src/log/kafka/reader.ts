@@ -53,7 +53,7 @@ export class KafkaReader implements LogReader {
     if (unseen.length > 0)
       reader.#tell(
         'warn',
-        `Kafka does not show whether ${unseen.join(', ')} is compacted, which would lose commands. Grant DescribeConfigs on it.`,
+        `Kafka does not show whether ${unseen.join(', ')} is compacted. Compaction would lose commands. Grant DescribeConfigs on each topic listed.`,
       )
     for (const [topic, partitions] of topics) reader.#cursors.update(topic, partitions)
     return reader
@@ -63,7 +63,7 @@ export class KafkaReader implements LogReader {
     this.#session = session
     this.#options = options
     this.#cursors = new Cursors(options.positions, options.passGap, (what) =>
-      this.#tell('error', `${what}. Reading goes on, as passGap says.`),
+      this.#tell('error', `${what}. Reading continues, because passGap allows it.`),
     )
   }
 
@@ -201,7 +201,7 @@ export class KafkaReader implements LogReader {
   }
 
   #cutAtEnd(cursor: Cursor, onFrom: number): void {
-    const what = `${cursor.lane} was read up to offset ${cursor.from.offset}, and has lost what it had from offset ${onFrom} on: more may have followed`
+    const what = `${cursor.lane} was read up to offset ${cursor.from.offset}, but has lost its messages from offset ${onFrom} on, which may include unread messages`
     this.#cursors.gap(cursor, { what, onFrom })
   }
 

@@ -26,7 +26,10 @@ export async function makeReceiptTopic(session: Session, name: string, replicas:
   )
   const byHand = `kafka-topics.sh --bootstrap-server HOST --create --topic ${name} --partitions 1${configs.map((each) => ` --config ${each.name}=${each.value}`).join('')}`
   if (topics[0]?.errorCode !== codes.topicExists)
-    session.check(topics[0]?.errorCode, { what: `make the topic '${name}'`, rights: `Create on it, or make it: ${byHand}` })
+    session.check(topics[0]?.errorCode, {
+      what: `create the topic '${name}'`,
+      rights: `Create on the topic, or create the topic yourself: ${byHand}`,
+    })
   const isOnItsWay = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
   return patiently(session, async () => partitionsIn(await describe(session, [name]), name)[0] as Partition, isOnItsWay)
 }
@@ -42,7 +45,7 @@ export async function lastReceipt(session: Session, partition: Partition, key: s
   const end = await patiently(session, () => offset('end'), isKafkas)
   const isOpen = new HeadraceError(
     'engine-unavailable',
-    `A transaction that is open in the topic '${partition.topic}' hides its last receipts. If that lasts, look for it by kafka-transactions.sh find-hanging.`,
+    `An open transaction in the topic '${partition.topic}' hides the latest receipts. If the problem persists, find the transaction with kafka-transactions.sh find-hanging.`,
   )
   const settled = async (): Promise<void> => {
     if ((await offset('stable')) < end) throw isOpen

@@ -21,7 +21,7 @@ const topicResource = 2
 
 export const nameOf = ({ topic, index }: Pick<Partition, 'topic' | 'index'>): string => `${topic}/${index}`
 
-export const reading = (topic: string): Attempt => ({ what: `read the topic '${topic}'`, rights: 'Read on it' })
+export const reading = (topic: string): Attempt => ({ what: `read the topic '${topic}'`, rights: 'Read on the topic' })
 
 /** The partitions of each topic in their order, or why it has none. Makes no topic, whatever the broker would do. */
 export async function describe(session: Session, names: readonly string[]): Promise<Map<string, Partition[] | HeadraceError>> {
@@ -32,7 +32,7 @@ export async function describe(session: Session, names: readonly string[]): Prom
     const found = answer.topics.find(({ name }) => name === topic)
     if (found?.errorCode === codes.unknownTopic) return missing(topic)
     if (found?.errorCode !== 0)
-      return session.refusal(found?.errorCode, { what: `see the topic '${topic}'`, rights: 'Read or Write on it' })
+      return session.refusal(found?.errorCode, { what: `see the topic '${topic}'`, rights: 'Read or Write on the topic' })
     return found.partitions
       .map(({ partitionIndex: index, leaderId, leaderEpoch, replicaNodes }) => {
         return { topic, topicId: found.topicId, index, leader: brokers.get(leaderId) ?? null, leaderEpoch, replicas: replicaNodes.length }
@@ -52,12 +52,15 @@ export function partitionsIn(described: ReadonlyMap<string, Partition[] | Headra
 const missing = (topic: string): HeadraceError =>
   new HeadraceError(
     'topic-unknown',
-    `Kafka has no topic '${topic}'. Make it: kafka-topics.sh --bootstrap-server HOST --create --topic ${topic} --partitions 8`,
+    `Kafka has no topic '${topic}'. Create it: kafka-topics.sh --bootstrap-server HOST --create --topic ${topic} --partitions 8`,
     { details: { topic } },
   )
 
 export const leaderless = (partition: Partition): HeadraceError =>
-  new HeadraceError('engine-unavailable', `The partition ${nameOf(partition)} of Kafka has no leader: too many of its brokers are away.`)
+  new HeadraceError(
+    'engine-unavailable',
+    `The partition ${nameOf(partition)} of Kafka has no leader: too many of its brokers are unavailable.`,
+  )
 
 export function leaderOf(partition: Partition): Broker {
   if (partition.leader === null) throw leaderless(partition)
@@ -95,7 +98,7 @@ export async function refuseCompacted(session: Session, names: readonly string[]
   )
   for (const { resourceName: topic, errorCode, configs } of results) {
     if (errorCode === codes.topicNotAllowed) continue
-    session.check(errorCode, { what: `show the settings of the topic '${topic}'`, rights: 'DescribeConfigs on it' })
+    session.check(errorCode, { what: `show the settings of the topic '${topic}'`, rights: 'DescribeConfigs on the topic' })
     if (configs.some(({ name, value }) => name === 'cleanup.policy' && value?.includes('compact')))
       throw new HeadraceError(
         'topic-invalid',

@@ -93,7 +93,7 @@ export class KafkaWriter implements LogWriter {
     this.#receipts = found.receipts
     this.#coordinator = found.coordinator
     this.#producer = found.producer
-    this.#attempt = { what: `publish to the topic '${found.topic}'`, rights: `Write on it, and on '${found.receipts.topic}'` }
+    this.#attempt = { what: `publish to the topic '${found.topic}'`, rights: `Write on the topic, and on '${found.receipts.topic}'` }
     this.#sequences = new session.client.NumericMap()
   }
 
@@ -170,7 +170,7 @@ export class KafkaWriter implements LogWriter {
     const { id, bytes } = batch[0] as Letter
     if (id !== null && (isTooLarge || errorCode === codes.invalidRecord)) {
       const why = isTooLarge
-        ? `its ${bytes} bytes are more than max.message.bytes of the topic`
+        ? `its ${bytes} bytes exceed the topic's max.message.bytes`
         : 'a compacted topic needs a key, or a check has failed'
       if (batch.length === 1)
         throw new HeadraceError(

@@ -253,14 +253,14 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       await broker.makeGroup('unordered', { isOrdered: false })
       const refusal = (code: string, text: string): object => ({ code, retryable: false, message: expect.stringContaining(text) })
       const unknown = { code: 'engine-unavailable', message: expect.stringContaining("could not find the topic 'no_such'") }
-      const plain = refusal('engine-refused', "The topic 'plain' of RocketMQ keeps no order")
+      const plain = refusal('engine-refused', "The RocketMQ topic 'plain' does not preserve order")
       await expect(readerOf(logAt(broker.url, { topics: ['no.such'] }), app)).rejects.toMatchObject(unknown)
       await expect(publish(logAt(broker.url), 'no.such', [])).rejects.toMatchObject(unknown)
       await expect(readerOf(logAt(broker.url, { topics: ['plain'] }), app)).rejects.toMatchObject(plain)
       await expect(publish(logAt(broker.url), 'plain', [])).rejects.toMatchObject(plain)
       for (const group of ['missing', 'unordered'])
         await expect(readerOf(logAt(broker.url, { group }), app)).rejects.toMatchObject(
-          refusal('engine-refused', `The group '${group}' of RocketMQ is missing, or keeps no order`),
+          refusal('engine-refused', `The RocketMQ group '${group}' is missing or does not preserve order`),
         )
     })
 
@@ -280,7 +280,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       const proxy = await proxied()
       proxy.hold()
       await expect(readerOf(logAt(urlAt(broker, proxy.port), { timeoutMs: 1_000 }), 'a')).rejects.toMatchObject({ code: 'engine-timeout' })
-      await expect(readerOf(logAt(urlAt(broker, broker.cluster.port)), 'a')).rejects.toThrow('must name the gRPC port of a proxy')
+      await expect(readerOf(logAt(urlAt(broker, broker.cluster.port)), 'a')).rejects.toThrow('must point to the gRPC port of a proxy')
     })
 
     test('checks the certificate and its name, and sends nothing in plain text', async () => {

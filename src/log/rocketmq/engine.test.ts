@@ -25,7 +25,7 @@ describe('rocketmqLog', () => {
   })
 
   test.each([
-    [{ url: undefined }, /must be like rocketmq:/],
+    [{ url: undefined }, /must have the form rocketmq:/],
     [{ url: 'rocketmq://key:hunter2@one;two' }, /host:port/],
     [{ url: 'rocketmq://key:hunter2@one:70000' }, /host:port/],
     [{ url: 'rocketmq://key:hunter2@one/topic' }, /no path/],
@@ -50,7 +50,7 @@ describe('rocketmqLog', () => {
     const log = rocketmqLog({ url })
     await expect(log.writer({ app: 'shop', topic: 'a' })).rejects.toMatchObject({
       code: 'engine-unavailable',
-      message: expect.stringContaining(`RocketMQ at ${nowhere} is not reached: connect ECONNREFUSED`),
+      message: expect.stringContaining(`RocketMQ at ${nowhere} cannot be reached: connect ECONNREFUSED`),
     })
     await log.close()
     await expect(log.reader({ app: 'shop', positions: new Map() })).rejects.toMatchObject({ code: 'queue-closed' })

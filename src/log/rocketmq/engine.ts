@@ -25,8 +25,8 @@ export interface RocketmqLogOptions {
 }
 
 const limitTable = {
-  invisibleMs: numberOption(10_000, 1_000, 3_600_000, 'After how long a message that is not acknowledged comes again.'),
-  timeoutMs: numberOption(10_000, 1_000, 300_000, 'Longest wait for one answer of a proxy.'),
+  invisibleMs: numberOption(10_000, 1_000, 3_600_000, 'Time after which an unacknowledged message is redelivered.'),
+  timeoutMs: numberOption(10_000, 1_000, 300_000, 'Longest wait for one response from a proxy.'),
 }
 
 const optionNames = ['topics', 'group', 'invisibleMs', 'timeoutMs']
@@ -77,7 +77,7 @@ const invalid = (option: string, why: string): HeadraceError =>
 function checkTopics(topics: readonly string[]): void {
   if (!Array.isArray(topics) || topics.length === 0) throw invalid('topics', "must be a list, such as ['shop.commands', 'orders']")
   for (const name of topics) checkName('topics', name)
-  if (new Set(topics.map(nameInRocketmq)).size < topics.length) throw invalid('topics', 'names a topic twice')
+  if (new Set(topics.map(nameInRocketmq)).size < topics.length) throw invalid('topics', 'lists a topic twice')
 }
 
 function checkName(option: string, name: string): void {

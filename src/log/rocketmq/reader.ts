@@ -57,7 +57,7 @@ export class RocketmqReader implements LogReader {
     // What one broker of several fails with is a trouble of reading.
     if (deliveries.length === 0) throw (joins[0] as PromiseRejectedResult).reason
     if (Math.min(...deliveries) < deliveriesMin) {
-      const message = `The group '${options.group}' of RocketMQ gives a command up after ${Math.min(...deliveries)} deliveries, and later commands pass it. Raise that by mqadmin updateSubGroup, with -o true -r 1000000.`
+      const message = `The RocketMQ group '${options.group}' stops retrying a command after ${Math.min(...deliveries)} deliveries, and later commands then overtake that command. Raise the limit with mqadmin updateSubGroup and -o true -r 1000000.`
       tell('headrace:notice', () => ({ app: options.app, level: 'warn', message }))
     }
     return reader

@@ -166,5 +166,5 @@ const msOf = (timestamp: { toDate(): Date } | undefined): number | undefined => 
 const unfit = (group: string): HeadraceError =>
   new HeadraceError(
     'engine-refused',
-    `The group '${group}' of RocketMQ is missing, or keeps no order. Make it by mqadmin updateSubGroup, with -o true -r 1000000.`,
+    `The RocketMQ group '${group}' is missing or does not preserve order. Create it with mqadmin updateSubGroup and -o true -r 1000000.`,
   )

@@ -36,7 +36,7 @@ export async function openWriter(session: Session, topic: string): Promise<LogWr
     const refusal = refusals.get(status?.getCode())
     if (refusal === undefined) return check(status, `write to the topic '${topic}'`)
     const why = status?.getMessage().slice(0, 300)
-    throw new HeadraceError(refusal, `RocketMQ does not take the event for the topic '${topic}': ${why}.`, { details: { id: event.id } })
+    throw new HeadraceError(refusal, `RocketMQ does not accept the event for the topic '${topic}': ${why}.`, { details: { id: event.id } })
   }
 
   return {

@@ -193,7 +193,7 @@ export class QueueClient {
       if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
       throw new HeadraceError(
         'engine-timeout',
-        `PostgreSQL did not tell the version of the queue tables within ${this.#options.timeoutMs} ms. Another process may be upgrading them: try again.`,
+        `PostgreSQL did not return the version of the queue tables within ${this.#options.timeoutMs} ms. Another process may be upgrading them: try again.`,
         { cause: error },
       )
     })
@@ -242,7 +242,7 @@ export class QueueClient {
   #explained(known: HeadraceError): HeadraceError {
     const error = known.cause
     const code = sqlState(error)
-    if (code === leaseOver) return new HeadraceError('lease-lost', 'The lease is over.')
+    if (code === leaseOver) return new HeadraceError('lease-lost', 'The lease has ended.')
     if (code === setUpBlocked)
       return new HeadraceError(
         'engine-timeout',
@@ -253,7 +253,7 @@ export class QueueClient {
     if (code === '23505')
       return new HeadraceError(
         'sql-conflict',
-        'Another transaction has published a message under the same id meanwhile. Repeat the call.',
+        'Another transaction has published a message under the same id in the meantime. Retry the call.',
         {
           cause: error,
         },

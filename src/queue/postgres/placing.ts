@@ -40,7 +40,7 @@ export class Placing {
     }
     throw new HeadraceError(
       'engine-timeout',
-      `PostgreSQL did not put all messages that are due in order within ${this.#client.timeoutMs} ms. Try again: it goes on where it stopped.`,
+      `PostgreSQL did not finish ordering the due messages within ${this.#client.timeoutMs} ms. Try again: the next call continues where this call stopped.`,
     )
   }
 

@@ -77,7 +77,7 @@ async function rowWithin(client: AnyClient, text: string, values: Values): Promi
     if (['42883', '42P01', '3F000'].includes(sqlState(error)))
       throw new HeadraceError(
         'tables-missing',
-        'The database of this transaction has no queue. Publish within a transaction of the database that postgresQueue({ url }) names. If its tables were moved, restart this program.',
+        'The database of this transaction has no queue. Publish within a transaction of the database that postgresQueue({ url }) points to. If the queue tables were moved, restart this program.',
         { cause: error },
       )
     throw postgresError('queue', error, 'statement')

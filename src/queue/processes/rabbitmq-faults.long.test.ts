@@ -212,7 +212,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
       try {
         const sending = topic.append(numbered(10, 5))
         await expect.poll(() => engine.status().blocked).toContain(`low on ${what}`)
-        expect(notices.join()).toContain(`takes no messages: low on ${what}`)
+        expect(notices.join()).toContain(`is not accepting messages: low on ${what}`)
         const { engine: hasty } = await newClient(server, { timeoutMs: 5_000 })
         const there = await declare(hasty, name)
         const refused = await refusal(there.append(numbered(90, 1)))

@@ -97,7 +97,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       const letters = await topic.deadLetters()
       expect(new Set(letters.map(({ reason }) => reason.code))).toEqual(new Set(['message-malformed']))
       const why = letters.map(({ reason }) => reason.message).join('\n')
-      for (const expected of [/needs an id/, /not UTF-8/, /not JSON/, /headrace:key must be a text/]) expect(why).toMatch(expected)
+      for (const expected of [/needs a unique id/, /not UTF-8/, /not JSON/, /headrace:key must be a string/]) expect(why).toMatch(expected)
       await publisher.close()
       await other.close()
       await queue.close()
@@ -213,7 +213,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       expect(refused.message).toMatch(/must be a durable quorum queue.*Nothing was changed.*delete it, or use a topic of another name/)
       const differs = await refusal(declare(engine, other))
       expect(differs.code).toBe('topic-differs')
-      expect(differs.message).toMatch(/was declared otherwise: inequivalent arg 'x-/)
+      expect(differs.message).toMatch(/already exists with different settings: inequivalent arg 'x-/)
       expect(await raw.checkQueue(`headrace:${classic}:${group}:0`)).toMatchObject({ messageCount: 1 })
     })
 

@@ -92,7 +92,7 @@ export async function browse<T>(host: LookHost, queue: string, look: Look<T>, ho
 const consumed = (queue: string, depth: number, consumers: number): HeadraceError =>
   new HeadraceError(
     'engine-unavailable',
-    `Somebody else consumes '${queue}', which has ${depth} waiting beside what they hold. A look would miss those, and change the order. Try again, or stop that consumer.`,
+    `Another consumer is reading '${queue}', which has ${depth} waiting in addition to the messages that the consumer holds. Browsing would miss the held messages and change the order. Try again, or stop that consumer.`,
     { details: { queue, depth, consumers } },
   )
 
@@ -144,14 +144,14 @@ async function holdFirst(
   { held, quietMs }: Holding,
 ): Promise<ConsumeMessage[]> {
   const messages: ConsumeMessage[] = []
-  await answered(options, `looking at queue '${queue}'`, channel.prefetch(held))
+  await answered(options, `inspecting queue '${queue}'`, channel.prefetch(held))
   let more = deferred<void>()
   channel.on('close', () => more.resolve())
   const deliver = (raw: ConsumeMessage | null): void => {
     if (raw !== null && messages.length < count) messages.push(raw)
     more.resolve()
   }
-  await answered(options, `looking at queue '${queue}'`, channel.consume(queue, deliver))
+  await answered(options, `inspecting queue '${queue}'`, channel.consume(queue, deliver))
   for (let seen = -1; seen < messages.length && messages.length < count; ) {
     seen = messages.length
     more = deferred()

@@ -61,7 +61,7 @@ const countMsMax = 250
 
 /** Asks again when the queue may only have been too busy to answer, for up to `timeoutMs`. */
 export async function stateOf(channel: Channel, options: KnownOptions, queue: string): Promise<QueueState> {
-  const what = `looking at queue '${queue}'`
+  const what = `inspecting queue '${queue}'`
   const deadline = performance.now() + options.timeoutMs
   for (let roundTripMs = Number.POSITIVE_INFINITY, asked = 0; ; asked++) {
     const askedAt = performance.now()
@@ -78,7 +78,7 @@ export async function stateOf(channel: Channel, options: KnownOptions, queue: st
 }
 
 const unanswered = ({ target, timeoutMs }: KnownOptions, what: string): HeadraceError =>
-  new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer ${what} within ${timeoutMs} ms.`)
+  new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer within ${timeoutMs} ms while ${what}.`)
 
 /** Bounds and translates an answer of the broker. `what` names the call: 'declaring queue x'. */
 export async function answered<T>(options: KnownOptions, what: string, work: Promise<T>, giveBack?: GiveBack<T>): Promise<T> {

@@ -120,7 +120,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     if (this.#number >= connectionsMax)
       throw new HeadraceError(
         'engine-unavailable',
-        `All channels of ${connectionsMax} connections to RabbitMQ at ${this.#options.target.address} are in use. Raise channel_max there: each partition that is consumed takes two.`,
+        `All channels of ${connectionsMax} connections to RabbitMQ at ${this.#options.target.address} are in use. Raise channel_max on the broker: each consumed partition uses two channels.`,
       )
     this.#further ??= new RabbitConnection(this.#options, this.#role, this.#number + 1)
     return this.#further
@@ -211,7 +211,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     model.on('blocked', (reason) => {
       this.#blocked = this.#options.target.clean(reason)
       this.#notice(
-        `RabbitMQ at ${this.#options.target.address} takes no messages: ${this.#blocked}. Free memory or disk there; publishing goes on by itself.`,
+        `RabbitMQ at ${this.#options.target.address} is not accepting messages: ${this.#blocked}. Free up memory or disk space on the broker. Publishing then resumes automatically.`,
       )
       this.emit('blocked')
     })

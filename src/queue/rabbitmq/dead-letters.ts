@@ -208,7 +208,7 @@ const diedUsOf = ({ letter, raw, eviction }: Letter): number =>
   timeIn(letter) ?? (headerNumber(raw, diedHeader) ?? (eviction === undefined ? 0 : eviction.at + 999)) * 1_000
 
 const whyEvicted = ({ queue, reason }: Eviction): string =>
-  `RabbitMQ took it out of '${queue}' (${reason}). Its handler may never have run. Exempt the queues headrace:* from that policy, and redrive it.`
+  `RabbitMQ removed the message from '${queue}' (${reason}). Its handler may never have run. Exempt the queues headrace:* from that policy, and redrive the message.`
 
 /** Letters of earlier releases and of other programs have none. */
 function timeIn(name: string): number | null {

@@ -140,13 +140,13 @@ export class DelayedMessages {
 const tooMany = (topic: string, count: number): HeadraceError =>
   new HeadraceError(
     'queue-unsupported',
-    `The topic '${topic}' has ${count} delayed messages. RabbitMQ shows them only by holding them, and more than ${browseMax} would come late. Use counts.`,
+    `The topic '${topic}' has ${count} delayed messages. RabbitMQ can list them only by holding them back, and with more than ${browseMax} they would be delivered late. Use counts instead.`,
     { details: { topic, delayed: count } },
   )
 
 const inIntake = (topic: string, intake: number): HeadraceError =>
   new HeadraceError(
     'queue-unsupported',
-    `The intake of '${topic}' has ${intake} waiting, which may be delayed, and RabbitMQ cannot show them without taking them. Look again when a consumer of the topic has moved them on.`,
+    `The intake of '${topic}' has ${intake} waiting. These may be delayed messages, and RabbitMQ cannot show them without taking them. Try again when a consumer of the topic has forwarded them.`,
     { details: { topic, intake } },
   )

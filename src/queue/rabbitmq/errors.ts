@@ -26,18 +26,21 @@ export function connectError(target: Target, error: unknown): HeadraceError {
   if (isChannelLimit(error))
     return new HeadraceError(
       'engine-unavailable',
-      `${where} allows no more channels: ${target.clean(reasonIn(said))}. Raise that limit: each partition that is consumed takes two.`,
+      `${where} allows no more channels: ${target.clean(reasonIn(said))}. Raise that limit: each consumed partition uses two channels.`,
     )
   // The client tells only that the broker closed the connection instead of opening the virtual host.
   if (/Expected ConnectionOpenOk; got <ConnectionClose/.test(said) || /NOT[_-]ALLOWED/.test(said)) {
     const { vhost, username } = target
     return new HeadraceError(
       'engine-refused',
-      `${where} does not open the virtual host '${vhost}' for the user '${username}': it does not exist, the user has no rights there, or a limit of connections is reached. Run rabbitmqctl add_vhost '${vhost}' and rabbitmqctl set_permissions -p '${vhost}' ${username} '.*' '.*' '.*', or correct the url.`,
+      `${where} does not open the virtual host '${vhost}' for the user '${username}': the virtual host does not exist, the user has no permissions on it, or a connection limit is reached. Run rabbitmqctl add_vhost '${vhost}' and rabbitmqctl set_permissions -p '${vhost}' ${username} '.*' '.*' '.*', or correct the url.`,
     )
   }
   if (/SASL mechanism/.test(said))
-    return new HeadraceError('engine-refused', `${where} offers no login by user and password: ${target.clean(said)}. Allow PLAIN there.`)
+    return new HeadraceError(
+      'engine-refused',
+      `${where} offers no login by user and password: ${target.clean(said)}. Enable PLAIN on the broker.`,
+    )
   if (/^connect ETIMEDOUT$/.test(said))
     return new HeadraceError('engine-unavailable', `${where} did not answer while connecting. Start it, or correct its address.`)
   return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${target.clean(said)}. Start it, or correct its address.`)
@@ -52,19 +55,19 @@ export function channelError(target: Target, what: string, error: unknown): Head
     case 403:
       return new HeadraceError(
         'engine-refused',
-        `${where} does not let the user '${target.username}' do this: ${what}. It says: ${reasonIn(said)}. Give it configure, write and read rights on headrace:.* (rabbitmqctl set_permissions).`,
+        `${where} denied the user '${target.username}' permission for ${what}: ${reasonIn(said)}. Give the user configure, write and read permissions on headrace:.* (rabbitmqctl set_permissions).`,
       )
     case 404:
       return new HeadraceError(
         'topic-unknown',
-        `${where} has lost what this needs: ${what}. It says: ${reasonIn(said)}. Declare the topic again.`,
+        `${where} has lost a queue or exchange that is needed for ${what}: ${reasonIn(said)}. Declare the topic again.`,
       )
     case 405:
-      return new HeadraceError('engine-refused', `${where} has it locked: ${what}. It says: ${reasonIn(said)}.`)
+      return new HeadraceError('engine-refused', `${where} reported a locked resource while ${what}: ${reasonIn(said)}.`)
     case 406:
       return new HeadraceError('engine-failed', `${where} refused ${what}: ${reasonIn(said)}.`)
     default:
-      return new HeadraceError('engine-unavailable', `${where} went away while ${what}: ${said}.`)
+      return new HeadraceError('engine-unavailable', `${where} became unavailable while ${what}: ${said}.`)
   }
 }
 
@@ -80,15 +83,15 @@ export function warnOfTimeout({ target, consumerTimeoutMs }: KnownOptions, error
   if (ms === undefined) return
   const remedy =
     Number(ms) < consumerTimeoutMs
-      ? `Give rabbitmqQueue consumerTimeoutMs: ${ms}.`
-      : 'Give messages with such long handlers a key, or raise consumer_timeout there.'
-  const message = `RabbitMQ at ${target.address} has ended a consumer that held a message for ${ms} ms, so its messages come again. ${remedy}`
+      ? `Set consumerTimeoutMs: ${ms} in rabbitmqQueue.`
+      : 'Give a key to messages whose handlers run this long, or raise consumer_timeout on the broker.'
+  const message = `RabbitMQ at ${target.address} has closed a consumer that held a message for ${ms} ms, so the consumer's messages are redelivered. ${remedy}`
   process.emitWarning(shown(message), { code: 'HEADRACE_CONSUMER_TIMEOUT' })
 }
 
 /** For what moves messages by itself, with no caller to tell. `what` says which ones find no room. */
 export function warnOfFull({ target }: KnownOptions, what: string): void {
-  const message = `RabbitMQ at ${target.address} has no room for ${what}. They wait on the broker. Consume or drop what fills that queue, or raise the max-length of its policy.`
+  const message = `RabbitMQ at ${target.address} has no room for ${what}. The messages stay on the broker. Consume or drop the messages that fill the target queue, or raise the max-length of its policy.`
   process.emitWarning(shown(message), { code: 'HEADRACE_QUEUE_FULL' })
 }
 

@@ -101,7 +101,7 @@ export async function bringBack(connection: RabbitConnection, options: KnownOpti
         if (ready > there) [there, grownAt] = [ready, performance.now()]
       }
       if (there < all && rejected() > 0 && (await stateOf(channel, options, queue)).consumers === 0)
-        warnOfFull(options, `${all - there} messages that a delivery-limit has taken out of '${queue}'`)
+        warnOfFull(options, `${all - there} messages that a delivery-limit has removed from '${queue}'`)
     })
   } catch (error) {
     if (!isMissing(error)) throw error

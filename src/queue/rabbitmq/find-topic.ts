@@ -66,7 +66,7 @@ export const hasQueue = (connection: RabbitConnection, options: KnownOptions, qu
   exists(connection, options, (channel) => stateOf(channel, options, queue))
 
 export const hasExchange = (connection: RabbitConnection, options: KnownOptions, exchange: string): Promise<boolean> =>
-  exists(connection, options, (channel) => answered(options, `looking at exchange '${exchange}'`, channel.checkExchange(exchange)))
+  exists(connection, options, (channel) => answered(options, `inspecting exchange '${exchange}'`, channel.checkExchange(exchange)))
 
 async function declaredPartitions(connection: RabbitConnection, options: KnownOptions, topic: string): Promise<number> {
   if (!(await hasExchange(connection, options, declaredName(topic)))) throw topicUnknown(topic)

@@ -45,7 +45,7 @@ export class LeaseQueues {
     if (alarm === null) return
     throw new HeadraceError(
       'engine-unavailable',
-      `RabbitMQ at ${options.target.address} takes no messages (${alarm}), so no consumer can take a partition: this one keeps those that it has. Free memory or disk there.`,
+      `RabbitMQ at ${options.target.address} is not accepting messages (${alarm}), so no consumer can take a partition. This consumer keeps its current partitions. Free up memory or disk space on the broker.`,
     )
   }
 

@@ -98,7 +98,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       const run = await queue.consumer.run(name, refuse, { group, retryMaxMs: 200 })
       await expect.poll(() => run.stats().partitions.length).toBe(partitions + 1)
       await topic.append(numbered(0, 30))
-      await expect.poll(() => errors.map(({ message }) => message).join()).toContain(":dead': a policy bounds")
+      await expect.poll(() => errors.map(({ message }) => message).join()).toContain(":dead': a policy limits")
       const first = await letters(topic, 15)
       expect(firsts(first.map(({ message }) => message))).toEqual(upTo(15))
       await topic.drop({ group, letters: first.map(({ letter }) => letter) })

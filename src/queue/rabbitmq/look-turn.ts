@@ -28,7 +28,7 @@ const lookers = async ({ name, options }: LookHost, channel: Channel): Promise<n
 /** Waits up to `timeoutMs` for the turn. `run` may ask for states on its channel. */
 export function withLookTurn<T>(host: LookHost, run: (channel: Channel) => Promise<T>): Promise<T> {
   const { name, consuming, options } = host
-  const what = `taking turns at '${definitionName(name)}'`
+  const what = `waiting for a turn at '${definitionName(name)}'`
   return withChannel(consuming, options, async (channel) => {
     const deadline = performance.now() + options.timeoutMs
     for (let tries = 0; performance.now() < deadline; await pause(backoffMs(tries++, retryBaseMs, retryMaxMs))) {
@@ -43,7 +43,7 @@ export function withLookTurn<T>(host: LookHost, run: (channel: Channel) => Promi
     }
     throw new HeadraceError(
       'engine-timeout',
-      `Other calls have held the delayed messages or dead letters of '${name}' for ${options.timeoutMs} ms. Try again, or end the process that consumes '${definitionName(name)}'.`,
+      `Other calls have held the delayed messages or dead letters of '${name}' for ${options.timeoutMs} ms. Try again, or stop the process that consumes '${definitionName(name)}'.`,
     )
   })
 }

@@ -24,7 +24,7 @@ const lookMs = 100
 export const inUse = (queue: string, how: 'consumes' | 'publishes to'): HeadraceError =>
   new HeadraceError(
     'engine-refused',
-    `Somebody ${how} '${queue}'. Stop all consumers and publishers of its topic, and run the upgrade again.`,
+    `Another client ${how} '${queue}'. Stop all consumers and publishers of its topic, and run the upgrade again.`,
   )
 
 /** Answers how many were moved. The channel holds no other messages. */
@@ -112,7 +112,7 @@ class Move {
       if (silentMs > options.timeoutMs)
         throw new HeadraceError(
           'engine-timeout',
-          `RabbitMQ at ${options.target.address} sent nothing of '${this.#from}' for ${options.timeoutMs} ms.`,
+          `RabbitMQ at ${options.target.address} sent no message from '${this.#from}' for ${options.timeoutMs} ms.`,
         )
       await stateOf(this.#channel, options, this.#to)
       await this.#wakeup.wait({ ms: lookMs })

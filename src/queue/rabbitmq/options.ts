@@ -139,12 +139,12 @@ const known = ['url', 'tls', 'confirmWindow', ...Object.keys(numbers)]
 export function knownOptions(options: RabbitmqQueueOptions): KnownOptions {
   checkNames('rabbitmqQueue', options, known)
   const { url = 'amqp://guest:guest@127.0.0.1:5672', tls = {} } = options
-  if (typeof url !== 'string') throw new HeadraceError('option-invalid', 'The url of RabbitMQ must be a text.')
+  if (typeof url !== 'string') throw new HeadraceError('option-invalid', 'The url of RabbitMQ must be a string.')
   const target = new Target(url)
   if (target.leavesTlsOpen && Object.values(tls ?? {}).some((value) => value !== undefined))
     throw new HeadraceError(
       'option-invalid',
-      'rabbitmqQueue has the option tls, but its url asks for no TLS: begin it with amqps://, or end it with ?sslmode=disable for plain text.',
+      'rabbitmqQueue has the option tls, but its url does not enable TLS. Begin the url with amqps://, or end it with ?sslmode=disable for plain text.',
     )
   const heartbeatSeconds = options.heartbeatSeconds ?? target.heartbeatSeconds
   const { confirmWindowMax, ...checked } = checkBounds(numbers, { ...options, heartbeatSeconds })
@@ -159,6 +159,9 @@ function decoded(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {
-    throw new HeadraceError('option-invalid', 'The url of RabbitMQ has a % that no two hexadecimal digits follow: write %25 for it.')
+    throw new HeadraceError(
+      'option-invalid',
+      'The url of RabbitMQ has a % that is not followed by two hexadecimal digits: write it as %25.',
+    )
   }
 }

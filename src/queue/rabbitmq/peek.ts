@@ -38,7 +38,7 @@ export async function peek(
     if (come.length > 0 || depth + consumers + intake === 0) return come
     throw new HeadraceError(
       'queue-unsupported',
-      `RabbitMQ cannot show messages without taking them. Partition ${partitionName(partition)} of '${name}' has ${depth} waiting for '${group}', beside what its consumers in other processes (${consumers}) hold${intake === 0 ? '' : `, and the intake of the topic has ${intake}`}. Use counts, or peek in the process that consumes it.`,
+      `RabbitMQ cannot show messages without taking them. Partition ${partitionName(partition)} of '${name}' has ${depth} waiting for '${group}', in addition to the messages that its consumers in other processes (${consumers}) hold${intake === 0 ? '' : `, and the intake of the topic has ${intake}`}. Use counts, or peek in the process that consumes the partition.`,
       { details: { topic: name, group, partition, depth, consumers, intake } },
     )
   })

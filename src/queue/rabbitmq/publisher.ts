@@ -50,7 +50,7 @@ export function checkKept(messages: readonly Outgoing[], answers: readonly Confi
   if (answers[index] === 'refused')
     throw new HeadraceError(
       'queue-full',
-      `RabbitMQ refused messages for '${queue}': a policy bounds that queue. Make room there, or raise the limit.`,
+      `RabbitMQ refused messages for '${queue}': a policy limits the size of that queue. Make room in the queue, or raise the limit.`,
     )
   throw new HeadraceError('topic-unknown', `The queue '${queue}' is gone. Declare its topic again.`)
 }
@@ -377,7 +377,7 @@ export class Publisher {
     if (blocked !== null)
       return new HeadraceError(
         'engine-timeout',
-        `RabbitMQ at ${target.address} takes no messages (${blocked}), and did not for ${timeoutMs} ms. Free memory or disk there, and publish again under the same id.`,
+        `RabbitMQ at ${target.address} has not accepted messages for ${timeoutMs} ms (${blocked}). Free up memory or disk space on the broker, and publish again under the same id.`,
       )
     if (!isUp && lastError !== null) return lastError
     return new HeadraceError(
@@ -396,7 +396,7 @@ export class Publisher {
     const bytesMax = this.#bytesMax
     return new HeadraceError(
       'message-too-large',
-      `The message '${id}' has ${bytes} bytes; RabbitMQ at ${this.#options.target.address} takes ${bytesMax}. Send a smaller one, or raise max_message_size there.`,
+      `The message '${id}' has ${bytes} bytes; RabbitMQ at ${this.#options.target.address} accepts at most ${bytesMax}. Send a smaller message, or raise max_message_size on the broker.`,
       { details: { id, bytes, bytesMax } },
     )
   }
@@ -404,7 +404,7 @@ export class Publisher {
   #overloaded(): HeadraceError {
     return new HeadraceError(
       'overloaded',
-      `${this.#waiting.length} messages wait for RabbitMQ at ${this.#options.target.address}${this.#connection.blocked === null ? '' : ', which takes none'}. Publish later, or raise waitingMax.`,
+      `${this.#waiting.length} messages are queued for RabbitMQ at ${this.#options.target.address}${this.#connection.blocked === null ? '' : ', which is not accepting messages'}. Publish later, or raise waitingMax.`,
       { retryAfterMs: 1_000 },
     )
   }

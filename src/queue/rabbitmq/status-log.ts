@@ -199,10 +199,13 @@ export class StatusLog {
         if (bytes === before)
           throw new HeadraceError(
             'engine-timeout',
-            `RabbitMQ at ${options.target.address} sent nothing of '${this.#queue}' for ${options.timeoutMs} ms.`,
+            `RabbitMQ at ${options.target.address} sent no message from '${this.#queue}' for ${options.timeoutMs} ms.`,
           )
       if (!(await isRead.promise))
-        throw new HeadraceError('engine-unavailable', `RabbitMQ at ${options.target.address} went away while '${this.#queue}' was read.`)
+        throw new HeadraceError(
+          'engine-unavailable',
+          `RabbitMQ at ${options.target.address} became unavailable while '${this.#queue}' was being read.`,
+        )
     } catch (error) {
       reader.end()
       throw error

@@ -100,7 +100,7 @@ export class LeaseToken {
       return null
     } catch (error) {
       await token.close()
-      throw channelError(host.options.target, `asking for the lease '${queue}'`, error)
+      throw channelError(host.options.target, `requesting the lease '${queue}'`, error)
     }
   }
 
@@ -140,7 +140,7 @@ export class LeaseToken {
   /** Resolves when the next holder will know, by the ids of the messages. */
   async note(notes: readonly (readonly [id: string, tries: Tries])[]): Promise<void> {
     for (const [id, { attempts, crashes }] of notes) this.#tries.set(id, [attempts, crashes])
-    if (!(await this.#writes.next())) throw new HeadraceError('lease-lost', 'The lease is over.')
+    if (!(await this.#writes.next())) throw new HeadraceError('lease-lost', 'The lease has ended.')
   }
 
   /** Resolves when the broker has shown that the lease is still ours: by a record, or in an alarm by an answer on its channel. */
@@ -251,7 +251,7 @@ export class LeaseToken {
       if (answer !== 'confirmed')
         throw new HeadraceError(
           'engine-failed',
-          `RabbitMQ did not keep a record in '${this.#queue}' (${answer}). Take away policies that bound it.`,
+          `RabbitMQ did not store a record in '${this.#queue}' (${answer}). Remove the policies that limit that queue.`,
         )
       return (await within(back.promise, waitMs, () => false)) && !this.#life.isOver
     } finally {

@@ -385,4 +385,4 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 }
 
 const scheduleHeld = (schedule: string): HeadraceError =>
-  new HeadraceError('engine-timeout', `Another process has the schedule '${schedule}' and does not give it back.`)
+  new HeadraceError('engine-timeout', `Another process holds the schedule '${schedule}' and has not released it.`)

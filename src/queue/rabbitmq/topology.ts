@@ -240,6 +240,6 @@ function differs(options: KnownOptions, what: string, shape: string, reason: str
   const why = options.target.clean(reason.replace(/^PRECONDITION_FAILED - /, ''))
   return new HeadraceError(
     'topic-differs',
-    `The ${what} on ${where} is there and was declared otherwise: ${why}. It must be ${shape}. Nothing was changed. Move its messages elsewhere and delete it, or use a topic of another name.`,
+    `The ${what} on ${where} already exists with different settings: ${why}. It must be ${shape}. Nothing was changed. Move its messages elsewhere and delete it, or use a topic of another name.`,
   )
 }

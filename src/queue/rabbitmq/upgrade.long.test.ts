@@ -91,9 +91,9 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     const { name, engine, topic } = await oldTopic(1)
     const refused = refusal(upgraded(name))
     while ((await Promise.any([refused, pause(50)])) === undefined) await topic.append(numbered(1, 1))
-    expect((await refused).message).toContain('Somebody publishes')
+    expect((await refused).message).toContain('Another client publishes')
     const lease = await granted(topic)
-    expect((await refusal(upgraded(name))).message).toContain('Somebody consumes')
+    expect((await refusal(upgraded(name))).message).toContain('Another client consumes')
     await declare(engine, name)
     expect(lease.lost.aborted).toBe(false)
   })
@@ -121,8 +121,8 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
       }
       // The broker takes a moment to notice the end of the last one.
       await expect.poll(() => refusal(upgraded(name, cut)).then(() => isCut), { message: call }).toBe(true)
-      expect((await refusal(declare(engine, name))).message).toContain('has not ended')
-      expect((await refusal(engine.find!(name, []))).message).toContain('has not ended')
+      expect((await refusal(declare(engine, name))).message).toContain('has not finished')
+      expect((await refusal(engine.find!(name, []))).message).toContain('has not finished')
     }
     await expect.poll(() => upgraded(name)).toBeDefined()
     const topic = await declare(engine, name)

@@ -52,7 +52,7 @@ const commandFor = (topic: string, groups: readonly string[]): string =>
   ['npx headrace queue upgrade', topic, ...groups.map((group) => `--group ${group}`), '--url URL'].join(' ')
 
 export function warnOfOldQueues({ options }: TokenHost, topic: string, groups: readonly string[]): void {
-  const message = `The topic '${topic}' on RabbitMQ at ${options.target.address} has queues of an earlier release. A policy with max-length or delivery-limit deletes their messages. First exempt headrace:* from such policies, then stop all that use the topic, and run: ${commandFor(topic, groups)}`
+  const message = `The topic '${topic}' on RabbitMQ at ${options.target.address} has queues of an earlier release. A policy with max-length or delivery-limit deletes their messages. First exempt headrace:* from such policies, then stop all programs that use the topic, and run: ${commandFor(topic, groups)}`
   process.emitWarning(shown(message), { code: 'HEADRACE_OLD_QUEUES' })
 }
 
@@ -63,7 +63,7 @@ export async function checkNotUpgrading({ consuming, options }: TokenHost, topic
     if (await hasExchange(consuming, options, markName(topic, group)))
       throw new HeadraceError(
         'engine-unavailable',
-        `An upgrade of the topic '${topic}' on RabbitMQ at ${options.target.address} has not ended. Wait for it, or run it again: ${commandFor(topic, groups)}`,
+        `An upgrade of the topic '${topic}' on RabbitMQ at ${options.target.address} has not finished. Wait for it, or run it again: ${commandFor(topic, groups)}`,
       )
 }
 

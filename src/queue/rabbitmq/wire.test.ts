@@ -23,7 +23,7 @@ it('sends on what has more headers than can be written, and its consumer refuses
   const other = sentOn({ id: 17, ...many })
   expect(messageFrom({ ...other, properties: { ...other.properties, messageId: '' } }, 0, topic, 1).id).toBe('17')
   const key = sentOn({ 'headrace:key': 'k'.repeat(70_000) })
-  expect(messageFrom(key, 0, topic, 1).malformed).toMatch(/^The header headrace:key must be a text of up to/)
+  expect(messageFrom(key, 0, topic, 1).malformed).toMatch(/^The header headrace:key must be a string of up to/)
   // Tables and bytes are no headers of a message.
   const bytes = { a: 1, b: true, c: Buffer.alloc(60_000) }
   expect(sentOn(bytes).properties.headers).toEqual({ 'headrace:key': 'k', ...bytes })
@@ -51,7 +51,7 @@ it('finds the id in the property, else in a header, else in the body', () => {
   expect(read({ messageId: undefined }, body)).toMatchObject({ id: 'of-body', malformed: null })
   expect(read({ messageId: '~'.repeat(128) }).malformed).toBeNull()
   for (const messageId of ['a b', 'é', '~'.repeat(129), undefined])
-    expect(read({ messageId }).malformed).toMatch(/^The message needs an id/)
+    expect(read({ messageId }).malformed).toMatch(/^The message needs a unique id/)
 })
 
 it('gives handlers the type, the priority and the headers of other programs as texts, and none of the broker', () => {
@@ -71,7 +71,7 @@ it('takes the time of publishing from the header of Headrace, else from the time
 
 it('refuses bodies that no database could keep, and says why', () => {
   expect(read({ contentEncoding: 'UTF-8' }).malformed).toBeNull()
-  expect(read({ contentEncoding: 'gzip' }).malformed).toMatch(/^content_encoding must be utf-8 or nothing, not "gzip"/)
+  expect(read({ contentEncoding: 'gzip' }).malformed).toMatch(/^content_encoding must be utf-8 or absent, not "gzip"/)
   expect(read({}, Buffer.from([0xff]))).toMatchObject({
     malformed: expect.stringContaining('column 1: the byte 0xFF is not UTF-8') as string,
   })

@@ -143,9 +143,9 @@ export function messageFrom(raw: Message, partition: number, topic: Partitioning
   const headers = headersFrom(raw)
   const malformed =
     id === null
-      ? `The message needs an id, one for each, which tells a repetition: message_id, a header 'id', or 'id' in the body, of 1 to ${messageIdCharactersMax} visible ASCII characters.`
+      ? `The message needs a unique id, so that duplicates can be detected. Set message_id, a header 'id', or 'id' in the body, with 1 to ${messageIdCharactersMax} visible ASCII characters.`
       : key === null
-        ? `The header ${own}key must be a text of up to ${messageKeyBytesMax} bytes, without zero characters.`
+        ? `The header ${own}key must be a string of up to ${messageKeyBytesMax} bytes, without NUL characters.`
         : key !== '' && partitionIn(key, topic) !== partition
           ? `The key ${JSON.stringify(key)} belongs to partition ${partitionIn(key, topic)}, not ${partition}.`
           : (trouble ?? (headers === null ? `The headers have more than ${headerBytesMax} bytes.` : null))
@@ -190,7 +190,7 @@ function idIn(body: string): string | undefined {
 
 function bodyFrom(content: Buffer, encoding: unknown): { readonly body: string; readonly trouble: string | null } {
   if (encoding !== undefined && encoding !== '' && !/^(utf-?8|identity)$/i.test(String(encoding)))
-    return { body: '', trouble: `content_encoding must be utf-8 or nothing, not ${JSON.stringify(String(encoding).slice(0, 40))}.` }
+    return { body: '', trouble: `content_encoding must be utf-8 or absent, not ${JSON.stringify(String(encoding).slice(0, 40))}.` }
   const bytes = utf8Of(content)
   const body = bytes.toString('utf8')
   try {
