@@ -249,7 +249,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
 
     it('refuses a list that is too long, beside others in IN, or has what is no value', async () => {
       const { reader } = participant
-      await expect(reader.sql`select id from stat where created in (${Array(16_001).fill(1)})`).rejects.toThrow('may have 16000')
+      await expect(reader.sql`select id from stat where created in (${Array(16_001).fill(1)})`).rejects.toThrow('the maximum is 16000')
       await expect(reader.sql`select id from stat where id in (${'a'}, ${['b']})`).rejects.toThrow('alone between the brackets')
       await expect(reader.sql`select id from stat where id <> ${['a', 'b']}`).rejects.toThrow('alone between the brackets')
       if (!lacks.includes('SQL'))

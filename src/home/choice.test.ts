@@ -136,7 +136,7 @@ describe('an app that names no home', () => {
     test('keeps a home in PostgreSQL, which can have no other database', async () => {
       const [dataDir, left] = [newFolder(), await server('left')]
       for (const id of ['one', 'two']) await send(dataDir, [left], id)
-      await expect(send(dataDir, [left, await server('right')], 'two')).rejects.toThrow('its home is in there')
+      await expect(send(dataDir, [left, await server('right')], 'two')).rejects.toThrow("the app's home is inside it")
       expect(await send(dataDir, [left], 'two')).toBe(2)
     })
   })

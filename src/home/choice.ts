@@ -34,7 +34,7 @@ export async function homeOfData(options: HomeOptions): Promise<string | null> {
   if (options.home !== null || options.databases.some(({ name }) => own.databases.includes(name))) return options.home
   throw new HeadraceError(
     'data-diverged',
-    `${path} is the home of another app (its databases: ${own.databases.join(', ') || 'no others'}). Give this app a data directory of its own${files.length === 0 ? '' : ', or name one of its files as home'}. Nothing was changed.`,
+    `${path} is the home of another app (its databases: ${own.databases.join(', ') || 'no others'}). Give this app a data directory of its own${files.length === 0 ? '' : ', or specify one of its files as home'}. Nothing was changed.`,
     { details: { path } },
   )
 }

@@ -44,7 +44,7 @@ export function homeFileOf(where: Where): FileOptions {
   if (home === null) return { name: freeName(databases.map(({ name }) => name)), path: resolve(dataDir, ownFile), schema: null }
   const file = filesOf(where).find(({ name }) => name === home)
   if (file !== undefined) return file
-  throw new HeadraceError('app-invalid', `The home of the app must be one of its SQLite databases, and '${home}' is none.`)
+  throw new HeadraceError('app-invalid', `The home of the app must be one of its SQLite databases, and '${home}' is not one of them.`)
 }
 
 /** Home, and the files beside it. Throws 'app-invalid' when two of them are one. */
@@ -55,7 +55,7 @@ export function appFilesOf(where: Where): { readonly home: FileOptions; readonly
   for (const { name, path } of [home, ...others]) {
     const other = names.get(path)
     if (other !== undefined)
-      throw new HeadraceError('app-invalid', `SQLite '${name}' and '${other}' are one file: ${path}. Give each a file of its own.`)
+      throw new HeadraceError('app-invalid', `SQLite '${name}' and '${other}' use the same file: ${path}. Give each a file of its own.`)
     names.set(path, name)
   }
   return { home, others }

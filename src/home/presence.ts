@@ -62,7 +62,7 @@ export class Presence {
     if (doubt === undefined) return
     await doubt.asked
     if (!this.#doubts.has(name)) return
-    const message = doubt.reason?.message ?? `Database '${name}' does not answer. Try again later.`
+    const message = doubt.reason?.message ?? `Database '${name}' does not respond. Try again later.`
     throw markedAway(name, new HeadraceError('engine-unavailable', message, { cause: doubt.reason }))
   }
 }

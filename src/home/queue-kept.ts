@@ -9,7 +9,7 @@ export function refuseOtherQueue(home: string, before: string | null, queue: Hom
   if (before === null || before === name || (name === null && leave)) return
   throw new HeadraceError(
     'queue-differs',
-    `The app of ${home} took its commands from ${before}, where accepted ones may wait${name === null ? '' : `; now it is given ${name}`}. Start with that queue until it is empty, then once with the queue 'none' (--queue none).`,
+    `The app of ${home} took its commands from ${before}, where accepted commands may still be waiting${name === null ? '' : `. The app is now configured with ${name}`}. Run the app with the previous queue until that queue is empty, then start the app once with the queue 'none' (--queue none).`,
     { details: { before, asked: name } },
   )
 }

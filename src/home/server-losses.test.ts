@@ -178,7 +178,11 @@ test('a home that was restored alone is named as the one that has lost, and its 
   const last = await write(home, 20)
   await home.close()
   const restored = await open(backup)
-  const lost = { message: expect.stringMatching(/^Home has lost batches .* ids apply again/), lostFrom: kept + 1, lostTo: last }
+  const lost = {
+    message: expect.stringMatching(/^Home has lost batches .* are resent, they are applied again/),
+    lostFrom: kept + 1,
+    lostTo: last,
+  }
   expect(named()).toMatchObject([lost])
   const failOver = standby()
   const next = await write(restored, 1)

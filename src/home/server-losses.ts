@@ -163,7 +163,7 @@ export class ServerLosses {
     if (first === undefined || last === undefined) return
     const before = [...watermarks, ...kept].findLast(({ batch }) => batch < first.batch)
     const why =
-      'it was restored, or a standby that was behind took over. Home has their commands as committed, so sending them again changes nothing.'
+      'the database was restored, or a standby that was behind took over. Home records the commands of these batches as committed, so resending them changes nothing.'
     this.#tell(before, last, (which) => `Database '${this.#server.name}' has lost its part of batches ${which}: ${why}`)
   }
 
@@ -172,7 +172,7 @@ export class ServerLosses {
     const last = watermarks.at(-1)
     if (last === undefined || (newest !== undefined && inOrder(last, newest) <= 0)) return
     const before = newest !== undefined && newest.batch < last.batch ? newest : undefined
-    const why = `it was restored, and is older than database '${this.#server.name}'. Their ids apply again, although that database has their rows.`
+    const why = `home was restored, and is older than database '${this.#server.name}'. If the commands of these batches are resent, they are applied again, although that database already has their rows.`
     this.#tell(before, last, (which) => `Home has lost batches ${which}, and any later ones: ${why}`)
   }
 

@@ -62,7 +62,7 @@ export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome
       if (waiting.length > 0)
         throw new HeadraceError(
           'engine-unavailable',
-          `${waiting.length} transactions of an earlier start are in doubt still: ${waiting[0]}.`,
+          `${waiting.length} transactions from an earlier start are still in doubt: ${waiting[0]}.`,
         )
     })
     await Promise.all([...participants.values()].map((participant) => patient(() => participant.raiseEpochs([epoch], true))))
@@ -79,7 +79,7 @@ async function claim(participant: Participant, options: HomeOptions, deployment:
   if (owner !== deployment) {
     throw new HeadraceError(
       'database-claimed',
-      `Database '${name}' belongs to another home of the app '${options.app}' (${owner}); the home of ${options.dataDir} is ${deployment}. Start on the data folder that the app had before (--data, or dataDir). When the app had this database alone, its home is in there, and it can have no other one. If that home is gone for good, release the database with headrace migrate --release.`,
+      `Database '${name}' belongs to another home of the app '${options.app}' (${owner}); the home of ${options.dataDir} is ${deployment}. Start on the data folder that the app had before (--data, or dataDir). If this database was the app's only database, the app's home is inside it, and the app cannot have another home. If that home is permanently lost, release the database with headrace migrate --release.`,
       { details: { database: name, owner, home: deployment } },
     )
   }
@@ -130,5 +130,5 @@ export function untilItAnswers<T>(
 }
 
 function stoppedEarly(): never {
-  throw new HeadraceError('engine-unavailable', 'The app was to stop before its database had answered.')
+  throw new HeadraceError('engine-unavailable', 'The app was asked to stop before its database had responded.')
 }

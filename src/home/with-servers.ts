@@ -148,7 +148,7 @@ function joined(home: DecidingHome, { coordinator, epoch, losses, life }: Server
       if (!names.includes(name) || (await shows(name, gid))) continue
       const error = new HeadraceError(
         'engine-unavailable',
-        `Database '${name}' does not show yet what was committed: it was away when a batch was decided. Try again later.`,
+        `Database '${name}' does not show all committed changes yet, because it was unavailable when a batch was decided. Try again later.`,
         { retryAfterMs: awayRetryMs, details: { database: name } },
       )
       throw performance.now() - since < phase2AwayMs ? error : markedAway(name, error)

@@ -52,7 +52,9 @@ test('names the error of a command that is tried again, once for all keys that h
   for (const key of ['a', 'b', 'c', 'd']) take(app, 'note.run', { key, value: 13 })
   await expect
     .poll(() => troubles(examined(app)), patiently)
-    .toMatchObject([{ check: 'blocked-keys', found: expect.stringMatching(/"a", "b", "c" and 1 more.*tried again.*note 13 is poisoned/) }])
+    .toMatchObject([
+      { check: 'blocked-keys', found: expect.stringMatching(/"a", "b", "c" and 1 more.*being retried.*note 13 is poisoned/) },
+    ])
 })
 
 test('counts errors that differ only in their ids as one, and offers to redrive no others', async () => {
@@ -123,7 +125,7 @@ test('says that another process holds a file, and which transaction a database h
   const confirmed = take(doubting, 'item.put', {}).outcome
 
   const first = async (app: App): Promise<string> => (await troubles(examined(app))).map(({ check, found }) => `${check} ${found}`)[0] ?? ''
-  await expect.poll(() => first(held), patiently).toMatch(/^home Another process holds a SQLite file/)
+  await expect.poll(() => first(held), patiently).toMatch(/^home Another process has locked one of the app's SQLite files/)
   await expect.poll(() => first(doubting), patiently).toMatch(/^in-doubt 1 transaction .*'wallet'/)
   other.exec('rollback')
   remote.fault = () => null

@@ -473,7 +473,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const { app } = await started({ app: defineApp({ name: 'counting', commands: [slow] }) })
     const answer = codeOf(app.submit(slow, {}))
     await begun.promise
-    const lost = next('headrace:notice', ({ message }) => message.includes('applies no commands any more'))
+    const lost = next('headrace:notice', ({ message }) => message.includes('no longer applies commands'))
     const own = async (): Promise<NodeRow & { readonly secret: string }> => {
       const text = 'select name, beat::int, about::json, secret from headrace.headrace_node, headrace.headrace_home where name <> $1'
       return (await client.query(text, ['late'])).rows[0]

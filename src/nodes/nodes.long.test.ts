@@ -145,7 +145,7 @@ describe.skipIf(missing !== null)(`nodes on one home${because(missing)}`, () => 
     await app.submit(add, { id: 'one' })
     const ask = (): Promise<unknown[]> => Promise.all(all.map((each) => each.app.query(each.count, { id: 'one' })))
     expect(await ask()).toEqual([2, 2])
-    const said = next('headrace:notice', ({ message }) => message.includes('ends at batch 1, but batch 2 was committed and answered'))
+    const said = next('headrace:notice', ({ message }) => message.includes('ends at batch 1, but batch 2 was committed and acknowledged'))
     const named = next('headrace:notice', ({ level, message }) => level === 'error' && message.includes('has lost batches 2 to 2'))
     await (await connected(url)).query(`update headrace.headrace_home set batch = batch - 1; update counter set n = 1`)
     await expect.poll(ask, { timeout: 5_000 }).toEqual([1, 1])

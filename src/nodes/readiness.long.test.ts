@@ -221,7 +221,7 @@ describe('a single node is not ready', () => {
     await say(/^ready$/, beside, queued)
     proxy[fault]()
     await say(/'big'/, beside)
-    await say(/^The queue of the commands/, queued)
+    await say(/^The command queue/, queued)
     expect(await troublesOf(queued)).toEqual(['away'])
     proxy.heal()
     await say(/^ready$/, beside, queued)

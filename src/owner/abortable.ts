@@ -7,7 +7,7 @@ export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefine
   return unless(promise, signal, () => {
     throw new HeadraceError(
       'wait-aborted',
-      'The caller stopped waiting. The command may still be applied: send it again under the same id to be sure, and to get its outcome.',
+      'The caller stopped waiting. The command may still be applied. Resend it with the same id to make sure that it is applied and to get its outcome.',
       {
         cause: signal?.reason,
       },

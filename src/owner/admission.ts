@@ -81,22 +81,22 @@ export class Load {
     if (waiting >= waitingCommandsMax || bytesInHome + bytes > waitingBytesMax)
       return refused(
         'queue-full',
-        `${waiting} commands (${bytesInHome} bytes) wait; waitingCommandsMax is ${waitingCommandsMax}, waitingBytesMax ${waitingBytesMax}. Send the command again after the pause.`,
+        `${waiting} commands (${bytesInHome} bytes) are waiting; waitingCommandsMax is ${waitingCommandsMax}, waitingBytesMax ${waitingBytesMax}. Send the command again after the pause.`,
       )
     if (events >= eventsMax)
       return refused(
         'queue-full',
-        `${events} events wait to be published; eventsMax is ${eventsMax}. Look at the queue that they go to, and send the command again after the pause.`,
+        `${events} events are waiting to be published; eventsMax is ${eventsMax}. Check the queue that they are published to, and send the command again after the pause.`,
       )
     if (this.deadEvents >= this.deadEventsMax)
       return refused(
         'queue-full',
-        `${this.deadEvents} events are set aside; deadEventsMax is ${this.deadEventsMax}. Remove the cause (headrace dlq ls --events), then redrive or drop some, or raise the limit.`,
+        `There are ${this.deadEvents} dead events; deadEventsMax is ${this.deadEventsMax}. Remove the cause (headrace dlq ls --events), then redrive or drop some, or raise the limit.`,
       )
     if (outcomes >= outcomesMax)
       return refused(
         'queue-full',
-        `${outcomes} outcomes are remembered; outcomesMax is ${outcomesMax}, and none is forgotten before outcomeRetentionMs. Raise the one, or lower the other.`,
+        `${outcomes} outcomes are stored; outcomesMax is ${outcomesMax}, and no outcome is deleted before outcomeRetentionMs has passed. Raise outcomesMax, or lower outcomeRetentionMs.`,
       )
     if (expectedWaitMs > expectedWaitMsMax)
       return refused(

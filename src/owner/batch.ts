@@ -220,7 +220,10 @@ async function inputsOf(
     signs.alive(definition?.options.timeoutMs ?? handlerTimeoutMs)
     try {
       if (definition === null)
-        throw new HeadraceError('command-unknown', `The app has no command '${entry.command}' any more. Define it again, then redrive.`)
+        throw new HeadraceError(
+          'command-unknown',
+          `The app has no command '${entry.command}' any more. Define the command again, then redrive the dead letter.`,
+        )
       inputs.set(command, await givenOf(definition, JSON.parse(entry.input), entry.caller, handlerTimeoutMs))
     } catch (error) {
       failures.push({ command, error })

@@ -88,7 +88,7 @@ export class BlockedKeys {
     if (parked < keyParkedMax) return null
     return new HeadraceError(
       'key-blocked',
-      `${parked} commands wait behind the key ${JSON.stringify(key)}, which a failed command blocks; keyParkedMax is ${keyParkedMax}. Redrive or drop the dead letter: headrace dlq ls.`,
+      `${parked} commands are parked for the key ${JSON.stringify(key)}, which is blocked by a failed command; keyParkedMax is ${keyParkedMax}. Redrive or drop the dead letter: headrace dlq ls.`,
       { retryAfterMs: 1_000 },
     )
   }

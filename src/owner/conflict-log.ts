@@ -41,11 +41,11 @@ export class ConflictLog {
     this.#toldAt = now
     this.#seen = nothing(now)
     const details = { conflicts: seen.conflicts, tables: [...seen.tables], commands: [...seen.commands] }
-    const where = details.tables.length === 0 ? '' : `, at the tables ${details.tables.join(', ')}`
+    const where = details.tables.length === 0 ? '' : `, on the tables ${details.tables.join(', ')}`
     const remedy = seen.ofSnapshot
-      ? "Under 'repeatable read' and 'serializable' a batch cannot wait for a row that others change: use the isolation 'read committed'."
-      : 'Lock tables in the same order as the rest of the app, and keep its transactions short.'
-    const message = `Other transactions hold rows that commands need: ${details.commands.join(', ')} gave way ${seen.conflicts} times in ${Math.ceil((now - seen.since) / 1_000)} s${where}. They wait for it, and so do later commands of their keys. ${remedy}`
+      ? "Under 'repeatable read' and 'serializable' a batch cannot wait for a row that other transactions change. Use the isolation level 'read committed'."
+      : "Lock tables in the same order as the rest of the app, and keep the app's transactions short."
+    const message = `Other transactions hold rows that commands need: ${details.commands.join(', ')} backed off ${seen.conflicts} times in ${Math.ceil((now - seen.since) / 1_000)} s${where}. These commands, and later commands of their keys, wait until the rows are free. ${remedy}`
     tell('headrace:notice', () => ({ app, level: 'warn', message, details }))
   }
 }

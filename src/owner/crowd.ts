@@ -26,9 +26,13 @@ import type { CommandState } from './command.ts'
 const lastingMs = 100
 
 /** What callers hear who have to go: one error for all of them, since they are many. */
-export const crowded = new HeadraceError('queue-slow', 'More commands come than can be written. Send the command again after the pause.', {
-  retryAfterMs: 1_000,
-})
+export const crowded = new HeadraceError(
+  'queue-slow',
+  'Commands arrive faster than they can be written. Send the command again after the pause.',
+  {
+    retryAfterMs: 1_000,
+  },
+)
 
 export class Crowd {
   readonly #catchUp: CatchUp

@@ -43,17 +43,17 @@ export function databasesOperation(databases: readonly DatabaseHandle[]): () => 
 async function reach(handle: ParticipantHandle): Promise<Finding> {
   const { name: database, options } = handle
   const seen = await look(handle, ({ reader }) => reader.sql`select 1`)
-  if ('answer' in seen) return finding('database', 'ok', `'${database}' answers.`, undefined, { database })
+  if ('answer' in seen) return finding('database', 'ok', `'${database}' responds.`, undefined, { database })
   const trouble = (found: string, remedy: string): Finding => finding('database', 'error', found, remedy, { database })
   if (isCrowded(seen.error))
-    return trouble(`'${database}' has no connections left. ${seen.why}`, 'End idle sessions on its server, or raise max_connections.')
-  const lookAfter = 'Look after its server, and the network between it and this node.'
+    return trouble(`'${database}' has no connections left. ${seen.why}`, 'Terminate idle sessions on its server, or raise max_connections.')
+  const lookAfter = 'Check the database server, and the network between the server and this node.'
   if (seen.error === late && 'pool' in options)
     return trouble(
-      `'${database}' is silent, or the pool that you gave the app has no free connection. ${seen.why}`,
-      `Find what keeps the connections of the pool, or give Headrace a pool of its own. Else: ${lookAfter}`,
+      `'${database}' does not respond, or the pool that you gave the app has no free connection. ${seen.why}`,
+      `Find the code that holds the pool's connections, or give Headrace its own pool. If the pool is not the cause: ${lookAfter}`,
     )
-  return trouble(`'${database}' ${seen.error === late ? 'is silent' : 'takes no new connection'}. ${seen.why}`, lookAfter)
+  return trouble(`'${database}' ${seen.error === late ? 'does not respond' : 'accepts no new connections'}. ${seen.why}`, lookAfter)
 }
 
 export interface Holding {
@@ -65,23 +65,24 @@ export interface Holding {
 /** Who holds a row, in words. Never rejects. */
 export async function whoHolds(handle: DatabaseHandle | undefined, held: Held): Promise<Holding> {
   const keepShort = 'Keep transactions on these rows short.'
-  const unknown = (why: string, remedy: string): Holding => ({ found: `Who holds it is not known. ${why}`, remedy, holders: [] })
-  if (handle === undefined || !isOnServer(handle)) return unknown('The database does not tell.', keepShort)
+  const unknown = (why: string, remedy: string): Holding => ({ found: `The lock holder is unknown. ${why}`, remedy, holders: [] })
+  if (handle === undefined || !isOnServer(handle)) return unknown('The database does not report lock holders.', keepShort)
   const seen = await look(handle, async (participant) => (await participant.holders?.(held)) ?? [])
   if (!('answer' in seen)) {
-    const right = handle.engine === 'mysql' ? ' With the right PROCESS for the account of the app, the doctor lists them.' : ''
+    const right = handle.engine === 'mysql' ? " If the app's account has the PROCESS privilege, headrace doctor lists them." : ''
     return unknown(seen.why, `Look for long transactions on the server.${right}`)
   }
   const sure = seen.answer.filter(({ isSure }) => isSure)
   const suspects = seen.answer.filter(({ transactionMs }) => (transactionMs ?? suspectMsMin) >= suspectMsMin)
   const holders = (sure.length > 0 ? sure : suspects).slice(0, holdersMax)
   const [first] = holders
-  if (first === undefined) return unknown('No long transaction has locks there now: short ones may take it in turn.', keepShort)
+  if (first === undefined)
+    return unknown('No long transaction holds locks there now. Short transactions may be taking the lock in turn.', keepShort)
   const end =
     first.endedBy === null
-      ? 'Commit or roll back the prepared transaction; for one of Headrace: headrace tx ls'
-      : `Let that program commit or roll back${first.isSure ? '' : ', if it is the one'}, or end its session: ${first.endedBy}`
-  return { found: `It ${first.isSure ? 'is' : 'may be'} held by ${holders.map(inWords).join(', or ')}.`, remedy: end, holders }
+      ? 'Commit or roll back the prepared transaction. If it belongs to Headrace, see: headrace tx ls'
+      : `Let that program commit or roll back${first.isSure ? '' : ', if it holds the lock'}, or terminate its session: ${first.endedBy}`
+  return { found: `The lock ${first.isSure ? 'is' : 'may be'} held by ${holders.map(inWords).join(', or ')}.`, remedy: end, holders }
 }
 
 function inWords({ session, user, application, address, state, transactionMs }: Holder): string {
@@ -90,7 +91,7 @@ function inWords({ session, user, application, address, state, transactionMs }: 
     application === null ? null : `application '${application}'`,
     address === null ? null : `from ${address}`,
     state,
-    transactionMs === null ? 'its age takes the role pg_read_all_stats' : `open for ${span(transactionMs)}`,
+    transactionMs === null ? 'age unknown without the role pg_read_all_stats' : `open for ${span(transactionMs)}`,
   ]
   return `${session === null ? 'a transaction' : `session ${session}`} (${about.filter((each) => each !== null).join(', ')})`
 }

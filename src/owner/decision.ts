@@ -19,6 +19,6 @@ export function checkedDecision(command: string, answer: Decision): Decision {
   if (isThenable(given)) given.then(undefined, () => undefined)
   throw new HeadraceError(
     'decide-invalid',
-    `Command '${command}' answered ${isThenable(given) ? 'a promise' : inspect(given, { depth: 1, breakLength: Number.POSITIVE_INFINITY }).slice(0, answerShownMax)}: return accept(…) or reject('code').`,
+    `Command '${command}' returned ${isThenable(given) ? 'a promise' : inspect(given, { depth: 1, breakLength: Number.POSITIVE_INFINITY }).slice(0, answerShownMax)}. It must return accept(…) or reject('code').`,
   )
 }

@@ -236,7 +236,7 @@ describe('what a command emits', () => {
     await expect.poll(() => refusal(without)).toBe('queue-full')
     await without.stop()
     const next = await started({ other: {} })
-    expect((await errorOf(next.submit(emitting, { events: 0 }))).message).toContain('4 events are set aside; deadEventsMax is 3')
+    expect((await errorOf(next.submit(emitting, { events: 0 }))).message).toContain('There are 4 dead events; deadEventsMax is 3')
     await next.link.operations.dropEvent?.(2)
     expect(await refusal(next)).toBe('queue-full')
     await next.link.operations.dropEvent?.(3)

@@ -27,7 +27,7 @@ export function storedEvents(entry: Entry, emitted: readonly EmittedEvent[], top
     if (!topics.has(topic))
       throw new HeadraceError(
         'topic-unknown',
-        `Command '${command}' emits to the topic ${JSON.stringify(topic)}, which the app does not declare: name it in events.topics of defineApp.`,
+        `Command '${command}' emits to the topic ${JSON.stringify(topic)}, which the app does not declare. Add the topic to events.topics of defineApp.`,
       )
     const id = `${digestOf(scoped)}.${index}`
     const { body } = newMessage(message, { key, id, headers }, { partitions: 1 }, messageBytesLimit, now)

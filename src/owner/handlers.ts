@@ -281,7 +281,7 @@ async function standstill({ batch, neighbours }: Calls, error: unknown, timeoutM
   if (!HeadraceError.is(error) || error.code !== 'handler-timeout') return null
   if (neighbours.isWaiting) return new HeadraceError('row-locked', error.message, { cause: error })
   if ((await batch.stalled?.(Math.max(timeoutMs / 4, answerMsMin))) !== true) return null
-  return new HeadraceError('engine-unavailable', `A database stands still. ${error.message}`, { cause: error })
+  return new HeadraceError('engine-unavailable', `A database has stalled. ${error.message}`, { cause: error })
 }
 
 function decideAll(calls: Calls, { commands, submitted }: Segment, state: unknown, handlers: FastForm): Applied<unknown, never>[] {

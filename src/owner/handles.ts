@@ -47,7 +47,10 @@ export function closable(databases: Readonly<Record<string, Database>>): Closabl
 
 function refusal(): Promise<never> {
   const refused = Promise.reject(
-    new HeadraceError('transaction-closed', 'A command with this handle was undone. Await every database call before the handler returns.'),
+    new HeadraceError(
+      'transaction-closed',
+      'A command that used this database handle was rolled back. Await every database call before the handler returns.',
+    ),
   )
   // A handler may leave a call unawaited: its failure must not end the process.
   refused.catch(() => undefined)

@@ -31,7 +31,7 @@ it('databases beside home make a node unready only when each command needs one t
   expect([impairment.reason, impairment.troubles]).toEqual([null, ['away']])
   answers['b'] = never
   await pass(3_000)
-  expect(impairment.reason).toBe("The database 'a' does not answer.")
+  expect(impairment.reason).toBe("The database 'a' does not respond.")
 })
 
 it('a full disk beside home stops only the commands that use it, and that of home stops all', () => {

@@ -62,7 +62,7 @@ export class Impairment {
     this.#commands = commands
     this.#writes = new Checkup(life, () => this.#tryWrite(), null)
     this.#servers = (home.servers ?? []).map((name) => {
-      const checkup = new Checkup(life, () => this.#reach(server), `The database '${name}' does not answer.`)
+      const checkup = new Checkup(life, () => this.#reach(server), `The database '${name}' does not respond.`)
       const server: Server = { name, checkup, met: null, isDoubted: false }
       return server
     })

@@ -179,6 +179,6 @@ export function hopelessSuspect({ entry, definition }: Command): HeadraceError |
   if (!suspect || (attempts <= (definition?.options.retries ?? retriesDefault) && kills < killsMax)) return null
   return new HeadraceError(
     'handler-died',
-    `The process of the owner ended ${attempts + kills} times while command '${entry.command}' ran alone: it hung, exited, or ran out of memory.`,
+    `The owner process died ${attempts + kills} times while command '${entry.command}' ran alone: it hung, exited, or ran out of memory.`,
   )
 }

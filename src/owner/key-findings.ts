@@ -53,13 +53,15 @@ export function readLetters(home: Pick<Home, 'counts' | 'deadLetters'>): Promise
 
 export function letterFindings(letters: Asked<Letters>): Finding[] {
   if (!('answer' in letters))
-    return [finding('dead-letters', 'unknown', `Home did not tell of dead letters. ${letters.why}`, 'Ask again when it answers.')]
+    return [
+      finding('dead-letters', 'unknown', `The dead letters could not be read from home. ${letters.why}`, 'Check again when home responds.'),
+    ]
   const { dead, deadEvents, first } = letters.answer
   const [most] = groupsOf(first, (letter) => `${letter.code} ${patternOf(letter.key, letter)}`)
   const of = first.length < dead ? ` of the oldest ${first.length}` : ''
   const commonest = most === undefined ? '' : ` ${most.length}${of} with ${inWords(inCommon(most))}`
-  const remedy = 'See them: headrace dlq ls. Remove the cause, then redrive or drop them.'
-  const events = `${some(deadEvents, 'event')} set aside.`
+  const remedy = 'List them: headrace dlq ls. Remove the cause, then redrive or drop them.'
+  const events = `${some(deadEvents, 'dead event')}.`
   return [
     dead === 0
       ? finding('dead-letters', 'ok', 'None.')
@@ -89,7 +91,7 @@ export function keyFindings(blocked: Iterable<Blocked>, letters: Asked<Letters>)
   const more = `${some(count, 'more key')}, with ${unread === 0 ? 'other errors' : 'errors that were not compared'}.`
   return [
     ...groups.slice(0, errorsMax).map(ofKeys),
-    ...(count === 0 ? [] : [finding('blocked-keys', 'warn', more, 'GET /admin/blocked-keys lists all.', { count })]),
+    ...(count === 0 ? [] : [finding('blocked-keys', 'warn', more, 'GET /admin/blocked-keys lists all blocked keys.', { count })]),
   ]
 }
 
@@ -112,19 +114,19 @@ function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
       : told(
           'error',
           `${which} ${are} blocked by a dead letter of '${cause.command}': ${inWords(cause)}`,
-          `Remove the cause, then: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? `. For all letters with this error: ${redriveAll(key, cause)}` : ''}`,
+          `Remove the cause, then: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? `. For all dead letters with this error: ${redriveAll(key, cause)}` : ''}`,
         )
   if (cause === null)
     return told(
       'warn',
-      `${which} ${are} put off: for a database, for a node that knows the command, or after a restart or a redrive.`,
-      'Nothing, if it passes. Else see that the databases answer, and that the newest version of the app runs.',
+      `${which} ${are} postponed. The commands are waiting for a database, for a node that defines them, or for their turn after a restart or a redrive.`,
+      'No action is needed if the delay is transient. Otherwise check that the databases respond and that the newest version of the app is running.',
     )
   const ms = Date.now() - cause.acceptedAt
   return told(
     ms > passingMsMax ? 'error' : 'warn',
-    `${which} ${are} blocked by '${cause.command}', which came ${span(ms)} ago and is tried again: ${inWords(cause)}`,
-    'Remove the cause. After its last try the command becomes a dead letter.',
+    `${which} ${are} blocked by '${cause.command}', which arrived ${span(ms)} ago and is being retried: ${inWords(cause)}`,
+    'Remove the cause. After its last attempt, the command becomes a dead letter.',
   )
 }
 

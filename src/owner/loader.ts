@@ -36,7 +36,7 @@ export function loaderIn({ queries }: Definition, readers: Readers): QueryLoader
       try {
         return JSON.stringify(answer) ?? 'null'
       } catch (error) {
-        throw failed('gave an answer that is no JSON (a BigInt needs String())', error)
+        throw failed('returned a result that cannot be serialized as JSON (a BigInt needs String())', error)
       }
     },
   }
@@ -61,7 +61,7 @@ class Everybody implements Identity {
   #refusal(name: string): HeadraceError {
     return new HeadraceError(
       'app-invalid',
-      `Query '${this.#query}' reads the ${name}, and its answers are cached for everybody: let its key differ, too, as in key: (input, { ${name} }) => …, or leave the key out.`,
+      `Query '${this.#query}' reads the ${name}, and its cached results are shared by all callers. Include the ${name} in the cache key, as in key: (input, { ${name} }) => …, or leave the key out.`,
     )
   }
 }

@@ -121,7 +121,7 @@ export class Loop {
     } catch (error) {
       // What was not applied is left in its order, to the next owner and to those who send it again.
       if (this.#life.isOver && (isOutage(error) || isClosed(error))) return
-      fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner ended: ${errorMessage(error)}`, { cause: error }))
+      fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner stopped: ${errorMessage(error)}`, { cause: error }))
     } finally {
       living.end()
       this.#parts.stalls.ended()

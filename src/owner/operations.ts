@@ -35,7 +35,7 @@ export function ownerOperations({ home, waiting, redrives, relay, troubles }: Op
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }
   const unknownEvent = (position: number): never => {
-    throw new HeadraceError('dead-letter-unknown', `No event is set aside at position ${position}. List them: headrace dlq ls --events.`)
+    throw new HeadraceError('dead-letter-unknown', `There is no dead event at position ${position}. List them: headrace dlq ls --events.`)
   }
   return {
     deadLetters: (options) => home.deadLetters(options),

@@ -57,7 +57,7 @@ describe('an outcome document', () => {
       position: 7,
       status: 'failed',
       code: 'sql-failed',
-      detail: 'A statement failed. Its operator finds the reason under 7.',
+      detail: 'A statement failed. An operator can find the reason in the dead letter at position 7.',
     })
   })
 

@@ -37,7 +37,7 @@ export function outcomeOf(entry: Entry, decision: Decision, bytesMax: number): S
 
 /** Says what failed in the words of the table. What a handler or a database said of it, statements and values included, is in the dead letter of this position. */
 export function failedOutcome(entry: Entry, code: ErrorCode): StoredOutcome {
-  const detail = `${errorTable[code].title}. Its operator finds the reason under ${entry.position}.`
+  const detail = `${errorTable[code].title}. An operator can find the reason in the dead letter at position ${entry.position}.`
   return stored(entry, 'failed', `"code":"${code}","detail":${JSON.stringify(detail)}`)
 }
 

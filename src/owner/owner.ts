@@ -338,7 +338,7 @@ export class Owner implements Link {
     // A file is waited for, since the next start needs its lock. On a server the next owner shuts this one out.
     const leftMs = Math.max(leaveMsMin, startedAt + stopTimeoutMs - performance.now())
     if ((await (this.#home.shared ? within(closing, leftMs) : closing)) === late)
-      this.#warn('Home did not answer within stopTimeoutMs; the next start recovers.')
+      this.#warn('Home did not respond within stopTimeoutMs; the next start recovers.')
     if (this.#state === 'stopping') this.#state = 'stopped'
   }
 
@@ -399,14 +399,14 @@ export class Owner implements Link {
     tell('headrace:notice', () => ({
       app: definition.name,
       level: failed === undefined ? 'error' : 'warn',
-      message: `${failed === undefined ? 'The app has failed and takes no more commands' : 'This node applies no commands any more'}: ${error.message}`,
+      message: `${failed === undefined ? 'The app has failed and accepts no more commands' : 'This node no longer applies commands'}: ${error.message}`,
       details: { code: error.code },
     }))
     failed?.(error)
     this.#close(
       new HeadraceError(
         'storage-failed',
-        `The storage failed before this command was known to be decided: ${error.message} Send it again with the same id after the restart.`,
+        `The storage failed before the outcome of this command was known: ${error.message} Send the command again with the same id after the restart.`,
       ),
     )
     // What is still taken from a queue or from home would be applied, and nobody would hear of it.
@@ -438,7 +438,7 @@ export function describeOwned(
 function stoppingError(): HeadraceError {
   return new HeadraceError(
     'stopping',
-    'The node is stopping before this command was decided. If it was answered with 202, it is safe and goes on at the next start. Else send it again under the same id: it may go on as well, and is applied once.',
+    'The node is stopping, and this command has no outcome yet. If you received a 202 response, the command is safe and continues at the next start. Otherwise resend the command with the same id. It may continue even without a 202, but is applied only once.',
     { retryAfterMs: 1_000 },
   )
 }

@@ -54,7 +54,7 @@ export class Queries {
     if (this.#running >= this.#limits.queriesMax)
       throw new HeadraceError(
         'overloaded',
-        `${this.#running} queries are running; queriesMax is ${this.#limits.queriesMax}. Ask again after the pause.`,
+        `${this.#running} queries are running; queriesMax is ${this.#limits.queriesMax}. Send the query again after the pause.`,
         { retryAfterMs: 1_000 },
       )
     return abortable(this.#counted(query, message), signal)

@@ -78,7 +78,7 @@ class Count {
     if (waitMs <= 1e-6) return
     throw new HeadraceError(
       'rate-limited',
-      `This ${this.#of} has had its ${commands} commands in ${seconds} s. Send the command again after the pause.`,
+      `This ${this.#of} has reached its limit of ${commands} commands in ${seconds} s. Send the command again after the pause.`,
       { retryAfterMs: waitMs, details: { of: this.#of, rateLimit: this.#limit } },
     )
   }

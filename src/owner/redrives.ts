@@ -156,7 +156,7 @@ class Choice {
     const state = this.#waiting.stateOf(key)
     if (state === 'held' && (blocks || this.#listed.get(position)?.frees === true)) return null
     if (state !== 'held' && (state !== 'free' || (this.#takenOfKey.get(key) ?? 0) * 2 >= keyParkedMax))
-      return `Commands of the key ${JSON.stringify(key)} are parked, and its dead letters wait until those are applied.`
+      return `Commands of the key ${JSON.stringify(key)} are parked. The key's dead letters are not redriven until the parked commands are applied.`
     const waiting = load.inHome + load.inQueue
     // What stays parked must not take half of the rest again in each step.
     const weight = state === 'held' ? 2 : 1
@@ -164,7 +164,7 @@ class Choice {
       (this.#taken + 1) * 2 > waitingCommandsMax - waiting * weight ||
       (this.#bytes + input.length) * 2 > waitingBytesMax - load.bytesInHome * weight
     if (isOverHalf && waiting + this.#taken > 0)
-      return `${waiting} commands (${load.bytesInHome} bytes) wait; waitingCommandsMax is ${waitingCommandsMax}, waitingBytesMax ${waitingBytesMax}.`
+      return `${waiting} commands (${load.bytesInHome} bytes) are waiting; waitingCommandsMax is ${waitingCommandsMax}, waitingBytesMax ${waitingBytesMax}.`
     return load.refusal(input.length)?.message ?? null
   }
 }

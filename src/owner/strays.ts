@@ -29,7 +29,7 @@ let toMark = 0
 export class InDoubt extends Error {
   readonly error: unknown
   constructor(error: unknown) {
-    super('A promise was rejected while handlers ran, and may be theirs')
+    super('A promise was rejected while handlers were running, and may belong to one of them')
     this.name = 'InDoubt'
     this.error = error
   }

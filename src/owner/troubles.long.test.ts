@@ -49,7 +49,7 @@ describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : skippe
     const url = await database()
     const reader = await holding(url, "set application_name = 'pg_dump'; select from headrace.headrace_outcome_3")
     const { app } = await started(countingApp(url, { outcomeRetentionMs: 1_000 }))
-    const named = await cause(app, new RegExp(`headrace_outcome_3 .* It is held by session ${reader} .*application 'pg_dump'`))
+    const named = await cause(app, new RegExp(`headrace_outcome_3 .* The lock is held by session ${reader} .*application 'pg_dump'`))
     expect(named).toMatchObject({ check: 'clean-up', level: 'warn', remedy: expect.stringContaining(`pg_terminate_backend(${reader})`) })
     await add(app).outcome
   })

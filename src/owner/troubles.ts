@@ -40,10 +40,10 @@ export interface TroubleSources {
 }
 
 const waitsFor: Readonly<Record<Step, string>> = {
-  keep: 'home to keep them',
+  keep: 'home to store them',
   read: 'home to read waiting commands',
   begin: 'their transaction to begin',
-  handlers: 'their handlers, or the statements of those',
+  handlers: "their handlers, or the handlers' statements",
   commit: 'their commit',
 }
 
@@ -60,7 +60,7 @@ export class Troubles {
     const letters = readLetters(home)
     const found = (await Promise.all(this.sight(() => letters).map(async ({ explain }) => explain()))).flat()
     const lacks = (...checks: string[]): boolean => found.every(({ check }) => !checks.includes(check))
-    if (lacks('home', 'disk', 'in-doubt')) found.push(finding('home', 'ok', 'No batch waits for it.'))
+    if (lacks('home', 'disk', 'in-doubt')) found.push(finding('home', 'ok', 'No batch is waiting for home.'))
     if (lacks('blocked-keys', 'held-row')) found.push(finding('blocked-keys', 'ok', 'None.'))
     if (lacks('tenants')) found.push(ofTenants(tenants.read(namedMax)))
     found.push(this.#sources.room.carried)
@@ -114,12 +114,12 @@ export class Troubles {
     const details = { step, ms: Math.round(ms), commands, ...(failure && { code: failure.code }) }
     const batch = commands === 0 ? 'Commands' : `A batch of ${some(commands, 'command')}`
     if (failure === null && stepMs < troubleMsMin) {
-      const slow = `The work in hand has taken ${span(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[step]}.`
-      return finding('home', 'warn', slow, 'Ask again to see which step is slow: all other commands wait for it.', details)
+      const slow = `The current work has taken ${span(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[step]}.`
+      return finding('home', 'warn', slow, 'Check again to see which step is slow. The slow step blocks all other commands.', details)
     }
     // The steps begin anew with each try.
     const waits = `${batch} waited ${span(failure === null ? stepMs : ms)} so far for ${waitsFor[step]}.`
-    const found = failure === null ? waits : `${waits} The last try failed: ${sentence(failure.message.slice(0, quotedMax))}`
+    const found = failure === null ? waits : `${waits} The last attempt failed: ${sentence(failure.message.slice(0, quotedMax))}`
     const isOnlyFiles = databases.every(({ engine }) => engine === 'sqlite')
     // Home waits by timer for nothing but the lock of a file.
     if (
@@ -130,32 +130,31 @@ export class Troubles {
       return finding(
         'home',
         'error',
-        `Another process holds a SQLite file of the app. ${found}`,
-        'Let that process end its transaction. `fuser FILE` lists who has the file open.',
+        `Another process has locked one of the app's SQLite files. ${found}`,
+        'Let that process finish its transaction. `fuser FILE` lists the processes that have the file open.',
         details,
       )
     if (home.shared && (failure === null || failure.code === 'sql-busy')) {
       const { found: who, remedy, holders } = await whoHolds(databases[0], { table: null, row: null })
       if (holders[0]?.isSure === true)
-        return finding('home', 'error', `${found} A lock is in the way. ${who}`, remedy, { ...details, holders })
+        return finding('home', 'error', `${found} A lock blocks the work. ${who}`, remedy, { ...details, holders })
     }
-    if (failure !== null)
-      return finding('home', 'error', found, 'Look after the database that the error names. The batch is tried again.', details)
+    if (failure !== null) return finding('home', 'error', found, 'Check the database named in the error. The batch is retried.', details)
     if (step === 'handlers')
-      return finding('home', 'warn', found, 'Look for a slow handler or statement: all other commands wait for it.', details)
+      return finding('home', 'warn', found, 'Look for a slow handler or statement. It blocks all other commands.', details)
     return finding(
       'home',
       'error',
       found,
-      'Look after the database: whether it runs, its disk, its synchronous standbys, and the network to it.',
+      'Check that the database is running. Also check its disk, its synchronous standbys, and the network to it.',
       details,
     )
   }
 
   async #ofCleanUp({ database, table, ms }: HeldCleanUp): Promise<Finding> {
     const { found, remedy, holders } = await whoHolds(this.#sources.databases[0], { table, row: null, byReaders: true })
-    const held = `Expired outcomes keep their disk space: ${table} in '${database}' could not be emptied for ${span(ms)}. ${found}`
-    const next = `The table is emptied when it is free. If it is held for days, the disk fills or outcomesMax is reached. ${remedy}`
+    const held = `Expired outcomes still use disk space: ${table} in '${database}' could not be emptied for ${span(ms)}. ${found}`
+    const next = `The table is emptied when the lock is released. If the table stays locked for days, the disk fills or outcomesMax is reached. ${remedy}`
     return finding('clean-up', 'warn', held, next, { database, table, ms: Math.round(ms), holders })
   }
 
@@ -167,7 +166,10 @@ export class Troubles {
     const keys = group.slice(0, namedMax).map(({ key }) => key)
     const what = `a row ${table === null ? '' : `of '${table}' `}in '${database}'`
     const waits = `${namedKeys([key], 1)} of '${command}' waited ${span(ms)} so far for ${what}.`
-    const more = group.length === 1 ? '' : ` ${some(group.length - 1, 'more key')} ${group.length === 2 ? 'waits' : 'wait'} there.`
+    const more =
+      group.length === 1
+        ? ''
+        : ` ${some(group.length - 1, 'more key')} ${group.length === 2 ? 'waits' : 'wait'} for rows in the same table.`
     return finding('held-row', 'error', `${waits} ${found}${more}`, remedy, {
       database,
       table,
@@ -181,7 +183,12 @@ export class Troubles {
 
 function ofDisk(error: string): Finding {
   const found = `The disk is full, and commands are refused. ${sentence(error.slice(0, quotedMax))}`
-  return finding('disk', 'error', found, 'Make room. Commands are taken again by themselves; delete no file of a database.')
+  return finding(
+    'disk',
+    'error',
+    found,
+    'Free disk space, but do not delete any database file. Commands are then accepted again automatically.',
+  )
 }
 
 /** `events`: how many wait, of all topics; null where home did not tell. */
@@ -191,14 +198,14 @@ function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] 
   const first = lasting.find((each) => !isFull(each)) ?? lasting[0]
   if (first === undefined) return []
   const { topic, error, ms } = first
-  const more = lasting.length === 1 ? '' : ` So it is with ${some(lasting.length - 1, 'more topic')}.`
+  const more = lasting.length === 1 ? '' : ` The same applies to ${some(lasting.length - 1, 'more topic')}.`
   const waiting = events === null ? '' : ` Waiting: ${some(events, 'event')}.`
   return [
     finding(
       'events',
       isFull(first) ? 'warn' : 'error',
       `Nothing could be published to '${topic}' for ${span(ms)}: ${sentence(error.message.slice(0, quotedMax))}${more}${waiting}`,
-      `Look after ${isFull(first) ? 'the consumers of the topic' : 'the queue'}. No event is lost, but at eventsMax commands are refused.`,
+      `Check ${isFull(first) ? "the topic's consumers" : 'the queue'}. No event is lost, but commands are refused once eventsMax is reached.`,
       { topic, code: error.code, ms: Math.round(ms), count: events },
     ),
   ]
@@ -206,18 +213,20 @@ function ofEvents(held: readonly HeldTopic[], events: number | null): Finding[] 
 
 function ofLog({ reason, ms }: NonNullable<CommandLog['trouble']>): Finding {
   const found = `Commands have waited in their log for ${span(ms)}. ${sentence(reason)}`
-  return finding('log', 'error', found, 'Remove that cause before the retention of the topic deletes them.', { ms: Math.round(ms) })
+  return finding('log', 'error', found, "Remove the cause before the topic's retention deletes the commands.", { ms: Math.round(ms) })
 }
 
 function ofAway({ name, reason }: Impairment['away'][number]): Finding {
-  const found = `Commands that use '${name}' do not go through. ${sentence(reason.slice(0, quotedMax))}`
-  return finding('database', 'error', found, 'Look after its server, and the network between it and this node.', { database: name })
+  const found = `Commands that use '${name}' cannot be applied. ${sentence(reason.slice(0, quotedMax))}`
+  return finding('database', 'error', found, 'Check the database server, and the network between the server and this node.', {
+    database: name,
+  })
 }
 
 function ofSlowCommits({ count, ms }: NonNullable<Stalls['slowCommits']>): Finding {
   const each = Math.round(ms / count)
   const found = `Commits are slow: the last ${count === 1 ? `took ${each} ms` : `${count} took ${each} ms each`}.`
-  return finding('home', 'warn', found, 'Look after the disk of the database, and its synchronous standbys.', { step: 'commit', ms: each })
+  return finding('home', 'warn', found, "Check the database's disk and its synchronous standbys.", { step: 'commit', ms: each })
 }
 
 function ofDoubts(doubts: ReturnType<NonNullable<Home['inDoubt']>>): Finding {
@@ -226,14 +235,14 @@ function ofDoubts(doubts: ReturnType<NonNullable<Home['inDoubt']>>): Finding {
   return finding(
     'in-doubt',
     'error',
-    `${some(doubts.length, 'transaction')} decided up to ${span(ms)} ago, and not confirmed by all of ${databases.map((name) => `'${name}'`).join(', ')}. Their outcomes wait.`,
-    'Bring the database back; then they end by themselves. To see them: headrace tx ls',
+    `${some(doubts.length, 'transaction')} decided up to ${span(ms)} ago, and not confirmed by all of ${databases.map((name) => `'${name}'`).join(', ')}. Their outcomes are delayed.`,
+    'Bring the database back. The transactions then finish automatically. To list them: headrace tx ls',
     { count: doubts.length, databases, ms },
   )
 }
 
 function ofTenants({ overMs, refused, greediest }: TenantsLately): Finding {
-  if (greediest.length === 0) return finding('tenants', 'info', 'No commands lately.')
+  if (greediest.length === 0) return finding('tenants', 'info', 'No recent commands.')
   const sent = greediest.map(
     (each) => `${JSON.stringify(each.tenant)} ${each.taken + each.refused}${each.refused === 0 ? '' : ` (${each.refused} refused)`}`,
   )
@@ -243,8 +252,8 @@ function ofTenants({ overMs, refused, greediest }: TenantsLately): Finding {
   return finding(
     'tenants',
     refused < floodRefusalsMin ? 'warn' : 'error',
-    `More comes than may be written: the owner refused ${some(refused, 'command')}. ${most}`,
-    'Unless another trouble holds up the writes, ask the first tenant to slow down, or change its limit in `rates` of the app.',
+    `More commands arrive than may be written: the owner refused ${some(refused, 'command')}. ${most}`,
+    'Unless another problem blocks the writes, ask the first tenant to slow down, or change its limit in the `rates` option of the app.',
     details,
   )
 }

@@ -109,7 +109,7 @@ function fits(pattern: string, name: string): boolean {
 function withRemedy({ entry }: Command, { error, names: [name] }: Violation): HeadraceError {
   const remedy =
     name === undefined
-      ? `If the value is the caller's, refuse it in the input schema of command '${entry.command}'.`
+      ? `If the value comes from the caller, refuse it in the input schema of command '${entry.command}'.`
       : `To reject such commands, give command '${entry.command}' constraints: { ${JSON.stringify(name)}: 'your-code' }.`
   return new HeadraceError(error.code, `${error.message.replace(/\.?$/, '.')} ${remedy}`, { cause: error })
 }

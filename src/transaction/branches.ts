@@ -66,7 +66,7 @@ export class Branches {
     const known = this.#handles.get(name)
     if (known !== undefined) return known
     if (!this.#allowed.has(name)) {
-      throw new HeadraceError('option-invalid', `Database '${name}' is not part of this transaction. Name it in databases.`, {
+      throw new HeadraceError('option-invalid', `Database '${name}' is not part of this transaction. Add it to the option 'databases'.`, {
         details: { database: name },
       })
     }
@@ -118,7 +118,8 @@ export class Branches {
   /** `isOwn` tells whether the running code belongs to the savepoint. Default: all code does. */
   async savepoint(isOwn?: () => boolean): Promise<void> {
     await this.#idle()
-    if (this.#voteBefore !== undefined) throw new HeadraceError('transaction-nested', 'A savepoint is open already; there is one level.')
+    if (this.#voteBefore !== undefined)
+      throw new HeadraceError('transaction-nested', 'A savepoint is already open. Savepoints cannot be nested.')
     this.#voteBefore = this.#vote
     this.#scope = isOwn === undefined ? null : { isOwn, strayIn: null }
     await this.#everywhere((branch) => branch.savepoint())
@@ -214,6 +215,6 @@ export class Branches {
 
 /** No vote to abort: a callback of the savepoint that has lost its async context looks the same as other code. */
 function warnOfStray(database: string): void {
-  const message = `A savepoint has undone a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements; bind callbacks of its own with AsyncResource.bind().`
+  const message = `A savepoint has rolled back a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements. Bind the savepoint's own callbacks with AsyncResource.bind().`
   process.emitWarning(shown(message), { code: 'transaction-nested' })
 }

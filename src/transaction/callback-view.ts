@@ -35,7 +35,7 @@ export async function runCallback<T>(
       if (saving !== null) {
         throw new HeadraceError(
           'transaction-nested',
-          'savepoint() was called while another is open. There is one level: await the other first.',
+          'savepoint() was called while another savepoint is open. Savepoints cannot be nested, so await the open savepoint first.',
         )
       }
       saving = deferred()

@@ -74,7 +74,7 @@ export async function createCoordinator(options: CoordinatorOptions): Promise<Co
     await deployment.close()
     throw new HeadraceError(
       'option-invalid',
-      `home '${options.home}' keeps no decisions. Known: ${[...deployment.logs.keys()].join(', ')}.`,
+      `home '${options.home}' cannot store decisions. Known: ${[...deployment.logs.keys()].join(', ')}.`,
       {
         details: { option: 'home' },
       },
@@ -157,7 +157,7 @@ class OpenCoordinator implements Coordinator {
     if (isInside(this)) {
       throw new HeadraceError(
         'transaction-nested',
-        'transaction() was called inside the callback of another. Use its tx, or tx.savepoint().',
+        "transaction() was called inside the callback of another transaction. Use the outer transaction's tx, or tx.savepoint().",
       )
     }
     const { databases: given, retriesMax = this.#limits.retriesMax, timeoutMs = this.#limits.timeoutMs, ...rest } = options
@@ -242,13 +242,13 @@ class OpenCoordinator implements Coordinator {
     if (phaseTwo.unfinished >= limits.unfinishedMax) {
       throw new HeadraceError(
         'decision-log-full',
-        `${phaseTwo.unfinished} transactions wait for databases that are away; unfinishedMax is ${limits.unfinishedMax}.`,
+        `${phaseTwo.unfinished} transactions are waiting for unavailable databases; unfinishedMax is ${limits.unfinishedMax}.`,
       )
     }
     if (this.#places.taken >= limits.transactionsMax && this.#places.waiting >= limits.waitersMax) {
       throw new HeadraceError(
         'overloaded',
-        `${this.#places.taken} transactions run, and ${this.#places.waiting} wait; waitersMax is ${limits.waitersMax}.`,
+        `${this.#places.taken} transactions are running, and ${this.#places.waiting} are queued; waitersMax is ${limits.waitersMax}.`,
       )
     }
     const { cutoff, over } = this.#cutoff(timeoutMs, signal)
@@ -284,7 +284,8 @@ class OpenCoordinator implements Coordinator {
     const { deployment } = this
     const participants = names.map((name) => deployment.participant(name))
     const wanted = asked ?? this.#home
-    if (wanted !== null && !deployment.logs.has(wanted)) throw new HeadraceError('option-invalid', `home '${wanted}' keeps no decisions.`)
+    if (wanted !== null && !deployment.logs.has(wanted))
+      throw new HeadraceError('option-invalid', `home '${wanted}' cannot store decisions.`)
     const others = [...deployment.participants.values()].filter((each) => !names.includes(each.name))
     return chooseHome(participants, others, wanted)
   }
@@ -334,7 +335,10 @@ class OpenCoordinator implements Coordinator {
     this.#running.set(cutoff, deferred())
     const met = this.#deadlines.add(timeoutMs, () =>
       cutoff.now(
-        new HeadraceError('transaction-timeout', `The transaction did not end within ${timeoutMs} ms, and was undone everywhere.`),
+        new HeadraceError(
+          'transaction-timeout',
+          `The transaction did not finish within ${timeoutMs} ms, and was rolled back in all databases.`,
+        ),
       ),
     )
     const over = (): void => {

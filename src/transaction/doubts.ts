@@ -103,7 +103,7 @@ async function forget(deployment: Deployment, { gid, state, home, branches }: Do
   if (state !== 'heuristic') {
     throw new HeadraceError(
       'option-invalid',
-      `'${gid}' is ${state}: only what ended by hand can be forgotten. Decide 'commit' or 'abort', or wait for recovery.`,
+      `'${gid}' is ${state}. Only a transaction that was ended by hand can be forgotten. Decide 'commit' or 'abort', or wait for recovery.`,
     )
   }
   // Without the decision, recovery would undo what is prepared still, whatever was decided.
@@ -111,7 +111,7 @@ async function forget(deployment: Deployment, { gid, state, home, branches }: Do
   if (open.length > 0) {
     throw new HeadraceError(
       'option-invalid',
-      `'${gid}' has not ended in ${open.map(({ participant, state: found }) => `${participant} (${found})`).join(', ')}: until it has, its decision must not be forgotten. Recovery ends what is prepared; bring the others back.`,
+      `'${gid}' has not ended in ${open.map(({ participant, state: found }) => `${participant} (${found})`).join(', ')}. Its decision must not be forgotten until it has ended there. Recovery resolves the prepared branches. Bring back the databases of the other branches.`,
     )
   }
   if (home !== null) await deployment.logs.get(home)?.forget([gid])
@@ -130,9 +130,11 @@ function mustFollowMarkers({ gid, home, decision, verdict, branches }: Doubt, wa
       .map(({ participant }) => participant)
       .join(' and ')
   if (verdict === null && named('away') !== '')
-    throw refuse(`no answer from ${named('away')}, where it may have ended. Bring that back, or leave it out if it is gone for good.`)
+    throw refuse(
+      `no response from ${named('away')}, where the transaction may have ended. Bring each such database back, or leave it out if it is permanently lost.`,
+    )
   if (verdict === null || verdict === wanted) return
-  throw refuse(verdict === 'commit' ? `${named('committed')} committed it.` : `${named('aborted')} undid it.`)
+  throw refuse(verdict === 'commit' ? `${named('committed')} committed it.` : `${named('aborted')} rolled it back.`)
 }
 
 /** A person may not overrule a home that answers. */
@@ -151,7 +153,7 @@ async function mustAgree(log: DecisionLog, { gid, state, branches, decision: see
   const found = decision === null ? 'has no decision' : `decided '${decision.verdict}'`
   throw new HeadraceError(
     'option-invalid',
-    `'${log.name}' answers, and ${found} for '${gid}'. ${decision === null ? "Its own part did not commit: resolve it with 'abort'." : 'Recovery ends it so.'}`,
+    `'${log.name}' is reachable, and ${found} for '${gid}'. ${decision === null ? "Its own branch did not commit. Resolve the transaction with 'abort'." : 'Recovery applies that decision.'}`,
   )
 }
 
@@ -223,22 +225,25 @@ async function judge(deployment: Deployment, gid: string, { prepared, decisions,
     if (other.length > 0 && (await stillDecided(home, gid))) {
       return tell(
         'heuristic',
-        `It was decided to ${decision.verdict}, but somebody ended ${other.join(', ')} otherwise. Compare the databases, then forget it.`,
+        `The decision is to ${decision.verdict}, but somebody ended the transaction differently in ${other.join(', ')}. Compare the databases, then forget the transaction.`,
       )
     }
     const missing = [...is('away'), ...is('unknown')]
     if (missing.length > 0 && decision.verdict === 'commit')
-      return tell('away', `It was decided to commit. Waits for ${missing.join(', ')}.`)
+      return tell('away', `The decision is to commit. The transaction is waiting for ${missing.join(', ')}.`)
     if (is('prepared').length === 0) return null
-    return tell('unfinished', `It was decided to ${decision.verdict}. Recovery ends it.`)
+    return tell('unfinished', `The decision is to ${decision.verdict}. Recovery finishes the transaction.`)
   }
   if (here.size === 0) return null
-  const ended = verdict === 'commit' ? `${is('committed').join(' and ')} committed it` : `${is('aborted').join(' and ')} undid it`
-  const remedy = verdict === null ? 'Bring it back, or resolve it by hand.' : `But ${ended}: the rest must end alike, by '${verdict}'.`
-  if (home === null) return tell('home-unknown', `The database that keeps its decision is not connected here. ${remedy}`)
-  if (away.has(home.name)) return tell('away', `Its decision is in ${home.name}, which does not answer. ${remedy}`)
-  if (verdict === 'commit') return tell('unfinished', `${home.name} has lost its decision. ${remedy}`)
-  return tell('undecided', 'It was never decided. Recovery undoes it.')
+  const ended = verdict === 'commit' ? `${is('committed').join(' and ')} committed it` : `${is('aborted').join(' and ')} rolled it back`
+  const remedy =
+    verdict === null
+      ? 'Bring that database back, or resolve the transaction by hand.'
+      : `But ${ended}, so the other branches must also end with '${verdict}'.`
+  if (home === null) return tell('home-unknown', `The database that stores the transaction's decision is not connected here. ${remedy}`)
+  if (away.has(home.name)) return tell('away', `The transaction's decision is in ${home.name}, which does not respond. ${remedy}`)
+  if (verdict === 'commit') return tell('unfinished', `${home.name} has lost the transaction's decision. ${remedy}`)
+  return tell('undecided', 'The transaction was never decided. Recovery rolls it back.')
 }
 
 /** Decisions are dropped before markers: a missing marker says something only while the decision is there. */

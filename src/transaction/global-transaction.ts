@@ -163,7 +163,7 @@ export class OpenTransaction implements GlobalTransaction {
     const external = this.#callerDecides
     if (external !== (decide !== undefined)) {
       const message = external
-        ? `${this.home} keeps the decision outside of the databases: give commit() a decide function.`
+        ? `${this.home} stores the decision outside of the databases: give commit() a decide function.`
         : this.#log?.beginDecision === undefined
           ? 'decide() needs a log outside of the databases as home: begin({ home }).'
           : `${this.home} stores the decision by itself: call commit() without decide.`
@@ -286,7 +286,7 @@ export class OpenTransaction implements GlobalTransaction {
       answer = await inTime<T | typeof aborted, typeof aborted>(clock, unless(deciding, phaseTwo.stopped), limits.settleWaitMs, aborted)
     if (answer !== aborted) return answer
     const { gid, home } = this
-    throw new HeadraceError('transaction-unknown', `decide() of '${gid}' gave no answer in time.`, { details: { gid, home } })
+    throw new HeadraceError('transaction-unknown', `decide() of '${gid}' timed out.`, { details: { gid, home } })
   }
 
   /** Finds out how a commit ended whose connection was lost. Returns when it committed. */
@@ -300,12 +300,14 @@ export class OpenTransaction implements GlobalTransaction {
     }
     await this.#branches.abort(this.#beyond)
     if (end === 'aborted') {
-      const lost = new HeadraceError('engine-unavailable', 'The connection was lost in the commit, and nothing of it is true.', { cause })
+      const lost = new HeadraceError('engine-unavailable', 'The connection was lost during the commit, and nothing was committed.', {
+        cause,
+      })
       throw this.#told(lost, plan, 'aborted', failures)
     }
     const unknown = new HeadraceError(
       'transaction-unknown',
-      `It is not known yet how '${this.gid}' ended. Recovery finds out when '${plan.commit ?? plan.home}' is back.`,
+      `It is not known yet how '${this.gid}' ended. Recovery determines the result when '${plan.commit ?? plan.home}' is available again.`,
       { details: { gid: this.gid, home: plan.home, participants: plan.prepare }, cause },
     )
     throw this.#told(unknown, plan, 'unknown', failures)

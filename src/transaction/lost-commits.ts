@@ -50,6 +50,8 @@ export class LostCommits {
   end(gid: string): Promise<BranchEnd | 'unknown'> {
     const answer = this.#answers.get(gid)
     if (answer !== undefined) return answer
-    return Promise.reject(new HeadraceError('option-invalid', `'${gid}' is not a transaction of this coordinator whose end was unknown.`))
+    return Promise.reject(
+      new HeadraceError('option-invalid', `'${gid}' is not a transaction of this coordinator whose result was unknown.`),
+    )
   }
 }

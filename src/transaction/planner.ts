@@ -44,7 +44,8 @@ export interface Plan {
 export function planCommit({ branches, home, externalHome }: PlanInput): Plan {
   const writers = branches.filter((each) => each.wrote)
   const readOnly = branches.filter((each) => !each.wrote).map((each) => each.name)
-  const reasons = readOnly.length === 0 ? [] : [`${list(readOnly)} only read: no part in the protocol, ended last.`]
+  const reasons =
+    readOnly.length === 0 ? [] : [`${list(readOnly)} only read. Read-only branches take no part in the protocol and are ended last.`]
   const plan = (protocol: Plan['protocol'], rest: Partial<Plan>, ...why: string[]): Plan => ({
     protocol,
     prepare: [],
@@ -63,27 +64,28 @@ export function planCommit({ branches, home, externalHome }: PlanInput): Plan {
   }
   if (externalHome) {
     if (unable.length > 0) {
-      return plan('unavailable', {}, `${list(unable)} cannot prepare, and the decision is kept in ${home}, outside of the databases.`)
+      return plan('unavailable', {}, `${list(unable)} cannot prepare, and the decision is stored in ${home}, outside of the databases.`)
     }
-    return plan('two-phase', { prepare: names, home, waitsForDisk: 3 }, `${home} keeps the decision, in a commit of its own.`)
+    return plan('two-phase', { prepare: names, home, waitsForDisk: 3 }, `${home} stores the decision, in a commit of its own.`)
   }
   if (writers.length === 1) return plan('one-phase', { commit: names[0] as string, waitsForDisk: 1 }, `Only ${names[0]} was written to.`)
-  if (unable.length > 1) return plan('unavailable', {}, `${list(unable)} cannot prepare, and only one of a transaction may be so.`)
-  if (home === null) return plan('unavailable', {}, `${list(names)} were written to, and none of the databases can keep a decision.`)
+  if (unable.length > 1)
+    return plan('unavailable', {}, `${list(unable)} cannot prepare, and a transaction may write to only one database that cannot prepare.`)
+  if (home === null) return plan('unavailable', {}, `${list(names)} were written to, and none of the databases can store a decision.`)
   const last = writers.find((each) => each.name === home)
   if (unable.length === 1 && unable[0] !== home) {
-    return plan('unavailable', {}, `${unable[0]} cannot prepare, so it would have to keep the decision; ${home} does.`)
+    return plan('unavailable', {}, `${unable[0]} cannot prepare, so it would have to store the decision, but ${home} stores it.`)
   }
   if (last?.canDecide) {
     const prepare = names.filter((name) => name !== home)
     return plan(
       'last-resource',
       { prepare, commit: home, home, waitsForDisk: 2 },
-      `${home} was written to and keeps the decision: its own commit decides, after ${list(prepare)} ${prepare.length === 1 ? 'is' : 'are'} prepared.`,
+      `${home} was written to and stores the decision. Its own commit decides the transaction, after ${list(prepare)} ${prepare.length === 1 ? 'is' : 'are'} prepared.`,
     )
   }
-  if (last !== undefined) return plan('unavailable', {}, `${home} is home, but cannot keep a decision.`)
-  return plan('two-phase', { prepare: names, home, waitsForDisk: 3 }, `${home} keeps the decision, but was not written to.`)
+  if (last !== undefined) return plan('unavailable', {}, `${home} is home, but cannot store a decision.`)
+  return plan('two-phase', { prepare: names, home, waitsForDisk: 3 }, `${home} stores the decision, but was not written to.`)
 }
 
 export interface HomeCandidate {

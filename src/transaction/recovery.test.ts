@@ -285,7 +285,7 @@ describe('the loss of home', () => {
     const { deployment, left, gid } = await half()
     ;(deployment.stores[1] as MemoryStore).crash()
     const opened = await openDeployment({ deployment: 'test', databases: left })
-    await expect(resolveDoubt(opened, gid, 'abort')).rejects.toThrow(/no answer from b/)
+    await expect(resolveDoubt(opened, gid, 'abort')).rejects.toThrow(/no response from b/)
   })
 })
 

@@ -315,7 +315,7 @@ export class Recovery {
     const name = retirementGid(parts)
     if (this.#retired.has(name)) return true
     const { verdict } = await log.decideAbort(name, [])
-    if (verdict !== 'abort') throw new HeadraceError('internal', `'${name}' is decided to commit.`)
+    if (verdict !== 'abort') throw new HeadraceError('internal', `The decision for '${name}' is to commit.`)
     this.#retired.add(name)
     return true
   }

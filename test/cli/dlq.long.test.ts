@@ -104,7 +104,7 @@ describe('headrace dlq', () => {
     expect(onlyDocument(await dlq('redrive', '--events', '2', '--json'))).toEqual({ position: 2, done: 'redrive' })
     expect(await dlq('drop', '--events', '3', '3')).toMatchObject({
       code: 1,
-      stdout: expect.stringMatching(/dropped.*No event is set aside/s),
+      stdout: expect.stringMatching(/dropped.*There is no dead event/s),
     })
     await server.close()
     expect(await letters('--events', '--data', dataDir)).toMatchObject([{ position: 2, key: 'b', code: 'topic-unknown' }])

@@ -77,7 +77,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${because(noPostgr
     await session(t, url, 'innocent', "update counter set n = 0 where id = 'other'")
     const holder = await session(t, url, 'report\u001b[2J', "select * from counter where id = 'hot' for update")
     await add(standby, 'hot', later)
-    const held = await cause(standby, 'held-row', /^The key "hot" .* a row of 'counter' in 'shop'\. It is held by session/)
+    const held = await cause(standby, 'held-row', /^The key "hot" .* a row of 'counter' in 'shop'\. The lock is held by session/)
     expect(held.details?.['holders']).toMatchObject([
       { session: holder.pid, user: expect.any(String), state: 'idle in transaction', transactionMs: expect.any(Number) },
     ])
@@ -105,7 +105,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${because(noPostgr
     const node = await started(t, url.replace(/:\d+\//, `:${proxy.port}/`))
     const migration = await session(t, url, 'migration', 'lock table counter')
     await add(node, 'a', later)
-    await cause(node, 'held-row', /It is held by session \d+ \(.*application 'migration'/)
+    await cause(node, 'held-row', /The lock is held by session \d+ \(.*application 'migration'/)
     await migration.query('rollback')
     await isWell(node)
 
@@ -119,7 +119,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${because(noPostgr
     await isWell(node)
 
     proxy.hold('up', 'down')
-    await cause(node, 'database', /^'shop' is silent/)
+    await cause(node, 'database', /^'shop' does not respond/)
   })
 
   test('answers when the pool of the user has no connection left', async (t) => {
@@ -144,9 +144,9 @@ describe.skipIf(noMariadb !== null).concurrent(`on MariaDB${because(noMariadb)}`
     await holder.query('begin')
     await holder.query("update counter set n = 0 where id = 'hot'")
     await add(node, 'hot', later)
-    expect((await cause(node, 'held-row', /Who holds it is not known/)).remedy).toContain('PROCESS')
+    expect((await cause(node, 'held-row', /The lock holder is unknown/)).remedy).toContain('PROCESS')
     await root.query(`grant process on *.* to '${user}'@'%'`)
-    const held = await cause(node, 'held-row', new RegExp(`It may be held by session ${holder.threadId} \\(user '`))
+    const held = await cause(node, 'held-row', new RegExp(`The lock may be held by session ${holder.threadId} \\(user '`))
     expect(held.remedy).toContain(`kill ${holder.threadId}`)
   })
 })

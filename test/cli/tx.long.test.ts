@@ -79,7 +79,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(doubts).toMatchObject([
       { gid, state: 'undecided', home: 'stock', decision: null, branches: [{ participant: 'wallet', state: 'prepared' }] },
     ])
-    expect(text).toMatch(new RegExp(`${gid} +undecided +–? +– +wallet prepared\n +→ It was never decided`))
+    expect(text).toMatch(new RegExp(`${gid} +undecided +–? +– +wallet prepared\n +→ The transaction was never decided`))
     const shown = await tx(['show', gid, file])
     expect(shown.code).toBe(0)
     for (const words of ['deployment crash, node work', 'wallet  prepared', `headrace tx resolve ${gid} abort`])
@@ -142,7 +142,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     // Decisions of earlier tests, which no node has dropped yet, may wait for it as well.
     expect(away.doubts).toContainEqual(expect.objectContaining({ gid, state: 'away' }))
     expect(person.code).toBe(3)
-    expect(person.stdout).toContain('Waits for wallet')
+    expect(person.stdout).toContain('is waiting for wallet')
     expect(person.stdout).toMatch(/not checked: MySQL 'wallet'/)
     expect((await tx(['resolve', gid, 'commit', file, '--yes'])).code).toBe(0)
   })

@@ -17,5 +17,5 @@ test('the doctor counts the free pages of home as room, beside a node that runs'
   expect(await checkRoom(dataDir, free)).toMatchObject({ details: { perSecond: 9 } })
   file.exec('drop table gone')
   file.close()
-  expect(await checkRoom(dataDir, free)).toMatchObject({ found: expect.stringContaining('carries 10 commands a second') })
+  expect(await checkRoom(dataDir, free)).toMatchObject({ found: expect.stringContaining('sustains 10 commands a second') })
 })

@@ -259,7 +259,7 @@ function runSql(
 ): readonly Row[] {
   const { parts, values } = spreadLists({ parts: text, values: given })
   if (sql !== undefined) return sql(parts.join('?'), values, tables)
-  throw new HeadraceError('statement-refused', 'A database in memory has no SQL: use the verbs, or give it an sql function.')
+  throw new HeadraceError('statement-refused', 'A database in memory has no SQL: use the database methods, or give it an sql function.')
 }
 
 function refuseWrite(): never {

@@ -144,7 +144,7 @@ export class MemoryParticipant implements Participant {
   async check(): Promise<Finding[]> {
     if (this.store.down)
       return [{ name: 'reachable', level: 'error', message: `Memory '${this.name}' is down.`, remedy: 'Call restart().' }]
-    return [{ name: 'reachable', level: 'ok', message: `Memory '${this.name}' answers.` }]
+    return [{ name: 'reachable', level: 'ok', message: `Memory '${this.name}' responds.` }]
   }
 
   async close(): Promise<void> {
@@ -188,7 +188,11 @@ export class MemoryParticipant implements Participant {
           store.end(session)
           throw this.#away()
         }
-        if (fault === 'refused') throw new HeadraceError('sql-conflict', `Memory '${this.name}' ended the statement for another.`)
+        if (fault === 'refused')
+          throw new HeadraceError(
+            'sql-conflict',
+            `Memory '${this.name}' aborted the statement because of a conflict with another transaction.`,
+          )
         if (session.state !== 'open') throw this.#away()
         if (session.vote !== null) throw session.vote
         const answer = await verb(session, lock)
@@ -286,7 +290,7 @@ export class MemoryParticipant implements Participant {
     }
     const unknown = new HeadraceError(
       'transaction-unknown',
-      `The connection to memory '${this.name}' was lost in the commit of '${session.gid}'.`,
+      `The connection to memory '${this.name}' was lost during the commit of '${session.gid}'.`,
     )
     if (fault === 'lost-before') {
       store.end(session)
@@ -378,6 +382,6 @@ export class MemoryParticipant implements Participant {
   }
 
   #away(): HeadraceError {
-    return new HeadraceError('engine-unavailable', `Memory '${this.name}' does not answer.`)
+    return new HeadraceError('engine-unavailable', `Memory '${this.name}' does not respond.`)
   }
 }

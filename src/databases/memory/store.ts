@@ -153,7 +153,7 @@ export class MemoryStore {
     this.#mustBeWhole(session)
     this.#takeMarker(session)
     if (decision !== undefined && this.decisions.has(decision.gid)) {
-      throw new HeadraceError('gid-taken', `The decision of '${decision.gid}' is taken in memory '${this.name}'.`)
+      throw new HeadraceError('gid-taken', `The decision of '${decision.gid}' already exists in memory '${this.name}'.`)
     }
     session.committing = decision === undefined ? 'marker' : 'decision'
   }
@@ -250,7 +250,7 @@ export class MemoryStore {
 
   #takeMarker(session: Session): void {
     if (!this.markers.has(session.gid) && !this.prepared.has(session.gid)) return
-    throw new HeadraceError('gid-taken', `The marker of '${session.gid}' is taken in memory '${this.name}'.`)
+    throw new HeadraceError('gid-taken', `The marker of '${session.gid}' already exists in memory '${this.name}'.`)
   }
 
   #committing(gid: string, what: 'marker' | 'decision'): boolean {

@@ -6,7 +6,7 @@ import type { BranchStart } from '../participant-contract.ts'
 import type { MemoryStore } from './store.ts'
 
 export function ended(what: string): HeadraceError {
-  return new HeadraceError('wait-aborted', `The wait for ${what} was ended by its signal.`)
+  return new HeadraceError('wait-aborted', `The wait for ${what} was aborted by its signal.`)
 }
 
 export interface LockWait extends Partial<BranchStart> {

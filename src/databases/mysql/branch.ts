@@ -291,7 +291,7 @@ export class MysqlBranch implements Branch {
     await this.#last
     this.#mustGoOn()
     if (this.#start.signal?.aborted === true)
-      this.#failure ??= new HeadraceError('wait-aborted', `The caller ended the transaction ${this.gid}.`)
+      this.#failure ??= new HeadraceError('wait-aborted', `The caller aborted the transaction ${this.gid}.`)
     const failure = this.#undone ?? this.#failure
     if (failure !== null) throw failure
     this.#state = 'ending'
@@ -355,7 +355,7 @@ export class MysqlBranch implements Branch {
     if (errnoOf(error) !== errno.duplicateKey) return error
     return new HeadraceError(
       'gid-taken',
-      `MySQL '${this.participant}' has the marker or the decision of ${this.gid} already: it was ended by somebody else, or the gid was used before.`,
+      `MySQL '${this.participant}' already has the marker or the decision of ${this.gid}. Somebody else ended the transaction, or the gid was used before.`,
       { details: { database: this.participant, gid: this.gid } },
     )
   }

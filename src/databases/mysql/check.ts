@@ -28,7 +28,7 @@ export async function checkDatabase(
   try {
     await aside(async (connection) => {
       const ask: Ask = async (text) => rowsOf((await connection.run(text, { timeoutMs, own: true, shape: text }))[0])
-      findings.push({ name: 'reachable', level: 'ok', message: `MySQL '${name}' answers at ${address}.` })
+      findings.push({ name: 'reachable', level: 'ok', message: `MySQL '${name}' responds at ${address}.` })
       const layout = layoutOf((await ask(`select ${layoutColumn(place)}`))[0], layoutsIn(place))
       for (const look of [version, branches, tables, rights, xaRights, readOnly, durability, binlog, engines])
         findings.push(...(await look(ask, name, layout, place)))
@@ -88,7 +88,7 @@ async function branches(ask: Ask, name: string): Promise<Finding[]> {
         },
       ]
   }
-  return [{ name: 'branches', level: 'ok', message: `MySQL '${name}' takes XA transactions.` }]
+  return [{ name: 'branches', level: 'ok', message: `MySQL '${name}' accepts XA transactions.` }]
 }
 
 async function tables(ask: Ask, name: string, layout: Layout, place: string | null): Promise<Finding[]> {
@@ -105,7 +105,7 @@ async function tables(ask: Ask, name: string, layout: Layout, place: string | nu
       {
         name: 'tables',
         level: 'error',
-        message: `MySQL '${name}' lacks the tables ${missing.join(', ')}${place === null ? '' : ` in ${place}, or the account has no right on them`}.`,
+        message: `MySQL '${name}' lacks the tables ${missing.join(', ')}${place === null ? '' : ` in ${place}, or the account has no privileges on them`}.`,
         remedy: `Run headrace migrate with an account that may create tables${place === null ? '' : `, and ${rightsIn(place)}`}.`,
       },
     ]
@@ -117,7 +117,7 @@ async function tables(ask: Ask, name: string, layout: Layout, place: string | nu
       {
         name: 'tables',
         level: 'error',
-        message: `Tables of Headrace in MySQL '${name}' are not InnoDB: ${other.join(', ')}.`,
+        message: `Some of Headrace's tables in MySQL '${name}' are not InnoDB: ${other.join(', ')}.`,
         remedy: 'alter table … engine=InnoDB.',
       },
     ]
@@ -125,7 +125,7 @@ async function tables(ask: Ask, name: string, layout: Layout, place: string | nu
   const found = Number((await ask(selectVersion(ownTables)))[0]?.['version'])
   const refusal = versionRefusal(ownTables, `MySQL '${name}'`, found)
   if (refusal !== null) return [{ name: 'tables', level: 'error', message: refusal.message }]
-  return [{ name: 'tables', level: 'ok', message: `The tables of Headrace have version ${found}.` }]
+  return [{ name: 'tables', level: 'ok', message: `Headrace's tables have version ${found}.` }]
 }
 
 /** Statements that change nothing, and need the rights all the same. */
@@ -161,7 +161,7 @@ async function rights(ask: Ask, name: string, layout: Layout, place: string | nu
     }
   }
   if (refused.length === 0)
-    return [{ name: 'rights', level: 'ok', message: `The account may read and write the tables of Headrace in MySQL '${name}'.` }]
+    return [{ name: 'rights', level: 'ok', message: `The account may read and write Headrace's tables in MySQL '${name}'.` }]
   return refused.slice(0, namesMax).map((message) => ({
     name: 'rights',
     level: 'error',
@@ -180,7 +180,8 @@ async function xaRights(ask: Ask, name: string): Promise<Finding[]> {
         name: 'prepared branches',
         level: 'warning',
         message: `The server of MySQL '${name}' holds ${prepared.length} prepared branches, and their locks: ${some.join(', ')}.`,
-        remedy: 'Those of this deployment end by themselves; of others see xa recover, and end them by hand when nobody does.',
+        remedy:
+          'The branches of this deployment are resolved automatically. List other branches with xa recover, and resolve them by hand if no program does.',
       },
     ]
   } catch (error) {
@@ -189,7 +190,7 @@ async function xaRights(ask: Ask, name: string): Promise<Finding[]> {
       {
         name: 'prepared branches',
         level: 'error',
-        message: `The account may not list prepared branches, so nothing in doubt would be found: ${error.message}`,
+        message: `The account may not list prepared branches, so transactions in doubt would not be found: ${error.message}`,
         remedy: 'MySQL 8: grant xa_recover_admin on *.* to the account.',
       },
     ]
@@ -199,13 +200,13 @@ async function xaRights(ask: Ask, name: string): Promise<Finding[]> {
 async function readOnly(ask: Ask, name: string): Promise<Finding[]> {
   const [row] = await ask('select @@global.read_only as read_only, @@global.innodb_read_only as innodb')
   if (Number(row?.['read_only']) === 0 && Number(row?.['innodb']) === 0)
-    return [{ name: 'read-only', level: 'ok', message: `MySQL '${name}' takes writes.` }]
+    return [{ name: 'read-only', level: 'ok', message: `MySQL '${name}' accepts writes.` }]
   return [
     {
       name: 'read-only',
       level: 'error',
       message: `The server of MySQL '${name}' is read-only.`,
-      remedy: 'Connect to the primary, or end its read-only mode.',
+      remedy: "Connect to the primary, or turn off the server's read-only mode.",
     },
   ]
 }
@@ -219,7 +220,7 @@ async function durability(ask: Ask, name: string): Promise<Finding[]> {
     ...(Number(row?.['log_bin']) === 0 || Number(row?.['sync_binlog']) === 1 ? [] : [`sync_binlog = ${String(row?.['sync_binlog'])}`]),
   ]
   if (loose.length === 0)
-    return [{ name: 'durability', level: 'ok', message: `MySQL '${name}' has every commit on disk before it answers.` }]
+    return [{ name: 'durability', level: 'ok', message: `MySQL '${name}' writes every commit to disk before acknowledging it.` }]
   return [
     {
       name: 'durability',
@@ -263,7 +264,7 @@ async function engines(ask: Ask, name: string): Promise<Finding[]> {
     {
       name: 'engines',
       level: 'error',
-      message: `No transaction can undo what is written to ${rows.length} tables of MySQL '${name}': ${some.join(', ')}. Writes to them are refused.`,
+      message: `No transaction can undo writes to ${rows.length} tables of MySQL '${name}': ${some.join(', ')}. Writes to them are refused.`,
       remedy: 'alter table … engine=InnoDB.',
     },
   ]

@@ -44,7 +44,7 @@ export class CheckedTables {
     if (calls === all && !all.every(fits))
       throw new HeadraceError(
         'sql-failed',
-        `A row for MySQL '${name}' is larger than its max_allowed_packet of ${packetBytesMax} bytes: raise that, or keep large values elsewhere. In ${JSON.stringify(options.shape)}.`,
+        `A row for MySQL '${name}' is larger than its max_allowed_packet of ${packetBytesMax} bytes. Raise max_allowed_packet, or store large values elsewhere. In ${JSON.stringify(options.shape)}.`,
       )
     const results: Result[] = []
     try {

@@ -73,7 +73,7 @@ export function valueFor(column: Column, value: SqlValue | undefined, quote: Quo
     }
     case 'moment':
       if (typeof value === 'number' || typeof value === 'bigint' || typeof value === 'boolean')
-        throw new HeadraceError('sql-failed', `The value for '${name}' is a number, and its column takes dates: give a Date or a text.`)
+        throw new HeadraceError('sql-failed', `The value for '${name}' is a number, but its column stores dates. Pass a Date or a string.`)
       return literal(value, name, quote)
     case 'other':
       return literal(value, name, quote)
@@ -107,14 +107,17 @@ function textOf(value: SqlValue, name: string): SqlValue {
 function numberOf({ name, kind }: Column, value: SqlValue, quote: Quote): string {
   if (typeof value === 'string') {
     const [, sign, whole, places = ''] = /^(-?)(\d+)(?:\.(\d+))?$/.exec(checkText(value, name).trim()) ?? []
-    if (whole === undefined) throw unfitValue(`The text for '${name}' is no number, and its column takes numbers.`)
+    if (whole === undefined) throw unfitValue(`The string for '${name}' is not a number, but its column stores numbers.`)
     const lastDigit = places.split('').findLastIndex((digit) => digit !== '0')
     const digits = `${BigInt(whole)}${lastDigit < 0 ? '' : `.${places.slice(0, lastDigit + 1)}`}`
     return digits === '0' ? digits : `${sign}${digits}`
   }
   if (value instanceof Uint8Array && kind === 'bit') return String(BigInt(`0x0${Buffer.from(value).toString('hex')}`))
   if (isDate(value) || value instanceof Uint8Array)
-    throw new HeadraceError('sql-failed', `The value for '${name}' is ${isDate(value) ? 'a date' : 'bytes'}, and its column takes numbers.`)
+    throw new HeadraceError(
+      'sql-failed',
+      `The value for '${name}' is ${isDate(value) ? 'a date' : 'bytes'}, but its column stores numbers.`,
+    )
   return typeof value === 'number' && Number.isFinite(value) ? numberText(value) : literal(value, name, quote)
 }
 

@@ -56,7 +56,7 @@ function inSession(options: MigrateOptions, context: ErrorContext, life: Lifetim
   const database = `MySQL '${context.name}'`
   const close = (connection: Connection): void => cutOff(coreOf(connection))
   const refuse = (): never => {
-    throw new HeadraceError('engine-timeout', `${database} at ${context.address} did not end the migration within ${migrationMsMax} ms.`)
+    throw new HeadraceError('engine-timeout', `${database} at ${context.address} did not finish the migration within ${migrationMsMax} ms.`)
   }
   const run = async (connection: Connection): Promise<void> => {
     const ask: Ask = async (text) => (await connection.query(text))[0] as Record<string, unknown>[]

@@ -25,7 +25,7 @@ export async function makeDatabase(ask: Ask, name: string, place: string): Promi
     if (errnoOf(error) !== databaseDenied) throw error
     throw new HeadraceError(
       'engine-refused',
-      `The account of MySQL '${name}' may not create the database ${place}. Migrate with one that may, or run: grant all on ${quoted(place)}.* to the account.`,
+      `The account of MySQL '${name}' may not create the database ${place}. Migrate with an account that has this privilege, or run: grant all on ${quoted(place)}.* to the account.`,
     )
   }
 }
@@ -42,7 +42,7 @@ export async function moveTables(ask: Ask, name: string, place: string | null, t
   if (to !== sets.place)
     throw new HeadraceError(
       'option-invalid',
-      `MySQL '${name}' would not find the tables of Headrace in ${to}, so they were not moved. Give it the option headraceSchema: '${to}' first, or leave it out by --only.`,
+      `MySQL '${name}' would not find Headrace's tables in ${to}, so they were not moved. First set headraceSchema: '${to}' for this database, or use --only to skip the database.`,
     )
   const [from] = sets.elsewhere
   if (sets.served !== null || sets.elsewhere.length > 1) {
@@ -54,12 +54,16 @@ export async function moveTables(ask: Ask, name: string, place: string | null, t
   const refuse = (what: string, names: readonly string[], remedy: string): void => {
     if (names.length === 0) return
     const some = names.slice(0, namesMax).join(', ')
-    throw new HeadraceError('engine-refused', `The tables of Headrace in MySQL '${name}' were not moved: ${what} (${some}). ${remedy}`)
+    throw new HeadraceError('engine-refused', `Headrace's tables in MySQL '${name}' were not moved: ${what} (${some}). ${remedy}`)
   }
   // What a prepared branch has written is not committed.
   await ask('set session transaction isolation level read uncommitted')
   refuse('nodes use them', await runningOwners(ask, layout.epochs), 'Stop the nodes first.')
-  refuse('branches are prepared', await preparedIn(ask, layout.branches), 'Let a node end them, or resolve them: headrace tx ls.')
+  refuse(
+    'branches are prepared',
+    await preparedIn(ask, layout.branches),
+    'Let a node finish them, or resolve them by hand: headrace tx ls.',
+  )
   if (place !== null) await makeDatabase(ask, name, place)
   const places = [from, to].filter((each) => each !== sets.database)
   await runText(ask, withNote(`alter table ${tableIn(from, 'headrace_meta')}`, places))

@@ -116,7 +116,7 @@ export class MysqlParticipant implements Participant {
     const { gid, epochs = [], statementTimeoutMs, lockTimeoutMs, idleMsMax, signal } = start
     if (!Number.isSafeInteger(statementTimeoutMs) || statementTimeoutMs < 1)
       throw new HeadraceError('option-invalid', `statementTimeoutMs must be a whole number from 1, not ${String(statementTimeoutMs)}.`)
-    if (signal?.aborted === true) throw new HeadraceError('wait-aborted', `The caller ended the transaction ${gid} before it began.`)
+    if (signal?.aborted === true) throw new HeadraceError('wait-aborted', `The caller aborted the transaction ${gid} before it began.`)
     // A lock is waited for a little shorter than the whole statement may take, where seconds are fine enough.
     const lockWaitS =
       lockTimeoutMs === undefined ? Math.max(1, Math.ceil(statementTimeoutMs / 1_000) - 1) : Math.floor(lockTimeoutMs / 1_000)

@@ -96,7 +96,7 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     const [before, after] = [await open(), await open(own)]
     await before.migrate()
     await expect(after.migrate()).rejects.toThrow(`headrace migrate --schema ${own}`)
-    await expect(before.move(own)).rejects.toThrow(`headraceSchema: '${own}' first`)
+    await expect(before.move(own)).rejects.toThrow(`First set headraceSchema: '${own}'`)
     const node = await open()
     const branch = await begin(node, database, database)
     await branch.database.insertMany('item', [{ id: 1 }])

@@ -84,15 +84,15 @@ export function placeRefusal(name: string, { database, place, served, isForeign,
   const [other] = elsewhere
   if (isForeign)
     return refusal(
-      `cannot use the tables of Headrace in ${place}: they ${served === place ? 'are a copy, or belong to that database itself' : `belong to the database ${served}`}. Give ${database} a headraceSchema of its own. If they are its own, after a rename or as a copy made for it, run: alter table ${tableIn(place, 'headrace_meta')} comment = ${sqlText(notePrefix([place]) + database)};`,
+      `cannot use Headrace's tables in ${place}: they ${served === place ? 'are a copy, or belong to that database itself' : `belong to the database ${served}`}. Give ${database} a headraceSchema of its own. If the tables do belong to ${database}, after a rename or as a copy made for it, run: alter table ${tableIn(place, 'headrace_meta')} comment = ${sqlText(notePrefix([place]) + database)};`,
     )
   if (other === undefined) return null
   if (served !== null || elsewhere.length > 1)
     return refusal(
-      `has the tables of Headrace twice, in ${[...(served === null ? [] : [place]), ...elsewhere].join(' and ')}: an older Headrace may have made them again after a move. Drop the headrace_ tables that no node has used.`,
+      `has Headrace's tables twice, in ${[...(served === null ? [] : [place]), ...elsewhere].join(' and ')}. An older Headrace may have recreated them after a move. Drop the headrace_ tables that no node has used.`,
     )
   const option = other === database ? 'Leave headraceSchema out' : `Set headraceSchema to '${other}'`
-  return refusal(`has the tables of Headrace in ${other}, not in ${place}. ${option}, or move them: headrace migrate --schema ${place}.`)
+  return refusal(`has Headrace's tables in ${other}, not in ${place}. ${option}, or move them: headrace migrate --schema ${place}.`)
 }
 
 export const rightsIn = (place: string): string => `grant select, insert, update, delete on ${quoted(place)}.* to the account`
@@ -105,7 +105,7 @@ export async function mustBeIn(ask: Ask, name: string, place: string): Promise<v
   if (sets.served === null)
     throw new HeadraceError(
       'tables-missing',
-      `MySQL '${name}' sees no tables of Headrace in ${place}. Run headrace migrate, and ${rightsIn(place)}.`,
+      `MySQL '${name}' cannot find Headrace's tables in ${place}. Run headrace migrate, and ${rightsIn(place)}.`,
       { details: { database: name } },
     )
 }

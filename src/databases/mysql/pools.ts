@@ -148,7 +148,10 @@ export class Pools {
     try {
       // After a failover or a restart, its number is that of somebody else's session.
       if (mark !== null && rowsOf((await connection.run(`select is_used_lock('${mark}') as id`, options))[0])[0]?.['id'] === null)
-        throw new HeadraceError('engine-unavailable', `MySQL '${this.context.name}' does not have the session whose statement is to end.`)
+        throw new HeadraceError(
+          'engine-unavailable',
+          `MySQL '${this.context.name}' does not have the session whose statement should be cancelled.`,
+        )
       await connection.run(`kill query ${id}`, options)
     } finally {
       connection.release()

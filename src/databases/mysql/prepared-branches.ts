@@ -141,12 +141,12 @@ export class PreparedBranches {
       const number = errnoOf(error)
       if (number === errno.xaRolledBack) return false
       // MySQL lets a second one wait for a backup, too.
-      if (number === errno.lockWaitTimeout) throw this.#busy(gid, 'the server has locked its tables, as for a backup')
+      if (number === errno.lockWaitTimeout) throw this.#busy(gid, 'the server has locked its tables, for example for a backup')
       if (number !== errno.unknownXid) throw error
       if (!(await this.#isListed(connection, gid))) return false
       if (await this.#isBeingEnded(connection, gid)) throw this.#busy(gid, 'another session is ending it')
       await this.#disconnectKeeper(connection, gid)
-      throw this.#busy(gid, 'the session that prepared it is still connected, and keeps it to itself')
+      throw this.#busy(gid, 'the session that prepared it is still connected, and has not released it')
     }
   }
 
@@ -187,7 +187,7 @@ export class PreparedBranches {
     if (!this.#host.isMariadb() || !(await this.#isOpen(connection, gid))) return
     if (await recallForgotten(connection, this.#host.layout(), gid, this.#host.name, (text) => this.#run(connection, text)))
       this.#sinceOf(this.#recalled, gid)
-    throw this.#busy(gid, 'it is on its way, or the server had lost it from its list')
+    throw this.#busy(gid, 'it is still in progress, or the server had lost it from its list')
   }
 
   /**
@@ -288,11 +288,11 @@ export function preparedOn(rows: readonly Readonly<Record<string, unknown>>[]): 
 function heuristic(name: string, gid: string, asked: 'commit' | 'abort', found: BranchEnd | null): HeadraceError {
   const what =
     found === null
-      ? 'it is neither prepared nor has it a marker: somebody rolled it back by hand'
+      ? 'it is not prepared and has no marker: somebody rolled it back by hand'
       : `its marker says ${found}: somebody ended it by hand, or two decisions were made`
   return new HeadraceError(
     'transaction-heuristic',
-    `The branch ${gid} on MySQL '${name}' was to ${asked}, but ${what}. Compare the databases, then headrace tx resolve.`,
+    `The branch ${gid} on MySQL '${name}' was supposed to ${asked}, but ${what}. Compare the databases, then run headrace tx resolve.`,
     { details: { database: name, gid, asked, found } },
   )
 }

@@ -91,7 +91,8 @@ function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<s
       const skipped = quotedOrComment(rest, escapes && !isName)
       if (skipped === null) {
         const char = part[at] as string
-        if (ended && !/[\s;]/.test(char)) throw new HeadraceError('statement-refused', `Give sql one statement at a time on '${database}'.`)
+        if (ended && !/[\s;]/.test(char))
+          throw new HeadraceError('statement-refused', `Pass one statement at a time to sql on '${database}'.`)
         if (char === ';') ended = words.trim() !== ''
         words += char
         text += char
@@ -101,13 +102,13 @@ function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<s
       if (/^\/\*M?!/.test(rest))
         throw new HeadraceError('statement-refused', `A comment that the server runs (/*! … */) is not allowed on '${database}'.`)
       const comment = /^(--|#|\/\*)/.test(rest)
-      if (ended && !comment) throw new HeadraceError('statement-refused', `Give sql one statement at a time on '${database}'.`)
+      if (ended && !comment) throw new HeadraceError('statement-refused', `Pass one statement at a time to sql on '${database}'.`)
       const open = skipped.open && !(index === parts.length - 1 && /^(--|#)/.test(rest))
       if (open)
         throw new HeadraceError(
           'statement-refused',
           index < parts.length - 1
-            ? `A value stands inside quotes or a comment in a statement for '${database}': leave the quotes out, values need none.`
+            ? `A value is inside quotes or a comment in a statement for '${database}'. Leave the quotes out, because values do not need quotes.`
             : `A quote or a comment is not closed in a statement for '${database}'.`,
         )
       const piece = rest.slice(0, skipped.length)
@@ -117,7 +118,7 @@ function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<s
     }
     sent.push(text)
     if (index < parts.length - 1) {
-      if (ended) throw new HeadraceError('statement-refused', `Give sql one statement at a time on '${database}'.`)
+      if (ended) throw new HeadraceError('statement-refused', `Pass one statement at a time to sql on '${database}'.`)
       words += ' ? '
     }
   }

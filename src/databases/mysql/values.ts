@@ -44,7 +44,7 @@ export const bytesLiteral = (bytes: Uint8Array): string => `_binary ${hexLiteral
 
 export function checkText(text: string, where: string): string {
   if (!(text as string & { isWellFormed(): boolean }).isWellFormed())
-    throw unfitValue(`The text for '${where}' has half a surrogate pair, which MySQL cannot keep.`)
+    throw unfitValue(`The string for '${where}' has half a surrogate pair, which MySQL cannot store.`)
   return text
 }
 

@@ -188,7 +188,7 @@ class Running implements Sender {
     if (!table.uniqueKeys.includes(keyOf(key)) && table.engine !== null) {
       throw new HeadraceError(
         'sql-failed',
-        `The columns ${key.join(', ')} are no unique key of the table '${name}' of MySQL '${this.#its.name}': an upsert under them would insert every row again.`,
+        `The columns ${key.join(', ')} are not a unique key of the table '${name}' of MySQL '${this.#its.name}', so an upsert on these columns would insert every row again.`,
       )
     }
     const changed = changedColumns(key, others, options, (each) => table.primary.includes(each.toLowerCase()))
@@ -245,7 +245,7 @@ class Running implements Sender {
     const { name } = this.#its
     throw new HeadraceError(
       'sql-conflict',
-      `A row came into the table '${table.name}' of MySQL '${name}' while its key was updated. Try again.`,
+      `A row was inserted into the table '${table.name}' of MySQL '${name}' while its key was being updated. Try again.`,
       {
         details: { database: name, table: table.name },
       },

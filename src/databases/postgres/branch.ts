@@ -207,7 +207,7 @@ export class PostgresBranch implements Branch {
     this.#mustBeOpen()
     // What was not awaited ends first: its failure is undone with the rest.
     await this.#settled()
-    if (!this.#savepoint) throw new HeadraceError('internal', 'There is no savepoint to go back to.')
+    if (!this.#savepoint) throw new HeadraceError('internal', 'There is no savepoint to roll back to.')
     // Who has waited once for a row that others hold has waited for all: a batch is delayed once, however many need such a row.
     const impatient = this.#failed?.code === 'row-locked' ? ['set local lock_timeout = 1'] : []
     this.#failed = this.#stopped
@@ -257,7 +257,7 @@ export class PostgresBranch implements Branch {
       if (command !== doing.toUpperCase())
         throw new HeadraceError(
           'sql-failed',
-          `PostgreSQL '${this.participant}' answered ${doing.toUpperCase()} with ${command}: nothing is kept.`,
+          `PostgreSQL '${this.participant}' answered ${doing.toUpperCase()} with ${command}, so nothing was stored.`,
         )
       this.#state = end
       connection.release()
@@ -438,7 +438,7 @@ export class PostgresBranch implements Branch {
 
   #votedToAbort(doing: string): HeadraceError {
     const { code, message, details } = this.#failed ?? new HeadraceError('internal')
-    return new HeadraceError(code, `${message} The transaction can only be undone, so ${doing} is refused.`, {
+    return new HeadraceError(code, `${message} The transaction can only be rolled back, so ${doing} is refused.`, {
       ...(details === undefined ? {} : { details }),
       cause: this.#failed,
     })

@@ -58,7 +58,8 @@ export async function checkTables(checking: Checking, asHome: boolean): Promise<
 
   const [steps] = asHome && !isFirstLayout ? await query(stepsQuery, [schema]) : []
   if (steps?.['may_take'] === false) return say('tables', 'error', homeStepsProblem, homeStepsRemedy)
-  if (steps !== undefined) say('upgrade', 'ok', 'has the tables of an earlier Headrace. The next start upgrades them, or headrace migrate.')
+  if (steps !== undefined)
+    say('upgrade', 'ok', 'has the tables of an earlier Headrace. They are upgraded at the next start, or by headrace migrate.')
 
   const { headrace_epoch: headrace_partition, ...others } = tableRights
   const ofHome = steps === undefined ? homeTableRights : firstHomeTableRights
@@ -77,7 +78,7 @@ export async function checkTables(checking: Checking, asHome: boolean): Promise<
     const refused = wanted.flatMap(([, right], place) =>
       rows[place]?.['allowed'] === false ? [[String(rows[place]['shown']), right] as const] : [],
     )
-    say('rights', 'error', `does not allow its user all that is needed on ${closed.join(', ')}.`, grantsOf(refused, account))
+    say('rights', 'error', `does not grant its user all required privileges on ${closed.join(', ')}.`, grantsOf(refused, account))
   }
   if (usage !== null || hidden !== null || closed.includes('headrace_meta')) return
   const [meta] = await query(
@@ -101,7 +102,7 @@ async function checkLeftBehind({ own, query, say }: Checking, schema: string, ot
     say(
       'tables',
       'error',
-      `has the tables of this app in ${other}, and others in ${schema}, which headraceSchema names: those know nothing of what was done.`,
+      `has the tables of this app in ${other}, and a second set in ${schema}, which headraceSchema specifies. The second set has no record of the app's earlier work.`,
       `Leave the option out. Or drop the tables that you do not need, and run headrace migrate --schema ${schema} with the search path of the app.`,
     )
 }
@@ -113,23 +114,23 @@ async function checkExposure({ own, query, say }: Checking, { schema, base, byPa
     say(
       'schema',
       'warning',
-      `has the tables of Headrace in the schema ${schema}, where a migration tool may take them for its own, and drop them.`,
+      `has Headrace's tables in the schema ${schema}, where a migration tool may mistake them for its own tables and drop them.`,
       `Stop the nodes and run headrace migrate --schema ${row['apart']} with an account that may create schemas. To leave them there, set headraceSchema: '${schema}'.`,
     )
   if (byPath.length > 1 && byPath.includes(schema))
     say(
       'schema',
       'warning',
-      `has the tables of Headrace in ${byPath.join(' and ')}: an older Headrace may run on others than those in ${schema}.`,
-      `Stop it, and run headrace migrate --schema ${schema}.`,
+      `has Headrace's tables in ${byPath.join(' and ')}. An older Headrace may be using tables outside ${schema}.`,
+      `Stop the older Headrace, and run headrace migrate --schema ${schema}.`,
     )
   if (typeof row['strangers'] !== 'string') return
   const who = row['strangers'].replace('public', 'PUBLIC')
   say(
     'strangers',
     'warning',
-    `lets ${who} read or write the tables of Headrace, by grants or default privileges.`,
-    `Give the account of the app rights of its own, and run: REVOKE ALL ON ${isShared ? row['tables'] : `SCHEMA ${row['schema']}`} FROM ${isShared || who.includes('PUBLIC') ? who : `${who}, PUBLIC`};`,
+    `lets ${who} read or write Headrace's tables, by grants or default privileges.`,
+    `Grant the app's account its own privileges, and run: REVOKE ALL ON ${isShared ? row['tables'] : `SCHEMA ${row['schema']}`} FROM ${isShared || who.includes('PUBLIC') ? who : `${who}, PUBLIC`};`,
   )
 }
 

@@ -41,26 +41,26 @@ export async function checkPostgres(
 
   const [server] = await query(settingsQuery)
   const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account } = server ?? {}
-  if (Number(version_num) < versionMin) say('version', 'error', `is of version ${version}.`, 'Use PostgreSQL 12 or newer.')
-  else say('version', 'ok', `answers: version ${version}, database ${database}, user ${account}.`)
+  if (Number(version_num) < versionMin) say('version', 'error', `has version ${version}.`, 'Use PostgreSQL 12 or newer.')
+  else say('version', 'ok', `responds: version ${version}, database ${database}, user ${account}.`)
 
   if (standby === true || read_only === true)
-    say('writable', 'error', standby === true ? 'is a standby: it takes no writes.' : 'is read-only.', 'Use the url of the primary.')
+    say('writable', 'error', standby === true ? 'is a standby and accepts no writes.' : 'is read-only.', 'Use the url of the primary.')
 
   // What is alone prepares nothing.
   if (!asHome && prepared_max === 0)
     say(
       'prepare',
       'error',
-      'has max_prepared_transactions = 0, so it cannot take part with other databases.',
-      'Set max_prepared_transactions to 64, and restart it.',
+      'has max_prepared_transactions = 0, so it cannot take part in a transaction with other databases.',
+      'Set max_prepared_transactions to 64, and restart PostgreSQL.',
     )
   else if (!asHome && Number(prepared_max) < preparedFew)
     say(
       'prepare',
       'warning',
       `holds at most ${prepared_max} prepared transactions.`,
-      'Set max_prepared_transactions to 64, and restart it.',
+      'Set max_prepared_transactions to 64, and restart PostgreSQL.',
     )
   else if (!asHome) say('prepare', 'ok', `holds up to ${prepared_max} prepared transactions.`)
 
@@ -86,7 +86,7 @@ export async function checkPostgres(
       'orphans',
       'warning',
       `has ${orphans?.['number']} prepared transactions older than ${orphanMinutes} minutes, such as '${orphans?.['gid']}' of ${orphans?.['owner']}: they hold locks, and keep VACUUM from cleaning up.`,
-      'Headrace ends its own: headrace tx ls. Others: select * from pg_prepared_xacts, then COMMIT PREPARED or ROLLBACK PREPARED.',
+      'Headrace resolves its own prepared transactions (see headrace tx ls). For the others, run select * from pg_prepared_xacts, then COMMIT PREPARED or ROLLBACK PREPARED.',
     )
   const order = { error: 0, warning: 1, ok: 2 }
   return findings.sort((a, b) => order[a.level] - order[b.level])

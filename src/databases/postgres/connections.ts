@@ -78,7 +78,7 @@ export class Connections {
     if (!connection.greeting.standby) return connection
     connection.release()
     throw readOnlyNow({
-      message: `PostgreSQL '${this.#name}' is a standby: it takes no writes, and may lack the last ones. Use the url of the primary.`,
+      message: `PostgreSQL '${this.#name}' is a standby. It accepts no writes, and may lack the latest writes. Use the url of the primary.`,
       details: { database: this.#name },
     })
   }

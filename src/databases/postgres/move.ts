@@ -21,7 +21,7 @@ export function ownMovable(name: string, app: string | undefined): Movable {
     const [{ has_home } = {}] = await run(`select ${hasTables({ ...ownPlace, table: 'headrace_node' }, nameText(schema))} as has_home`)
     const owner = has_home === true ? await names(`select app as name from ${inSchema(schema, 'headrace_home')}`) : ''
     if (app !== undefined) {
-      const remedy = `For tables of its own, give '${app}' a headraceSchema, and leave --schema out.`
+      const remedy = `To give '${app}' its own tables, set its headraceSchema, and leave --schema out.`
       if (owner !== '' && owner !== app) refuse(`has the home of the app '${owner}' in ${schema}. ${remedy}`)
       const [{ is_ours } = {}] = await run(`select ${isClaimedSql(app, inSchema(schema, 'headrace_decision'))} as is_ours`)
       if (owner === '' && is_ours === false) refuse(`has the tables of another app in ${schema}. ${remedy}`)
@@ -38,7 +38,7 @@ join pg_locks held on held.virtualtransaction = own.virtualtransaction and held.
 where pg_prepared_xacts.database = current_database() and held.relation = ${nameText(inSchema(schema, 'headrace_branch'))}::regclass order by 1`,
     )
     if (prepared !== '')
-      refuse(`has prepared branches: ${prepared}. Start the app, which ends them, and stop it again; or see headrace tx ls.`)
+      refuse(`has prepared branches: ${prepared}. Start the app so that it resolves them, then stop the app again. Or see headrace tx ls.`)
   }
   return {
     ...ownPlace,

@@ -76,12 +76,12 @@ export function knownOptions(name: string, options: PostgresOptions): KnownOptio
   const invalid = (message: string): HeadraceError => new HeadraceError('option-invalid', message)
   const of = `of PostgreSQL '${name}'`
   const { url, pool, schema, headraceSchema, isolation = 'read committed', pipeline = true } = options
-  if ((url === undefined) === (pool === undefined)) throw invalid(`Give the url ${of}, or a pool of your own: one of them.`)
+  if ((url === undefined) === (pool === undefined)) throw invalid(`Specify either the url ${of} or a pool of your own, but not both.`)
   if (url !== undefined && !isPostgresUrl(url))
     throw invalid(`The url ${of} is not valid: use postgres://user:password@host:port/database.`)
   if (pool !== undefined) {
     if (typeof pool !== 'object' || pool === null || typeof pool.connect !== 'function')
-      throw invalid(`The pool ${of} must be a Pool of pg.`)
+      throw invalid(`The pool ${of} must be a Pool from the package pg.`)
     for (const option of onlyOwnPool) {
       if (options[option] !== undefined) throw invalid(`The option '${option}' ${of} is set by your pool: leave it out.`)
     }

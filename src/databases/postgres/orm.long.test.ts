@@ -93,7 +93,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     expect(await insert('ignore')).toEqual([null, { n: 2 }, null, { n: 4 }])
     await expect(insert('fail')).rejects.toThrow("Row 1 for 'lossy' cannot be returned")
     const caught = committed(participant, (database) => database.insertMany('lossy', rows, { returning: ['n'] }).catch(() => null))
-    await expect(caught).rejects.toThrow('can only be undone')
+    await expect(caught).rejects.toThrow('can only be rolled back')
   })
 
   const otherProgram = (): pg.Pool => {

@@ -45,12 +45,12 @@ function accessSql(schema: string): string {
 export function missingWords({ schema, byPath }: Where): { readonly problem: string; readonly remedy: string } {
   if (byPath.length === 0)
     return {
-      problem: 'lacks the tables of Headrace: headrace_meta, headrace_branch and others.',
+      problem: "lacks Headrace's tables: headrace_meta, headrace_branch and others.",
       remedy: 'Run headrace migrate with an account that may create tables.',
     }
   return {
-    problem: `has no tables of Headrace in the schema ${schema}, which headraceSchema names, but in ${byPath.join(' and ')}.`,
-    remedy: `Stop the nodes and run headrace migrate --schema ${schema}, which moves them, or leave the option out. If they are those of another app, run headrace migrate.`,
+    problem: `has Headrace's tables in ${byPath.join(' and ')}, but not in the schema ${schema}, which headraceSchema specifies.`,
+    remedy: `Stop the nodes and run headrace migrate --schema ${schema}, which moves them, or leave the option out. If the tables belong to another app, run headrace migrate.`,
   }
 }
 
@@ -157,7 +157,7 @@ export class OwnSchema {
 }
 
 export const usageProblem = (schema: string): string =>
-  `does not allow its user to use the schema ${schema}, in which the tables of Headrace are.`
+  `does not allow its user to use the schema ${schema}, which contains Headrace's tables.`
 
 const refusals: ReadonlySet<string> = new Set(['tables-missing', 'tables-outdated', 'engine-refused'])
 

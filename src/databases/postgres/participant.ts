@@ -416,7 +416,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
       if (state === '57014' || state === '55P03')
         throw new HeadraceError(
           'engine-timeout',
-          `PostgreSQL '${this.name}' did not upgrade the tables of Headrace in time: another migration, or a session that has locked headrace_partition, is in the way. Try again.`,
+          `PostgreSQL '${this.name}' did not upgrade Headrace's tables in time. The upgrade is blocked by another migration, or by a session that has locked headrace_partition. Try again.`,
           { details: { database: this.name }, cause: error },
         )
       if (state !== '42501') throw error

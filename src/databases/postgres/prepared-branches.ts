@@ -67,8 +67,8 @@ export class PreparedBranches {
       if (await this.#finish(connection, 'commit', gid)) return
       const end = await this.#markerOf(connection, gid)
       if (end === 'committed') return
-      const found = end === 'aborted' ? 'is marked as aborted' : 'is neither prepared nor marked: somebody undid it by hand'
-      throw this.#heuristic(gid, `was to be committed, but ${found}`)
+      const found = end === 'aborted' ? 'is marked as aborted' : 'is neither prepared nor marked: somebody rolled it back by hand'
+      throw this.#heuristic(gid, `was supposed to be committed, but ${found}`)
     })
   }
 
@@ -82,7 +82,8 @@ export class PreparedBranches {
         end = await this.#refuse(connection, gid)
       }
       if (end === 'busy') throw this.#busy(gid)
-      if (end === 'committed') throw this.#heuristic(gid, 'was to be undone, but is marked as committed: somebody committed it by hand')
+      if (end === 'committed')
+        throw this.#heuristic(gid, 'was supposed to be rolled back, but is marked as committed: somebody committed it by hand')
     })
   }
 
@@ -161,7 +162,7 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
     const { name } = this.#host
     return new HeadraceError(
       'sql-busy',
-      `The branch '${gid}' of PostgreSQL '${name}' is held by a session that is still at work. Try again.`,
+      `The branch '${gid}' of PostgreSQL '${name}' is held by a session that is still active. Try again.`,
       {
         details: { database: name, gid },
         retryAfterMs: 100,

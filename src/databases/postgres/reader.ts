@@ -54,7 +54,7 @@ export function postgresReader({ name, connections, catalog, verbs, statementTim
       }
     } catch (error) {
       if (sqlState((error as HeadraceError).cause) === '25006')
-        throw new HeadraceError('statement-refused', `A query only reads, but this statement writes to '${name}'.`, { cause: error })
+        throw new HeadraceError('statement-refused', `A query may only read, but this statement writes to '${name}'.`, { cause: error })
       throw error
     } finally {
       connection.release()

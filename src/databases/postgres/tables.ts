@@ -136,4 +136,4 @@ ${postgresScript(ownTables, stepLocks.database)}commit;`
 
 export const homeStepsProblem = 'has the tables of an earlier Headrace, and its user may not upgrade them for a home.'
 export const homeStepsRemedy =
-  'Run headrace migrate with the account that owns them. It gives the new tables the rights of headrace_outcome_0.'
+  'Run headrace migrate with the account that owns them. The migration gives the new tables the same privileges as headrace_outcome_0.'

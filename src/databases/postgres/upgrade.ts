@@ -38,4 +38,4 @@ end;`
 
 export const upgradeProblem = 'has the tables of an earlier Headrace, and its user may not upgrade them.'
 export const upgradeRemedy =
-  'Run headrace migrate with an account that may create tables. It gives every account that may update headrace_partition its rights on the new tables (select, insert and update on headrace_epoch).'
+  'Run headrace migrate with an account that may create tables. The migration grants every account that may update headrace_partition the required privileges on the new tables (select, insert and update on headrace_epoch).'

@@ -58,7 +58,7 @@ export function asText(value: SqlValue | undefined, column: string): string | nu
   switch (typeof value) {
     case 'string':
       if (!isStorable(value))
-        throw unfitValue(`The text for '${column}' has a zero character or half a surrogate pair, which PostgreSQL cannot keep.`)
+        throw unfitValue(`The string for '${column}' has a zero character or half a surrogate pair, which PostgreSQL cannot store.`)
       return value
     case 'number':
       if (Number.isNaN(value)) throw valueRefused(value, column)

@@ -328,7 +328,7 @@ export class Verbs {
     throw new HeadraceError(
       'sql-failed',
       types.size === 0
-        ? `PostgreSQL '${this.#name}' has no table '${table}'${table.includes('.') ? '' : " in its search_path: name one of another schema as 'schema.table'"}.`
+        ? `PostgreSQL '${this.#name}' has no table '${table}'${table.includes('.') ? '' : " in its search_path. Specify a table in another schema as 'schema.table'"}.`
         : `The table '${table}' of PostgreSQL '${this.#name}' has no column '${column}'.`,
       { details: { database: this.#name, table, ...(types.size === 0 ? {} : { column }) } },
     )

@@ -17,7 +17,7 @@ export function partsOf(query: CompiledQuery): Template<SqlParameter> {
   const values = placeholders.map(([, number], place) => given[numbered ? Number(number) - 1 : place])
   const used = numbered ? Math.max(...placeholders.map(([, number]) => Number(number))) : placeholders.length
   if (used !== given.length)
-    throw new HeadraceError('statement-refused', `The statement has ${used} placeholders, and came with ${given.length} values.`)
+    throw new HeadraceError('statement-refused', `The statement has ${used} placeholders, but ${given.length} values were passed.`)
   const parts: string[] = []
   let at = 0
   for (const { 0: text, index } of placeholders) {

@@ -5,5 +5,5 @@ import { HeadraceError } from '../../std/errors.ts'
 export function givenUp(database: string, signal: AbortSignal | undefined): HeadraceError {
   const reason: unknown = signal?.reason
   if (HeadraceError.is(reason)) return reason
-  return new HeadraceError('wait-aborted', `The transaction on ${database} was given up by its signal.`, { cause: reason })
+  return new HeadraceError('wait-aborted', `The transaction on ${database} was aborted by its signal.`, { cause: reason })
 }

@@ -24,6 +24,6 @@ export function checkHandle(engine: string, name: string, options: HandleOptions
   if (schema !== undefined && !texts.every((text) => typeof text === 'string' && text.trim() !== ''))
     throw new HeadraceError(
       'option-invalid',
-      `The option 'schema' of ${engine} '${name}' must be a text${steps ? ', or a list of texts' : ''}.`,
+      `The option 'schema' of ${engine} '${name}' must be a string${steps ? ', or a list of strings' : ''}.`,
     )
 }

@@ -69,7 +69,7 @@ function checkLengths(values: readonly SqlParameter[]): void {
   if (length <= listValuesMax) return
   throw new HeadraceError(
     'sql-failed',
-    `The lists of a statement have ${length} values, and may have ${listValuesMax}: split them, or use selectIn or deleteIn, which take any number.`,
+    `The lists of a statement have ${length} values, but the maximum is ${listValuesMax}. Split the lists, or use selectIn or deleteIn, which accept any number of values.`,
   )
 }
 

@@ -36,7 +36,7 @@ export async function whenUnlocked(
     if (!isLockedOut(error)) throw error
     throw new HeadraceError(
       error.code,
-      `The migration of ${database} found a table in use for ${patienceMs / 1_000} s. End the long transaction, or the prepared one, that has the table, or let another migration finish, and run headrace migrate again.`,
+      `The migration of ${database} found a table in use for ${patienceMs / 1_000} s. End the long-running or prepared transaction that has locked the table, or let another migration finish. Then run headrace migrate again.`,
       { details: { ...error.details }, cause: error },
     )
   }

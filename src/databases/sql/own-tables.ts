@@ -122,10 +122,10 @@ export function decisionOf(row: Row): Decision {
 
 /** `highest`: what the database has seen, if it is known. */
 export function epochOutdated(database: string, { deployment, partition, epoch }: PartitionEpoch, highest?: number): HeadraceError {
-  const seen = highest === undefined ? 'a higher one' : `epoch ${highest}`
+  const seen = highest === undefined ? 'a higher epoch' : `epoch ${highest}`
   return new HeadraceError(
     'epoch-outdated',
-    `${database} refuses epoch ${epoch} of partition ${partition} (${deployment}): it has seen ${seen}. Stop this node; the newer owner carries on.`,
+    `${database} refuses epoch ${epoch} of partition ${partition} (${deployment}): it has seen ${seen}. Stop this node; the newer owner continues.`,
     { details: { deployment, partition, epoch, ...(highest === undefined ? {} : { highest }) } },
   )
 }

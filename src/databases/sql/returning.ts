@@ -13,7 +13,7 @@ export function inGivenOrder(answered: readonly Row[], count: number, table: str
   const rows = new Array<Row | null>(count).fill(null)
   for (const { [placesColumn]: places, ...row } of answered) {
     for (const place of String(places).split(',')) {
-      if (rows[Number(place) - 1] !== null) throw new HeadraceError('internal', `Row ${place} for '${table}' was answered twice.`)
+      if (rows[Number(place) - 1] !== null) throw new HeadraceError('internal', `Row ${place} for '${table}' was returned twice.`)
       rows[Number(place) - 1] = { ...row }
     }
   }
@@ -32,5 +32,5 @@ export const placesOf = (rows: readonly Row[]): number[] => rows.map((_, at) => 
 export const notReturned = (place: number, table: string): HeadraceError =>
   new HeadraceError(
     'sql-failed',
-    `Row ${place} for '${table}' cannot be returned: a trigger has dropped it or changed its key, or a column has cut its key. Give the key as it is stored, or leave 'returning' out.`,
+    `Row ${place} for '${table}' cannot be returned: a trigger has dropped it or changed its key, or a column has truncated its key. Give the key as it is stored, or leave 'returning' out.`,
   )

@@ -67,7 +67,7 @@ export function refuseOwnTables(text: string, database: string): void {
 export function statementRefused(word: string, database: string): HeadraceError {
   return new HeadraceError(
     'statement-refused',
-    `${word.toUpperCase()} is not allowed inside a command or a query of '${database}': Headrace begins and ends the transaction, and the schema is the matter of headrace migrate.`,
+    `${word.toUpperCase()} is not allowed inside a command or a query of '${database}'. Headrace begins and ends the transaction, and headrace migrate changes the schema.`,
   )
 }
 
@@ -84,7 +84,7 @@ export function columnsOf(rows: readonly Row[], table: string, database: string)
 
 /** The columns beside the key, which must be among them. */
 export function columnsBeside(key: readonly string[], columns: readonly string[], database: string): string[] {
-  if (key.length === 0) throw new HeadraceError('sql-failed', `No key column is named for the rows on '${database}'.`)
+  if (key.length === 0) throw new HeadraceError('sql-failed', `No key column is specified for the rows on '${database}'.`)
   const missing = key.find((column) => !columns.includes(column))
   if (missing !== undefined) throw new HeadraceError('sql-failed', `A row has no value for its key column '${missing}' on '${database}'.`)
   return columns.filter((column) => !key.includes(column))
@@ -102,9 +102,10 @@ export function changedColumns(
     if (!others.includes(column) && !key.includes(column))
       throw new HeadraceError(
         'sql-failed',
-        `insertOnly names '${column}', which the rows do not have: they have ${[...key, ...others].join(', ')}.`,
+        `insertOnly names '${column}', which the rows do not have. Their columns are ${[...key, ...others].join(', ')}.`,
       )
-    if (add?.includes(column)) throw new HeadraceError('sql-failed', `Both add and insertOnly name '${column}': take it out of one.`)
+    if (add?.includes(column))
+      throw new HeadraceError('sql-failed', `Both add and insertOnly name '${column}': remove it from one of them.`)
   }
   return others.filter((column) => add?.includes(column) || !(insertOnly?.includes(column) || isPrimary(column)))
 }
@@ -115,10 +116,10 @@ export function valueRefused(value: unknown, where: string): HeadraceError {
     value === undefined || typeof value === 'number'
       ? [String(value), 'use null for no value']
       : isDate(value)
-        ? ['a date that is none', 'use null for no value']
+        ? ['an invalid date', 'use null for no value']
         : [
             Array.isArray(value) ? 'a list' : `of type ${typeof value}`,
-            'use a text, a number, a bigint, true, false, null, bytes or a date',
+            'use a string, a number, a bigint, true, false, null, bytes or a date',
           ]
   return new HeadraceError('sql-failed', `The value for '${where}' is ${what}: ${remedy}.`)
 }

@@ -113,7 +113,7 @@ export class SqliteBranch implements Branch {
   async rollbackToSavepoint(): Promise<void> {
     this.#mustBeOpen()
     if (this.#undone !== null) throw this.#votedToAbort('a savepoint', this.#undone)
-    if (!this.#savepoint) throw new HeadraceError('internal', 'There is no savepoint to go back to.')
+    if (!this.#savepoint) throw new HeadraceError('internal', 'There is no savepoint to roll back to.')
     this.#control(`rollback to ${savepointName}`)
     this.#failed = null
   }
@@ -129,7 +129,7 @@ export class SqliteBranch implements Branch {
     this.#mustBeOpen()
     this.#undone = new HeadraceError(
       'prepare-unavailable',
-      `SQLite '${this.participant}' cannot prepare: it must be home, and the only one of a transaction that is so.`,
+      `SQLite '${this.participant}' cannot prepare. It must be home, and no other database that the transaction writes to may be unable to prepare.`,
       { details: { database: this.participant } },
     )
     throw this.#undone
@@ -221,13 +221,13 @@ export class SqliteBranch implements Branch {
     if (this.#writing.writer.database.isTransaction) return
     this.#undone ??= new HeadraceError(
       'transaction-closed',
-      `The transaction of SQLite '${this.participant}' was ended through its client, or undone by SQLite for an error there.`,
+      `The transaction of SQLite '${this.participant}' was ended through its client, or SQLite rolled it back after an error in that client.`,
     )
     throw this.#undone
   }
 
   #votedToAbort(doing: string, { code, message, details }: HeadraceError): HeadraceError {
-    return new HeadraceError(code, `${message} The transaction can only be undone, so ${doing} is refused.`, {
+    return new HeadraceError(code, `${message} The transaction can only be rolled back, so ${doing} is refused.`, {
       ...(details === undefined ? {} : { details }),
     })
   }

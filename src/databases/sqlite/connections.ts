@@ -69,7 +69,7 @@ export class Connections {
     const { name } = options
     this.name = name
     this.life = new Lifetime(
-      () => new HeadraceError('engine-unavailable', `SQLite '${name}' is closed here.`, { details: { database: name } }),
+      () => new HeadraceError('engine-unavailable', `SQLite '${name}' is closed in this process.`, { details: { database: name } }),
     )
   }
 
@@ -116,7 +116,7 @@ export class Connections {
       writer.stop('could not write a commit to disk', known)
       throw new HeadraceError(
         'transaction-unknown',
-        `The disk failed in the commit of '${gid}' on SQLite '${this.name}': whether it is kept is found out when the file is opened again.`,
+        `The disk failed during the commit of '${gid}' on SQLite '${this.name}'. The result of the commit is unknown until the file is opened again.`,
         { details: { database: this.name, gid }, cause: known },
       )
     }
@@ -239,7 +239,7 @@ export class Connections {
     if (mode === 'wal') return
     throw new HeadraceError(
       'database-unfit',
-      `SQLite '${this.name}' (${this.#options.path}) stays in journal mode '${mode}': with another than 'wal', a power cut may take acknowledged commits. Put the file on a local disk, and close programs that use it.`,
+      `SQLite '${this.name}' (${this.#options.path}) stays in journal mode '${mode}'. In any mode other than 'wal', a power cut may lose acknowledged commits. Put the file on a local disk, and close programs that use it.`,
       { details: { database: this.name, mode } },
     )
   }

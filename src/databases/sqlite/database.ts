@@ -29,7 +29,7 @@ export function sqlite<const Name extends string>(name: Name, options: SqliteOpt
   checkHandle('SQLite', name, options, ['file', 'schema'], true)
   const { file, schema } = options
   if (file !== undefined && (typeof file !== 'string' || file === ''))
-    throw new HeadraceError('option-invalid', `The option 'file' of SQLite '${name}' must be a text.`)
+    throw new HeadraceError('option-invalid', `The option 'file' of SQLite '${name}' must be a string.`)
   return Object.freeze({
     kind: 'database',
     name,

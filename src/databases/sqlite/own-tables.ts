@@ -90,9 +90,13 @@ export class OwnTables {
   }
 
   #taken(gid: string, what: string): HeadraceError {
-    return new HeadraceError('gid-taken', `The ${what} of '${gid}' is taken in SQLite '${this.#name}': nothing of it is kept.`, {
-      details: { database: this.#name, gid },
-    })
+    return new HeadraceError(
+      'gid-taken',
+      `The ${what} of '${gid}' already exists in SQLite '${this.#name}', so none of the transaction's changes are stored.`,
+      {
+        details: { database: this.#name, gid },
+      },
+    )
   }
 }
 
@@ -106,7 +110,7 @@ export function refuseApps(name: string, path: string, database: DatabaseSyncIns
   if (!hasJournal && !has(database, 'headrace_home')) return
   throw new HeadraceError(
     'database-claimed',
-    `SQLite '${name}' (${path}) belongs to an app, whose home decides in it and redoes its batches after a crash. Give the coordinator a file of its own; if the app is gone for good, drop the tables headrace_… of the file.`,
+    `SQLite '${name}' (${path}) belongs to an app, whose home decides batches in this file and redoes them after a crash. Give the coordinator a file of its own. If the app has been removed permanently, drop the headrace_… tables in the file.`,
     { details: { database: name } },
   )
 }
@@ -116,7 +120,7 @@ export function refuseCoordinators(name: string, path: string, database: Databas
   if (!has(database, 'headrace_branch')) return
   throw new HeadraceError(
     'database-claimed',
-    `SQLite '${name}' (${path}) is used by a coordinator, which decides transactions in it: an app must be alone. Give the app a file of its own; if no coordinator uses the file any more, drop the tables headrace_branch, headrace_decision, headrace_epoch and headrace_meta.`,
+    `SQLite '${name}' (${path}) is used by a coordinator, which decides transactions in it. An app cannot share its file. Give the app a file of its own. If no coordinator uses the file any more, drop the tables headrace_branch, headrace_decision, headrace_epoch and headrace_meta.`,
     { details: { database: name } },
   )
 }

@@ -87,12 +87,12 @@ export class SqliteParticipant implements Participant {
 
   async commitPrepared(gid: string): Promise<void> {
     if ((await this.marker(gid)) === 'committed') return
-    throw this.#heuristic(gid, 'was to be committed, but never did; no branch can be prepared here')
+    throw this.#heuristic(gid, 'was supposed to be committed, but never committed. SQLite cannot prepare a branch')
   }
 
   async rollbackPrepared(gid: string): Promise<void> {
     if ((await this.settle(gid)) === 'aborted') return
-    throw this.#heuristic(gid, 'was to be undone, but is marked as committed')
+    throw this.#heuristic(gid, 'was supposed to be rolled back, but is marked as committed')
   }
 
   /** None, ever. */
@@ -170,12 +170,12 @@ export class SqliteParticipant implements Participant {
         {
           name: 'version',
           level: 'ok',
-          message: `${about} answers: version ${String(number)}, file ${this.#options.path}, every commit on disk (WAL, synchronous=FULL).`,
+          message: `${about} responds: version ${String(number)}, file ${this.#options.path}, every commit on disk (WAL, synchronous=FULL).`,
         },
         {
           name: 'prepare',
           level: 'ok',
-          message: `${about} cannot prepare: it is home of what writes to it, one such file for each transaction.`,
+          message: `${about} cannot prepare, so it is the home of every transaction that writes to it. A transaction can write to only one such file.`,
         },
         { name: 'tables', level: 'ok', message: `${about} has Headrace's tables, version ${lastVersion(ownTables)}.` },
       ]

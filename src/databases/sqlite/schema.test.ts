@@ -82,7 +82,7 @@ describe('the steps of a schema', () => {
 
   test.for([
     ['one was changed after it was applied', [first, `${second} check (price > 0)`], /Step 2 .* was changed/],
-    ['the file has more: a newer version of the app has used it', [first], /2 steps .* knows 1/],
+    ['the file has more: a newer version of the app has used it', [first], /2 migration steps .* defines 1/],
   ] as const)('are refused when %s, and no file is changed', async ([, steps, says]) => {
     const dataDir = newFolder()
     const home = await open(dataDir, [first, second])
@@ -104,6 +104,6 @@ describe('the steps of a schema', () => {
   })
 
   test('are texts', () => {
-    for (const schema of [[''], [1], 7]) expect(() => sqlite('x', { schema } as never)).toThrow(/must be a text, or a list of texts/)
+    for (const schema of [[''], [1], 7]) expect(() => sqlite('x', { schema } as never)).toThrow(/must be a string, or a list of strings/)
   })
 })

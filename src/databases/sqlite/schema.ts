@@ -61,7 +61,7 @@ function refuseBroken(name: string, database: DatabaseSyncInstance, number: numb
   if (broken === undefined) return
   throw new HeadraceError(
     'sql-failed',
-    `Step ${number} of the schema of SQLite '${name}' leaves rows in '${broken.table}' that refer to nothing. It was undone.`,
+    `Step ${number} of the schema of SQLite '${name}' leaves rows in '${broken.table}' that refer to missing rows. The step was rolled back.`,
     { details: { database: name, step: number } },
   )
 }
@@ -73,7 +73,7 @@ export function checkSteps(name: string, database: DatabaseSyncInstance, steps: 
   if (applied.length > steps.length)
     throw new HeadraceError(
       'schema-differs',
-      `SQLite '${name}' has ${applied.length} steps of its schema, and this app knows ${steps.length}: a newer version of the app has used it. Start that version, or a later one; nothing was changed.`,
+      `SQLite '${name}' has ${applied.length} migration steps applied, but this app defines ${steps.length}. A newer version of the app has used the database. Start that version, or a later one; nothing was changed.`,
       { details: { database: name } },
     )
   const changed = applied.find(({ step, digest }) => digestOfStep(steps[step - 1] as string) !== digest)

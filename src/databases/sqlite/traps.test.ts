@@ -119,7 +119,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
         undo === 'a trigger' ? add(branch, 'x', -1) : branch.database.sql`insert or rollback into item (id, n) values ('kept?', 2)`
       expect(await codeOf(failing), undo).toBe('sql-failed')
       // The savepoint is gone with the transaction: this would be true at once, and alone.
-      expect((await refusal(branch.rollbackToSavepoint())).message, undo).toContain('can only be undone')
+      expect((await refusal(branch.rollbackToSavepoint())).message, undo).toContain('can only be rolled back')
       expect(await codeOf(add(branch, 'alone')), undo).toBe('sql-failed')
       expect(await codeOf(branch.commit()), undo).toBe('sql-failed')
       await branch.abort()

@@ -102,7 +102,7 @@ export class Verbs {
     if (!isOneStatement(text))
       throw new HeadraceError(
         'statement-refused',
-        `Only the first of several statements would run on '${this.#name}': give sql one at a time.`,
+        `Only the first of several statements would run on '${this.#name}'. Pass one statement at a time to sql.`,
       )
     return this.#attempt(text, (statement) =>
       rowsOf(
@@ -302,7 +302,7 @@ export class Verbs {
     } catch (error) {
       const known = sqliteError(this.#name, error, text)
       if (this.#readOnly && known.code === 'data-unreadable')
-        throw new HeadraceError('statement-refused', `A query only reads, but this statement writes to '${this.#name}': ${text}`, {
+        throw new HeadraceError('statement-refused', `A query may only read, but this statement writes to '${this.#name}': ${text}`, {
           cause: error,
         })
       throw known
@@ -346,7 +346,7 @@ function bound(value: SqlValue | undefined, column: string): Bound {
       if (!isStorable(value))
         throw new HeadraceError(
           'sql-failed',
-          `The text for '${column}' has a zero character or half a surrogate pair, which SQLite cannot keep.`,
+          `The string for '${column}' has a zero character or half a surrogate pair, which SQLite cannot store.`,
         )
       return value
     case 'number':

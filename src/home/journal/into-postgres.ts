@@ -62,7 +62,7 @@ function refuseIfFull({ journal, outcomesMax }: Handover): void {
   if (outcomes * 2 <= outcomesMax) return
   throw new HeadraceError(
     'option-invalid',
-    `outcomesMax is ${outcomesMax}, and ${journal.file.path} has ${outcomes} outcomes. Past outcomesMax commands are refused now: remove the option, or raise it to ${outcomes * 2} at least. Nothing was changed.`,
+    `outcomesMax is ${outcomesMax}, and ${journal.file.path} has ${outcomes} outcomes. This version refuses commands once outcomesMax is reached. Remove the option, or raise it to at least ${outcomes * 2}. Nothing was changed.`,
     { details: { option: 'outcomesMax' } },
   )
 }

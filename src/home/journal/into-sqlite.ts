@@ -85,8 +85,11 @@ async function merge(handover: Handover, home: AppFile, others: readonly AppFile
   const behind = filesBehind(journal, [home, ...others])
   if (behind.length > 0) {
     // The files have gone on, so the redo may double work; and without it, outcomes would tell of writes that no file has.
-    const why = `a crash had kept its last batches from ${behind.join(', ')}, and the app has run without them`
-    warn(options, `${path} is left alone (${journal.contents}): ${why}. Its ids count as new. Keep the file: only it has those batches.`)
+    const why = `a crash prevented its last batches from reaching ${behind.join(', ')}, and the app has run without them`
+    warn(
+      options,
+      `${path} is left alone (${journal.contents}): ${why}. Its ids count as new. Keep the file, because it has the only copy of those batches.`,
+    )
     return false
   }
   const mark = home.mark as Mark
@@ -110,7 +113,7 @@ async function merge(handover: Handover, home: AppFile, others: readonly AppFile
     for (const { id } of holds) if (decided.has(id)) records.outcomes.forget([id])
     records.outcomes.insert(holds.map(moved), openMs)
   }
-  const message = `It waited in ${path} while the app ran without that file. Redrive it if it is still wanted.`
+  const message = `The command was waiting in ${path} while the app ran without that file. Redrive the command if you still want it applied.`
   const letterOf = ({ suspect: _, ...entry }: Entry): Omit<DeadLetter, 'blocks'> => ({
     ...entry,
     code: 'data-diverged',
@@ -129,7 +132,7 @@ async function merge(handover: Handover, home: AppFile, others: readonly AppFile
     moveMark(home, { batch: mark.batch + 1, position: before + journal.position })
   })
   const twice = 'a command that was sent again meanwhile may have been applied twice'
-  warn(options, `The app has run without ${path}: ${twice}. New dead letters, with those commands that still waited: ${letters}.`)
+  warn(options, `The app has run without ${path}: ${twice}. New dead letters, including the commands that were still waiting: ${letters}.`)
   return true
 }
 

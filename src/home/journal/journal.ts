@@ -56,13 +56,13 @@ export class Journal {
     const log = examineWal(`${path}-wal`)
     if (!existsSync(path) || statSync(path).size === 0) {
       if (log === null) return null
-      throw damaged(options, `it is gone, but its log ${path}-wal is there`)
+      throw damaged(options, `the file is missing, but its WAL ${path}-wal exists`)
     }
     const file = new AppFile(options, { mark: null, reader: openDatabase(name, path, { synchronous: 'full', readOnly: true }) })
     try {
       // An app of today may have a database of this name.
       const tables = file.run("select 1 from sqlite_master where name in ('meta', 'entry', 'outcome', 'redo', 'entry_parked')").all()
-      if (isDamaged(log)) throw damaged(options, `its log ${path}-wal is wrong, with ${log.commitsBehind} commits behind the damage`)
+      if (isDamaged(log)) throw damaged(options, `its WAL ${path}-wal is corrupt, with ${log.commitsBehind} commits after the damage`)
       if (tables.length === 5) return new Journal(file)
       file.close()
       return null
@@ -224,7 +224,7 @@ export class Journal {
     try {
       return { ...row, caller: '', digest: digestOfJson(JSON.parse(row.input)), kills: 0 }
     } catch {
-      throw damaged(this.file, `the input at position ${row.position} is no JSON`)
+      throw damaged(this.file, `the input at position ${row.position} is not valid JSON`)
     }
   }
 

@@ -50,7 +50,7 @@ async function lock(dataDir: string): Promise<() => void> {
     if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
     throw new HeadraceError(
       'data-in-use',
-      `The journal in ${dataDir} is in use, by a node of an earlier version or by a start that takes it over. Stop that process first.`,
+      `The journal in ${dataDir} is in use, by a node of an earlier version or by a starting node that is taking it over. Stop that process first.`,
       { details: { dataDir } },
     )
   }

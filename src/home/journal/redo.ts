@@ -53,8 +53,11 @@ function lackedBy(journal: Journal, file: AppFile): Redo[] {
   }
   const known = journal.file.run('select dropped from file where name = ?').get(name) as { dropped: number } | undefined
   if (known === undefined) return []
-  const has = batchOf(journal, file) ?? refuse(`was never written under ${journal.file.path}, which knows it: it was replaced or deleted`)
-  if (has > journal.lastBatch) refuse(`has batch ${has}, but ${journal.file.path} ends at batch ${journal.lastBatch}: it has lost commits`)
+  const has =
+    batchOf(journal, file) ??
+    refuse(`was never written under ${journal.file.path}, although that journal lists it: the file was replaced or deleted`)
+  if (has > journal.lastBatch)
+    refuse(`has batch ${has}, but ${journal.file.path} ends at batch ${journal.lastBatch}: the journal has lost commits`)
   if (has < known.dropped) refuse(`is an old copy: it has batch ${has}, and ${journal.file.path} relies on batch ${known.dropped}`)
   const rows = journal.file
     .run('select batch, file as name, changes, crc from redo where file = ? and batch > ? order by batch')
@@ -70,7 +73,7 @@ function refuseLeftOut(journal: Journal, files: readonly AppFile[]): void {
   if (left === undefined) return
   throw new HeadraceError(
     'data-diverged',
-    `${journal.file.path} has changes that SQLite '${left.name}' may lack, and the app has no such file any more. Start it once with that database; nothing was changed.`,
+    `${journal.file.path} has changes that SQLite '${left.name}' may lack, and the app has no such file any more. Start the app once with that database; nothing was changed.`,
     { details: { database: left.name } },
   )
 }

@@ -52,13 +52,14 @@ async function handOver(handover: Handover): Promise<void> {
   await journal.enter('taken', options.databases)
   warn(
     options,
-    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/upgrading.md says what has changed since, such as the default of handlerTimeoutMs.`,
+    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/upgrading.md says what has changed since the version that wrote it, such as the default of handlerTimeoutMs.`,
   )
 }
 
 function handoverOf(journal: Journal, options: HomeOptions, outcomesMax: number): Handover {
   const refuseIfStopped = (): void => {
-    if (options.stopping?.aborted === true) throw new HeadraceError('stopping', 'The app was to stop before its journal was taken over.')
+    if (options.stopping?.aborted === true)
+      throw new HeadraceError('stopping', 'The app was asked to stop before its journal was taken over.')
   }
   return {
     refuseIfStopped,
@@ -69,7 +70,7 @@ function handoverOf(journal: Journal, options: HomeOptions, outcomesMax: number)
       if (journal.state !== 'open') return
       throw new HeadraceError(
         'data-diverged',
-        `${home} has taken ${journal.file.path} over before; this one is a copy that was put back (${journal.contents}). To go on with the copy, restore all data of the app from the same backup, without that home. To go on with home, move the journal away. Nothing was changed.`,
+        `${home} has already taken over ${journal.file.path}. This journal is a copy that was put back (${journal.contents}). To continue with the copy, restore all data of the app from the same backup, without that home. To continue with home, move the journal away. Nothing was changed.`,
         { details: { path: journal.file.path } },
       )
     },

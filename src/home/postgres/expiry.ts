@@ -149,7 +149,7 @@ export class Expiry {
       await this.#whileSpent(table, sql.deletePages(table))
     } catch (error) {
       if (isPassing(error) || this.#parts.hold.hasFailed) return
-      const message = `The fingerprints of expired ids stay in headrace_id_page, where they only take room: ${errorMessage(error)}`
+      const message = `The fingerprints of expired ids stay in headrace_id_page, where they only take up space: ${errorMessage(error)}`
       tell('headrace:notice', () => ({ app: this.#parts.app, level: 'warn', message }))
     }
   }

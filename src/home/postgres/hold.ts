@@ -188,7 +188,7 @@ function nothingKept(error: HeadraceError): HeadraceError {
 }
 
 function untold(name: string, when: string, cause: unknown): HeadraceError {
-  return new HeadraceError('storage-failed', `PostgreSQL '${name}' did not tell ${when} whether a batch is committed.`, { cause })
+  return new HeadraceError('storage-failed', `PostgreSQL '${name}' did not report ${when} whether a batch is committed.`, { cause })
 }
 
 function unavailable(error: HeadraceError): HeadraceError {
@@ -210,7 +210,7 @@ export async function readWhole(participant: PostgresParticipant, statement: Par
     // Only a server that is there gets all that time.
     while ((await within(counting, countLookMs)) === late)
       if (!(await answers(participant)) && connection.pending > 0)
-        throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' does not answer any more.`)
+        throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' has stopped responding.`)
     return (await counting)[2]?.rows ?? []
   } catch (error) {
     // Its transaction may be open still.
@@ -228,7 +228,7 @@ function followed(name: string): HeadraceError {
 export function wentBack(name: string, known: number, found: number): HeadraceError {
   return new HeadraceError(
     'fenced',
-    `PostgreSQL '${name}' ends at batch ${found}, but batch ${known} was committed and answered: it was restored, or a standby that was behind took over. What came after batch ${found} is lost, and the next owner goes on from there.`,
+    `PostgreSQL '${name}' ends at batch ${found}, but batch ${known} was committed and acknowledged. The database was restored, or a standby that was behind took over. All batches after batch ${found} are lost, and the next owner continues from that batch.`,
     { details: { database: name, known, found } },
   )
 }

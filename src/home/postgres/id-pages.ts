@@ -49,7 +49,7 @@ async function writeChain(parts: PageParts, segment: Segment): Promise<void> {
       next = outcomes.list(segment, next, fingerprints)
     }
     const page = sql.replacePage({ ...segment, turn, part }, next, fingerprints)
-    await persistently(parts, 'The fingerprints of ids cannot be written, so the next owner will be slow for longer', () =>
+    await persistently(parts, 'The fingerprints of ids cannot be written, so the next owner will be slow for longer after it starts', () =>
       write((changes) => {
         if (!isWanted()) return hold.now.turns
         changes.add(...page)

@@ -85,7 +85,7 @@ export class Losses {
     const lostAfter = after === undefined ? null : new Date(after).toISOString()
     const lostUntil = new Date(last.at).toISOString()
     const when = lostAfter === null ? `until ${lostUntil}` : `between ${lostAfter} and ${lostUntil}`
-    const message = `PostgreSQL '${database}' has lost batches ${kept + 1} to ${last.batch}, committed ${when}, and any later ones that this node has not seen: it was restored, or a standby that was behind took over. Their commands were answered and are undone, and their ids apply again.`
+    const message = `PostgreSQL '${database}' has lost batches ${kept + 1} to ${last.batch}, committed ${when}, and any later ones that this node has not seen. The database was restored, or a standby that was behind took over. The commands of these batches were acknowledged but are now undone. A command that is resent with one of their ids is applied again.`
     const details = { database, lostFrom: kept + 1, lostTo: last.batch, lostAfter, lostUntil }
     tellLoss(app, message, details)
   }

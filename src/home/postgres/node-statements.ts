@@ -169,7 +169,7 @@ export function staleIn(rows: readonly Row[], since: SeenBatch | null): Stale {
   if (home['behind'] === true)
     throw new HeadraceError(
       'engine-unavailable',
-      'The PostgreSQL server that home is on is a standby, and may not have the last writes yet.',
+      'The PostgreSQL server that hosts home is a standby, and may not have the last writes yet.',
     )
   const seen = { server: String(home['server']), reign: reignOf(home), batch: Number(home['batch']) }
   const continues = since?.server === seen.server && [seen.reign, String(home['owner']).split(' ')[1]].includes(since.reign)

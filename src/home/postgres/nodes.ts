@@ -116,7 +116,7 @@ class PostgresNodes implements SharedHome {
       const [entered = []] = await this.#tell(sql.enter(name, life, this.#stored(about), silentMsMin))
       if (entered.length > 0) return
       if (performance.now() - startedAt > nameMsMax)
-        throw new HeadraceError('node-name-taken', `Another node named '${name}' is running on this home. Give this one another name.`)
+        throw new HeadraceError('node-name-taken', `Another node named '${name}' is running on this home. Give this node a different name.`)
       await pause(namePauseMs, this.#life.signal)
     }
   }

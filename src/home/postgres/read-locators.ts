@@ -53,22 +53,18 @@ export function locatorReader(source: LocatorSource): ReadLocators {
   /** The row of the statement; an empty one when the segment is not wanted any more. */
   function ask(isWanted: () => boolean, statement: () => Part): Promise<Row> {
     life.check()
-    return persistently(
-      source,
-      'The ids that home remembers cannot be read, and each new command costs a search there meanwhile',
-      async () => {
-        if (!isWanted()) return {}
-        try {
-          const row = (await participant.ask([statement()]))[0]?.rows[0]
-          // A server that knows of this owner has all that was written before it. One that was behind may not.
-          if (row?.['owner'] === hold.now.owner) return row
-          throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' names another owner.`)
-        } catch (error) {
-          limit = locatorsMin
-          throw error
-        }
-      },
-    )
+    return persistently(source, 'The ids stored in home cannot be loaded, so for now each new command needs a lookup in home', async () => {
+      if (!isWanted()) return {}
+      try {
+        const row = (await participant.ask([statement()]))[0]?.rows[0]
+        // A server that knows of this owner has all that was written before it. One that was behind may not.
+        if (row?.['owner'] === hold.now.owner) return row
+        throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' reports another owner.`)
+      } catch (error) {
+        limit = locatorsMin
+        throw error
+      }
+    })
   }
 
   /** Returns the first part that the pages do not have. */

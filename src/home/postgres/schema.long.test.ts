@@ -155,7 +155,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
       await expect(migrate({ headraceSchema })).rejects.toThrow(`--schema ${headraceSchema},`)
     await sql(olderMigration)
     await expect(open()).rejects.toThrow('twice, in the schemas headrace and public')
-    expect(await troubles(named)).toMatchObject([{ level: 'warning', message: says('an older Headrace') }])
+    expect(await troubles(named)).toMatchObject([{ level: 'warning', message: says('An older Headrace') }])
     await move('public')
     expect(await schemas()).toEqual(['public'])
     expect(await visit(asRole)).toBe(4)

@@ -82,7 +82,7 @@ export function refuseOtherHome(name: string, row: Row | undefined, { app, queue
   if (row !== undefined && row['app'] !== app)
     throw new HeadraceError(
       'database-claimed',
-      `${where} is the home of the app '${row['app']}'. Give the app '${app}' a database of its own, or give each of the two a headraceSchema of its own: an app without one takes the first tables that were made.`,
+      `${where} is the home of the app '${row['app']}'. Give the app '${app}' a database of its own, or give each of the two apps its own headraceSchema. An app without a headraceSchema uses the tables that were created first.`,
       { details: { database: name, owner: String(row['app']) } },
     )
   refuseOtherQueue(where, (row?.['queue'] ?? null) as string | null, queue)
@@ -172,7 +172,7 @@ async function take(participant: PostgresParticipant, options: HomeOptions, { no
     if (made?.rows.length === 1) throw new HeadraceError('home-taken')
     throw new HeadraceError(
       'database-claimed',
-      `PostgreSQL '${name}' belongs to a home of the app '${app}' in a file. Start on that file, or, if it is gone for good, release the database with headrace migrate --release.`,
+      `PostgreSQL '${name}' belongs to the app '${app}', whose home is a SQLite file. Start the app on that file. If the file is permanently lost, release the database with headrace migrate --release.`,
       { details: { database: name }, cause: error },
     )
   }

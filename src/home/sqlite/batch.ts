@@ -123,7 +123,7 @@ export class SqliteBatch implements DecidingBatch {
   #mustBeWhole(): void {
     for (const { name, inTransaction } of this.#files.values()) {
       if (inTransaction) continue
-      this.#failure ??= new HeadraceError('transaction-aborted', `SQLite '${name}' has undone the transaction of a batch by itself.`)
+      this.#failure ??= new HeadraceError('transaction-aborted', `SQLite '${name}' has rolled back the transaction of a batch on its own.`)
       throw this.#failure
     }
   }

@@ -75,6 +75,6 @@ async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, re
 }
 
 function damagedCopy({ name }: FileOptions, why: string): HeadraceError {
-  const message = `SQLite '${name}' is damaged: ${why}. No backup was made; keep the last one, and look after the disk.`
+  const message = `SQLite '${name}' is damaged: ${why}. No backup was made. Keep the previous backup, and check the disk.`
   return new HeadraceError('data-corrupt', message, { details: { database: name } })
 }

@@ -138,7 +138,8 @@ export async function complete(copies: readonly FileOptions[], onProgress: OnPro
 /** A home closes well on a full disk too: its logs have everything then. A copy is its files alone. */
 function dropLog(path: string): void {
   const log = statSync(`${path}-wal`, { throwIfNoEntry: false })
-  if (log !== undefined && log.size > 0) throw new HeadraceError('disk-full', `There is no room to complete ${path}. Nothing was changed.`)
+  if (log !== undefined && log.size > 0)
+    throw new HeadraceError('disk-full', `There is not enough disk space to complete ${path}. Nothing was changed.`)
   for (const end of ['-wal', '-shm']) rmSync(path + end, { force: true })
   sync(path)
 }
@@ -157,7 +158,10 @@ async function look(home: string): Promise<{ readonly seen: readonly Seen[]; rea
       release?.()
     }
   }
-  throw new HeadraceError('sql-busy', `The app of ${home} is being started for ${startWaitMsMax / 1000} s. Try again when it runs.`)
+  throw new HeadraceError(
+    'sql-busy',
+    `The app of ${home} is still starting after ${startWaitMsMax / 1000} s. Try again when it is running.`,
+  )
 }
 
 /** Null when a start was under way: then the files are not on the way that redo knows. */

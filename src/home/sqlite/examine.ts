@@ -42,14 +42,14 @@ export function examine({ name, path, schema }: FileOptions, isHome: boolean): E
   rollBackJournal(path)
   const log = examineWal(`${path}-wal`, markSign)
   if (!existsSync(path) || statSync(path).size === 0) {
-    if (log !== null) refuse('data-diverged', `is gone, but its log ${path}-wal is there. Restore the two from one backup.`)
+    if (log !== null) refuse('data-diverged', `is missing, but its WAL ${path}-wal exists. Restore both files from the same backup.`)
     return { mark: null, reader: null }
   }
   // The other files may lose the end of their logs by right: home has its redo.
   if (isHome && isDamaged(log))
     refuse(
       'data-corrupt',
-      `has a damaged log: ${log.badFrame < 0 ? 'the header' : `frame ${log.badFrame + 1}`} of ${path}-wal is wrong, with ${log.commitsBehind} commits behind it. Restore the file and its log from a backup.`,
+      `has a damaged WAL: ${log.badFrame < 0 ? 'the header' : `frame ${log.badFrame + 1}`} of ${path}-wal is corrupt, with ${log.commitsBehind} commits after it. Restore the file and its WAL from a backup.`,
     )
   let reader: DatabaseSyncInstance | null = null
   try {
@@ -61,14 +61,14 @@ export function examine({ name, path, schema }: FileOptions, isHome: boolean): E
     if (mark !== null && without !== null && without < mark.moved)
       refuse(
         'data-diverged',
-        `is an old copy beside a newer log: the file itself has batch ${without}, and its log begins after batch ${mark.moved}. Restore the two from one backup.`,
+        `is an old copy with a newer WAL: the file itself has batch ${without}, and its WAL begins after batch ${mark.moved}. Restore both files from the same backup.`,
       )
     if (mark !== null && isHome !== (mark.position !== null))
       refuse(
         'data-diverged',
         isHome
-          ? `is not home: another file of the app is (home ${mark.home}). Name that one as home, or none.`
-          : `is a home itself (${mark.home}), and cannot be a file beside another home.`,
+          ? `is not home: another file of the app is (home ${mark.home}). Specify that file as home, or do not specify a home.`
+          : `is a home itself (${mark.home}), and cannot be an additional database of another home.`,
       )
     if (Array.isArray(schema)) checkSteps(name, reader, schema)
     return { mark, reader }

@@ -96,13 +96,13 @@ export class AppFile {
   }
 
   get #writing(): SqliteWriter {
-    if (this.#writer === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open to write.`)
+    if (this.#writer === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
     return this.#writer
   }
 
   /** What handlers do with the file. */
   get verbs(): Verbs {
-    if (this.#verbs === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open to write.`)
+    if (this.#verbs === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
     return this.#verbs
   }
 
@@ -194,7 +194,7 @@ export class AppFile {
     if (path === null) return
     throw new HeadraceError(
       'storage-failed',
-      `The file ${path} of SQLite '${this.name}' was deleted or replaced while this node had it open. What was written since then may be gone with the old file. Nothing more is written; restore the files, and start again.`,
+      `The file ${path} of SQLite '${this.name}' was deleted or replaced while this node had it open. Writes since then may be lost with the old file. The node has stopped writing. Restore the files, and start again.`,
       { details: { database: this.name, path } },
     )
   }

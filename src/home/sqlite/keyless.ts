@@ -59,10 +59,11 @@ export class KeylessRows {
       else if (!left.delete(key))
         throw this.#refusal(
           note.name,
-          'A row that was there before cannot be changed here: give it a key, or delete it, by another program.',
+          'Headrace cannot change an existing row that has such a key. Use another program to give the row a key or to delete it.',
         )
     }
-    for (const note of left.values()) if (this.#isThere(note)) throw this.#refusal(note.name, 'Give each row a value there.')
+    for (const note of left.values())
+      if (this.#isThere(note)) throw this.#refusal(note.name, 'Give each row a value in every primary key column.')
     if (notes.length > 0) this.#file.run('delete from headrace_keyless').run()
   }
 

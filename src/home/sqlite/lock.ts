@@ -27,12 +27,12 @@ export function lockHome(path: string): () => void {
     const release = shareLock(path)
     release?.()
     if (release !== null)
-      throw new HeadraceError('data-in-use', `A backup reads the file ${path}. Try again when it has ended.`, {
+      throw new HeadraceError('data-in-use', `A backup is reading the file ${path}. Try again when the backup has finished.`, {
         details: { path, isRead: true },
       })
     throw new HeadraceError(
       'data-in-use',
-      `The file ${path} is home of a node that runs, process ${holderOf(`${path}.lock`)}. Stop that node, or start this one on other files.`,
+      `The file ${path} is the home of a running node, process ${holderOf(`${path}.lock`)}. Stop that node, or start this one on other files.`,
       { details: { path } },
     )
   }

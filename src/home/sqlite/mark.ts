@@ -133,7 +133,7 @@ export function moveMark(file: MarkedFile, change: Partial<Omit<Mark, 'home' | '
   if (Number(changes) !== 1)
     throw new HeadraceError(
       'fenced',
-      `Another owner has taken SQLite '${file.name}' (${file.path}) after epoch ${before.epoch}. This node must stop.`,
+      `Another owner has taken over SQLite '${file.name}' (${file.path}) after epoch ${before.epoch}. This node must stop.`,
       { details: { database: file.name, epoch: before.epoch } },
     )
   file.afterCommit(() => {

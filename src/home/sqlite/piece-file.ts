@@ -40,7 +40,7 @@ export class PieceFile {
   write(bytes: Uint8Array, at: number): void {
     const written = this.#move(writeSync, bytes, at)
     if (written < bytes.length)
-      throw new HeadraceError('disk-full', `The file system took ${written} of ${bytes.length} bytes of a copy, and then no more.`)
+      throw new HeadraceError('disk-full', `The file system accepted only ${written} of ${bytes.length} bytes of a copy.`)
   }
 
   close(): void {

@@ -53,7 +53,7 @@ export function finishReplacement(home: string): void {
   if (lost !== undefined)
     throw new HeadraceError(
       'data-diverged',
-      `A restore was killed, and cannot be finished: ${lost.path} is not there. Start where all files of the app can be reached, or delete ${list} and restore again.`,
+      `A restore was killed, and cannot be finished: ${lost.path} is missing. Start the app where it can reach all of its files, or delete ${list} and restore again.`,
       { details: { path: lost.path } },
     )
   for (const { fresh, path } of replacements) {

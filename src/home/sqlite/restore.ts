@@ -74,7 +74,7 @@ export async function restoreApp(files: readonly RestoredFile[], onProgress: OnP
         // Root restores for the user of the app.
         const ownerOf = existsSync(place) ? place : dirname(place)
         await writePieces(piecesOf(copy), path, { isBesideApp: false, onPiece, ownerOf })
-        if (hash.digest('hex') !== sum) throw damaged(dirname(copy), `${copy} is not what was written`)
+        if (hash.digest('hex') !== sum) throw damaged(dirname(copy), `${copy} does not match its checksum`)
       }
       const counts = await complete(fresh, onProgress)
       // Those in the folder of home are under its lock.
@@ -111,7 +111,7 @@ function refuseOpen(path: string): void {
     if (sqliteError(path, error).code !== 'sql-busy') return
     throw new HeadraceError(
       'data-in-use',
-      `Another program has the file ${path} open, such as a node of the app. Stop it; nothing was changed.`,
+      `Another program has the file ${path} open, such as a node of the app. Stop that program; nothing was changed.`,
       {
         details: { path },
       },
@@ -139,5 +139,5 @@ function isHome(path: string): boolean {
 }
 
 function damaged(folder: string, why: string): HeadraceError {
-  return new HeadraceError('data-corrupt', `${folder} is no whole backup: ${why}. Use another one; nothing was changed.`)
+  return new HeadraceError('data-corrupt', `${folder} is not an intact backup: ${why}. Use another backup; nothing was changed.`)
 }

@@ -95,7 +95,7 @@ export class SideFile {
       if (!apply() && !this.#keyless.giveWay(apply))
         throw new HeadraceError(
           'data-diverged',
-          `Batch ${batch} does not fit the rows of SQLite '${name}' (${path}): somebody else changed the file after a crash. Restore all files of the app from one backup; nothing was changed.`,
+          `Batch ${batch} does not match the rows of SQLite '${name}' (${path}): another program changed the file after a crash. Restore all files of the app from one backup; nothing was changed.`,
           { details: { database: name, batch } },
         )
       if (mark === undefined) moveMark(this.file, { batch })
@@ -124,7 +124,7 @@ export class SideFile {
     if (deferred !== undefined)
       throw new HeadraceError(
         'constraint-deferred',
-        `Table '${deferred.name}' of SQLite '${file.name}' has a foreign key that is DEFERRABLE INITIALLY DEFERRED; a batch could then fail after it was decided. Declare it without.`,
+        `Table '${deferred.name}' of SQLite '${file.name}' has a foreign key that is DEFERRABLE INITIALLY DEFERRED, so a batch could fail after it was decided. Declare the foreign key without that clause.`,
         { details: { database: file.name, table: deferred.name } },
       )
     const keyless = file
@@ -136,7 +136,7 @@ export class SideFile {
     if (keyless !== undefined)
       throw new HeadraceError(
         'table-without-key',
-        `Table '${keyless.name}' of SQLite '${file.name}' has no primary key, so its changes could not be replayed after a crash. Give it one.`,
+        `Table '${keyless.name}' of SQLite '${file.name}' has no primary key, so its changes could not be replayed after a crash. Add a primary key.`,
         { details: { database: file.name, table: keyless.name } },
       )
     this.#keyless.watch()

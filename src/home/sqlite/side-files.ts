@@ -134,7 +134,7 @@ export class SideBatch {
     if (failure === null) return shown
     throw new HeadraceError(
       'storage-failed',
-      `A decided batch could not be committed to a file: ${failure.message} Home has it; start the node again, and the batch is completed.`,
+      `A decided batch could not be committed to a file: ${failure.message} The batch is stored in home. Restart the node to complete the batch.`,
       { cause: failure },
     )
   }

@@ -77,7 +77,7 @@ export class Snapshot {
     const frame = Buffer.allocUnsafe(frameHeaderBytes + this.#pageBytes)
     for (let index = 0; this.#log !== null && index < this.#frames; index++) {
       if (this.#log.read(frame, headerBytes + index * frame.length) < frame.length)
-        throw new HeadraceError('data-corrupt', `The log ${this.#path}-wal was cut while it was read. No backup was made.`)
+        throw new HeadraceError('data-corrupt', `The WAL ${this.#path}-wal was truncated while it was being read. No backup was made.`)
       const page = frame.readUInt32BE(0)
       // The file may have shrunk since this frame.
       if (page <= this.#pages) yield { at: (page - 1) * this.#pageBytes, bytes: frame.subarray(frameHeaderBytes) }
@@ -133,7 +133,7 @@ function begin(reader: DatabaseSyncInstance, path: string): number {
   } finally {
     witness.close()
   }
-  throw new HeadraceError('sql-busy', `${path} is written without a pause in which a backup could begin. Try again.`)
+  throw new HeadraceError('sql-busy', `${path} is being written continuously, so the backup could not begin. Try again.`)
 }
 
 function pragma(database: DatabaseSyncInstance, name: string): unknown {

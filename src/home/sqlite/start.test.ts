@@ -141,7 +141,7 @@ describe('a start is refused, and changes nothing,', () => {
     const good = join(newFolder(), 'good')
     copyFileSync(join(copy, `${name}.sqlite`), good)
     copyFileSync(old, join(copy, `${name}.sqlite`))
-    await refused(copy, names, 'data-diverged', /old copy beside a newer log/)
+    await refused(copy, names, 'data-diverged', /old copy with a newer WAL/)
     // Nothing is lost by the try: with the good file back, all is there.
     copyFileSync(good, join(copy, `${name}.sqlite`))
     await openOn(copy, names)
@@ -156,7 +156,7 @@ describe('a start is refused, and changes nothing,', () => {
     const path = join(copy, 'left.sqlite-wal')
     const whole = readFileSync(path)
     damage(path, Math.floor(whole.length / 2))
-    await refused(copy, one, 'data-corrupt', /damaged log/)
+    await refused(copy, one, 'data-corrupt', /damaged WAL/)
     writeFileSync(path, whole.subarray(0, whole.length - 100))
     expect((await (await openOn(copy, one)).outcomes(['id-19', 'id-20'])).size).toBe(1)
   })
@@ -166,7 +166,7 @@ describe('a start is refused, and changes nothing,', () => {
     await put(await openOn(dataDir, one), one, 1)
     const copy = killed(dataDir)
     rmSync(join(copy, 'left.sqlite'))
-    await refused(copy, one, 'data-diverged', /is gone, but its log/)
+    await refused(copy, one, 'data-diverged', /is missing, but its WAL/)
   })
 
   test('when files do not belong together', async () => {
@@ -192,7 +192,7 @@ describe('a start is refused, and changes nothing,', () => {
     copyFileSync(older, right)
     await refused(dataDir, two, 'data-diverged', /is older than home/)
     rmSync(right)
-    await refused(dataDir, two, 'data-diverged', /though home knows it/)
+    await refused(dataDir, two, 'data-diverged', /although home lists it/)
     copyFileSync(newer, right)
     const left = join(dataDir, 'left.sqlite')
     const good = readFileSync(left)
@@ -207,8 +207,8 @@ describe('a start is refused, and changes nothing,', () => {
 
   type Path = (name: string) => string
   test.for<[what: string, code: string, says: RegExp, hurt: (path: Path) => void]>([
-    ['two files are swapped', 'data-diverged', /is known to home as/, (path) => swap(path('right'), path('third'))],
-    ['a file is cut to nothing', 'data-diverged', /though home knows it/, (path) => truncateSync(path('right'))],
+    ['two files are swapped', 'data-diverged', /is registered in home as/, (path) => swap(path('right'), path('third'))],
+    ['a file is cut to nothing', 'data-diverged', /although home lists it/, (path) => truncateSync(path('right'))],
     ['home is cut to nothing', 'data-diverged', /belongs to another home/, (path) => truncateSync(path('left'))],
     ['a file is cut in half', 'data-corrupt', /'right'/, (path) => truncateSync(path('right'), 8_192)],
     ['the header of a file is damaged', 'data-corrupt', /'right'/, (path) => damage(path('right'), 3)],

@@ -83,10 +83,14 @@ function withoutRoom(path: string, error: unknown): unknown {
   if (!HeadraceError.is(error) || !['storage-failed', 'data-unreadable'].includes(error.code)) return error
   const { bavail, bsize } = statfsSync(dirname(path))
   if (bavail * bsize >= roomBytesMin) return error
-  return new HeadraceError('disk-full', `There is no room left beside ${path}: ${error.message} Free some space and start again.`, {
-    details: { path },
-    cause: error,
-  })
+  return new HeadraceError(
+    'disk-full',
+    `There is no space left on the disk of ${path}: ${error.message} Free some space and start again.`,
+    {
+      details: { path },
+      cause: error,
+    },
+  )
 }
 
 interface Other extends Pick<FileOptions, 'schema'> {
@@ -216,15 +220,15 @@ function refuseStranger({ name, path, mark }: AppFile, home: Mark | null, redo: 
   if (mark === null) {
     if (has !== null)
       refuse(
-        'has never been written under this home, though home knows it: the file was replaced or deleted. Restore it from the same backup as home.',
+        'has never been written under this home, although home lists it: the file was replaced or deleted. Restore it from the same backup as home.',
       )
     return
   }
   if (home === null || mark.home !== home.home)
     refuse(
-      `belongs to another home (${mark.home}): home's file was deleted or replaced, or this file comes from elsewhere. Restore all files of the app from one backup. To start anew with this file, drop its table headrace_home.`,
+      `belongs to another home (${mark.home}): home's file was deleted or replaced, or this file comes from elsewhere. Restore all files of the app from one backup. To start over with this file, drop its table headrace_home.`,
     )
-  else if (mark.name !== name) refuse(`is known to home as '${mark.name}'. Give the database that name again.`)
+  else if (mark.name !== name) refuse(`is registered in home as '${mark.name}'. Give the database that name again.`)
   else if (mark.batch > home.batch)
     refuse(
       `has batch ${mark.batch}, but home ends at batch ${home.batch}: home has lost commits. Restore all files of the app from one backup.`,
@@ -239,7 +243,7 @@ function refuseWithoutJournal(file: AppFile, dataDir: string | undefined): void 
   if (dataDir === undefined || dirname(path) !== resolve(dataDir) || !file.exists || journalMarks(file.database).size === 0) return
   throw new HeadraceError(
     'data-diverged',
-    `SQLite '${name}' (${path}) was written under a journal.sqlite that is not here, or that another home has taken over. Restore the whole data directory from one backup; nothing was changed. To start anew with this file, drop its table ${journalTable}.`,
+    `SQLite '${name}' (${path}) was written under a journal.sqlite that is missing, or that another home has taken over. Restore the whole data directory from one backup; nothing was changed. To start over with this file, drop its table ${journalTable}.`,
     { details: { database: name, path } },
   )
 }
@@ -251,7 +255,7 @@ function prepareFolder(folder: string): void {
     const why = errorMessage(error)
     throw new HeadraceError(
       'data-unreadable',
-      `The folder ${folder} cannot be used: ${why}. Correct its owner and mode, or name another one.`,
+      `The folder ${folder} cannot be used: ${why}. Correct its owner and mode, or specify another folder.`,
       {
         cause: error,
       },

@@ -87,7 +87,7 @@ export class CommandLog {
 
   /** Why commands wait in the log, and for how long that has been seen; null when they do not. */
   get trouble(): { readonly reason: string; readonly ms: number } | null {
-    const reason = this.#reader === null ? (this.#failure?.message ?? 'It does not answer.') : this.#reader.trouble?.message
+    const reason = this.#reader === null ? (this.#failure?.message ?? 'The log does not respond.') : this.#reader.trouble?.message
     const found = reason ?? this.#intake.trouble
     this.#troubleSince = found === null ? null : (this.#troubleSince ?? performance.now())
     return found === null ? null : { reason: found, ms: performance.now() - (this.#troubleSince as number) }

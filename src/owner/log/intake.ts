@@ -148,9 +148,9 @@ export class LogIntake {
     const { load } = waiting
     const setAside = load.deadEvents + lanes.letters
     if (setAside * 2 >= load.deadEventsMax)
-      return `${setAside} messages and events are set aside, which is half of deadEventsMax. Redrive or drop some (headrace dlq ls --events).`
+      return `${setAside} messages and events are among the dead events, which is half of deadEventsMax. Redrive or drop some (headrace dlq ls --events).`
     if (load.dead >= load.deadLettersMax)
-      return `There are ${load.dead} dead letters, as many as deadLettersMax. Redrive or drop some (headrace dlq ls).`
+      return `There are ${load.dead} dead letters, which reaches deadLettersMax. Redrive or drop some (headrace dlq ls).`
     // Outcomes that are kept until the log is read would never make room for that.
     const refusal = load.refusal(0, keepsOutcomes() ? Number.POSITIVE_INFINITY : undefined)
     return refusal?.code === 'queue-full' ? refusal.message : null
@@ -221,7 +221,7 @@ export class LogIntake {
     const why = headraceErrorOf(error, 'message-invalid')
     const { id, place } = arrival.message
     if (command !== null && !hopeless.includes(why.code)) {
-      this.#whyHeld = `Command '${command.command}' at ${place} cannot be checked, and waits: ${why.message}`
+      this.#whyHeld = `Command '${command.command}' at ${place} cannot be checked and stays queued: ${why.message}`
       if (!this.#checks.areFailing) this.#warn(this.#whyHeld, why)
       const retries = this.#parts.definition.commands.get(command.command)?.options.retries ?? retriesDefault
       if (this.#checks.failed(command.command, id, performance.now()) <= retries) return Promise.reject(why)
@@ -242,7 +242,10 @@ export class LogIntake {
     const letter = refusal === undefined ? null : letterOf(arrival.message, refusal, definition.options)
     lanes.finish(arrival, letter)
     if (letter !== null && performance.now() - this.#warnedAt >= warnEveryMs)
-      this.#warn(`A message is no command, and is set aside (headrace dlq ls --events). ${letter.refusal.message}`, letter.refusal)
+      this.#warn(
+        `A message is not a valid command and is moved to the dead events (headrace dlq ls --events). ${letter.refusal.message}`,
+        letter.refusal,
+      )
     waiting.wake()
     return null
   }

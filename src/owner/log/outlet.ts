@@ -125,7 +125,7 @@ export class LogOutlet {
 
   async #mustOwn(): Promise<void> {
     const isOwned = await this.#life.during(this.#home.isOwned?.() ?? Promise.resolve(true))
-    if (!isOwned) throw new HeadraceError('engine-unavailable', 'Home does not confirm that this node owns it.')
+    if (!isOwned) throw new HeadraceError('engine-unavailable', 'Home does not confirm that this node is the owner.')
   }
 
   async #stillInHome(receipt: Receipt | null): Promise<Receipt | null> {

@@ -34,7 +34,7 @@ export function checker({ commands, options }: Definition, watch: QueueWatch | u
     // The two signs of a check would cost each command that comes over HTTP, and has come through its schema already.
     if (watch === undefined || wasChecked(scopedId(command.command, command.tenant, command.id))) return check(commands, options, command)
     const name = nameOf(message.id)
-    if (watch.isGuilty(name)) throw new HeadraceError('handler-died', 'The process of the app ended while it checked this input.')
+    if (watch.isGuilty(name)) throw new HeadraceError('handler-died', "The app's process exited while it was checking this input.")
     return watch.checking(name, command.command, () => check(commands, options, command))
   }
 }

@@ -231,7 +231,7 @@ export class CommandQueue {
   async #look(): Promise<void> {
     const askedAt = performance.now()
     const looked = this.#underWay.look()
-    this.#unanswered ??= 'The queue of the commands does not answer.'
+    this.#unanswered ??= 'The command queue does not respond.'
     try {
       const counts = await this.#topic.counts(commandGroup)
       this.#unanswered = null
@@ -248,7 +248,7 @@ export class CommandQueue {
     } catch (error) {
       // The last answer stands.
       this.#met = troubleIn(error)
-      this.#unanswered = `The queue of the commands is away: ${errorMessage(error)}`
+      this.#unanswered = `The command queue is unavailable: ${errorMessage(error)}`
     }
   }
 
@@ -258,7 +258,7 @@ export class CommandQueue {
     tell('headrace:notice', () => ({
       app: this.#definition.name,
       level: 'warn',
-      message: `Partitions of the topic '${this.#topic.name}' are held by another process, or by one that died a moment ago. They are asked for until they are free.`,
+      message: `Partitions of the topic '${this.#topic.name}' are held by another process, or by a process that died a moment ago. This node keeps requesting them until they are free.`,
     }))
   }
 }
@@ -266,7 +266,7 @@ export class CommandQueue {
 function unconfirmed({ command, id }: CommandMessage, error: HeadraceError): HeadraceError {
   return new HeadraceError(
     error.code,
-    `The queue did not confirm command '${command}' with id ${id}: ${error.message} It may have it, and then applies it. Send it again under the same id.`,
+    `The queue did not confirm command '${command}' with id ${id}: ${error.message} The queue may have stored the command, in which case the command will be applied. Resend it with the same id.`,
     { retryAfterMs: 1_000, cause: error },
   )
 }

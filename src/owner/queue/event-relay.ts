@@ -67,7 +67,7 @@ export class EventRelay {
         await relay.close()
         throw error
       }
-      relay.#tell('warn', `Events wait until their queue takes them: ${errorMessage(error)}`)
+      relay.#tell('warn', `Events wait until their queue accepts them: ${errorMessage(error)}`)
     }
     return relay
   }
@@ -87,11 +87,14 @@ export class EventRelay {
     this.#logs = new LogOutlet(app, home, logs)
     this.#feed = new EventFeed(home, new Set([...this.#declare.keys(), ...logs.keys()]), counted, isLog(target?.engine))
     this.#relay = new Relay(this.#feed, (closed) => this.#outlet(closed), {
-      held: (topic, { message }) => this.#tell('warn', `Events cannot be published to '${topic}', and wait: ${message}`),
+      held: (topic, { message }) => this.#tell('warn', `Events cannot be published to '${topic}' and are waiting: ${message}`),
       setAside: (count, { item, refusal }) =>
-        this.#tell('error', `Events of '${item.topic}' were set aside (${count}): ${refusal.message} See headrace dlq ls --events.`),
+        this.#tell(
+          'error',
+          `Events of '${item.topic}' were moved to the dead events (${count}): ${refusal.message} See headrace dlq ls --events.`,
+        ),
       failed: ({ message }, failures) => {
-        if (failures === 2 && !this.#life.isOver) this.#tell('warn', `Events cannot be read, and wait: ${message}`)
+        if (failures === 2 && !this.#life.isOver) this.#tell('warn', `Events cannot be read and are waiting: ${message}`)
       },
     })
   }

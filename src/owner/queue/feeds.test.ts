@@ -130,7 +130,9 @@ describe.each([
     const counted = heard('headrace:queue-publish')
     const first = await start(broker, { news: one })
     await first.add([large('wanted'), large('unwanted')])
-    await expect.poll(first.told, quickly).toEqual([expect.stringMatching(/(?=.*set aside)(?=.*'news')(?=.*It is too large)/)])
+    await expect
+      .poll(first.told, quickly)
+      .toEqual([expect.stringMatching(/(?=.*(set aside|moved to the dead))(?=.*'news')(?=.*It is too large)/)])
     expect(counted.filter(({ code }) => code === 'message-too-large')).toHaveLength(2)
     await first.stop()
 

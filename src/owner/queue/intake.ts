@@ -160,7 +160,7 @@ export class Intake {
     const definition = this.#definition.commands.get(command.command) ?? null
     if (!hopeless.includes(known.code)) {
       if (!this.#checks.areFailing)
-        this.#warn(`Command '${command.command}' cannot be checked, and waits in the queue: ${known.message}`, message, known)
+        this.#warn(`Command '${command.command}' cannot be checked and stays in the queue: ${known.message}`, message, known)
       const tries = this.#checks.failed(command.command, message.id, performance.now())
       if (tries <= (definition?.options.retries ?? retriesDefault) && !delivery.isInTheWay()) throw known
     }
@@ -173,7 +173,7 @@ export class Intake {
   }
 
   #bury(message: QueueMessage, refusal: HeadraceError, delivery: Delivery): void {
-    this.#warn(`A message of the queue is no command, and was put into the dead letters: ${refusal.message}`, message, refusal)
+    this.#warn(`A message in the queue is not a valid command and was moved to the dead letters: ${refusal.message}`, message, refusal)
     delivery.end(refusal)
   }
 

@@ -52,6 +52,6 @@ function targetOf({ queue, log = null, events, eventLog }: Definition): EventQue
   if (engine !== null) return { engine, topics: events.topics }
   throw new HeadraceError(
     'option-invalid',
-    'The app emits events, and has no queue for them: give events.queue to defineApp, or start it with a queue (--queue).',
+    'The app emits events but has no queue for them. Set events.queue in defineApp, or start the app with a queue (--queue).',
   )
 }

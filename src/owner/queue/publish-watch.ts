@@ -31,7 +31,7 @@ export class PublishWatch {
   get trouble(): { readonly reason: string; readonly kind: StorageTrouble } | null {
     const failure = this.#failure
     if (failure === null || (failure.kind !== 'full' && this.#checkup.reason === null)) return null
-    return { reason: `The queue of the commands takes no writes: ${errorMessage(failure.error)}`, kind: failure.kind }
+    return { reason: `The command queue accepts no writes: ${errorMessage(failure.error)}`, kind: failure.kind }
   }
 
   async #append(messages: Parameters<Target['append']>[0]): ReturnType<Target['append']> {

@@ -30,12 +30,12 @@ export function carried(machine: Machine, limits: Pick<Limits, 'outcomeRetention
   ].filter(({ outcomes }) => outcomes < needs.outcomes)
   const kept = `around the clock, with outcomes kept for ${span(retentionMs)}`
   if (parts.length === 0) {
-    const unseen = diskBytes === null ? ` The server of home needs ${byteText(needs.diskBytes)} of disk for that.` : ''
-    return finding('room', 'ok', `This machine has room for ${rateText(wanted)} ${kept}.${unseen}`)
+    const unseen = diskBytes === null ? ` Home's database server needs ${byteText(needs.diskBytes)} of disk at that rate.` : ''
+    return finding('room', 'ok', `This machine has capacity for ${rateText(wanted)} ${kept}.${unseen}`)
   }
   const perSecond = Math.min(...parts.map(({ outcomes }) => outcomes)) / outcomesOfOne
   const lacks = parts.map((part) => `${byteText(part.needs)} of ${part.name} (it has ${byteText(part.has ?? 0)})`).join(' and ')
-  const found = `This machine carries ${rateText(perSecond)} ${kept}. For ${rateText(wanted)}, give it ${lacks}, or lower outcomeRetentionMs.`
+  const found = `This machine sustains ${rateText(perSecond)} ${kept}. For ${rateText(wanted)}, give it ${lacks}, or lower outcomeRetentionMs.`
   return finding('room', 'info', found, undefined, { perSecond: Math.floor(perSecond), lacks: parts.map(({ name }) => name) })
 }
 

@@ -59,26 +59,26 @@ export const roomLimits: readonly RoomLimit[] = [
   {
     name: 'outcomesMax',
     check: 'room-outcomes',
-    remedy: 'Raise outcomesMax, or lower outcomeRetentionMs. `headrace plan --rate N` gives the disk and memory for it.',
+    remedy: 'Raise outcomesMax, or lower outcomeRetentionMs. `headrace plan --rate N` prints the disk space and memory that you need.',
     use: ({ load, limits: { outcomesMax: max } }) => ({ used: load.outcomes, max, warnsFrom: max * outcomesWarnShare, outcomesAtMax: max }),
   },
   {
     name: 'waitingCommandsMax',
     check: 'room-commands',
-    remedy: 'Look for blocked keys, or for what holds up the writes. If the backlog is wanted, raise waitingCommandsMax.',
+    remedy: 'Look for blocked keys, or for another cause of delayed writes. If the backlog is intended, raise waitingCommandsMax.',
     use: ({ load, limits }) => backlog(load.inHome + load.inQueue, limits.waitingCommandsMax),
   },
   {
     name: 'waitingBytesMax',
     check: 'room-bytes',
     shown: byteText,
-    remedy: 'Look for blocked keys, or for what holds up the writes. If the backlog is wanted, raise waitingBytesMax.',
+    remedy: 'Look for blocked keys, or for another cause of delayed writes. If the backlog is intended, raise waitingBytesMax.',
     use: ({ load, limits }) => backlog(load.bytesInHome, limits.waitingBytesMax),
   },
   {
     name: 'eventsMax',
     check: 'room-events',
-    remedy: 'Look after the queue that the events go to, and its consumers; or raise eventsMax.',
+    remedy: 'Check the event queue and its consumers, or raise eventsMax.',
     use: ({ load, limits }) => backlog(load.events, limits.eventsMax),
   },
   {
@@ -90,7 +90,7 @@ export const roomLimits: readonly RoomLimit[] = [
   {
     name: 'deadLettersMax',
     check: 'room-letters',
-    atMax: 'commands of a name that adds a dead letter are refused',
+    atMax: 'a command that adds a dead letter causes further commands of that name to be refused',
     remedy: 'Remove the cause (headrace dlq ls), then redrive or drop the dead letters; or raise deadLettersMax.',
     use: ({ load }) => backlog(load.dead, load.deadLettersMax),
   },
@@ -98,7 +98,7 @@ export const roomLimits: readonly RoomLimit[] = [
     name: 'disk',
     check: 'room-disk',
     shown: byteText,
-    remedy: 'Make room on the disk of home, or lower outcomeRetentionMs. Delete no file of a database.',
+    remedy: "Free space on home's disk, or lower outcomeRetentionMs. Do not delete any database file.",
     use({ space, load, outcomeBytes, lastingBytesPerMs }) {
       if (space === null) return null
       const max = space.usedBytes + space.leftBytes

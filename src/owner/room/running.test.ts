@@ -30,7 +30,7 @@ test('the start says once what a machine carries that is too small, as the docto
 
   const { app } = notes({ outcomeRetentionMs: 1e12, outcomesMax: 1e15 })
   await started(app)
-  const words = expect.stringMatching(/^This machine carries .* of disk .* of memory/)
+  const words = expect.stringMatching(/^This machine sustains .* of disk .* of memory/)
   expect(said).toMatchObject([{ level: 'info', message: words }])
   expect(await app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room', level: 'info', found: words }))
 })
@@ -51,6 +51,6 @@ test('an owner foresees a limit from the commands that it applies', async () => 
     vi.advanceTimersByTime(60_000)
   }
   expect(await n.app.link.operations.troubles?.()).toContainEqual(
-    expect.objectContaining({ check: 'room-outcomes', found: expect.stringMatching(/^30% .* used up in 70 min/) }),
+    expect.objectContaining({ check: 'room-outcomes', found: expect.stringMatching(/^30% .* limit is reached in 70 min/) }),
   )
 })

@@ -61,7 +61,7 @@ test('outcomesMax is warned of twelve hours ahead, with the time and the remedy'
     check: 'room-outcomes',
     level: 'warn',
     found:
-      '37% of outcomesMax is used: 75,600,000 of 200,000,000. At 3,000 commands a second it is used up in 12 h. At the limit new commands are refused.',
+      '37% of outcomesMax is used: 75,600,000 of 200,000,000. At 3,000 commands a second, the limit is reached in 12 h. At the limit, new commands are refused.',
     remedy: expect.stringContaining('Raise outcomesMax'),
   })
 })
@@ -71,7 +71,7 @@ test('the disk is foreseen by what outcomes really take', async () => {
   small.write(1_000, 60)
   large.write(1_000, 60, 5_000)
   expect(small.near()).toEqual([])
-  expect(await large.said()).toMatchObject({ check: 'room-disk', found: expect.stringContaining('used up in 5 h') })
+  expect(await large.said()).toMatchObject({ check: 'room-disk', found: expect.stringContaining('limit is reached in 5 h') })
 })
 
 test('the disk is foreseen when the rows of the app fill it, though outcomes expire as fast as they come', () => {
@@ -147,7 +147,7 @@ test('a machine that is too small is told its rate and what it lacks', () => {
   expect(judged(345, 1_000)).toMatchObject({
     level: 'info',
     found: expect.stringMatching(
-      /^This machine carries 340 commands a second .* For 1,000 .* GiB of disk \(it has .*\), or lower outcomeRet/,
+      /^This machine sustains 340 commands a second .* For 1,000 .* GiB of disk \(it has .*\), or lower outcomeRet/,
     ),
   })
   expect(judged(500, 200).details).toEqual({ perSecond: 200, lacks: ['disk', 'memory'] })

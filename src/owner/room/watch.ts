@@ -136,8 +136,8 @@ export class RoomWatch {
   #explain({ of, use: { used, max }, share, reachedInMs }: Reading): Finding {
     const { shown = (amount) => amount.toLocaleString('en-US'), atMax = 'new commands are refused' } = of
     const perSecond = Math.ceil(this.#forecast.perSecond)
-    const when = reachedInMs ? ` At ${some(perSecond, 'command')} a second it is used up in ${span(reachedInMs)}.` : ''
-    const found = `${Math.floor(share * 100)}% of ${of.name} is used: ${shown(used)} of ${shown(max)}.${when} At the limit ${atMax}.`
+    const when = reachedInMs ? ` At ${some(perSecond, 'command')} a second, the limit is reached in ${span(reachedInMs)}.` : ''
+    const found = `${Math.floor(share * 100)}% of ${of.name} is used: ${shown(used)} of ${shown(max)}.${when} At the limit, ${atMax}.`
     const details = { limit: of.name, used, max, ...(reachedInMs !== null && { reachedInMs: Math.round(reachedInMs), perSecond }) }
     return finding(of.check, share >= 1 ? 'error' : 'warn', found, of.remedy, details)
   }

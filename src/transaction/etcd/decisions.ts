@@ -81,7 +81,7 @@ class EtcdDecisionLog implements EtcdDecisions {
 
   constructor(name: string, options: EtcdDecisionsOptions) {
     if (typeof name !== 'string' || !/^[\w-]{1,64}$/.test(name))
-      throw new HeadraceError('option-invalid', 'The name of a log of decisions must be 1 to 64 letters, digits, dashes or underscores.')
+      throw new HeadraceError('option-invalid', 'The name of a decision log must be 1 to 64 letters, digits, dashes or underscores.')
     checkNames('etcdDecisions', options, etcdConnectionOptions)
     this.name = name
     this.#connection = etcdConnection(options)
@@ -149,7 +149,7 @@ class EtcdDecisionLog implements EtcdDecisions {
       )
       if (!wasRepeated) this.#noteAnswered(gid)
       if (holds?.verdict === 'commit') return
-      if (wasRepeated) throw this.#unknown(gid, 'an answer was lost.')
+      if (wasRepeated) throw this.#unknown(gid, 'a response was lost.')
       if (holds !== null) throw new HeadraceError('transaction-aborted', undefined, { details: { gid } })
     }
     throw crowded()

@@ -16,12 +16,16 @@ type AnswerHeaders = Readonly<Record<string, string | readonly string[] | undefi
 
 export function answerOf(url: URL, status: number, headers: AnswerHeaders, text: string): HttpAnswer {
   if (status >= 300 && status < 400)
-    throw new HeadraceError('service-answer', `${url.origin} redirects (${status}), which is refused: name the address itself.`, {
-      details: { status },
-    })
+    throw new HeadraceError(
+      'service-answer',
+      `${url.origin} redirects (${status}), and redirects are refused. Specify the final address.`,
+      {
+        details: { status },
+      },
+    )
   if (status >= 500 || passing.has(status)) {
     const retryAfterMs = retryAfterOf(headers['retry-after'])
-    throw new HeadraceError('service-failed', `${url.origin} answered ${status}. It may have been done.`, {
+    throw new HeadraceError('service-failed', `${url.origin} responded with ${status}. The call may have taken effect.`, {
       details: { status },
       ...(retryAfterMs === null ? {} : { retryAfterMs }),
     })
@@ -41,17 +45,17 @@ function parse(url: URL, headers: AnswerHeaders, text: string, status: number): 
   const refused = status >= 400
   if (encoding !== 'identity' || !/^application\/([a-z.-]+\+)?json\b/i.test(type)) {
     if (refused) return null
-    throw new HeadraceError('service-answer', `The answer of ${url.origin} is not plain JSON: ${type.slice(0, 80) || 'no type'}.`)
+    throw new HeadraceError('service-answer', `The response from ${url.origin} is not plain JSON: ${type.slice(0, 80) || 'no type'}.`)
   }
   try {
     const body = JSON.parse(text) as unknown
     if (jsonDepth(body, answerDepthMax) <= answerDepthMax) return body
   } catch (error) {
     if (refused) return null
-    throw new HeadraceError('service-answer', `The answer of ${url.origin} is not JSON.`, { cause: error })
+    throw new HeadraceError('service-answer', `The response from ${url.origin} is not JSON.`, { cause: error })
   }
   if (refused) return null
-  throw new HeadraceError('service-answer', `The answer of ${url.origin} is nested deeper than ${answerDepthMax}.`)
+  throw new HeadraceError('service-answer', `The response from ${url.origin} is nested deeper than ${answerDepthMax}.`)
 }
 
 /** RFC 9110, section 10.2.3: seconds or a date. */

@@ -81,19 +81,20 @@ export function branchCall(headers: Readonly<Record<string, string | readonly st
     const header = headers[name]
     if (header === undefined) throw new HeadraceError('call-invalid', `The header ${name} is missing.`)
     const value = singleValue(header)
-    if (value.includes(', ')) throw new HeadraceError('call-invalid', `The header ${name} is there twice, with different values.`)
+    if (value.includes(', ')) throw new HeadraceError('call-invalid', `The header ${name} appears twice, with different values.`)
     return value
   }
   const gid = one(callHeaders.gid)
   const branch = one(callHeaders.branch)
   const operation = one(callHeaders.operation)
   const attempt = one(callHeaders.attempt)
-  if (!gidPattern.test(gid)) throw new HeadraceError('call-invalid', `The header ${callHeaders.gid} must be 1 to 60 of a-z, 0-9 and _.`)
+  if (!gidPattern.test(gid))
+    throw new HeadraceError('call-invalid', `The header ${callHeaders.gid} must be 1 to 60 characters from a-z, 0-9 and _.`)
   if (!branchPattern.test(branch)) throw new HeadraceError('call-invalid', `The header ${callHeaders.branch} is not the name of a branch.`)
   if (!operations.has(operation))
     throw new HeadraceError('call-invalid', `The header ${callHeaders.operation} must be one of ${[...operations].join(', ')}.`)
   if (!/^[1-9][0-9]{0,8}$/.test(attempt))
-    throw new HeadraceError('call-invalid', `The header ${callHeaders.attempt} must be a number from 1.`)
+    throw new HeadraceError('call-invalid', `The header ${callHeaders.attempt} must be a number of at least 1.`)
   return { gid, branch, operation: operation as CallOperation, attempt: Number(attempt) }
 }
 
@@ -181,7 +182,7 @@ function mustFit(call: BranchCall, rows: readonly BarrierRow[]): void {
   if (operation in forwardOf) {
     const follower = rows.find((each) => each.operation in followsOf && each.operation !== 'pre-commit')
     if (follower === undefined) return
-    throw new HeadraceError('call-late', `${operation} of '${branch}' in ${gid} comes after its ${follower.operation}.`)
+    throw new HeadraceError('call-late', `${operation} of '${branch}' in ${gid} arrived after its ${follower.operation}.`)
   }
   const follow = operation as Follow
   const forward = rows.find((each) => each.operation === followsOf[follow])
@@ -190,11 +191,14 @@ function mustFit(call: BranchCall, rows: readonly BarrierRow[]): void {
 }
 
 function early({ gid, branch, operation }: BranchCall): HeadraceError {
-  return new HeadraceError('call-early', `${operation} of '${branch}' in ${gid} comes without a ${followsOf[operation as Follow]}.`)
+  return new HeadraceError(
+    'call-early',
+    `${operation} of '${branch}' in ${gid} arrived without a preceding ${followsOf[operation as Follow]}.`,
+  )
 }
 
 function late({ gid, branch, operation }: BranchCall): HeadraceError {
-  return new HeadraceError('call-late', `${operation} of '${branch}' in ${gid} comes after the branch was taken back.`)
+  return new HeadraceError('call-late', `${operation} of '${branch}' in ${gid} arrived after the branch was undone.`)
 }
 
 function textOf(answer: unknown, { branch }: BranchCall): string {
@@ -202,10 +206,10 @@ function textOf(answer: unknown, { branch }: BranchCall): string {
   try {
     text = JSON.stringify(answer)
   } catch (error) {
-    throw new HeadraceError('result-invalid', `The answer of '${branch}' cannot be kept as JSON.`, { cause: error })
+    throw new HeadraceError('result-invalid', `The result of '${branch}' cannot be stored as JSON.`, { cause: error })
   }
   if (text !== undefined && Buffer.byteLength(text) <= answerBytesMax) return text
-  throw new HeadraceError('result-invalid', `The answer of '${branch}' is no JSON of at most ${answerBytesMax} bytes.`)
+  throw new HeadraceError('result-invalid', `The result of '${branch}' must be JSON of at most ${answerBytesMax} bytes.`)
 }
 
 export type CallHandlers = Readonly<Optional<Record<CallOperation, (database: Database, call: BranchCall) => unknown>>>
@@ -237,7 +241,7 @@ export async function receiveCall({ headers, transaction, handlers }: ReceiveOpt
   try {
     const call = branchCall(headers)
     const handler = handlers[call.operation]
-    if (handler === undefined) throw new HeadraceError('call-invalid', `There is no ${call.operation} here.`)
+    if (handler === undefined) throw new HeadraceError('call-invalid', `This service has no handler for ${call.operation}.`)
     const { answer } = await transaction((database) => barrier(database, call, () => handler(database, call)))
     return { status: 200, body: answer ?? null }
   } catch (error) {

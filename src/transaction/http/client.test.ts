@@ -223,7 +223,7 @@ describe('a call of a service', () => {
     const leave = new AbortController()
     const waiting = client(slow.origin).call(call(slow.origin, { signal: leave.signal }))
     setTimeout(() => leave.abort(new Error('enough')), 20)
-    await expect(waiting).rejects.toMatchObject({ code: 'service-failed', message: expect.stringContaining('given up') as string })
+    await expect(waiting).rejects.toMatchObject({ code: 'service-failed', message: expect.stringContaining('was aborted') as string })
     expect(slow.seen.length).toBeLessThan(2)
   })
 

@@ -129,7 +129,7 @@ export function createHttpClient(options: HttpClientOptions): HttpClient {
   ) as Limits
   if (limits.retryBaseMs > limits.retryMaxMs) throw new HeadraceError('option-invalid', 'retryMaxMs must be at least retryBaseMs.')
   if (!Array.isArray(options.allow) || options.allow.length === 0)
-    throw new HeadraceError('option-invalid', 'allow must name the origins that may be called, such as https://wallet.internal.')
+    throw new HeadraceError('option-invalid', 'allow must list the origins that may be called, such as https://wallet.internal.')
   return new UndiciClient(new Set(options.allow.map(originOf)), limits, checkHeaders(options.headers ?? {}))
 }
 
@@ -190,7 +190,7 @@ class UndiciClient implements HttpClient {
     if (places.waiting >= waitersMax)
       throw new HeadraceError(
         'overloaded',
-        `${callsMax} calls to ${url.origin} are under way and ${waitersMax} wait (callsMax, waitersMax).`,
+        `${callsMax} calls to ${url.origin} are in progress and ${waitersMax} are queued (callsMax, waitersMax).`,
       )
     if (!(await places.take(signal))) throw aborted(signal)
   }
@@ -222,7 +222,7 @@ class UndiciClient implements HttpClient {
       const { agent, send } = await this.#connections
       this.#life.check()
       over.signal.throwIfAborted()
-      endLimit = answerLimit(timeoutMs, () => over.abort(new Error(`no answer within ${timeoutMs} ms`)))
+      endLimit = answerLimit(timeoutMs, () => over.abort(new Error(`no response within ${timeoutMs} ms`)))
       const sent = send(url, {
         dispatcher: agent,
         method: call.method ?? 'POST',
@@ -248,7 +248,7 @@ class UndiciClient implements HttpClient {
       if (HeadraceError.is(error)) throw error
       if (call.signal?.aborted === true) throw aborted(call.signal)
       const why = errorMessage(over.signal.aborted ? over.signal.reason : error, 200)
-      throw new HeadraceError('service-failed', `${url.origin} failed: ${why}. It may have been done.`, { cause: error })
+      throw new HeadraceError('service-failed', `${url.origin} failed: ${why}. The call may have taken effect.`, { cause: error })
     } finally {
       endLimit?.()
       unlink()
@@ -266,7 +266,7 @@ class UndiciClient implements HttpClient {
         if (status >= 300) return ''
         throw new HeadraceError(
           'service-answer',
-          `The answer of ${url.origin} is longer than ${this.#limits.answerBytesMax} bytes (answerBytesMax).`,
+          `The response from ${url.origin} is longer than ${this.#limits.answerBytesMax} bytes (answerBytesMax).`,
         )
       }
       parts.push(part)
@@ -279,10 +279,10 @@ class UndiciClient implements HttpClient {
     try {
       url = new URL(given)
     } catch {
-      throw new HeadraceError('service-forbidden', `${JSON.stringify(String(given).slice(0, 200))} is no absolute URL.`)
+      throw new HeadraceError('service-forbidden', `${JSON.stringify(String(given).slice(0, 200))} is not an absolute URL.`)
     }
     if (url.username !== '' || url.password !== '')
-      throw new HeadraceError('service-forbidden', `A URL of ${url.origin} holds credentials: send them as a header.`)
+      throw new HeadraceError('service-forbidden', `A URL of ${url.origin} contains credentials. Send them as a header.`)
     if (this.#allowed.has(url.origin)) return url
     throw new HeadraceError('service-forbidden', `${url.origin} is not allowed. Allowed: ${[...this.#allowed].join(', ')}.`, {
       details: { origin: url.origin },
@@ -299,7 +299,7 @@ class UndiciClient implements HttpClient {
     if (text !== undefined && Buffer.byteLength(text) <= this.#limits.requestBytesMax) return text
     throw new HeadraceError(
       'input-invalid',
-      `The body for '${branch}' is no JSON of at most ${this.#limits.requestBytesMax} bytes (requestBytesMax).`,
+      `The body for '${branch}' must be JSON of at most ${this.#limits.requestBytesMax} bytes (requestBytesMax).`,
     )
   }
 }
@@ -313,7 +313,7 @@ function originOf(given: unknown): string {
   } catch {
     // Refused below.
   }
-  throw new HeadraceError('option-invalid', `allow: ${JSON.stringify(given)} is no origin such as https://wallet.internal:8443.`)
+  throw new HeadraceError('option-invalid', `allow: ${JSON.stringify(given)} is not an origin such as https://wallet.internal:8443.`)
 }
 
 function checkHeaders(headers: Readonly<Record<string, string>>): Record<string, string> {
@@ -329,5 +329,5 @@ function checkHeaders(headers: Readonly<Record<string, string>>): Record<string,
 function aborted(signal: AbortSignal | undefined): HeadraceError {
   const { reason } = signal as AbortSignal
   if (HeadraceError.is(reason)) return reason
-  return new HeadraceError('service-failed', 'The call was given up. It may have been done.', { cause: reason })
+  return new HeadraceError('service-failed', 'The call was aborted. It may have taken effect.', { cause: reason })
 }

@@ -106,6 +106,6 @@ async function checked<Result>(
   if (result.issues === undefined) return result.value
   throw new HeadraceError(
     'service-answer',
-    `The answer of '${branch}' is not as its schema says: ${result.issues[0]?.message ?? 'no reason given'}.`,
+    `The response from '${branch}' does not match its schema: ${result.issues[0]?.message ?? 'no reason given'}.`,
   )
 }

@@ -35,7 +35,7 @@ export function checkBranch(owner: string, name: unknown, others: readonly strin
   if (typeof name !== 'string' || !branchPattern.test(name)) {
     throw new HeadraceError(
       'saga-invalid',
-      `${JSON.stringify(name)} in ${owner} is not a name: use 1 to 40 letters, digits, dashes and underscores, a letter first.`,
+      `${JSON.stringify(name)} in ${owner} is not a valid name: use 1 to 40 letters, digits, dashes and underscores, starting with a letter.`,
     )
   }
   if (others.includes(name)) throw new HeadraceError('saga-invalid', `Two parts of ${owner} are named '${name}'.`)
@@ -57,12 +57,12 @@ export function storedName(kind: RunKind, name: unknown, input: unknown): string
   if (typeof name !== 'string' || !runNamePattern.test(stored) || !isStorable(stored)) {
     throw new HeadraceError(
       'saga-invalid',
-      `${JSON.stringify(name)} is not a name of a ${kind}: use 1 to 64 letters, digits, dots, dashes and underscores, a letter first.`,
+      `${JSON.stringify(name)} is not a valid name for a ${kind}: use 1 to 64 letters, digits, dots, dashes and underscores, starting with a letter.`,
     )
   }
   if (typeof input !== 'object' && typeof input !== 'function')
     throw new HeadraceError('saga-invalid', `The ${kind} '${name}' needs input: any Standard Schema.`)
   if (input === null || !('~standard' in input))
-    throw new HeadraceError('saga-invalid', `The input of the ${kind} '${name}' is no Standard Schema.`)
+    throw new HeadraceError('saga-invalid', `The input of the ${kind} '${name}' is not a Standard Schema.`)
   return stored
 }

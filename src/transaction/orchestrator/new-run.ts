@@ -59,10 +59,10 @@ function textOf(what: string, input: unknown, bytesMax: number): string {
   try {
     text = JSON.stringify(input ?? null)
   } catch (error) {
-    throw new HeadraceError('input-invalid', `The input of the ${what} cannot be kept as JSON.`, { cause: error })
+    throw new HeadraceError('input-invalid', `The input of the ${what} cannot be stored as JSON.`, { cause: error })
   }
   if (text !== undefined && Buffer.byteLength(text) <= bytesMax) return text
-  throw new HeadraceError('input-invalid', `The input of the ${what} is no JSON of at most ${bytesMax} bytes (inputBytesMax).`)
+  throw new HeadraceError('input-invalid', `The input of the ${what} must be JSON of at most ${bytesMax} bytes (inputBytesMax).`)
 }
 
 export interface EnqueueOptions {

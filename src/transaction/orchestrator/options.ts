@@ -8,23 +8,33 @@ const hour = 3_600_000
 const day = 24 * hour
 
 export const orchestratorLimitTable = Object.freeze({
-  runsMax: number(100, 1, 100_000, 'Runs that this process works on at once.'),
-  startsMax: number(1_000, 0, 1_000_000, 'Runs started here that wait for their turn; past it overloaded.'),
-  waitersMax: number(10_000, 0, 1_000_000, 'Callers of wait(); past it overloaded.'),
-  inputBytesMax: number(65_536, 2, 16_777_216, 'Longest input of a run, as JSON.'),
-  resultBytesMax: number(65_536, 2, 16_777_216, 'Longest result of a step, as JSON.'),
-  recordsMax: number(2_000, 10, 1_000_000, 'Records of a run; one with more is parked.'),
-  pollMs: number(500, 1, hour, 'Pause between two looks for runs that nobody owns, with jitter.'),
-  claimBatchMax: number(50, 1, 10_000, 'Runs that one look takes.'),
-  beatMs: number(1_000, 1, hour, 'Pause between two signs of life.'),
-  leaseMs: number(5_000, 1, hour, 'How long another process may give no sign of life until its runs are taken over.'),
+  runsMax: number(100, 1, 100_000, 'Runs that this process executes concurrently.'),
+  startsMax: number(
+    1_000,
+    0,
+    1_000_000,
+    'Runs started in this process that are queued for their turn. Further starts get the error overloaded.',
+  ),
+  waitersMax: number(10_000, 0, 1_000_000, 'Concurrent callers of wait(). Further callers get the error overloaded.'),
+  inputBytesMax: number(65_536, 2, 16_777_216, 'Largest input of a run, as JSON.'),
+  resultBytesMax: number(65_536, 2, 16_777_216, 'Largest result of a step, as JSON.'),
+  recordsMax: number(2_000, 10, 1_000_000, 'Records per run. A run with more records is parked.'),
+  pollMs: number(500, 1, hour, 'Pause between two polls for runs without an owner, with jitter.'),
+  claimBatchMax: number(50, 1, 10_000, 'Runs that one poll claims.'),
+  beatMs: number(1_000, 1, hour, 'Pause between two heartbeats.'),
+  leaseMs: number(5_000, 1, hour, 'How long another process may go without a heartbeat before its runs are taken over.'),
   logRetryBaseMs: number(50, 1, hour, 'First pause after a failure of the log; doubles, with jitter.'),
   logRetryMaxMs: number(5_000, 1, hour, 'Longest pause after a failure of the log.'),
-  retentionMs: number(7 * day, 0, 3_650 * day, 'How long a run that ended is kept, and its id known.'),
-  pruneEveryMs: number(60_000, 1, day, 'Pause between two rounds that drop old runs.'),
-  pruneBatchMax: number(1_000, 1, 100_000, 'Runs that one call drops.'),
-  censusMs: number(5_000, 1, hour, 'Pause between two counts of the runs in the log, which are made while somebody listens.'),
-  closeTimeoutMs: number(5_000, 0, hour, 'Longest wait of close() for the calls under way.'),
+  retentionMs: number(7 * day, 0, 3_650 * day, 'How long a finished run is retained and its id is remembered.'),
+  pruneEveryMs: number(60_000, 1, day, 'Pause between two cleanup rounds, which delete old runs.'),
+  pruneBatchMax: number(1_000, 1, 100_000, 'Runs that one cleanup call deletes.'),
+  censusMs: number(
+    5_000,
+    1,
+    hour,
+    'Pause between two counts of the runs in the log. Runs are counted only while a listener is subscribed.',
+  ),
+  closeTimeoutMs: number(5_000, 0, hour, 'Longest wait of close() for the calls in progress.'),
 })
 
 export type OrchestratorLimitName = keyof typeof orchestratorLimitTable

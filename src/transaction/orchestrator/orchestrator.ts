@@ -91,7 +91,7 @@ class LogOrchestrator implements Orchestrator {
     this.#works = work
     const earlier = node === undefined ? null : `${node}:`
     const owner = earlier === null ? clientName() : `${earlier}${clientName().split(':').at(-1)}`
-    if (!runOwnerPattern.test(owner)) throw new HeadraceError('internal', `'${owner}' is no name of an owner.`)
+    if (!runOwnerPattern.test(owner)) throw new HeadraceError('internal', `'${owner}' is not a valid owner name.`)
     this.#ownership = new Ownership({ owner, earlier, log, limits, clock, random, onFree: () => this.wake() })
     this.#waiters = new Waiters(log)
     this.#permits = new Permits(limits.runsMax)
@@ -114,12 +114,12 @@ class LogOrchestrator implements Orchestrator {
   async start<Input, Results>(definition: RunDefinition<string, Input, Results>, id: string, input: unknown): Promise<StartedRun<Results>> {
     this.#life.check()
     if (!this.#definitions.has(definition.storedName))
-      throw new HeadraceError('saga-invalid', `This orchestrator does not run '${definition.storedName}': name it in runs.`)
+      throw new HeadraceError('saga-invalid', `This orchestrator does not run '${definition.storedName}'. Add it to the option 'runs'.`)
     const { runsMax, startsMax, inputBytesMax } = this.#limits
     if (this.#works && this.#entries.size + this.#starting >= runsMax + startsMax)
       throw new HeadraceError(
         'overloaded',
-        `${this.#entries.size} runs are worked on or wait here; runsMax is ${runsMax}, startsMax ${startsMax}.`,
+        `${this.#entries.size} runs are running or queued in this process; runsMax is ${runsMax}, startsMax ${startsMax}.`,
       )
     this.#starting += 1
     try {
@@ -127,7 +127,10 @@ class LogOrchestrator implements Orchestrator {
       const wanted = await newRun(definition as RunDefinition, this.#deployment, id, input, owner, inputBytesMax)
       const { created, run } = await this.#life.call(() => this.#store(wanted))
       if (run.name !== wanted.name || run.input !== wanted.input)
-        throw new HeadraceError('id-reused', `The id '${id}' is that of another run: ${run.name}, or the same with another input.`)
+        throw new HeadraceError(
+          'id-reused',
+          `The id '${id}' is already used by a run of ${run.name}. That run has a different definition or a different input.`,
+        )
       return { id, created, wait: (waitOptions) => this.wait(definition, id, waitOptions) }
     } finally {
       this.#starting -= 1
@@ -142,7 +145,10 @@ class LogOrchestrator implements Orchestrator {
     checkNames('wait', options, ['signal'])
     this.#life.check()
     if (this.#waiters.count >= this.#limits.waitersMax)
-      throw new HeadraceError('overloaded', `${this.#waiters.count} callers wait for runs; waitersMax is ${this.#limits.waitersMax}.`)
+      throw new HeadraceError(
+        'overloaded',
+        `${this.#waiters.count} callers are waiting for runs; waitersMax is ${this.#limits.waitersMax}.`,
+      )
     const { controller: end, unlink } = linked([options.signal, this.#lastRuns.signal])
     const unknown = () => new HeadraceError('saga-unknown', `There is no ${definition.kind} '${definition.name}' with the id '${id}'.`)
     try {

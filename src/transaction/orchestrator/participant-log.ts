@@ -111,7 +111,7 @@ class ParticipantLog implements SagaLog {
   append({ id, epoch, after, records, end }: RunWrite): Promise<void> {
     return this.#write(id, { locks: true }, (run) => {
       if (run === null || run.epoch !== epoch || run.records !== after || run.status !== 'running')
-        throw new HeadraceError('saga-taken', `The run '${id}' has another owner than the one of epoch ${epoch}.`)
+        throw new HeadraceError('saga-taken', `The run '${id}' no longer belongs to the owner of epoch ${epoch}.`)
       return { run: { ...run, records: after + records.length, ...(end === undefined ? {} : { ...end, owner: '' }) }, records }
     })
   }
@@ -266,7 +266,10 @@ class ParticipantLog implements SagaLog {
     return new Promise((resolve, reject) => {
       this.#life.check()
       if (this.#writes.length >= this.#writesMax)
-        throw new HeadraceError('overloaded', `${this.#writes.length} writes wait for the saga log; writesMax is ${this.#writesMax}.`)
+        throw new HeadraceError(
+          'overloaded',
+          `${this.#writes.length} writes are waiting for the saga log; writesMax is ${this.#writesMax}.`,
+        )
       this.#writes.push({ id, locks, apply, resolve: resolve as (value: unknown) => void, reject })
       this.#rounds.ask()
     })
@@ -326,7 +329,7 @@ class ParticipantLog implements SagaLog {
         { onConflict: 'ignore' },
       )
       if (inserted !== inserts.length)
-        throw new HeadraceError('sql-conflict', 'Another process started one of these runs in the same moment.')
+        throw new HeadraceError('sql-conflict', 'Another process started one of these runs at the same time.')
     }
     if (updates.length > 0) {
       await database.updateMany(

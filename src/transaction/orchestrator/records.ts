@@ -185,7 +185,7 @@ export class RunLeft extends Error {
   readonly why: 'taken' | 'log' | 'closing'
 
   constructor(why: RunLeft['why'], cause?: unknown) {
-    super(`The run was left: ${why}`, { cause })
+    super(`This process stopped working on the run: ${why}`, { cause })
     this.name = 'RunLeft'
     this.why = why
   }

@@ -199,7 +199,7 @@ export class OwnedRun {
       const owned = unless(work, this.left, () => Promise.reject<never>(this.left.reason))
       const end = await inTime(this.#parts.clock, owned, limits.timeoutMs, null)
       if (end !== null) return end
-      const error = new HeadraceError('saga-step-timeout', `${operation} of '${branch}' did not end within ${limits.timeoutMs} ms.`)
+      const error = new HeadraceError('saga-step-timeout', `${operation} of '${branch}' did not finish within ${limits.timeoutMs} ms.`)
       over.controller.abort(error)
       return { error }
     } finally {
@@ -218,7 +218,7 @@ export class OwnedRun {
     }
     const limit = this.#parts.resultBytesMax
     return {
-      error: new HeadraceError('result-invalid', `The result of '${branch}' is no JSON of at most ${limit} bytes (resultBytesMax).`),
+      error: new HeadraceError('result-invalid', `The result of '${branch}' must be JSON of at most ${limit} bytes (resultBytesMax).`),
     }
   }
 

@@ -556,7 +556,7 @@ describe('the definition of a saga', () => {
     ['a step after a final one', (s: Loose) => s.step('a', { do() {}, final: true }).step('b', { do() {}, undo() {} }), 'final'],
     ['final in a group', (s: Loose) => s.group((g: Loose) => g.step('a', { do() {}, final: true })), 'group'],
     ['an empty group', (s: Loose) => s.group((g: Loose) => g), 'no steps'],
-    ['a group in a group', (s: Loose) => s.group((g: Loose) => g.group((h: Loose) => h.step('a', { do() {}, undo() {} }))), 'inside'],
+    ['a group in a group', (s: Loose) => s.group((g: Loose) => g.group((h: Loose) => h.step('a', { do() {}, undo() {} }))), 'nested'],
     ['a bad name', (s: Loose) => s.step('a/b', { do() {}, undo() {} }), 'a/b'],
     ['an unknown option', (s: Loose) => s.step('a', { do() {}, undo() {}, timeoutMS: 1 }), "did you mean 'timeoutMs'"],
     ['a bound that is none', (s: Loose) => s.step('a', { do() {}, undo() {}, timeoutMs: 0 }), 'timeoutMs'],

@@ -156,7 +156,7 @@ class Steps {
   }
 
   group(define: (group: Steps) => unknown): Steps {
-    if (this.#inGroup) throw new HeadraceError('saga-invalid', `A group in ${this.#owner} is inside of another.`)
+    if (this.#inGroup) throw new HeadraceError('saga-invalid', `A group in ${this.#owner} is nested in another group.`)
     checkFunction(`A group in ${this.#owner}`, '(group) => group.step(…)', define)
     const before = this.stages.length
     const group = define(new Steps(this.#owner, this.stages, true))
@@ -177,9 +177,9 @@ class Steps {
     checkFunction(owner, 'do', step.do)
     const final = step.final === true
     if (final && this.#inGroup)
-      throw new HeadraceError('saga-invalid', `${owner} is final: it cannot be in a group, which may have to go back.`)
+      throw new HeadraceError('saga-invalid', `${owner} is final, so it cannot be in a group, because a group may have to be undone.`)
     if (final && step.undo !== undefined)
-      throw new HeadraceError('saga-invalid', `${owner} is final, and has an undo: it is one or the other.`)
+      throw new HeadraceError('saga-invalid', `${owner} is final and has an undo. A step can have only one of the two.`)
     if (!final && steps.some((each) => each.final))
       throw new HeadraceError('saga-invalid', `${owner} comes after a final step, so it must be final too.`)
     if (!final) checkFunction(owner, 'undo (or final: true)', step.undo)
@@ -226,7 +226,7 @@ async function forward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean
         failures.push(end)
         // At once: the run may be left before the others have ended.
         if (end.certain && stage.length > 1) noteFailure(run, end)
-        stop.abort(new HeadraceError('saga-failed', `The step '${step.name}' beside it failed.`))
+        stop.abort(new HeadraceError('saga-failed', `The step '${step.name}' in the same group failed.`))
       }),
     )
     const [first] = failures
@@ -287,7 +287,7 @@ function checkKnown(run: OwnedRun, stages: readonly Stage[]): void {
   const { branch, operation } = missing
   const error = new HeadraceError(
     'saga-changed',
-    `The saga '${run.name}' has no step '${branch}' any more, which the run '${run.id}' has called.`,
+    `The saga '${run.name}' no longer has the step '${branch}', which the run '${run.id}' has called.`,
   )
   throw new ParkRun(runError(error, branch, operation))
 }

@@ -146,7 +146,7 @@ async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], 
   const stop = new AbortController()
   setMaxListeners(0, stop.signal)
   const leftMs = Math.min(deadlineMs, Math.max(0, run.startedAt + deadlineMs - Date.now()))
-  const late = new HeadraceError('transaction-timeout', `It was not decided within ${deadlineMs} ms (deadlineMs).`)
+  const late = new HeadraceError('transaction-timeout', `The run was not decided within ${deadlineMs} ms (deadlineMs).`)
   const deadline = run.after(leftMs, () => stop.abort(late))
   const failures: (CallEnd & { readonly kind: 'failed' })[] = []
   try {
@@ -163,7 +163,7 @@ async function tryAll(run: OwnedRun, participants: readonly KnownParticipant[], 
         failures.push(end)
         // At once: the run may be left before the others have ended.
         if (end.certain) noteFailure(run, end)
-        stop.abort(new HeadraceError('saga-failed', `The try of '${name}' beside it failed.`))
+        stop.abort(new HeadraceError('saga-failed', `The try of another participant, '${name}', failed.`))
       }),
     )
   } finally {
@@ -204,7 +204,7 @@ function checkKnown(run: OwnedRun, participants: readonly KnownParticipant[]): v
   if (missing === undefined) return
   const error = new HeadraceError(
     'saga-changed',
-    `The TCC '${run.name}' has no participant '${missing.branch}' any more, which the run '${run.id}' has called.`,
+    `The TCC '${run.name}' no longer has the participant '${missing.branch}', which the run '${run.id}' has called.`,
   )
   throw new ParkRun(runError(error, missing.branch, missing.operation))
 }

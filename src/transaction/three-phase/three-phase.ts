@@ -131,7 +131,7 @@ async function drive(run: OwnedRun, participants: readonly KnownParticipant[], d
 async function vote(run: OwnedRun, participants: readonly KnownParticipant[], deadlineMs: number): Promise<void> {
   const stop = new AbortController()
   setMaxListeners(0, stop.signal)
-  const late = new HeadraceError('transaction-timeout', `The vote did not end within ${deadlineMs} ms (deadlineMs).`)
+  const late = new HeadraceError('transaction-timeout', `The vote did not finish within ${deadlineMs} ms (deadlineMs).`)
   const leftMs = Math.min(deadlineMs, Math.max(0, run.startedAt + deadlineMs - Date.now()))
   const deadline = run.after(leftMs, () => stop.abort(late))
   const failures: (CallEnd & { readonly kind: 'failed' })[] = []
@@ -187,7 +187,7 @@ function checkKnown(run: OwnedRun, participants: readonly KnownParticipant[]): v
   if (missing === undefined) return
   const error = new HeadraceError(
     'saga-changed',
-    `The three-phase commit '${run.name}' has no participant '${missing.branch}' any more, which the run '${run.id}' has called.`,
+    `The three-phase commit '${run.name}' no longer has the participant '${missing.branch}', which the run '${run.id}' has called.`,
   )
   throw new ParkRun(runError(error, missing.branch, missing.operation))
 }

@@ -120,15 +120,15 @@ describe('a start is refused, and makes no home, when', () => {
   const remove = (name: string) => (dataDir: string) => ['', '-wal'].map((end) => rmSync(join(dataDir, `${name}.sqlite${end}`)))
   const cases: Record<string, [change: (dataDir: string) => unknown, code: string, message: string]> = {
     'a node of the release runs': [(dataDir) => onTestFinished(lockFile(join(dataDir, 'owner.lock'))), 'data-in-use', 'earlier version'],
-    'the journal is gone': [remove('journal'), 'data-diverged', 'under a journal.sqlite that is not here'],
-    'only its log is left': [(dataDir) => rmSync(join(dataDir, 'journal.sqlite')), 'data-corrupt', 'its log'],
+    'the journal is gone': [remove('journal'), 'data-diverged', 'under a journal.sqlite that is missing'],
+    'only its log is left': [(dataDir) => rmSync(join(dataDir, 'journal.sqlite')), 'data-corrupt', 'its WAL'],
     'its log is damaged': [
       (dataDir) => {
         const log = join(dataDir, 'journal.sqlite-wal')
         writeFileSync(log, readFileSync(log).fill(7, 60, 70))
       },
       'data-corrupt',
-      'commits behind the damage',
+      'commits after the damage',
     ],
     'it has another format': [inJournal("update meta set value = 9 where name = 'format'"), 'data-version', 'format 9'],
     'an outcome is damaged': [inJournal("update outcome set body = '{}' where n = 2"), 'data-corrupt', 'outcome of order.buy'],
@@ -277,7 +277,7 @@ describe('where a version has run that ignored the journal', () => {
     })
     const heard = notices()
     await (await started(data)).app.stop()
-    expect(heard[0]).toMatch(/applied twice.*waited: 8\./)
+    expect(heard[0]).toMatch(/applied twice.*still waiting: 8\./)
     // As after a kill before it was marked as taken.
     tamper(data.dataDir, 'journal', "update meta set value = 3 where name = 'format'")
     const { app, buy, all } = await started(data)

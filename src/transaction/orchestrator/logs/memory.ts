@@ -91,7 +91,7 @@ class MemoryLog implements MemorySagaLog {
     return this.#call('append', () => {
       const row = this.store.runs.get(id)
       if (row === undefined || row.epoch !== epoch || row.status !== 'running' || row.records !== after)
-        throw new HeadraceError('saga-taken', `The run '${id}' has another owner than the one of epoch ${epoch}.`)
+        throw new HeadraceError('saga-taken', `The run '${id}' no longer belongs to the owner of epoch ${epoch}.`)
       this.store.journals.get(id)?.push(...records)
       this.#change(row, { records: after + records.length, ...(end === undefined ? {} : { ...end, owner: '' }) })
     })

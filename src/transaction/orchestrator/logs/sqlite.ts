@@ -128,7 +128,7 @@ class SqliteLog implements SagaLog {
     return this.#write(() => {
       const { status, error } = end ?? { status: 'running', error: null }
       const { changes } = this.#sql.move.run(id, epoch, after, records.length, status, error, Date.now())
-      if (Number(changes) === 0) throw new HeadraceError('saga-taken', `The run '${id}' has another owner than the one of epoch ${epoch}.`)
+      if (Number(changes) === 0) throw new HeadraceError('saga-taken', `The run '${id}' no longer belongs to the owner of epoch ${epoch}.`)
       for (const [index, body] of records.entries()) this.#sql.record.run(id, after + 1 + index, body)
     })
   }
@@ -206,7 +206,7 @@ class SqliteLog implements SagaLog {
     const { waiting } = this.#groups
     if (waiting < this.#callsMax) return this.#groups.call(run, true)
     return Promise.reject(
-      new HeadraceError('overloaded', `${waiting} calls wait for the saga log ${this.#path}; callsMax is ${this.#callsMax}.`),
+      new HeadraceError('overloaded', `${waiting} calls are waiting for the saga log ${this.#path}; callsMax is ${this.#callsMax}.`),
     )
   }
 }
