@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
-import { checkedId, idMaker, newId } from './ids.ts'
+import { checkedId, idMaker } from './ids.ts'
 
 const isRising = (ids: readonly string[]): boolean => ids.every((id, at) => at === 0 || (ids[at - 1] as string) < id)
 
@@ -24,7 +24,9 @@ test('ids go on rising while the clock stands, however many are made', () => {
   expect(isRising(Array.from({ length: 70_000 }, next))).toBe(true)
 })
 
-test('ids of different programs sort by their time, which an id tells', () => {
+test('ids of different programs sort by their time, which an id tells', async () => {
+  // A copy of its own: ids never go back, and another file of this process may have made some under a fake clock.
+  const { newId } = (await import(`./ids.ts${'?own'}`)) as typeof import('./ids.ts')
   expect(isRising([31, 32, 1_024, 2 ** 40].map((ms) => idMaker(() => ms)()))).toBe(true)
   const before = Date.now()
   const madeAt = Number.parseInt(newId().slice(0, 9), 32)
