@@ -64,11 +64,11 @@ export const lastVersion = ({ steps }: Pick<Tables, 'steps'>): number => steps.a
 
 /** `where` names the database, such as PostgreSQL 'stock'. `version` is a text where a script fills it in. */
 export const newerMessage = (tables: Tables, where: string, version: number | string): string =>
-  `A newer version of Headrace has made ${tables.name} in ${where}: their format is ${version}, and this version knows ${lastVersion(tables)}. Use the newer Headrace; nothing was changed.`
+  `A newer version of Headrace has created ${tables.name} in ${where}: their format is ${version}, and this version supports up to ${lastVersion(tables)}. Use the newer Headrace; nothing was changed.`
 
 /** `said`: what the engine has said of `columnsProbe`. */
 export const unknownMessage = (tables: Tables, where: string, said: string): string =>
-  `No version of Headrace has made ${tables.name} in ${where} as they are (${said}). Restore them from a backup, or drop them if they hold nothing that is needed.`
+  `No version of Headrace matches the layout of ${tables.name} in ${where} (${said}). Restore the tables from a backup, or drop them if you do not need their data.`
 
 interface ErrorExtras {
   readonly details?: Readonly<Record<string, string | number>>

@@ -94,7 +94,7 @@ function unknown(of: string, name: string, mayBeSecret: boolean, ofClient: reado
   const named =
     mayBeSecret || !/^[\w.;-]{1,64}$/.test(name)
       ? 'an unknown parameter. Its name is not shown, because it may be part of a password. In a password, write ? as %3F and & as %26'
-      : `the parameter '${name}', which neither Headrace nor its client recognizes`
+      : `the parameter '${name}', which neither Headrace nor its client recognises`
   return new HeadraceError(
     'option-unknown',
     `The url of ${of} has ${named}. ${proposal === null ? 'Leave it out.' : `Did you mean '${proposal}'?`}`,

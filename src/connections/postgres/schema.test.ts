@@ -94,7 +94,7 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
     await migrate('guest')
     expect(await where()).toMatchObject({ schema: 'guest' })
     await sql('reset role')
-    for (const call of [where, migrate]) await expect(call()).rejects.toThrow("may be a stranger's")
+    for (const call of [where, migrate]) await expect(call()).rejects.toThrow('may belong to someone else')
     await migrate('ops')
     await migrate()
     expect(await where()).toMatchObject({ byPath: ['ops'] })

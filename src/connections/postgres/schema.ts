@@ -69,7 +69,7 @@ export const notedFor = (placed: Placed, base: string): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leading(placed)} and ${isNoted(base)})`
 
 export const doubtMessage = ({ name }: Placed, schemas: string): string =>
-  `${name} in ${schemas}, but their owner may create neither schemas nor tables in the search path, so they may be a stranger's. If they are yours, name their schema by the option 'headraceSchema'. If not, drop them.`
+  `${name} in ${schemas}, but their owner may create neither schemas nor tables in the search path, so the tables may belong to someone else. If the tables are yours, set the option 'headraceSchema' to their schema. Otherwise drop them.`
 
 /** A text or null: all schemas that have such tables. */
 export const allSchemas = (placed: Placed): string =>
@@ -113,7 +113,7 @@ export function whereOf(placed: Placed, named: string | undefined, database: str
 }
 
 export const twiceMessage = ({ name, option }: Placed, schemas: string): string =>
-  `${name} twice, in the schemas ${schemas}: an older Headrace may have made them again after a move. Run headrace migrate --schema with the one that holds your data: it drops the others if they were never used. Or name it by the option '${option}'.`
+  `${name} twice, in the schemas ${schemas}. An older Headrace may have recreated the tables after a move. Run headrace migrate --schema with the schema that holds your data. That command drops the other copies if they were never used. Alternatively, set the option '${option}' to that schema.`
 
 /** The letter of each right in `pg_policy`. TRUNCATE heeds no policy. */
 const policyCommands: Readonly<Record<string, string>> = { select: 'r', insert: 'a', update: 'w', delete: 'd' }
@@ -149,7 +149,7 @@ export function hiddenIn(schema: string, rights: Rights): string {
 export function rowSecurityWords(tables: string): { readonly problem: string; readonly remedy: string } {
   const statements = tables.split(', ').map((table) => `ALTER TABLE ${table} DISABLE ROW LEVEL SECURITY;`)
   return {
-    problem: `has row-level security on ${tables}, which can hide rows from its user: Headrace would take them for missing.`,
+    problem: `has row-level security on ${tables}, which can hide rows from the database user. Headrace would treat hidden rows as missing.`,
     remedy: `Give that user a policy on each table (CREATE POLICY headrace ON … TO … USING (true)) and no restrictive policy, or turn row-level security off as the table owner: ${statements.join(' ')}`,
   }
 }

@@ -128,8 +128,8 @@ declare headrace_found text;
 begin
 perform pg_advisory_xact_lock(${tables.lock});
 headrace_found := (${schemasFor(tables, base)})[1];
-if headrace_found is not null and not ${hasTables(tables, base)} then ${raise(`The database has ${name} in the schema %: run ${scriptName}('%'), and name no other schema.`, 'headrace_found', 'headrace_found')} end if;
-if ${hasDomain(tables)} then ${raise(`The database had ${name} in another schema. Name it by headraceSchema. If they are gone for good, run: DROP DOMAIN public.${table};`)} end if;
+if headrace_found is not null and not ${hasTables(tables, base)} then ${raise(`The database has ${name} in the schema %. Run ${scriptName}('%'), and do not specify another schema.`, 'headrace_found', 'headrace_found')} end if;
+if ${hasDomain(tables)} then ${raise(`The database had ${name} in another schema. Set headraceSchema to that schema. If the tables were deleted for good, run: DROP DOMAIN public.${table};`)} end if;
 ${script}end $guarded$;
 `
 }
@@ -139,7 +139,7 @@ export function setUpSql(tables: SharedTables, options: SchemaOptions, { schema,
   if (isMade || schema === 'public' || options.schema !== undefined) return tables.after(schema)
   return `do $place$ declare headrace_schema text := ${nameText(schema)}; begin
 perform pg_advisory_xact_lock(${tables.lock});
-if ${schemasFor(tables, base)} not in ('{}', array[headrace_schema]) then ${raise(`Another program has just made ${tables.name} in another schema than %. Try again.`, 'headrace_schema')} end if;
+if ${schemasFor(tables, base)} not in ('{}', array[headrace_schema]) then ${raise(`Another program has just created ${tables.name} in a schema other than %. Try again.`, 'headrace_schema')} end if;
 ${makeSchema}
 end $place$;
 ${tables.after(schema)}

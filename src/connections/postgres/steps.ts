@@ -75,11 +75,11 @@ export interface Placing extends Placed {
 
 /** Statements that make the schema which the variable `headrace_schema` names, unless it exists. */
 export const makeSchema = `if to_regnamespace(quote_ident(headrace_schema)) is null then
-  if to_regrole(quote_ident(headrace_schema)) is not null then ${raise('The schema % would come first in the search path of the role of that name, and get its new tables. Name another schema, or make this one yourself.', 'headrace_schema')} end if;
+  if to_regrole(quote_ident(headrace_schema)) is not null then ${raise('The schema % would come first in the search path of the role with the same name, and would receive the new tables of that role. Specify another schema, or create this schema yourself.', 'headrace_schema')} end if;
   begin
     execute format('create schema %I', headrace_schema);
   exception when duplicate_schema or unique_violation then null;
-  when insufficient_privilege then ${raise('The account may not create the schema %. Use one that may, or let one run: CREATE SCHEMA % AUTHORIZATION %;', 'headrace_schema', 'quote_ident(headrace_schema)', 'quote_ident(current_user)')}
+  when insufficient_privilege then ${raise('The account may not create the schema %. Use an account that may create schemas, or have such an account run: CREATE SCHEMA % AUTHORIZATION %;', 'headrace_schema', 'quote_ident(headrace_schema)', 'quote_ident(current_user)')}
   end;
 end if;`
 
@@ -89,9 +89,9 @@ function placingSql(placing: Placing): { readonly declare: string; readonly ente
   const isMade = hasTables(placing, 'headrace_schema')
   const noted = notedFor(placing, 'headrace_base')
   const find = `if cardinality(headrace_found) > 1 then ${raise(`The database has ${twiceMessage(placing, '%')}`, "array_to_string(headrace_found, ' and ')")} end if;
-if headrace_base is null then ${raise(`No schema of the search path exists. Make one, or name the schema for ${name} by the option '${option}'.`)} end if;
+if headrace_base is null then ${raise(`No schema of the search path exists. Create a schema, or specify the schema for ${name} with the option '${option}'.`)} end if;
 if headrace_found = '{}' and ${noted} is not null then ${raise(`The database has ${doubtMessage(placing, '%')}`, noted)} end if;
-if headrace_found = '{}' and ${hasTables(placing, defaultSchema)} then ${raise(`The schema % has ${name}, but not for this search path. Set the option '${option}': to that schema if they are those of this app, or else to another.`, defaultSchema)} end if;
+if headrace_found = '{}' and ${hasTables(placing, defaultSchema)} then ${raise(`The schema % has ${name}, but not for this search path. If these tables belong to this app, set the option '${option}' to that schema. Otherwise set the option to another schema.`, defaultSchema)} end if;
 headrace_schema := coalesce(headrace_found[1], ${schemaForNew});`
   const take = (named: string): string =>
     `headrace_schema := ${nameText(named)};${beforeSecond === undefined ? '' : `\nif headrace_found <> '{}' and not ${isMade} then\n${beforeSecond}\nend if;`}`
@@ -100,7 +100,7 @@ headrace_schema := coalesce(headrace_found[1], ${schemaForNew});`
     rights === undefined
       ? ''
       : `headrace_hidden := ${hiddenIn('headrace_schema', rights)};
-if headrace_hidden is not null then ${raise(`The database ${problem} Migrate with an account that bypasses it, or turn it off: ALTER TABLE … DISABLE ROW LEVEL SECURITY.`, 'headrace_hidden')} end if;
+if headrace_hidden is not null then ${raise(`The database ${problem} Migrate with an account that bypasses row-level security, or turn it off: ALTER TABLE … DISABLE ROW LEVEL SECURITY.`, 'headrace_hidden')} end if;
 `
   return {
     declare: `
@@ -115,7 +115,7 @@ if headrace_found = '{}' and not ${isMade} then
 ${beforeFirst}
 end if;
 ${makeSchema}
-if not has_schema_privilege(headrace_schema, 'usage') then ${raise('The account may not use the schema %. Let its owner run: GRANT USAGE, CREATE ON SCHEMA % TO %;', 'headrace_schema', 'quote_ident(headrace_schema)', 'quote_ident(current_user)')} end if;
+if not has_schema_privilege(headrace_schema, 'usage') then ${raise('The account may not use the schema %. Have the owner of the schema run: GRANT USAGE, CREATE ON SCHEMA % TO %;', 'headrace_schema', 'quote_ident(headrace_schema)', 'quote_ident(current_user)')} end if;
 ${unhidden}perform set_config('search_path', quote_ident(headrace_schema), true);
 `,
     leave: `

@@ -77,7 +77,7 @@ begin
   for other in select unnest(${schemasFor(ownPlace, 'base')}) from unnest(current_schemas(false)) as base loop
     ${askWhose(app)}
     if is_ours then
-      ${raise("The app has the tables of Headrace in the schema %, further down its search path: new ones would know nothing of what was done. Set headraceSchema to '%'. For a separate installation, give the app another name, or a search path that does not lead there.", 'other', 'other')}
+      ${raise("The app has the tables of Headrace in the schema %, further down its search path. New tables would have no record of earlier commands and transactions. Set headraceSchema to '%'. For a separate installation, give the app another name, or a search path that does not include that schema.", 'other', 'other')}
     end if;
   end loop;
 end;`
@@ -98,7 +98,7 @@ begin
   ${askWhose(app)}
   if headrace_schema = headrace_base or (coalesce(is_ours, true)
     and (other = headrace_base or (is_used${app === undefined ? ` and other = ${defaultSchema}` : ''}))) then
-    ${raise('The tables of Headrace are in the schema %, and headraceSchema names %: new ones there would know nothing of what was done. Stop the nodes and run headrace migrate --schema %, which moves them, or leave the option out.', 'other', 'headrace_schema', 'headrace_schema')}
+    ${raise('The tables of Headrace are in the schema %, but headraceSchema is set to %. New tables there would have no record of earlier commands and transactions. Stop the nodes and run headrace migrate --schema %, which moves the tables, or leave the option out.', 'other', 'headrace_schema', 'headrace_schema')}
   end if;
 end;`
 
