@@ -50,13 +50,13 @@ test('the table in docs/production.md is what the model gives', async () => {
     [100, 1_000, 10_000].map((rate) => ({ title: `${homeTitles[home]}, ${count(rate)}`, plan: roomPlanOf(rate, dayMs, 0)[home] })),
   )
   const rows = [
-    ['home, commands a second', ...columns.map(({ title }) => title)],
+    ['home, commands per second', ...columns.map(({ title }) => title)],
     ['---', ...columns.map(() => '---:')],
     ...roomRows.map(([title, cell]) => [title, ...columns.map(({ plan }) => cell(plan) ?? '–')]),
     ['`outcomesMax`', ...columns.map(({ plan: { options } }) => (options.outcomesMax ? count(options.outcomesMax) : 'default'))],
   ]
   const file = join(root, 'docs/production.md')
-  const [before, after] = readFileSync(file, 'utf8').split(/^\| home, commands a second .*\n(?:\|.*\n)*/m)
+  const [before, after] = readFileSync(file, 'utf8').split(/^\| home, commands per second .*\n(?:\|.*\n)*/m)
 
   expect(after).toBeDefined()
   await expect(`${before}${rows.map((row) => `| ${row.join(' | ')} |\n`).join('')}${after}`).toMatchFileSnapshot(file)

@@ -32,15 +32,15 @@ export const homeTitles: Readonly<Record<HomeKind, string>> = { sqlite: 'SQLite'
 
 /** What is shown of a home, here and in the manual; null where a home has no such thing. */
 export const roomRows: readonly (readonly [title: string, cell: (plan: HomePlan) => string | null])[] = [
-  ['outcomes kept', ({ outcomes }) => count(outcomes)],
+  ['stored outcomes', ({ outcomes }) => count(outcomes)],
   ['disk', ({ diskBytes }) => bytes(diskBytes)],
-  ['memory of a node', ({ memoryBytes }) => bytes(memoryBytes)],
-  ['memory during a start', ({ startMemoryBytes }) => bytes(startMemoryBytes)],
-  ['time to read the ids', ({ startMs }) => (startMs < 1_000 ? 'under 1 s' : duration(startMs))],
-  ['WAL a second', ({ server }) => server && bytes(server.walBytesPerSecond)],
-  ['WAL a day', ({ server }) => server && bytes(server.walBytesPerDay)],
+  ['memory per node', ({ memoryBytes }) => bytes(memoryBytes)],
+  ['memory at startup', ({ startMemoryBytes }) => bytes(startMemoryBytes)],
+  ['time to load the ids', ({ startMs }) => (startMs < 1_000 ? 'under 1 s' : duration(startMs))],
+  ['WAL per second', ({ server }) => server && bytes(server.walBytesPerSecond)],
+  ['WAL per day', ({ server }) => server && bytes(server.walBytesPerDay)],
   ['max_wal_size', ({ server }) => server && `${server.maxWalBytes / 1024 ** 3}GB`],
-  ['cache of the server', ({ server }) => server && bytes(server.cacheBytes)],
+  ['server cache', ({ server }) => server && bytes(server.cacheBytes)],
 ]
 
 export function printRoom(terminal: Terminal, plan: RoomPlan): void {
