@@ -4,7 +4,7 @@ import { CliError, exitCodes } from './exit.ts'
 import type { Terminal } from './terminal.ts'
 
 export interface Question {
-  /** What is about to be done: "Undo shop_n1_… in stock and wallet". */
+  /** What is about to be done: "Roll back shop_n1_… in stock and wallet". */
   readonly what: string
   /** --yes. */
   readonly yes: boolean | undefined

@@ -161,7 +161,7 @@ describe('the life of an app', () => {
   it('cannot begin after its stop', async () => {
     const { app } = notes()
     await app.stop()
-    expect((await errorOf(app.start())).message).toContain('was stopped before')
+    expect((await errorOf(app.start())).message).toContain('was already stopped')
     expect((await app.status()).state).not.toBe('ready')
   })
 

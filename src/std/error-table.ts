@@ -173,7 +173,7 @@ export const errorTable = Object.freeze({
     'A required row is locked by another transaction',
     'Headrace retries automatically. If the row stays locked, terminate the other transaction.',
   ),
-  'sql-busy': entry(503, true, 'The database is locked by another program', 'Close the other program that writes to the file.'),
+  'sql-busy': entry(503, true, 'The database is locked by another writer', 'Close the other program that writes to the file.'),
   'table-without-key': entry(
     500,
     false,

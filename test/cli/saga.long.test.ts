@@ -170,7 +170,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     })
   }
 
-  it('leaves a redriven run to whoever comes, and says that not picked up yet', async () => {
+  it('leaves a redriven run to whoever comes, and says that it was not picked up yet', async () => {
     const { saga, state } = world()
     const place = join(folder.path, 'alone.sqlite')
     const log = sqliteSagaLog({ file: place })

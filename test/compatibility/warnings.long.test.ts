@@ -51,7 +51,7 @@ test('under headrace start, also with several edges and after the owner was star
     expect.stringMatching(/^--bulk-retry-ms of headrace start no longer has any effect/),
     ofTheApp[0],
     ofTheApp[1],
-    expect.stringMatching(/^HEADRACE_PARTITIONS in the environment no longer has any effect: .* HEADRACE_QUEUE_PARTITIONS\.$/),
+    expect.stringMatching(/^HEADRACE_PARTITIONS in the environment is deprecated: .* HEADRACE_QUEUE_PARTITIONS\.$/),
   ])
 })
 

@@ -124,7 +124,7 @@ function question({ gid, branches }: Doubt, verdict: DoubtVerdict): string {
   const prepared = branches.filter(({ state }) => state === 'prepared').map(({ participant }) => participant)
   const where = prepared.length === 0 ? 'no database' : prepared.join(' and ')
   if (verdict === 'forget') return `Forget ${gid}, and drop its records`
-  return `${verdict === 'commit' ? 'Commit' : 'Undo'} ${gid} in ${where}`
+  return `${verdict === 'commit' ? 'Commit' : 'Roll back'} ${gid} in ${where}`
 }
 
 async function withDeployments(

@@ -129,7 +129,7 @@ export class SqliteBranch implements Branch {
     this.#mustBeOpen()
     this.#undone = new HeadraceError(
       'prepare-unavailable',
-      `SQLite '${this.participant}' cannot prepare. It must be home, and no other database that the transaction writes to may be unable to prepare.`,
+      `SQLite '${this.participant}' cannot prepare. It must be home, and every other database that the transaction writes to must be able to prepare.`,
       { details: { database: this.participant } },
     )
     throw this.#undone

@@ -132,7 +132,7 @@ describe.each([
     await first.add([large('wanted'), large('unwanted')])
     await expect
       .poll(first.told, quickly)
-      .toEqual([expect.stringMatching(/(?=.*(set aside|moved to the dead))(?=.*'news')(?=.*It is too large)/)])
+      .toEqual([expect.stringMatching(/(?=.*(became dead letters|moved to the dead events))(?=.*'news')(?=.*It is too large)/)])
     expect(counted.filter(({ code }) => code === 'message-too-large')).toHaveLength(2)
     await first.stop()
 

@@ -50,7 +50,7 @@ async function refusalOf(attempt) {
 }
 
 function boundsIn(refusal) {
-  const [, min, max] = /whole number from (\d+)(?: to (\d+))?/.exec(refusal?.message ?? '') ?? []
+  const [, min, max] = /whole number (?:from|of at least) (\d+)(?: to (\d+))?/.exec(refusal?.message ?? '') ?? []
   return { min: min && Number(min), max: max && Number(max) }
 }
 
