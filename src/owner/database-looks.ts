@@ -81,7 +81,7 @@ export async function whoHolds(handle: DatabaseHandle | undefined, held: Held): 
   const end =
     first.endedBy === null
       ? 'Commit or roll back the prepared transaction. If it belongs to Headrace, see: headrace tx ls'
-      : `Let that program commit or roll back${first.isSure ? '' : ', if it holds the lock'}, or terminate its session: ${first.endedBy}`
+      : `Let that program commit or roll back${first.isSure ? '' : ', if it holds the lock'}, or terminate its session, which rolls back its transaction. To do so, run on that database: ${first.endedBy}`
   return { found: `The lock ${first.isSure ? 'is' : 'may be'} held by ${holders.map(inWords).join(', or ')}.`, remedy: end, holders }
 }
 

@@ -114,7 +114,7 @@ function ofKeys(group: readonly [Blocked, ...Blocked[]]): Finding {
       : told(
           'error',
           `${which} ${are} blocked by a dead letter of '${cause.command}': ${inWords(cause)}`,
-          `Remove the cause, then: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? `. For all dead letters with this error: ${redriveAll(key, cause)}` : ''}`,
+          `Remove the cause, then run with the --url of this node: headrace dlq redrive ${cause.position} (or drop it)${group.length > 1 ? `. For all dead letters with this error: ${redriveAll(key, cause)}` : ''}`,
         )
   if (cause === null)
     return told(

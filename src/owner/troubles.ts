@@ -253,7 +253,7 @@ function ofTenants({ overMs, refused, greediest }: TenantsLately): Finding {
     'tenants',
     refused < floodRefusalsMin ? 'warn' : 'error',
     `More commands arrive than may be written: the owner refused ${some(refused, 'command')}. ${most}`,
-    'Unless another problem blocks the writes, ask the first tenant to slow down, or change its limit in the `rates` option of the app.',
+    'If another problem is reported, such as a limit that is reached, fix that problem first. Otherwise ask the first tenant to slow down, or change its limit in the `rates` option of the app.',
     details,
   )
 }

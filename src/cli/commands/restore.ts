@@ -15,8 +15,9 @@ interface Options {
 
 const help = `
 Verifies the backup, then copies its files to the app's locations. The app must
-be stopped. Existing files are kept unless you pass --replace. --replace deletes
-them, and everything that was written after the backup is lost.
+be stopped. If the app's files exist, the restore is refused unless you pass
+--replace. --replace deletes these files, and everything that was written after
+the backup is lost. Copy the files elsewhere first.
 
 A killed restore leaves either the old files or the new files, never a mix. The
 next start or the next restore finishes the interrupted work.
@@ -50,7 +51,7 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
       exitCodes.usage,
       'files-taken',
       `These files already exist: ${taken.join(', ')}. Nothing was changed.`,
-      'Pass --replace to delete them, or --data with another folder.',
+      'Copy them elsewhere and pass --replace, which deletes them. Or pass --data with another folder.',
     )
   const { outcomes, waiting, dead } = await withCopyProgress(terminal, (onProgress) => restoreApp(files, onProgress))
   terminal.document({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead })

@@ -10,6 +10,8 @@ import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { refuseCoordinators } from '../../databases/sqlite/own-tables.ts'
 import { checkSteps, type Schema } from '../../databases/sqlite/schema.ts'
 import { HeadraceError } from '../../std/errors.ts'
+import { errorMessage } from '../../std/thrown.ts'
+import { damaged } from './checked.ts'
 import { batchWithoutLog, type Mark, readMark } from './mark.ts'
 import { markSign } from './tables.ts'
 import { examineWal, isDamaged } from './wal.ts'
@@ -74,6 +76,8 @@ export function examine({ name, path, schema }: FileOptions, isHome: boolean): E
     return { mark, reader }
   } catch (error) {
     reader?.close()
-    throw sqliteError(name, error)
+    const known = sqliteError(name, error)
+    // SQLite's own words name neither the file nor a remedy.
+    throw known !== error && known.code === 'data-corrupt' ? damaged({ name, path }, errorMessage(error)) : known
   }
 }

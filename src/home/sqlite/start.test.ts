@@ -211,8 +211,13 @@ describe('a start is refused, and changes nothing,', () => {
     ['a file is cut to nothing', 'data-diverged', /although home lists it/, (path) => truncateSync(path('right'))],
     ['home is cut to nothing', 'data-diverged', /belongs to another home/, (path) => truncateSync(path('left'))],
     ['a file is cut in half', 'data-corrupt', /'right'/, (path) => truncateSync(path('right'), 8_192)],
-    ['the header of a file is damaged', 'data-corrupt', /'right'/, (path) => damage(path('right'), 3)],
-    ['the header of home is damaged', 'data-corrupt', /'left'/, (path) => damage(path('left'), 3)],
+    [
+      'the header of a file is damaged',
+      'data-corrupt',
+      /'right' \(.*right\.sqlite\) is damaged: .*Restore/,
+      (path) => damage(path('right'), 3),
+    ],
+    ['the header of home is damaged', 'data-corrupt', /'left' \(.*left\.sqlite\) is damaged: .*Restore/, (path) => damage(path('left'), 3)],
   ])('when %s', async ([, code, says, hurt]) => {
     const names = [...two, 'third']
     const dataDir = newFolder()

@@ -59,7 +59,8 @@ export const roomLimits: readonly RoomLimit[] = [
   {
     name: 'outcomesMax',
     check: 'room-outcomes',
-    remedy: 'Raise outcomesMax, or lower outcomeRetentionMs. `headrace plan --rate N` prints the disk space and memory that you need.',
+    remedy:
+      'Raise outcomesMax (--outcomes-max) and restart the app. Or lower outcomeRetentionMs, but a retry that arrives later than that is applied twice. `headrace plan --rate N` prints the disk space and memory that you need.',
     use: ({ load, limits: { outcomesMax: max } }) => ({ used: load.outcomes, max, warnsFrom: max * outcomesWarnShare, outcomesAtMax: max }),
   },
   {
