@@ -36,7 +36,7 @@ export const placeOrder = command('order.place', {
     if (product === undefined) return reject('product-unknown')
     if (product.stock < quantity) return reject('sold-out')
     product.stock -= quantity
-    return accept({ orderId: newIds.pop()!, isNew: true })
+    return accept({ orderId: newIds.shift()!, isNew: true })
   },
 
   // Once for a batch. Prisma fills id and updatedAt in JavaScript, so the command must write them.

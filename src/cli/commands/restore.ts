@@ -60,5 +60,6 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
   terminal.print(
     `${terminal.style('green', 'Restored')}: ${counted(outcomes, 'outcome')}, ${counted(waiting, 'waiting command')}, ${counted(dead, 'dead letter')}. Start the app now.`,
   )
+  terminal.print('Then have callers resend their commands since the backup, with the same ids.')
   return exitCodes.ok
 }

@@ -224,7 +224,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       const [before, refused, after] = [topic.append(numbered(0, 10)), refusal(topic.append(large)), topic.append(numbered(10, 10))]
       await Promise.all([before, after])
       expect(await refused).toMatchObject({ code: 'message-too-large' })
-      expect((await refused).message).toMatch(/takes 1000000.*max_message_size/)
+      expect((await refused).message).toMatch(/accepts at most 1000000.*max_message_size/)
       // The broker is not asked again, which would repeat all that is on its way.
       const { republished } = engine.status()
       await Promise.all([topic.append(numbered(20, 10)), refusal(topic.append(large))])
