@@ -110,7 +110,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
         'journal',
         `${more} insert into outcome (id, ${columns}) select id || i, ${columns} from more, outcome where n = 1`,
       )
-      await expect(started(data, named, { outcomesMax: 1_000 })).rejects.toThrow('raise it to 1212')
+      await expect(started(data, named, { outcomesMax: 1_000 })).rejects.toThrow('raise it to at least 1212')
       await (await started(data, named, { outcomesMax: 1_212 })).app.stop()
     })
 
