@@ -57,6 +57,8 @@ const program = new Command()
   .version(version, '-V, --version', 'print the version')
   .helpOption('-h, --help', 'show this help')
   .option('--json', 'print JSON to stdout and human-readable text to stderr')
+  // Commander wraps no description that has less than 40 columns, and the longest commands leave 38 of 80.
+  .configureHelp({ minWidthToWrap: 30 })
   .addHelpText('after', help)
   .exitOverride()
   .configureOutput({ outputError: () => {} })

@@ -4,6 +4,7 @@ import { nowhere } from '../support/nowhere.ts'
 import { headrace } from './headrace.ts'
 
 const commands = [
+  [],
   ['new'],
   ['start'],
   ['run'],
@@ -33,15 +34,17 @@ const commands = [
   ['queue', 'resume'],
   ['queue', 'purge'],
   ['queue', 'redrive'],
+  ['queue', 'publish'],
 ]
 
 describe('the command line', () => {
-  it.each(commands)('teaches %s %s with exit codes', async (...words) => {
+  it.each(commands)('teaches %s %s with exit codes, in 80 columns', async (...words) => {
     const { code, stdout } = await headrace([...words.filter((word) => word !== undefined), '--help'])
     expect(code).toBe(0)
     expect(stdout).toContain('Usage: headrace')
     expect(stdout).toContain('Exit codes:')
     expect(stdout).toContain('--json')
+    expect(stdout.split('\n').filter((line) => line.length > 80)).toEqual([])
   })
 
   it.each([

@@ -42,7 +42,8 @@ Examples:
   headrace balance --with nginx --node :8081 --node :8082
   headrace balance --node :8081 --algorithm hash:X-Tenant
   headrace balance --node :8081 --socket /run/haproxy/admin.sock
-  headrace balance --node :8081 --with nginx --include /etc/nginx/headrace-nodes.conf
+  headrace balance --node :8081 --with nginx \\
+    --include /etc/nginx/headrace-nodes.conf
   headrace balance --node :8081 --print >haproxy.cfg
 ${exitCodesHelp}`
 

@@ -31,9 +31,11 @@ Kafka needs Node.js 22.22, Java 17 and Maven.
 Examples:
   headrace demo flash-sale
   headrace demo flash-sale --orders 100000 --skus 1 --kill 10
-  headrace demo flash-sale --databases postgres,mariadb --kill 3 --kill-databases 2
+  headrace demo flash-sale --databases postgres,mariadb \\
+    --kill 3 --kill-databases 2
   headrace demo flash-sale --databases postgres://me@db/sale,mysql://me@db/sale
-  headrace demo flash-sale --nodes 3 --balancer haproxy --kill 3 --rolling-restart
+  headrace demo flash-sale --nodes 3 --balancer haproxy \\
+    --kill 3 --rolling-restart
   headrace demo flash-sale --queue rabbitmq --kill 2 --kill-queue 2
   headrace demo flash-sale --once --json | jq .ok
 

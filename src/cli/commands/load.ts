@@ -34,11 +34,15 @@ Idempotency-Key. The server applies each command once.
 
 Examples:
   headrace load order.buy --requests 20000 \\
-    --input '{ sku: "sku-" + random.zipf(10), buyer: "b" + i % 1000, quantity: 1 }'
+    --input '{ sku: "sku-" + random.zipf(10), buyer: "b" + i % 1000,
+               quantity: 1 }'
   headrace load order.buy --generator orders.ts --duration 30s --rate 2000
-  headrace load order.buy --query stock.left --queries-per-command 10 --duration 20s \\
-    --input '{ sku: "sku-" + random.zipf(100), buyer: "b" + i % 1000, quantity: 1 }'
-  headrace load --query stock.left --input '{ sku: "sku-" + i % 10 }' --rate 5000
+  headrace load order.buy --query stock.left --queries-per-command 10 \\
+    --duration 20s \\
+    --input '{ sku: "sku-" + random.zipf(100), buyer: "b" + i % 1000,
+               quantity: 1 }'
+  headrace load --query stock.left --input '{ sku: "sku-" + i % 10 }' \\
+    --rate 5000
   headrace load stock.put --from stock.ndjson --bulk
   generate | headrace load order.buy --from - --json | jq .throughput
 

@@ -19,10 +19,12 @@ put the URL in the environment variable HEADRACE_LOCK_URL.
 
 Examples:
   headrace lock ls --url redis://127.0.0.1:6379
-  headrace lock ls --url ./locks.sqlite --json | jq -r 'select(.waiting > 100).key'
+  headrace lock ls --url ./locks.sqlite --json |
+    jq -r 'select(.waiting > 100).key'
   headrace lock show sku:1 --url postgres://db/shop
   headrace lock break sku:1 --url redis://127.0.0.1:6379
-  headrace lock break pool --id 'web1:4242:9f2c…/17' --url redis://127.0.0.1:6379
+  headrace lock break pool --id 'web1:4242:9f2c…/17' \\
+    --url redis://127.0.0.1:6379
 `
 
 const breakHelp = `

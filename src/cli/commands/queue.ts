@@ -27,7 +27,7 @@ Examples:
   headrace queue ls orders --url amqp://127.0.0.1/shop --group billing
   headrace queue peek orders --group billing --limit 3
   headrace queue peek orders --group billing --dead
-  headrace queue redrive orders --group billing --all     after you fix the handler
+  headrace queue redrive orders --group billing --all     after a fix
   headrace queue purge orders --group billing
   headrace queue publish orders '{"sku":"a"}' --priority high --wait 1m
 `
@@ -41,7 +41,8 @@ With --wait, exits with code 1 if the message is not done or is a dead letter.
 
 Examples:
   headrace queue publish orders '{"sku":"a"}' --key a --id order-1
-  headrace queue publish mails '{"to":"ann"}' --priority high --wait 30s --json | jq .result
+  headrace queue publish mails '{"to":"ann"}' --priority high \\
+    --wait 30s --json | jq .result
 ${exitCodesHelp}`
 
 const statusHelp = `

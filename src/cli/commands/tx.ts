@@ -63,7 +63,8 @@ succeeds with the product of those probabilities.
 
 Examples:
   headrace tx stats --url http://127.0.0.1:8080
-  headrace tx stats --json | jq '.sets[] | {databases, measuredTry, predictedTry}'
+  headrace tx stats --json |
+    jq '.sets[] | {databases, measuredTry, predictedTry}'
 ${exitCodesHelp}`
 
 export function addTx(program: Command): void {
