@@ -16,8 +16,14 @@ export function unsealed<T>(file: { readonly name: string; readonly path: string
   return JSON.parse(text) as T
 }
 
-export function damaged({ name, path }: { readonly name: string; readonly path: string }, why: string): HeadraceError {
+/** `found`: the error of SQLite, where SQLite has found the damage. Its details and cause are kept. */
+export function damaged(
+  { name, path }: { readonly name: string; readonly path: string },
+  why: string,
+  found?: HeadraceError,
+): HeadraceError {
   return new HeadraceError('data-corrupt', `SQLite '${name}' (${path}) is damaged: ${why}. Restore the file from a backup.`, {
-    details: { database: name, path },
+    details: { ...found?.details, database: name, path },
+    ...(found && { cause: found.cause }),
   })
 }

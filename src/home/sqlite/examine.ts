@@ -78,6 +78,6 @@ export function examine({ name, path, schema }: FileOptions, isHome: boolean): E
     reader?.close()
     const known = sqliteError(name, error)
     // SQLite's own words name neither the file nor a remedy.
-    throw known !== error && known.code === 'data-corrupt' ? damaged({ name, path }, errorMessage(error)) : known
+    throw known !== error && known.code === 'data-corrupt' ? damaged({ name, path }, errorMessage(error), known) : known
   }
 }

@@ -205,6 +205,17 @@ describe('a start is refused, and changes nothing,', () => {
     await put(await openOn(dataDir, two), two, 3)
   })
 
+  test("when a header is damaged, with SQLite's own code and error", async () => {
+    const dataDir = newFolder()
+    await (await openOn(dataDir, one)).close()
+    const path = join(dataDir, `${one[0]}.sqlite`)
+    damage(path, 3)
+    await expect(openOn(dataDir, one)).rejects.toMatchObject({
+      details: { path, sqliteCode: 26 },
+      cause: { message: 'file is not a database' },
+    })
+  })
+
   type Path = (name: string) => string
   test.for<[what: string, code: string, says: RegExp, hurt: (path: Path) => void]>([
     ['two files are swapped', 'data-diverged', /is registered in home as/, (path) => swap(path('right'), path('third'))],
