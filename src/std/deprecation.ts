@@ -19,10 +19,12 @@ export function warnDeprecated(line: string): void {
 export function deprecationsIn(owner: string, given: object, old: OldOptions): string[] {
   return Object.entries(old)
     .filter(([name]) => valueIn(given, name) !== undefined)
-    .map(
-      ([name, { now, idle }]) =>
-        `${name} ${owner} ${idle === undefined ? `is now named ${now}` : `${now === undefined ? 'no longer has any effect' : 'is deprecated'}: ${idle}`}.`,
-    )
+    .map(([name, option]) => `${name} ${owner} ${fateOf(option)}.`)
+}
+
+function fateOf({ now, idle }: OldOption): string {
+  if (idle === undefined) return `is now named ${now}`
+  return now === undefined ? `no longer has any effect: ${idle}` : `is deprecated: ${idle}`
 }
 
 /** The options under today's names alone. Throws 'option-invalid' when an old and a new name have different values. */
