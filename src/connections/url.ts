@@ -71,6 +71,9 @@ export function readUrl(of: string, url: string, { parameters: ofClient, profile
   return { url: kept.length === 0 ? place : `${place}?${kept.join('&')}`, parameters, tls: tlsOf(`The url of ${of}`, aboutTls, profiles) }
 }
 
+/** A ? or # before an @: the rest of a password would be taken for parameters, and its start for a host. */
+export const hasCutPassword = (url: string): boolean => /[?#].*@/s.test(url.replace(/sslpassword=[^&]*/i, ''))
+
 /** By hand: clients take urls that `URL` does not, and get the rest as it was written. Like `URL`, it drops the line ends that files add. */
 function partsOf(url: string): [place: string, query: string, fragment: string] {
   const [, place = '', query = '', fragment = ''] = /^([^?#]*)\??([^#]*)(.*)$/s.exec(url.trim()) ?? []

@@ -2,7 +2,7 @@
 import { HeadraceError } from '../../std/errors.ts'
 import { type Address, addressIn } from '../../std/address.ts'
 import type { Tls } from '../tls.ts'
-import { readUrl } from '../url.ts'
+import { hasCutPassword, readUrl } from '../url.ts'
 
 export type Broker = Address
 
@@ -24,8 +24,7 @@ const invalid = (why: string): HeadraceError => new HeadraceError('option-invali
 export function kafkaUrl(given: unknown, others: readonly string[]): KafkaUrl {
   if (typeof given !== 'string' || !/^\s*kafka:\/\//i.test(given)) throw invalid('must have the form kafka://host:9092,other:9092')
   const { url, parameters, tls } = readUrl('Kafka', given, { parameters: ['mechanism', ...others] })
-  // The rest of a password with ? or # would be taken for parameters, and its start for a host.
-  if (/[?#].*@/s.test(given.replace(/sslpassword=[^&]*/i, ''))) throw invalid('has ? or # before its @: in a password, write %3F and %23')
+  if (hasCutPassword(given)) throw invalid('has ? or # before its @: in a password, write %3F and %23')
   const [, login, hosts = ''] = /^kafka:\/\/(?:([^?]*)@)?([^?]*?)\/?(?:\?|$)/is.exec(url) ?? []
   return { brokers: hosts.split(',').map(brokerOf), sasl: saslOf(login, parameters.get('mechanism')), tls: tls || undefined, parameters }
 }

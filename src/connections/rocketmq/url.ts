@@ -2,7 +2,7 @@
 import { HeadraceError } from '../../std/errors.ts'
 import { type Address, addressIn } from '../../std/address.ts'
 import type { Tls } from '../tls.ts'
-import { readUrl } from '../url.ts'
+import { hasCutPassword, readUrl } from '../url.ts'
 
 export interface RocketmqUrl {
   readonly proxies: readonly Address[]
@@ -19,8 +19,7 @@ const invalid = (why: string): HeadraceError => new HeadraceError('option-invali
 /** `others` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
 export function rocketmqUrl(given: unknown, others: readonly string[]): RocketmqUrl {
   if (typeof given !== 'string' || !/^\s*rocketmq:\/\//i.test(given)) throw invalid('must have the form rocketmq://host:8081,other:8081')
-  // The rest of a secret with ? or # would be taken for parameters, and its start for a host.
-  if (/[?#].*@/s.test(given.replace(/sslpassword=[^&]*/i, ''))) throw invalid('has ? or # before its @: in a secret, write %3F and %23')
+  if (hasCutPassword(given)) throw invalid('has ? or # before its @: in a secret, write %3F and %23')
   const { url, parameters, tls } = readUrl('RocketMQ', given, { parameters: others })
   const [, login, hosts = ''] = /^rocketmq:\/\/(?:([^?]*)@)?([^?]*?)\/?(?:\?|$)/is.exec(url) ?? []
   return { proxies: hosts.split(',').map(proxyOf), login: loginOf(login), tls: tls || undefined, parameters }
