@@ -29,6 +29,7 @@ import type {
   Taken,
 } from '../link/contract.ts'
 import type { Vitals } from '../link/vitals-contract.ts'
+import { dropOldest } from '../std/drop-oldest.ts'
 import { detach } from '../std/detach.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors.ts'
@@ -242,7 +243,7 @@ export class Owner implements Link {
     const last = this.#letInLast.get(client)
     if (last !== undefined && number <= last) return true
     this.#letInLast.set(client, number)
-    if (this.#letInLast.size > clientsMax) this.#letInLast.delete(this.#letInLast.keys().next().value as number)
+    dropOldest(this.#letInLast, clientsMax)
     return false
   }
 

@@ -12,6 +12,7 @@
  * definition is kept, too, and compared in each transaction (`checked-tables.ts`).
  */
 import type { Row } from '../contract.ts'
+import { dropOldest } from '../../std/drop-oldest.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { schemaAndTable } from '../sql/rules.ts'
@@ -93,7 +94,7 @@ export class Catalog {
       definition,
     }
     this.#known.set(name, found)
-    if (this.#known.size > tablesMax) this.#known.delete(this.#known.keys().next().value as string)
+    dropOldest(this.#known, tablesMax)
     return found
   }
 

@@ -21,6 +21,7 @@
  * A rollback takes the marker of a branch that is not listed as 'aborted': a
  * prepare that arrives late finds it taken.
  */
+import { dropOldest } from '../../std/drop-oldest.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
 import { runAll } from './branch.ts'
@@ -239,7 +240,7 @@ export class PreparedBranches {
     const now = performance.now()
     const since = known.get(key) ?? now
     known.set(key, since)
-    if (known.size > rememberedMax) known.delete(known.keys().next().value as Key)
+    dropOldest(known, rememberedMax)
     return now - since
   }
 

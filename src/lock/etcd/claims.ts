@@ -21,6 +21,7 @@ import {
   transaction,
   when,
 } from '../../connections/etcd/requests.ts'
+import { dropOldest } from '../../std/drop-oldest.ts'
 import { pause } from '../../std/backoff.ts'
 import type { KeyLeases } from './key-leases.ts'
 
@@ -126,8 +127,7 @@ export class Claims {
     const now = performance.now()
     const known = this.#firsts.get(key)
     if (known?.revision === revision) return now - known.since
-    const [oldest] = this.#firsts.keys()
-    if (this.#firsts.size >= knownMax && oldest !== undefined) this.#firsts.delete(oldest)
+    dropOldest(this.#firsts, knownMax - 1)
     this.#firsts.set(key, { revision, since: now })
     return 0
   }

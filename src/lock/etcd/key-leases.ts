@@ -6,6 +6,7 @@
  * - The age of a lease is the only time that etcd tells. By it, a process that has just
  *   started learns that a holder died long ago, and need not watch its whole lease go by.
  */
+import { dropOldest } from '../../std/drop-oldest.ts'
 import type { EtcdConnection } from '../../connections/etcd/connection.ts'
 import { ageOfLease, grantLease } from '../../connections/etcd/requests.ts'
 
@@ -61,8 +62,7 @@ export class KeyLeases {
   begunAt(what: string, lease: bigint): Promise<number> {
     const known = this.#begunAt.get(lease)
     if (known !== undefined) return known
-    const [oldest] = this.#begunAt.keys()
-    if (this.#begunAt.size >= knownMax && oldest !== undefined) this.#begunAt.delete(oldest)
+    dropOldest(this.#begunAt, knownMax - 1)
     const asking = this.#connection.call(what, ageOfLease(lease)).then(
       (ageMs) => performance.now() - ageMs,
       (error: unknown) => {

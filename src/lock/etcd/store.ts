@@ -22,6 +22,7 @@ import {
   transaction,
   when,
 } from '../../connections/etcd/requests.ts'
+import { dropOldest } from '../../std/drop-oldest.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { LockStatus } from '../contract.ts'
 import { Claims, type Turn } from './claims.ts'
@@ -231,9 +232,8 @@ export class LockStore {
 
   #remember(key: string, seen: Seen): Seen {
     this.#seen.delete(key)
-    const [oldest] = this.#seen.keys()
-    if (this.#seen.size >= rememberedMax && oldest !== undefined) this.#seen.delete(oldest)
     this.#seen.set(key, seen)
+    dropOldest(this.#seen, rememberedMax)
     return seen
   }
 }

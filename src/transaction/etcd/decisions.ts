@@ -26,6 +26,7 @@ import {
 import { failedFor, isUnanswered, mayBeApplied } from '../../connections/etcd/errors.ts'
 import { endOf, get, type KeyValue, operationsMax, put, remove, transaction, when } from '../../connections/etcd/requests.ts'
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
+import { dropOldest } from '../../std/drop-oldest.ts'
 import { checkNames } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { errorMessage, fieldOf } from '../../std/thrown.ts'
@@ -185,7 +186,7 @@ class EtcdDecisionLog implements EtcdDecisions {
 
   #noteAnswered(gid: string): void {
     this.#answered.add(gid)
-    if (this.#answered.size > answeredMax) this.#answered.delete(this.#answered.values().next().value as string)
+    dropOldest(this.#answered, answeredMax)
   }
 
   async #drop(gids: readonly string[]): Promise<void> {
