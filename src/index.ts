@@ -25,6 +25,7 @@ export type {
   RunContext,
   RunHandler,
   Submitted,
+  TableContext,
 } from './app/command.ts'
 export { accept, command, reject } from './app/command.ts'
 export type { AppDefinition, EventOptions, EventTopic, LogEventOptions } from './app/definition.ts'
@@ -33,6 +34,19 @@ export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/optio
 export type { AnyQuery, Query, QueryDefinition } from './app/query.ts'
 export { query } from './app/query.ts'
 export type { Rate, Rates } from './app/rates.ts'
+export type {
+  KeylessTable,
+  Table,
+  TableAppender,
+  TableKey,
+  TableOptions,
+  TableReader,
+  TableReaders,
+  Tables,
+  TableWriter,
+  TableWriters,
+} from './app/table.ts'
+export { table } from './app/table.ts'
 export type {
   CompiledQuery,
   Database,

@@ -1,10 +1,11 @@
 /**
- * A command: one kind of write. Written in one of two forms.
+ * A command: one kind of write. It has one of three forms.
  *
- * - `load / decide / save`, the fast form: load and save run once per batch,
- *   decide once per command, in order of position per key.
- * - `run`, the simple form: one command at a time in the transaction of the
+ * - `run` with `tables`: Headrace batches the reads and writes of all such commands (`table.ts`).
+ * - `run` with `databases`: one command at a time in the transaction of the
  *   batch, inside a savepoint, so that a rejection undoes only itself.
+ * - `load / decide / save`: load and save run once per batch, decide once per
+ *   command, in order of position per key.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkNames, checkWhole } from '../std/bounds.ts'
@@ -15,6 +16,7 @@ import { type MessageHeaders, type Priority, sharedPartitions } from '../queue/c
 import type { Optional } from '../std/optional.ts'
 import { limitTable } from './options.ts'
 import { checkRates, type Rates } from './rates.ts'
+import { checkTables, type Tables, type TableWriters } from './table.ts'
 
 export interface Accepted<Result> {
   readonly accepted: true
@@ -103,6 +105,7 @@ export interface CommandOptions<
   H extends Handles,
   Who extends StandardSchemaV1 = StandardSchemaV1,
   Code extends string = string,
+  T extends Tables = Tables,
 > {
   /** The shape of the input: any Standard Schema (zod, valibot, arktype …). */
   readonly input: Schema
@@ -110,7 +113,9 @@ export interface CommandOptions<
   readonly caller?: Who | undefined
   /** What orders commands: the same key is applied strictly in order. 1 to 512 bytes. */
   readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<Who>>) => string | number
-  /** The databases it changes; all of them or none. */
+  /** The tables that `run` reads and writes. Commands that declare only tables are batched, and `run` may be called more than once. */
+  readonly tables?: T | undefined
+  /** The databases on which the handlers run any SQL. With `run`, such commands run one after the other for the whole app. */
   readonly databases?: H | undefined
   /**
    * Rejection codes by the name of a constraint: `{ item_file_key: 'file-taken' }`. One `*` in a name stands for any text.
@@ -161,6 +166,11 @@ export interface RunContext<Input, H extends Handles, Caller = unknown> extends 
 export interface RunHandler<Input, H extends Handles, Answer extends Decision, Caller = unknown> {
   /** Runs one command; what it changed is undone when it rejects or throws. */
   readonly run: (context: RunContext<Input, H, Caller>) => Promise<Answer> | Answer
+}
+
+/** What `run` gets when its command declares `tables`. */
+export interface TableContext<Input, H extends Handles, T extends Tables, Caller = unknown> extends RunContext<Input, H, Caller> {
+  readonly tables: TableWriters<T>
 }
 
 export type ResultOf<Answer> = Answer extends Accepted<infer Result> ? Result : never
@@ -218,15 +228,22 @@ export function command<
   H extends Handles = Record<never, DatabaseHandle>,
   Who extends StandardSchemaV1 = StandardSchemaV1,
   Code extends string = never,
+  T extends Tables = Record<never, never>,
 >(
   name: Name,
   // One signature: of two, the compiler tells what is wrong with either, and buries a missing key.
-  definition: CommandOptions<Schema, H, Who, Code> &
+  definition: CommandOptions<Schema, H, Who, Code, T> &
     (
       | (BatchHandlers<StandardSchemaV1.InferOutput<Schema>, H, State, Answer, StandardSchemaV1.InferOutput<Who>> & {
           readonly run?: undefined
         })
-      | (RunHandler<StandardSchemaV1.InferOutput<Schema>, H, Answer, StandardSchemaV1.InferOutput<Who>> & { readonly load?: undefined })
+      | {
+          /** Runs one command. Its writes take effect only if it returns `accept()`. */
+          readonly run: (
+            context: TableContext<StandardSchemaV1.InferOutput<Schema>, H, T, StandardSchemaV1.InferOutput<Who>>,
+          ) => Promise<Answer> | Answer
+          readonly load?: undefined
+        }
     ),
 ): Command<
   Name,
@@ -238,7 +255,7 @@ export function command<
 export function command(
   name: string,
   definition: CommandOptions<StandardSchemaV1, Handles> &
-    Optional<BatchHandlers<unknown, Handles, unknown, Decision> & RunHandler<unknown, Handles, Decision>>,
+    Optional<BatchHandlers<unknown, Handles, unknown, Decision> & { readonly run: (context: never) => unknown }>,
 ): AnyCommand {
   checkName('command', name)
   const { load, decide, save, run, ...options } = definition
@@ -256,14 +273,25 @@ export function command(
     )
   }
   checkCommandOptions(name, options)
+  checkTables(`command '${name}'`, options.tables)
   checkConstraints(name, options.constraints)
   for (const [handler, given] of Object.entries({ load, decide, save, run })) {
     if (given !== undefined && typeof given !== 'function')
       throw new HeadraceError('app-invalid', `The ${handler} of command '${name}' is not a function.`)
   }
   if (run !== undefined && load === undefined && decide === undefined && save === undefined) {
-    return Object.freeze({ kind: 'command', name, options: Object.freeze(options), handlers: { run } })
+    return Object.freeze({
+      kind: 'command',
+      name,
+      options: Object.freeze(options),
+      handlers: { run } as RunHandler<unknown, Handles, Decision>,
+    })
   }
+  if (options.tables !== undefined)
+    throw new HeadraceError(
+      'app-invalid',
+      `Command '${name}' declares tables, so it needs run. With load, decide and save, declare databases.`,
+    )
   if (run === undefined && load !== undefined && decide !== undefined && save !== undefined) {
     return Object.freeze({ kind: 'command', name, options: Object.freeze(options), handlers: { load, decide, save } })
   }
@@ -329,6 +357,7 @@ const commandOptionNames = [
   'input',
   'caller',
   'key',
+  'tables',
   'databases',
   'constraints',
   'summary',

@@ -9,6 +9,7 @@ import { checkedIdentify, type IdentifyOptions } from './identify.ts'
 import { type AppOptions, deprecationsOf, type ResolvedOptions, resolveOptions } from './options.ts'
 import type { AnyQuery } from './query.ts'
 import { checkRates, type Rates } from './rates.ts'
+import { databasesIn } from './table.ts'
 
 /** How a topic is made that commands emit to. */
 export interface EventTopic {
@@ -84,8 +85,8 @@ export function checkedDefinition(given: AppDefinition, environment: Readonly<Re
   const commands = uniqueByName('command', given.commands)
   const queries = uniqueByName('query', given.queries ?? [])
   const databases = databasesOf([
-    ...[...commands.values()].map(({ options }) => options.databases),
-    ...[...queries.values()].map(({ definition }) => definition.databases),
+    ...[...commands.values()].flatMap(({ options }) => databasesIn(options)),
+    ...[...queries.values()].flatMap(({ definition }) => databasesIn(definition)),
   ])
   checkRates('the app', rates)
   return Object.freeze({
@@ -165,9 +166,9 @@ function uniqueByName<T extends { readonly kind: string; readonly name: string }
 }
 
 /** Every database of the commands and queries, once. */
-function databasesOf(sets: readonly (Readonly<Record<string, DatabaseHandle>> | undefined)[]): DatabaseHandle[] {
+function databasesOf(handles: readonly DatabaseHandle[]): DatabaseHandle[] {
   const byName = new Map<string, DatabaseHandle>()
-  for (const handle of sets.flatMap((set) => Object.values(set ?? {}))) {
+  for (const handle of handles) {
     const known = byName.get(handle.name)
     if (known !== undefined && known !== handle)
       throw new HeadraceError('app-invalid', `Two databases are named '${handle.name}'. Define it once and use that handle everywhere.`)

@@ -5,17 +5,24 @@ import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { checkCaller, checkDatabases, checkName, type Handles, type Identity } from './command.ts'
 import { limitTable } from './options.ts'
+import { checkTables, type TableReaders, type Tables } from './table.ts'
+
+type ReadDatabases<H extends Handles> = { readonly [K in keyof H]: ReadDatabase }
 
 export interface QueryDefinition<
   Schema extends StandardSchemaV1,
   H extends Handles,
   Result,
   Who extends StandardSchemaV1 = StandardSchemaV1,
+  T extends Tables = Record<never, never>,
 > {
   /** The shape of the input: any Standard Schema. `headrace/client` sends what JSON can hold; in a plain address such as `?page=2` each field is a text. */
   readonly input: Schema
   /** Who may ask: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
   readonly caller?: Who | undefined
+  /** The tables that `load` reads with `get` and `find`. It gets them in one object with the databases. */
+  readonly tables?: T | undefined
+  /** The databases on which `load` runs any SQL that only reads. */
   readonly databases?: H | undefined
   /**
    * With a key the answer is cached under it: a command that names the key in
@@ -34,7 +41,7 @@ export interface QueryDefinition<
   /** Reads the answer; plain data that JSON can hold. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
-    databases: { readonly [K in keyof H]: ReadDatabase },
+    sources: [keyof T] extends [never] ? ReadDatabases<H> : ReadDatabases<H> & TableReaders<T>,
     from: Identity<StandardSchemaV1.InferOutput<Who>>,
   ) => Promise<Result> | Result
 }
@@ -66,13 +73,14 @@ export function query<
   Result,
   H extends Handles = Record<never, DatabaseHandle>,
   Who extends StandardSchemaV1 = StandardSchemaV1,
+  T extends Tables = Record<never, never>,
 >(
   name: Name,
-  definition: QueryDefinition<Schema, H, Result, Who>,
+  definition: QueryDefinition<Schema, H, Result, Who, T>,
 ): Query<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, Result>
 export function query(name: string, definition: QueryDefinition<StandardSchemaV1, Handles, unknown>): AnyQuery {
   checkName('query', name)
-  checkNames(`query '${name}'`, definition, ['input', 'caller', 'databases', 'key', 'ttlMs', 'summary', 'timeoutMs', 'load'])
+  checkNames(`query '${name}'`, definition, ['input', 'caller', 'tables', 'databases', 'key', 'ttlMs', 'summary', 'timeoutMs', 'load'])
   if (typeof definition.input?.['~standard']?.validate !== 'function') {
     throw new HeadraceError('app-invalid', `Query '${name}' has no input schema. Set input to a Standard Schema, such as z.object({ … }).`)
   }
@@ -82,9 +90,16 @@ export function query(name: string, definition: QueryDefinition<StandardSchemaV1
       `Query '${name}' has a ttlMs but no key. Add key: (input) => '…', which returns the cache key of the result.`,
     )
   }
-  const { caller, databases, timeoutMs, ttlMs, key } = definition
+  const { caller, tables, databases, timeoutMs, ttlMs, key } = definition
   checkCaller(`query '${name}'`, caller)
   checkDatabases(`query '${name}'`, databases)
+  checkTables(`query '${name}'`, tables)
+  const shared = Object.keys(tables ?? {}).find((each) => Object.hasOwn(databases ?? {}, each))
+  if (shared !== undefined)
+    throw new HeadraceError(
+      'app-invalid',
+      `Query '${name}' has a table and a database that are both named '${shared}'. Rename one of them.`,
+    )
   if (timeoutMs !== undefined)
     checkWhole(`timeoutMs of query '${name}'`, timeoutMs, limitTable.queryTimeoutMs.min, limitTable.queryTimeoutMs.max)
   if (ttlMs !== undefined) checkWhole(`ttlMs of query '${name}'`, ttlMs, 1, ttlMsMax)

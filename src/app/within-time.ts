@@ -15,8 +15,12 @@ export async function withinTime<T>(
   if (!isThenable(running)) return running
   // A thenable of the app, such as a query that runs when it is awaited, may have nothing else of a promise.
   return within(Promise.resolve(running), ms, () => {
-    const error = new HeadraceError(code, `The ${what} did not finish within ${ms} ms. Limit how long it waits, or raise its timeout.`)
+    const error = handlerTimeout(what, ms, code)
     control.abort(error)
     throw error
   })
+}
+
+export function handlerTimeout(what: string, ms: number, code: 'handler-timeout' | 'query-timeout' = 'handler-timeout'): HeadraceError {
+  return new HeadraceError(code, `The ${what} did not finish within ${ms} ms. Limit how long it waits, or raise its timeout.`)
 }

@@ -33,8 +33,11 @@ export interface SelectOptions {
   readonly lock?: boolean | undefined
 }
 
-/** What Headrace itself may ask besides. `keepsKeys`: the lock of an update, which in PostgreSQL is not in the way of those who refer to the rows. */
-export type Selecting = SelectOptions & { readonly keepsKeys?: boolean }
+/**
+ * What Headrace itself may ask besides. `keepsKeys`: the lock of an update, which in PostgreSQL is not in the way of those who refer to the rows.
+ * `limit`: the engine may stop once it has so many rows.
+ */
+export type Selecting = SelectOptions & { readonly keepsKeys?: boolean; readonly limit?: number | undefined }
 
 export interface InsertOptions {
   /** What to do with a row whose key exists: fail the batch, or leave the old row. Default: 'fail'. */
@@ -119,8 +122,12 @@ export interface Database extends ReadDatabase {
     rows: readonly Row[],
     options?: UpsertOptions,
   ): Promise<number>
-  /** Deletes the rows whose `column` has one of `values`. */
-  deleteIn(table: string, column: string, values: readonly SqlValue[]): Promise<number>
+  /** Deletes the rows whose `column` has one of `values`. For a key of several columns each value is a list, as in `selectIn`. */
+  deleteIn(
+    table: string,
+    column: string | readonly string[],
+    values: readonly SqlValue[] | readonly (readonly SqlValue[])[],
+  ): Promise<number>
 }
 
 /** A database as an app names it. Made by a driver: `sqlite('stock', …)`. It holds no connection. */

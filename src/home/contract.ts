@@ -198,6 +198,13 @@ export interface Batch {
   stalled?(ms: number): Promise<boolean>
   /** As `Branch.waitForRows`, on all databases of the batch. A file has no locks on rows. */
   waitForRows?(ms: number): Promise<void>
+  /**
+   * Sends the statements that `calls` starts as one message. With `withCommit`, that message is the commit's: the caller must
+   * not wait for the statements, nor make any further call but `commit` or `abort`. If one of them fails, so does `commit`.
+   */
+  together?<T>(calls: () => T, withCommit: boolean): T
+  /** How often the calls on its databases have waited for a server so far. */
+  readonly roundTrips?: number
   /** Everything after `savepoint` can be undone alone, on all databases of the batch. */
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
@@ -290,8 +297,11 @@ export interface Home {
   /** Takes the last attempt back, and counts a kill instead: the process was killed from outside. */
   excuse(position: number): Promise<void>
 
-  /** Begins a batch over these databases, and looks the ids up. An empty list of databases is a batch of outcomes alone. */
-  begin(databases: readonly string[], ids: readonly string[]): Promise<Batch>
+  /**
+   * Begins a batch over these databases, and looks the ids up. An empty list of databases is a batch of outcomes alone.
+   * With `mayDefer`, a home that knows all ids to be new may send BEGIN with the first statement.
+   */
+  begin(databases: readonly string[], ids: readonly string[], mayDefer?: boolean): Promise<Batch>
 
   /** An id that is new may be known as such in memory: an answer does not tell that home is there, or still this owner's. */
   outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>>

@@ -20,11 +20,13 @@ export const rowWaitMs = 50
 export class Failures {
   /** Of the first call that failed; null when none did. */
   first: unknown = null
+  /** Calls that overlap share a round trip, except on MySQL, which takes one statement at a time. */
+  roundTrips = 0
   readonly #running = new Set<Promise<unknown>>()
   readonly #servers = new Set<Pick<Participant, 'reader'>>()
 
   /** A database as handlers get it: whatever fails is noted, also when nobody looks. */
-  watch(database: Database, server: Pick<Participant, 'reader'>): Database {
+  watch(database: Database, server: Pick<Participant, 'reader' | 'engine'>): Database {
     this.#servers.add(server)
     const noted = <T>(method: keyof Database, given: readonly unknown[], statement: Promise<T>): Promise<T> =>
       this.note(
@@ -33,6 +35,7 @@ export class Failures {
           noteCall(known, method, given)
           return blameFairly(server, known)
         }),
+        server.engine !== 'mysql',
       )
     return {
       sql: (...given) => noted('sql', given, database.sql(...given)) as Promise<never>,
@@ -75,7 +78,8 @@ export class Failures {
     return error === this.first ? error : orAway(error)
   }
 
-  note<T>(call: Promise<T>): Promise<T> {
+  note<T>(call: Promise<T>, mayOverlap = true): Promise<T> {
+    if (!mayOverlap || this.#running.size === 0) this.roundTrips += 1
     const noted = call.catch((error: unknown) => {
       this.first ??= error
       throw error

@@ -236,6 +236,10 @@ class WideBatch implements Batch {
     return this.#failures.first ?? this.#inner.failure
   }
 
+  get roundTrips(): number {
+    return this.#failures.roundTrips
+  }
+
   async stalled(ms: number): Promise<boolean> {
     const isStalled = await this.#failures.stalled(ms)
     if (isStalled) this.#ends.troubled()

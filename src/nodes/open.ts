@@ -6,13 +6,14 @@ import type { Definition } from '../app/definition.ts'
 import { limitTable } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { BatchMemory, Life } from '../home/nodes-contract.ts'
-import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
+import { findHome, firstOutcomesMax, openHome, openReaders, shareHome } from '../home/open.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
 import { databasesOperation } from '../owner/database-looks.ts'
 import { Identifier } from '../owner/identifier.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { Queries } from '../owner/queries.ts'
+import { checkDeclaredTables, declaredTables } from '../owner/tables/schemas.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Freshness } from './freshness.ts'
@@ -71,7 +72,8 @@ function withRoomForOutcomes({ name: app, options }: Definition): Definition['op
 }
 
 async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
-  const { definition, identify, openLoader, seen, life, memory, version, links = {}, services: given, ...parts } = options
+  const { definition, identify, openLoader: open, seen, life, memory, version, links = {}, services: given, ...parts } = options
+  const openLoader = (): Promise<QueryLoader> => checkTables(options).then(open)
   const services = { ...given, databases: databasesOperation(definition.databases) }
   const identifier = new Identifier(identify, definition.options.queriesMax)
   const { nodeName = life.name, linkHost, linkPort } = definition.options
@@ -109,6 +111,17 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
     version,
     links,
   })
+}
+
+/** Throws 'table-invalid' at the start of a node. An owner that is restarted goes on, so that only the commands of such a table fail. */
+async function checkTables({ definition, dataDir, past }: OpenAppOptions): Promise<void> {
+  if (past !== null || declaredTables(definition).length === 0) return
+  const readers = await openReaders({ dataDir, databases: definition.databases, statementTimeoutMs: definition.options.statementTimeoutMs })
+  try {
+    await checkDeclaredTables(definition, (name) => readers.database(name))
+  } finally {
+    await readers.close()
+  }
 }
 
 /** What a node answers about nodes when it can only be one. */

@@ -25,12 +25,12 @@ import { violationOf } from '../databases/failure-contract.ts'
 import { isInstance } from '../std/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from './command.ts'
-import { Culprits, type Failure, HandlerFailed, type Inputs } from './handlers.ts'
 import { hopelessSuspect, isClosed, isFatal, isForOthers, isOutage, type Judged, judge, postponed } from './judgement.ts'
 import { Outage, type OutageContext } from './outage.ts'
 import { reportRetry } from './report.ts'
 import { InDoubt } from './strays.ts'
 import type { Waiting } from './waiting.ts'
+import { Culprits, type Failure, HandlerFailed, type Inputs } from './work.ts'
 
 export type ApplyContext = BatchContext &
   OutageContext & {

@@ -3,13 +3,14 @@
  * parked commands and dead letters come out, all of them true by one commit.
  *
  *   look up    ids that have an outcome are answered from it
- *   handlers   segments of one command each, in order per key (handlers.ts)
+ *   handlers   segments of one kind of command each, in order per key (handlers.ts)
  *   judge      what failed is parked for another try, or a dead letter (judgement.ts)
  *   commit     home's record of all that, with the changes on the databases
  *
  * When it throws, nothing of the batch is true (but see `Batch.commit`), and
  * apply.ts knows by the error what to do.
  */
+import { databasesIn } from '../app/table.ts'
 import { violationOf } from '../databases/failure-contract.ts'
 import type { Batch, BatchRecord, Committed, Entry, Home, KnownId, StoredOutcome } from '../home/contract.ts'
 import { crashPoint } from '../std/crash-point.ts'
@@ -18,12 +19,13 @@ import { type Given, givenOf } from './accept.ts'
 import type { BatchSigns } from './batch-signs.ts'
 import type { Callers } from './callers.ts'
 import type { Command } from './command.ts'
-import { callHandlers, Culprits, type Failure, type HandlerContext, type Inputs, type Work } from './handlers.ts'
+import { callHandlers } from './handlers.ts'
 import { isOfStorage, isRowLocked, type Judged, postponed } from './judgement.ts'
 import type { LogRecord } from './log/lanes.ts'
-import { segmentsOf } from './segments.ts'
+import { isBatchedWithTables, segmentsOf } from './segments.ts'
 import type { Stalls } from './stalls.ts'
 import { whole } from './strays.ts'
+import { Culprits, type Failure, type HandlerContext, type Inputs, type Work } from './work.ts'
 
 /** What a batch is made of. */
 export interface BatchPlan {
@@ -84,9 +86,11 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   crashPoint('apply.before-load')
   // A home in files may move its log first, which holds the event loop for as long as the disk needs.
   if (!home.shared) signs.waitsForDisk()
+  const mayDefer = ready.length > 0 && ready.every(isBatchedWithTables)
   const batch = await home.begin(
     databasesOf(ready),
     [...ready, ...held, ...aside, ...plan.failed].map(({ entry }) => entry.id),
+    mayDefer,
   )
   try {
     const { fresh, failed, outcomes, repeated, elsewhere, waiting, delayed } = lookUp(batch, plan)
@@ -94,7 +98,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     context.stalls.step('handlers')
     const inputs = await inputsOf(context, fresh, plan.kept)
     if (neighbours.areAbout) await neighbours.begin(batch, fresh)
-    const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs))
+    const work = await whole(() => callHandlers(context, batch, segmentsOf(fresh), inputs, mayDefer))
     if (neighbours.areAbout) await neighbours.end(batch)
     callers.committing = fresh
     signs.waitsForDisk()
@@ -156,7 +160,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
 function databasesOf(commands: readonly Command[]): string[] {
   const names = new Set<string>()
   for (const definition of new Set(commands.map((command) => command.definition)))
-    for (const handle of Object.values(definition?.options.databases ?? {})) names.add(handle.name)
+    for (const handle of databasesIn(definition?.options)) names.add(handle.name)
   return [...names]
 }
 

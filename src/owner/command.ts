@@ -3,6 +3,7 @@
  * which they cannot change; its state is changed in `waiting.ts` alone.
  */
 import type { AnyCommand } from '../app/command.ts'
+import { databasesIn } from '../app/table.ts'
 import type { Entry } from '../home/contract.ts'
 import type { Caller, CommandMessage, Taken } from '../link/contract.ts'
 import type { Accepted, Given } from './accept.ts'
@@ -78,7 +79,7 @@ export class CommandState extends Awaiting implements Command, Taken {
 }
 
 export function usesDatabase(definition: AnyCommand | null, name: string): boolean {
-  return Object.values(definition?.options.databases ?? {}).some((handle) => handle.name === name)
+  return databasesIn(definition?.options).some((handle) => handle.name === name)
 }
 
 /** A command that has just come, in its place in the order. */

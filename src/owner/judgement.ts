@@ -39,6 +39,8 @@ const final: readonly ErrorCode[] = [
   'cache-key-invalid',
   'statement-refused',
   'table-without-key',
+  'table-misused',
+  'table-limit',
   'protocol-unavailable',
   'topic-unknown',
   'message-invalid',

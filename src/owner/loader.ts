@@ -3,11 +3,11 @@ import type { Identity } from '../app/command.ts'
 import type { Definition } from '../app/definition.ts'
 import { validated, validCaller } from '../app/validate.ts'
 import { withinTime } from '../app/within-time.ts'
-import type { ReadDatabase } from '../databases/contract.ts'
 import type { Readers } from '../home/contract.ts'
 import type { QueryLoader } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { readHandles } from './tables/direct.ts'
 
 export function loaderIn({ queries }: Definition, readers: Readers): QueryLoader {
   return {
@@ -15,10 +15,10 @@ export function loaderIn({ queries }: Definition, readers: Readers): QueryLoader
       readers.hear(silences)
       const query = queries.get(name)
       if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
-      const { input, caller: schema, databases: handles = {}, key, load } = query.definition
+      const { input, caller: schema, databases: handles = {}, tables, key, load } = query.definition
       const caller: unknown = await validCaller(`query '${name}'`, schema, sender, timeoutMs)
       const value = await validated(`query '${name}'`, input, JSON.parse(text), timeoutMs)
-      const databases: Record<string, ReadDatabase> = {}
+      const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, (each) => readers.database(each))
       for (const [each, handle] of Object.entries(handles)) databases[each] = readers.database(handle.name)
       const from = key === undefined || key.length > 1 ? { tenant, caller } : new Everybody(name)
       const failed = (what: string, cause: unknown): HeadraceError =>

@@ -26,6 +26,7 @@ import { applyBatch, type BatchResult, decidedIn } from './batch.ts'
 import { BatchSigns } from './batch-signs.ts'
 import type { Answer } from './callers.ts'
 import type { Command } from './command.ts'
+import { Costs } from './costs.ts'
 import { crowded } from './crowd.ts'
 import type { Impairment } from './impairment.ts'
 import { isClosed, isOutage } from './judgement.ts'
@@ -37,6 +38,7 @@ import type { Queries } from './queries.ts'
 import type { Queues } from './queue/open.ts'
 import { reportBatch, reportRefusal } from './report.ts'
 import type { Stalls } from './stalls.ts'
+import { TableSchemas } from './tables/schemas.ts'
 import type { TenantCounts } from './tenant-counts.ts'
 import { Violations } from './violations.ts'
 import type { Waiting } from './waiting.ts'
@@ -81,6 +83,8 @@ export class Loop {
       hasQueue: queues.commands !== null || queues.log !== null,
       log: queues.log,
       violations: new Violations(),
+      schemas: new TableSchemas(definition.databases),
+      costs: new Costs(),
       givenUpAt: new Map(),
       stopped: this.#life.signal,
       committed: (result, ms) => this.#committed(result, ms),

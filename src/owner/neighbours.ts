@@ -17,6 +17,7 @@
  * Commands that give way all the same are split or set aside (apply.ts), and lose no try.
  * An app that meets nobody pays for none of this.
  */
+import { databasesIn } from '../app/table.ts'
 import { isLockedAtCommit } from '../databases/failure-contract.ts'
 import type { Batch } from '../home/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -243,7 +244,7 @@ export class Neighbours {
     if (one === undefined) return
     const theirs = chosen.map(({ command }) => command)
     try {
-      const handle = Object.values(one.command.definition?.options.databases ?? {}).find(({ name }) => name === one.database)
+      const handle = databasesIn(one.command.definition?.options).find(({ name }) => name === one.database)
       const rows = new Set(chosen.map(({ rows }) => rows))
       const all = accessTo(batch.database(one.database), handle?.engine, one.table, rows)
       const ms = await this.#waitMsFor(all, one.command.entry.acceptedAt)

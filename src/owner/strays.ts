@@ -11,7 +11,7 @@
  * the next ones are marked, and are blamed for nothing but their own.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { HandlerFailed } from './handlers.ts'
+import { HandlerFailed } from './work.ts'
 
 /** Calls that are marked after a rejection. */
 const markedCalls = 1_000

@@ -6,11 +6,12 @@
  * - It is judged only when all that came before it have run: segments may put it ahead of the one that makes its parent row.
  * - On a server it gets a second look first: another program may have written between
  *   its read and its write, and then its handler has an answer of its own.
- * - `load` and `save` run without a savepoint as long as nothing is refused. After a
+ * - `load`, `save` and table commands run without a savepoint as long as nothing is refused. After a
  *   refusal their command is *guarded* for some batches: it runs under a savepoint, and
  *   what is refused is run again in parts, within the one transaction (handlers.ts).
  */
 import { type AnyCommand, reject } from '../app/command.ts'
+import { databasesIn } from '../app/table.ts'
 import type { Violation } from '../databases/failure-contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Command } from './command.ts'
@@ -69,9 +70,7 @@ export class Violations {
 
 /** Whether only a new transaction shows this command what others have written meanwhile. */
 export function readsSnapshot({ definition }: Command): boolean {
-  return Object.values(definition?.options.databases ?? {}).some(
-    ({ options }) => (options['isolation'] ?? 'read committed') !== 'read committed',
-  )
+  return databasesIn(definition?.options).some(({ options }) => (options['isolation'] ?? 'read committed') !== 'read committed')
 }
 
 /** Cuts commands that were refused together, in their order: around the first whose input has the refused value, or else in half. */

@@ -156,6 +156,19 @@ export const errorTable = Object.freeze({
   ),
   'decide-invalid': entry(500, false, 'decide() did not return a decision', 'Return accept(…) or reject(…), not a promise.'),
   'result-invalid': entry(500, false, 'The result cannot be stored as JSON', 'Return plain data that is smaller than resultBytesMax.'),
+  'table-invalid': entry(
+    500,
+    false,
+    'A declared table does not match the database',
+    'Correct the declaration with table(), or change the table in the database.',
+  ),
+  'table-misused': entry(500, false, 'A handler made an invalid call on a table', 'Correct the call named in the message.'),
+  'table-limit': entry(
+    500,
+    false,
+    'A handler read or wrote too much through its tables',
+    'Narrow the read, or split the work into several commands.',
+  ),
   'transaction-closed': entry(
     500,
     false,

@@ -23,7 +23,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // What a command wrote before it failed stays.
   'all-or-none': [
     [
-      'owner/handlers.js',
+      'owner/run-alone.js',
       'await batch.rollbackToSavepoint();\n            work.outcomes.delete(command);',
       'await batch.releaseSavepoint();\n            work.outcomes.delete(command);',
     ],
@@ -43,7 +43,7 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
   // A load that began before a change puts what it has read into the cache.
   'fresh/late-load': [['cache/local.js', 'return (!flight.cut && !flight.overtaken && ', 'return (true || ']],
   // Only the input says what a command makes old, and not its decision.
-  'fresh/decision': [['owner/handlers.js', 'if (invalidates !== undefined)\n        noteOld(work, invalidates);', '']],
+  'fresh/decision': [['owner/work.js', 'if (invalidates !== undefined)\n        noteOld(work, invalidates);', '']],
   // An owner believes for nearly as long as the others wait that nobody has taken its place: true where all clocks go alike.
   'fresh/clocks': [
     ['nodes/freshness.js', 'const sureMs = 500;', 'const sureMs = 1_950;'],

@@ -18,7 +18,7 @@ import { within } from '../../std/within.ts'
 import { connectionLost, type Doing, isPlanTrouble, isRefusedAsReadOnly, postgresError, sqlState } from './errors.ts'
 import { readOnlyNow, trustedMs } from '../read-only.ts'
 import { requestCancel } from './cancel.ts'
-import { flightClassOf, fly, type Part, type Result } from './flight.ts'
+import { failedParts, flightClassOf, fly, noteFailedPart, type Part, type Result } from './flight.ts'
 import type { PreparedStatements } from './prepared.ts'
 
 /** How long a cancel request may take, in milliseconds; then the connection is destroyed. */
@@ -223,9 +223,14 @@ export class PostgresConnection {
   /** For clients that take one statement at a time. What is cancelled ends there, as it would in one message. */
   async #oneByOne(parts: readonly Part[]): Promise<Result[]> {
     const results: Result[] = []
-    for (const { text, values } of parts) {
-      if (this.#tainted) throw cancelled(this.#name)
-      results.push((await this.#sent({ text, values, types: this.#types, queryMode: 'extended' })) as Result)
+    try {
+      for (const { text, values } of parts) {
+        if (this.#tainted) throw cancelled(this.#name)
+        results.push((await this.#sent({ text, values, types: this.#types, queryMode: 'extended' })) as Result)
+      }
+    } catch (error) {
+      noteFailedPart(error, parts[results.length])
+      throw error
     }
     return results
   }
@@ -255,7 +260,9 @@ export class PostgresConnection {
       }
       if (isPlanTrouble(error)) this.#memory.prepared.renewPlans()
       if (sqlState(error) === '26000') this.#memory.prepared.doubtAll()
-      const known = postgresError(this.#name, error, doing, doing === 'statement' || doing === 'read' ? text : undefined)
+      const part = failedParts.get(error as object)
+      const [what, said] = part?.doing === undefined ? [doing, text] : [part.doing, part.text]
+      const known = postgresError(this.#name, error, what, what === 'statement' || what === 'read' ? said : undefined)
       if (connectionLost(error)) this.#lose(postgresError(this.#name, error, 'statement'))
       // Where queries read, it is the session that is read-only.
       if (!isRefusedAsReadOnly(error) || doing === 'read') throw known

@@ -89,6 +89,9 @@ export const typesCheck = 'where (true or exists (select from'
 /** What it compares arrays of the types with. */
 export const sameType = 'operator(pg_catalog.&&)'
 
+/** How the statement begins that fails when a declared table has changed: see `databases/postgres/table-catalog.ts`. */
+export const versionCheck = '/* table versions */ select (case when'
+
 const typesLine = /\nwhere \(true or exists \(select from .*\n(and)?/
 
 /** A column has another type or collation than the statement was made for, and that may be gone. */
@@ -166,6 +169,8 @@ export function postgresError(name: string, error: unknown, doing: Doing, statem
   }
   if (isPlanTrouble(error)) return make('sql-conflict', `can no longer use a prepared statement: ${said}${at}.`)
   if (isTypeChange(error, statement)) return make('sql-conflict', `has a column whose type has changed: ${said}${at}.`)
+  if (code === '22P02' && statement?.startsWith(versionCheck) === true)
+    return make('sql-conflict', 'has a table whose definition has changed.')
   switch (code) {
     case '40001':
     case '40P01':

@@ -12,7 +12,7 @@
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
 import type { Row } from '../../databases/contract.ts'
-import { connectionLost, OutdatedParameters } from './errors.ts'
+import { connectionLost, type Doing, OutdatedParameters } from './errors.ts'
 import type { PreparedStatements, Use } from './prepared.ts'
 
 export interface Result {
@@ -38,6 +38,15 @@ export interface Part {
   readonly locks?: object | undefined
   /** It only goes along: an error names the statement before it. */
   readonly isAside?: true
+  /** What an error of this statement means, if that differs from the rest of its message. */
+  readonly doing?: Doing
+}
+
+/** By the error of a server that is still connected, the statement of the message that failed. */
+export const failedParts = new WeakMap<object, Part>()
+
+export function noteFailedPart(error: unknown, part: Part | undefined): void {
+  if (part !== undefined && typeof error === 'object' && error !== null && !connectionLost(error)) failedParts.set(error, part)
 }
 
 /** The part of the connection of `pg` that is used here. */
@@ -76,8 +85,14 @@ type QueryClass = new (
   text: string,
   values: undefined,
   callback: Done,
-) => { readonly _result: { _types: unknown }; submit(wire: Wire): Error | null }
-type FlightClass = new (parts: readonly Part[], uses: readonly Use[], unused: readonly string[], types: unknown, done: Done) => object
+) => { readonly _result: { _types: unknown }; submit(wire: Wire): Error | null; handleCommandComplete(message: unknown, wire: Wire): void }
+type FlightClass = new (
+  parts: readonly Part[],
+  uses: readonly Use[],
+  unused: readonly string[],
+  types: unknown,
+  done: Done,
+) => { readonly completed: number }
 
 /** By the class Query that they extend: an app may have several versions of `pg`. */
 const classes = new WeakMap<QueryClass, FlightClass>()
@@ -96,6 +111,8 @@ export function flightClassOf(client: PoolClient): FlightClass | null {
 
 function extend(Query: QueryClass): FlightClass {
   return class Flight extends Query {
+    /** How many statements have succeeded. */
+    completed = 0
     readonly #parts: readonly Part[]
     readonly #uses: readonly Use[]
     readonly #unused: readonly string[]
@@ -106,6 +123,11 @@ function extend(Query: QueryClass): FlightClass {
       this.#parts = parts
       this.#uses = uses
       this.#unused = unused
+    }
+
+    override handleCommandComplete(message: unknown, wire: Wire): void {
+      this.completed += 1
+      super.handleCommandComplete(message, wire)
     }
 
     override submit(wire: Wire): null {
@@ -150,13 +172,15 @@ export async function fly(
     const results = await new Promise<Result | Result[]>((resolve, reject) => {
       const done: Done = (error, given) => {
         told = takeTypes(client)
+        if (error !== null) noteFailedPart(error, parts[flight.completed])
         const isOutdated = told !== null && uses.some(({ expected = told }) => expected !== told)
         // The old types may also be why it has failed.
         if (isOutdated && (error === null || !connectionLost(error))) reject(new OutdatedParameters())
         else if (error === null) resolve(given ?? [])
         else reject(error)
       }
-      client.query(new Flight(parts, uses, closing, types, done) as never)
+      const flight = new Flight(parts, uses, closing, types, done)
+      client.query(flight as never)
     })
     prepared.confirm(uses, told)
     prepared.closed(closing)

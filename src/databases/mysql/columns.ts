@@ -141,7 +141,7 @@ export function asStored({ kind, type, places }: Column, value: string): string 
 }
 
 /** Character sets that write ASCII as ASCII does, and most tables have. */
-const usual = /^(ascii|latin1|utf8(mb[34])?)$/
+export const usualCharset = /^(ascii|latin1|utf8(mb[34])?)$/
 
 /** A key as a constant beside its column. The server converts it by itself, but not in a list of rows, and never to JSON. */
 export function constant(column: Column, key: string): string {
@@ -149,12 +149,13 @@ export function constant(column: Column, key: string): string {
   // In a list of one row, MySQL would compare it as a text.
   if (type === 'time') return compared(column, key)
   if (kind !== 'text' || charset === 'utf8mb4' || key === 'null') return key
-  return charset !== null && usual.test(charset) && /^[ -~]*$/.test(key) ? key : compared(column, key)
+  return charset !== null && usualCharset.test(charset) && /^[ -~]*$/.test(key) ? key : compared(column, key)
 }
 
-const byBytes = /^(ascii|latin1|utf8(mb[34])?)_(0900_|nopad_)?bin$/
+export const byBytes = /^(ascii|latin1|utf8(mb[34])?)_(0900_|nopad_)?bin$/
 /** Collations of no language, in which signs of ASCII are equal in nothing but their case. */
-const byLetters = /^((ascii|utf8(mb[34])?)_(general|unicode|unicode_520|0900|uca1400)|latin1_(general|swedish))(_nopad)?(_a[is])?_c[is]$/
+export const byLetters =
+  /^((ascii|utf8(mb[34])?)_(general|unicode|unicode_520|0900|uca1400)|latin1_(general|swedish))(_nopad)?(_a[is])?_c[is]$/
 
 /** A text that is the same for keys that may be one to the column; null: only the server can tell. */
 function folded({ kind, collation }: Column, key: string): string | null {

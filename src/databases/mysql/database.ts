@@ -9,6 +9,7 @@ import { addressOf, checkPool, limitOf, openPool, takesSeveral } from '../../con
 import { MysqlParticipant } from './participant.ts'
 import { checkDatabaseName } from './place.ts'
 import { type MysqlTarget, mysqlTarget } from '../../connections/mysql/url.ts'
+import { tableCatalog } from './table-catalog.ts'
 
 export interface MysqlOptions {
   /** `mysql://user:password@host:port/database`; `mariadb://` is the same. Give this or `pool`. */
@@ -68,6 +69,7 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
     engine: 'mysql',
     // Without the url and the pool, which hold the password.
     options: Object.freeze(shown),
+    tableCatalog,
     async connect({ branchesMax, idleMsMin = 0 }: ConnectOptions = {}): Promise<Participant> {
       if (branchesMax !== undefined) checkWhole('branchesMax', branchesMax, 1, 10_000)
       const driver = await loadDriver()

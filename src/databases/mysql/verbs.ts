@@ -2,7 +2,7 @@
  * The bulk verbs on one connection of MySQL or MariaDB: one statement for a set
  * of rows, or a few when the rows are more than one statement should take.
  */
-import type { Row, SelectOptions, SqlValue } from '../contract.ts'
+import type { Row, Selecting, SqlValue } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Inserting, SqlVerb, Upserting, Verb } from '../sql/calls.ts'
 import { placesOf } from '../sql/returning.ts'
@@ -93,7 +93,17 @@ export class Verbs {
       case 'upsertMany':
         return running.upsertMany(verb.table, verb.key, verb.rows, verb.options)
       case 'deleteIn':
-        return running.deleteIn(verb.table, verb.column, verb.values)
+        return running.delete(
+          verb.table,
+          [verb.column],
+          verb.values.map((value) => [value]),
+        )
+      case 'deleteKeys':
+        return running.delete(
+          verb.table,
+          Object.keys(verb.rows[0] ?? {}),
+          verb.rows.map((row) => Object.values(row)),
+        )
     }
   }
 }
@@ -127,7 +137,7 @@ class Running implements Sender {
   }
 
   /** The rows that have one of the keys in the columns `by`. */
-  async select(name: string, by: readonly string[], keys: readonly (readonly SqlValue[])[], options: SelectOptions): Promise<Row[]> {
+  async select(name: string, by: readonly string[], keys: readonly (readonly SqlValue[])[], options: Selecting): Promise<Row[]> {
     const { names, catalog } = this.#its
     const wanted = options.columns === undefined ? '*' : names.columns(options.columns)
     const from = `from ${names.table(name)} where (${names.columns(by)}) in`
@@ -143,8 +153,9 @@ class Running implements Sender {
     if (mayRepeat) more.push(`, concat_ws(',', ${columns.map(storedText).join(', ')}) as ${storedKey}`)
     const rows: Row[] = []
     const foundBy = new Map<SqlValue | undefined, string>()
+    const limit = options.limit === undefined ? '' : ` limit ${Math.trunc(options.limit)}`
     for (const list of lists) {
-      const text = `select ${wanted}${more.join('')} ${from} (${list})${options.lock === true ? ' for update' : ''}`
+      const text = `select ${wanted}${more.join('')} ${from} (${list})${limit}${options.lock === true ? ' for update' : ''}`
       const [result] = await this.send(table, [text], `select ${wanted} ${from}`)
       for (const row of rowsOf(result) as Record<string, SqlValue>[]) {
         for (const float of floats) if (typeof row[float] === 'number') row[float] = shortestFloat(row[float])
@@ -158,12 +169,11 @@ class Running implements Sender {
     return rows
   }
 
-  async deleteIn(name: string, column: string, values: readonly SqlValue[]): Promise<number> {
+  async delete(name: string, by: readonly string[], keys: readonly (readonly SqlValue[])[]): Promise<number> {
     const { names, catalog } = this.#its
-    const head = `delete from ${names.table(name)} where ${names.column(column)} in`
-    const table = await catalog.writable(name, [column], this.#connection, this.#run)
-    const columns = [catalog.columnOf(table, column)]
-    const keys = values.map((value) => [value])
+    const head = `delete from ${names.table(name)} where ${by.length === 1 ? names.columns(by) : `(${names.columns(by)})`} in`
+    const table = await catalog.writable(name, by, this.#connection, this.#run)
+    const columns = by.map((each) => catalog.columnOf(table, each))
     this.#its.onWrite()
     let changed = 0
     for (const list of listsOf(columns, this.#keys(columns, keys)))

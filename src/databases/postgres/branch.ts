@@ -31,6 +31,7 @@ import type { OwnSchema } from './own-schema.ts'
 import { decisionPart, durably, heldEpochs, markerPart, once, plain, preparedName, raisedEpochs } from './own-tables.ts'
 import { inTurn } from './partial-keys.ts'
 import { backTo, forSession, forTransaction, forTransactionAtOnce, inUtc } from './settings.ts'
+import { SharedMessage } from './shared-message.ts'
 import type { Statement, Verbs } from './verbs.ts'
 
 /** How long ROLLBACK may take, in milliseconds; then the connection is closed, which undoes as well. */
@@ -87,6 +88,10 @@ export class PostgresBranch implements Branch {
   /** Stands for the locks that it holds. */
   #locks = {}
   readonly #running = new Set<Promise<unknown>>()
+  /** While it is set, statements are added to it instead of being sent. */
+  #shared: SharedMessage | null = null
+  /** The shared message goes with the commit. */
+  #waitsForCommit = false
 
   private constructor(context: BranchContext) {
     const { name, connection, catalog, verbs, start, isolation, idleTimeoutMs, settle, isShared, beforePrepare } = context
@@ -186,6 +191,36 @@ export class PostgresBranch implements Branch {
     }
   }
 
+  /** Like `ask`, for statements whose results are not needed. They go out with the next message. */
+  askLater(parts: readonly Part[]): void {
+    this.#ahead = [...this.#ahead, ...this.#own.placed(parts).map((part): Part => ({ ...part, doing: 'call' }))]
+  }
+
+  /** As `Batch.together`. */
+  together<T>(calls: () => T, withCommit: boolean): T {
+    const message = new SharedMessage()
+    this.#gate = this.#gate.then(() => (this.#shared = message))
+    this.#waitsForCommit = withCommit
+    try {
+      return calls()
+    } finally {
+      if (!withCommit) this.#gate = this.#gate.then(() => this.#sendShared(message))
+    }
+  }
+
+  async #sendShared(message: SharedMessage): Promise<void> {
+    this.#shared = null
+    try {
+      const { parts } = message
+      if (parts.length === 0) return
+      this.#mustGoOn('a statement')
+      const ahead = this.#takeAhead()
+      message.resolve((await this.#connection.flight([...ahead, ...parts], 'statement', this.#deadlineMs)).slice(ahead.length))
+    } catch (error) {
+      message.rejectAll(error)
+    }
+  }
+
   waitForRows(ms: number): Promise<void> {
     return this.#control(`set local lock_timeout = ${Math.ceil(ms)}`)
   }
@@ -235,6 +270,7 @@ export class PostgresBranch implements Branch {
 
   async abort(): Promise<void> {
     if (!this.#isOver()) this.#state = 'aborted'
+    this.#shared?.resolve([])
     if (this.#state === 'aborted') await this.#undo()
   }
 
@@ -242,15 +278,17 @@ export class PostgresBranch implements Branch {
     this.#mustBeOpen()
     this.#state = 'closing'
     // Whatever was sent and not awaited is part of the branch.
-    await this.#settled()
+    await (this.#waitsForCommit ? this.#gate : this.#settled())
     const connection = this.#connection
+    const shared = this.#shared
+    this.#shared = null
     try {
       this.#mustGoOn(doing)
       const placed = this.#own.placed(parts)
       // From here on nothing is given up: nobody would know how the branch ended.
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#stop)
-      const ahead = [...this.#takeAhead(), durably]
+      const ahead = [...this.#takeAhead(), ...(shared?.parts ?? []), durably]
       const results = await connection.flight([...ahead, ...placed], doing, this.#deadlineMs)
       const command = results.at(-1)?.command
       // In a transaction that has failed, both succeed with ROLLBACK.
@@ -266,7 +304,11 @@ export class PostgresBranch implements Branch {
       const isSent = this.#state === 'ending'
       this.#state = 'aborted'
       if (!(await this.#undo()) && isSent && doing === 'commit') throw lostInCommit(this.participant, error)
+      shared?.rejectCulprit(error)
       throw isSent ? this.#own.judged(error) : error
+    } finally {
+      // Nobody reads the results of these calls. The commit tells whether they took effect.
+      shared?.resolve([])
     }
   }
 
@@ -359,20 +401,21 @@ export class PostgresBranch implements Branch {
       const zone = this.#clientZone
       // Not ahead of what controls savepoints: a transaction that has failed would refuse it.
       const first = before ?? (zone === null ? [] : [inUtc])
-      const parts = [...this.#takeAhead(), ...first.map(plain), { text, values, keep: true, rows, locks }]
+      const shared = this.#shared
+      const parts = [...(shared === null ? this.#takeAhead() : []), ...first.map(plain), { text, values, keep: true, rows, locks }]
       const all =
         earlier === undefined ? parts : parts.toSpliced(-1, 0, ...earlier.map((each) => ({ text, values: each, keep: false, rows })))
-      const answer = this.#connection
-        .flight(zone === null ? all : [...all, zone], 'statement', this.#deadlineMs)
-        .then((results) =>
-          earlier === undefined ? (results[parts.length - 1] ?? noResult) : inTurn(results.slice(parts.length - 1, all.length)),
-        )
+      const message = zone === null ? all : [...all, zone]
+      const answer = (shared?.add(message) ?? this.#connection.flight(message, 'statement', this.#deadlineMs)).then((results) =>
+        earlier === undefined ? (results[parts.length - 1] ?? noResult) : inTurn(results.slice(parts.length - 1, all.length)),
+      )
       answer.catch(() => undefined)
       return { answer, statement }
     })
     this.#gate = sent.then(
-      ({ answer }) => (this.#connection.pipelined ? undefined : answer.then(noop, noop)),
-      () => undefined,
+      ({ answer }) => (this.#connection.pipelined || this.#shared !== null ? undefined : answer.then(noop, noop)),
+      // The failure must be known before a shared message is sent without this statement.
+      (error: unknown) => this.#shared !== null && this.#fail(error, table),
     )
     const running = sent
       .then(async ({ answer, statement }) => {
@@ -403,7 +446,7 @@ export class PostgresBranch implements Branch {
 
   #fail(error: unknown, table: string | undefined): unknown {
     if (HeadraceError.is(error) && error.code === 'transaction-closed') return error
-    const known = this.#stopped === null ? error : withLockedTable(this.#stopped, error)
+    const known = this.#stopped === null ? this.#own.judged(error) : withLockedTable(this.#stopped, error)
     this.#failed ??= HeadraceError.is(known) ? known : new HeadraceError('internal', String(known), { cause: known })
     if (table !== undefined) this.#catalog.forgetAfter(error, table)
     return known

@@ -7,6 +7,7 @@ import { type KnownOptions, knownOptions, type PostgresOptions, shownOptions } f
 import { PostgresParticipant } from './participant.ts'
 import { forSession } from './settings.ts'
 import { columnTypes } from './values.ts'
+import { tableCatalog } from './table-catalog.ts'
 
 /** Connections beside those of branches, for what is asked about transactions. */
 const callsMax = 2
@@ -19,6 +20,7 @@ export function postgres<const Name extends string>(name: Name, options: Postgre
     name,
     engine: 'postgres',
     options: shownOptions(options),
+    tableCatalog,
     connect: (connectOptions: ConnectOptions = {}) => connect(name, known, connectOptions),
   })
 }

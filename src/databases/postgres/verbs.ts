@@ -99,6 +99,8 @@ export class Verbs {
         return this.#selectKeys(types, table, verb.rows, verb.options)
       case 'deleteIn':
         return this.#deleteIn(types, table, verb.column, verb.values)
+      case 'deleteKeys':
+        return this.#deleteKeys(types, table, verb.rows)
       case 'insertMany':
         return this.#insertMany(types, table, verb.rows, verb.options)
       case 'updateMany':
@@ -110,46 +112,50 @@ export class Verbs {
     }
   }
 
-  #selectIn(
-    types: TableTypes,
-    table: string,
-    column: string,
-    values: readonly SqlValue[],
-    { columns, lock, keepsKeys }: Selecting,
-  ): Statement {
-    const wanted = columns === undefined ? '*' : this.names.columns(columns)
+  #selectIn(types: TableTypes, table: string, column: string, values: readonly SqlValue[], options: Selecting): Statement {
+    const wanted = options.columns === undefined ? '*' : this.names.columns(options.columns)
     const by = this.names.column(column)
-    // In order of the key, so that two that lock the same rows do not wait for each other.
-    const locking = lock === true ? ` order by ${by} ${lockOf(keepsKeys)}` : ''
     return {
-      text: `select ${wanted} from ${this.names.table(table)}${this.#same(types, table, [column])}and ${by} ${this.#isOneOf(types, table, column, values)}${locking}`,
+      text: `select ${wanted} from ${this.names.table(table)}${this.#same(types, table, [column])}and ${by} ${this.#isOneOf(types, table, column, values)}${endOfSelect(by, options)}`,
       values: [valuesOf(values, column)],
       rows: true,
       read: readRows,
     }
   }
 
-  #selectKeys(types: TableTypes, table: string, keys: readonly Row[], { columns, lock, keepsKeys }: Selecting): Statement {
-    const set = this.#rows(types, table, keys)
-    const by = set.columns.map((column) => `t.${this.names.column(column)}`)
+  #selectKeys(types: TableTypes, table: string, keys: readonly Row[], options: Selecting): Statement {
+    const { columns, lock } = options
+    const { set, by, where } = this.#matching(types, table, keys)
     const wanted = columns === undefined ? 't.*' : columns.map((column) => `t.${this.names.column(column)}`).join(', ')
-    // The server may make the keys distinct, in their own collation, and then join them: a row would come once for each spelling.
-    const value = (column: string): string => collated(set.value(column), this.names.table(table), column, this.#type(types, table, column))
-    const match = set.columns.map((column, place) => `${by[place]} = ${value(column)}`).join(' and ')
-    const where = set.source === null ? match : `exists (select 1 from ${set.source} where ${match})`
     return {
-      text: `select ${wanted} from ${this.names.table(table)} as t${this.#same(types, table, set.columns, set.columns)}and ${where}${lock === true ? ` order by ${by.join(', ')} ${lockOf(keepsKeys)} of t` : ''}`,
+      text: `select ${wanted} from ${this.names.table(table)} as t${where}${endOfSelect(by, options)}${lock === true ? ' of t' : ''}`,
       values: set.values,
       rows: true,
       read: readRows,
     }
   }
 
-  #insertMany(types: TableTypes, table: string, rows: readonly Row[], { onConflict, returning }: Inserting): Statement {
+  #deleteKeys(types: TableTypes, table: string, keys: readonly Row[]): Statement {
+    const { set, where } = this.#matching(types, table, keys)
+    return { text: `delete from ${this.names.table(table)} as t${where}`, values: set.values, rows: false, read: readCount }
+  }
+
+  /** The condition for the rows of `t` that have one of these keys, and the list of the key's columns. */
+  #matching(types: TableTypes, table: string, keys: readonly Row[]): { set: RowSet; by: string; where: string } {
+    const set = this.#rows(types, table, keys)
+    const by = set.columns.map((column) => `t.${this.names.column(column)}`)
+    // The server may make the keys distinct, in their own collation, and then join them: a row would come once for each spelling.
+    const value = (column: string): string => collated(set.value(column), this.names.table(table), column, this.#type(types, table, column))
+    const match = set.columns.map((column, place) => `${by[place]} = ${value(column)}`).join(' and ')
+    const condition = set.source === null ? match : `exists (select 1 from ${set.source} where ${match})`
+    return { set, by: by.join(', '), where: `${this.#same(types, table, set.columns, set.columns)}and ${condition}` }
+  }
+
+  #insertMany(types: TableTypes, table: string, rows: readonly Row[], { onConflict, returning, setsIdentity }: Inserting): Statement {
     const set = this.#rows(types, table, rows)
     const conflict = onConflict === 'ignore' ? 'on conflict do nothing' : ''
     const source = returning === undefined ? set.source : placed(set)
-    const head = `insert into ${this.names.table(table)} (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns)}`
+    const head = `insert into ${this.names.table(table)} (${set.list}) ${identityClause(setsIdentity)}${set.select(source)}${this.#same(types, table, set.columns)}`
     if (returning === undefined) return { text: `${head}${conflict}`, values: set.values, rows: false, read: readCount }
     const read = onConflict === 'ignore' ? readRows : readAll(rows, table)
     return { text: this.#returning(head, conflict, source, returning), values: set.values, rows: true, read }
@@ -184,7 +190,7 @@ export class Verbs {
   }
 
   #upsertMany({ types, uniqueKeys }: Table, table: string, key: readonly string[], rows: readonly Row[], options: Upserting): Statement {
-    const { add = [], returning } = options
+    const { add = [], returning, setsIdentity } = options
     let set = this.#rows(types, table, rows)
     const target = this.names.table(table)
     const isPrimary = (column: string): boolean => uniqueKeys.some((each) => each.isPrimary && each.columns.includes(column))
@@ -215,7 +221,7 @@ export class Verbs {
           ? `(select ${chosen} ${from}) as s`
           : `(select ${chosen}, string_agg(nth::text, ',') as places ${from} order by min(nth) offset 0) as s`
     }
-    const head = `insert into ${target} as t (${set.list}) ${set.select(source)}${this.#same(types, table, set.columns, key)}`
+    const head = `insert into ${target} as t (${set.list}) ${identityClause(setsIdentity)}${set.select(source)}${this.#same(types, table, set.columns, key)}`
     const index = `(${this.names.columns(key)})${predicates.length === 0 ? '' : ` where ${predicates.join(' and ')}`}`
     const conflict = `on conflict ${index} do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`
     const statement: Statement = {
@@ -371,4 +377,11 @@ function valuesOf(values: readonly (SqlValue | undefined)[], column: string): st
   return values.length === 1 ? asText(values[0], column) : arrayOf(values, column)
 }
 
-const lockOf = (keepsKeys = false): string => (keepsKeys ? 'for no key update' : 'for update')
+const identityClause = (setsIdentity = false): string => (setsIdentity ? 'overriding system value ' : '')
+
+/** Rows are locked in the order of the key, so that two transactions do not wait for each other. A limit must not wait for a sort of all matches. */
+function endOfSelect(by: string, { lock, keepsKeys, limit }: Selecting): string {
+  const locking = lock !== true ? '' : keepsKeys === true ? ' for no key update' : ' for update'
+  if (limit !== undefined) return ` limit ${Math.trunc(limit)}${locking}`
+  return locking === '' ? '' : ` order by ${by}${locking}`
+}

@@ -26,13 +26,17 @@ export interface SqlVerb extends Template<SqlParameter> {
 }
 
 /** With `returning`, an engine answers rows as `returning.ts` says. */
-export type Inserting = InsertOptions & Partial<ReturningOptions>
-export type Upserting = UpsertOptions & Partial<ReturningOptions>
+export type Inserting = InsertOptions & Partial<ReturningOptions> & SetsIdentity
+export type Upserting = UpsertOptions & Partial<ReturningOptions> & SetsIdentity
+
+/** `setsIdentity`: in PostgreSQL, the rows may give a value for a column that is `generated always as identity`. */
+type SetsIdentity = { readonly setsIdentity?: boolean }
 
 export type TableVerb<Rows = readonly Row[]> = { readonly table: string } & (
   | { readonly verb: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: Selecting }
   | { readonly verb: 'selectKeys'; readonly rows: Rows; readonly options: Selecting }
   | { readonly verb: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
+  | { readonly verb: 'deleteKeys'; readonly rows: Rows }
   | { readonly verb: 'insertMany'; readonly rows: Rows; readonly options: Inserting }
   | { readonly verb: 'updateMany' | 'addMany'; readonly key: readonly string[]; readonly rows: Rows }
   | { readonly verb: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly options: Upserting }
@@ -66,7 +70,10 @@ export function databaseOf(run: Run): Database {
       const verb: Verb = { verb: 'upsertMany', table, key: listOf(key), rows, options }
       return options.returning === undefined ? write(rows, verb) : returned(run, verb)
     },
-    deleteIn: (table: string, column: string, values: readonly SqlValue[]) => write(values, { verb: 'deleteIn', table, column, values }),
+    deleteIn: (table, column, values) =>
+      typeof column === 'string'
+        ? write(values, { verb: 'deleteIn', table, column, values: values as readonly SqlValue[] })
+        : write(values, { verb: 'deleteKeys', table, rows: keysOf(column, values as readonly (readonly SqlValue[])[]) }),
   }
 }
 

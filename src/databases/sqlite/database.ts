@@ -5,6 +5,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
 import { checkHandle } from '../sql/handle.ts'
 import { SqliteParticipant } from './participant.ts'
+import { tableCatalog } from './table-catalog.ts'
 
 export interface SqliteOptions {
   /** Path of the file. Default: `<name>.sqlite` in the data directory of the app; a coordinator has none, and needs it. */
@@ -36,6 +37,7 @@ export function sqlite<const Name extends string>(name: Name, options: SqliteOpt
     engine: 'sqlite',
     embedded: true,
     options: Object.freeze({ ...options }),
+    tableCatalog,
     async connect({ branchesMax }: ConnectOptions = {}): Promise<Participant> {
       // One branch at a time, however many are allowed.
       if (branchesMax !== undefined) checkWhole('branchesMax', branchesMax, 1, 10_000)

@@ -13,7 +13,7 @@
  * a value is always compared with the column, and never with another value here.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import type { Row, SelectOptions, SqlValue } from '../contract.ts'
+import type { Row, Selecting, SqlValue } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { isStorable } from '../../std/text.ts'
@@ -89,7 +89,9 @@ export class Verbs {
       case 'upsertMany':
         return this.#upsertMany(verb.table, verb.key, this.#oldKeys.toStore(verb.table, verb.rows), verb.options)
       case 'deleteIn':
-        return this.#deleteIn(verb.table, verb.column, verb.values)
+        return this.#delete(verb.table, this.#keysIn(verb.table, verb.column, verb.values))
+      case 'deleteKeys':
+        return this.#delete(verb.table, this.#oldKeys.toFind(verb.table, verb.rows.columns, verb.rows))
     }
   }
 
@@ -126,28 +128,29 @@ export class Verbs {
     return this.#oldKeys.toFind(table, columns, { columns, values: [...new Set(values)], even: true })
   }
 
-  #selectIn(table: string, column: string, given: readonly SqlValue[], options: SelectOptions): RowSet {
+  #selectIn(table: string, column: string, given: readonly SqlValue[], options: Selecting): RowSet {
     const keys = this.#keysIn(table, column, given)
     const { values } = keys
     const head = `select ${this.#wanted(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
     if (values.length === 1 && !isTiny(values[0]))
-      return this.#attempt(`${head} = ?`, (statement) => rowsOf(statement, [bound(values[0], column)]))
+      return this.#attempt(`${head} = ?${limitOf(options)}`, (statement) => rowsOf(statement, [bound(values[0], column)]))
     const json = asJson(values, column)
     if (json === null) return this.#selectEach(table, keys, options)
     // The plus takes the affinity of json_each from the values, so that they get that of the column.
-    return this.#attempt(`${head} in (select +value from json_each(?))`, (statement) => rowsOf(statement, [json]))
+    return this.#attempt(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) => rowsOf(statement, [json]))
   }
 
   /** Key by key. Two keys find the same rows or no common one, so the first row that a key finds tells whether its rows are new. */
-  #selectEach(table: string, keys: RowSet, options: SelectOptions): RowSet {
+  #selectEach(table: string, keys: RowSet, options: Selecting): RowSet {
     const by = keys.columns.map((column) => this.#names.column(column))
     const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
-    const text = `select ${this.#wanted(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}`
+    const text = `select ${this.#wanted(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
     return this.#attempt(text, (statement) => {
       const seen = new Set<unknown>()
       const values: (SqlValue | undefined)[] = []
       let columns: readonly string[] = []
-      for (let start = 0; start < keys.values.length; start += by.length) {
+      let rowsLeft = options.limit ?? Number.POSITIVE_INFINITY
+      for (let start = 0; start < keys.values.length && rowsLeft > 0; start += by.length) {
         const key = keys.values.slice(start, start + by.length)
         const found = rowsOf(
           key.some(isTiny) ? this.#prepared(withTinyNumbers(text.split('?'), key)) : statement,
@@ -157,13 +160,14 @@ export class Verbs {
         if (keyAt < 0 || seen.has(found.values[keyAt])) continue
         seen.add(found.values[keyAt])
         columns = found.columns
+        rowsLeft -= found.values.length / columns.length
         for (let at = 0; at < found.values.length; at++) if (at % columns.length !== keyAt) values.push(found.values[at])
       }
       return { columns: columns.slice(0, -1), values, even: true }
     })
   }
 
-  #wanted({ columns }: SelectOptions): string {
+  #wanted({ columns }: Selecting): string {
     return columns === undefined ? '*' : this.#names.columns(columns)
   }
 
@@ -291,9 +295,9 @@ export class Verbs {
     })
   }
 
-  #deleteIn(table: string, column: string, values: readonly SqlValue[]): number {
-    const text = `delete from ${this.#names.table(table)} where ${this.#names.column(column)} = ?`
-    return this.#eachRow(text, [column], this.#keysIn(table, column, values))
+  #delete(table: string, keys: RowSet): number {
+    const where = keys.columns.map((column) => `${this.#names.column(column)} = ?`).join(' and ')
+    return this.#eachRow(`delete from ${this.#names.table(table)} where ${where}`, keys.columns, keys)
   }
 
   #attempt<T>(text: string, use: (statement: StatementSyncInstance) => T): T {
@@ -329,6 +333,8 @@ export class Verbs {
     return new HeadraceError('sql-failed', `The rows given to '${this.#name}' do not all have the same columns: ${text}`)
   }
 }
+
+const limitOf = ({ limit }: Selecting): string => (limit === undefined ? '' : ` limit ${Math.trunc(limit)}`)
 
 /** SQLite runs the first statement of a text and says nothing of the rest. */
 function isOneStatement(text: string): boolean {

@@ -29,6 +29,8 @@ export class PostgresBatch implements Batch {
   /** While that savepoint has no answer. */
   #isSetting = false
   #open = true
+  /** Some calls get their answers only with that of the commit. */
+  #waitsForCommit = false
 
   constructor(parts: BatchParts) {
     this.#parts = parts
@@ -49,6 +51,15 @@ export class PostgresBatch implements Batch {
   database(name: string): Database {
     if (this.#parts.names.has(name)) return this.#database
     throw new HeadraceError('internal', `The batch was begun without the database '${name}'.`)
+  }
+
+  get roundTrips(): number {
+    return this.#failures.roundTrips
+  }
+
+  together<T>(calls: () => T, withCommit: boolean): T {
+    this.#waitsForCommit = withCommit
+    return this.#parts.branch.together(calls, withCommit)
   }
 
   waitForRows(ms: number): Promise<void> {
@@ -73,10 +84,12 @@ export class PostgresBatch implements Batch {
   async commit(record: BatchRecord): Promise<Committed> {
     this.#end()
     try {
-      await this.#failures.check()
+      if (!this.#waitsForCommit) await this.#failures.check()
       return await this.#parts.commit(record)
     } catch (error) {
       await this.#parts.branch.abort()
+      // The failure of a call that went with the commit says more than that of the commit.
+      if (this.#waitsForCommit) await this.#failures.check()
       throw this.#failures.orAway(error)
     } finally {
       this.#parts.ended()

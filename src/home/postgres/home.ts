@@ -157,7 +157,7 @@ export class PostgresHome implements Home {
     })
   }
 
-  async begin(_databases: readonly string[], ids: readonly string[]): Promise<Batch> {
+  async begin(_databases: readonly string[], ids: readonly string[], mayDefer = false): Promise<Batch> {
     this.#life.check()
     await this.#turn.acquire()
     let branch: PostgresBranch | null = null
@@ -165,7 +165,7 @@ export class PostgresHome implements Home {
       this.#hold.mustWork()
       branch = await this.#hold.begin(rowWaitMs)
       const mine = branch
-      const known = await this.#lookUp(branch, ids)
+      const known = await this.#lookUp(branch, ids, mayDefer)
       this.#life.check()
       this.#batch = new PostgresBatch({
         participant: this.#participant,
@@ -197,7 +197,7 @@ export class PostgresHome implements Home {
   }
 
   /** The first message of a batch, and further ones where that cannot ask for all outcomes. */
-  async #lookUp(branch: PostgresBranch, ids: readonly string[]): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
+  async #lookUp(branch: PostgresBranch, ids: readonly string[], mayDefer: boolean): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
     const { now, counts } = this.#hold
     const ahead = [holdEpoch(this.#lock, now.epoch), holdTable(now.turns.current), ...(counts.waiting > 0 ? [sql.knownAmong(ids)] : [])]
     let waiting: readonly Row[] = []
@@ -208,7 +208,8 @@ export class PostgresHome implements Home {
       return answers.slice(first.length)
     }
     const outcomes = await this.#outcomes.find(ids, ask)
-    if (ahead.length > 0) await ask([])
+    if (mayDefer && ahead.length === 2) branch.askLater(ahead)
+    else if (ahead.length > 0) await ask([])
     return { outcomes, waiting: new Map([...sql.knownIn(waiting)].map(([id, { position: _, ...known }]) => [id, known])) }
   }
 

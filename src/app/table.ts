@@ -1,0 +1,148 @@
+/** `table()`: a table that commands and queries declare, so that Headrace can batch their reads and writes. */
+import type { DatabaseHandle, RowOf } from '../databases/contract.ts'
+import { checkNames } from '../std/bounds.ts'
+import { HeadraceError } from '../std/errors.ts'
+
+export interface TableOptions<R = Record<string, unknown>> {
+  /** If true, commands only read the table, and do not lock its rows. Default: false. */
+  readonly readOnly?: boolean | undefined
+  /**
+   * The columns that the table's triggers set, such as `['updated_at']`. With this option you promise that the triggers
+   * change nothing else that commands read. Without it, Headrace reads every row again after each write to a table with triggers.
+   */
+  readonly triggersSet?: readonly (keyof R & string)[] | undefined
+}
+
+/** A declared table. `Key` names the key columns, and `New` is the type of a row to insert. */
+export interface Table<R = unknown, Key extends keyof R = never, New = Partial<R>> {
+  readonly kind: 'table'
+  readonly database: DatabaseHandle
+  readonly name: string
+  /** Empty if the table has no key. Such a table only takes `insert`. */
+  readonly keyColumns: readonly string[]
+  readonly options: TableOptions
+  /** Types only; never present. */
+  readonly types?: { readonly row: R; readonly key: Key; readonly new: New }
+}
+
+export interface KeylessTable<R, New = Partial<R>> extends Table<R, never, New> {
+  /** Names the columns that identify a row. They must be the primary key or a unique index. */
+  key<Key extends keyof R & string>(...columns: [Key, ...Key[]]): Table<R, Key, New>
+}
+
+/** Tables by the names under which a handler gets them. */
+export type Tables = Readonly<Record<string, Omit<Table, 'types'>>>
+
+/** The value of the key column, or an object with the key columns if there are several. */
+export type TableKey<R, Key extends keyof R, All = Key> = Key extends unknown
+  ? [All] extends [Key]
+    ? R[Key]
+    : Pick<R, All & keyof R>
+  : never
+
+/** A table as a query sees it. */
+export interface TableReader<R, Key extends keyof R> {
+  /** Reads the row with this key, or null. In a command, the row stays locked until the commit. */
+  get(key: TableKey<R, Key>): Promise<Readonly<R> | null>
+  /** Reads all rows whose columns equal these values, in the order of their keys. More than 10,000 rows are an error. */
+  find(where: { readonly [Column in keyof R]?: NonNullable<R[Column]> }): Promise<Readonly<R>[]>
+}
+
+/** A table without a key, as a command sees it. */
+export interface TableAppender<New> {
+  /** Inserts a row. Omitted columns get their defaults. */
+  insert(row: New): void
+}
+
+/** A table as a command sees it. Writes return nothing, and take effect only if the command is accepted. */
+export interface TableWriter<R, Key extends keyof R, New = Partial<R>> extends TableReader<R, Key>, TableAppender<New & Pick<R, Key>> {
+  /** Reserves an unused value of the key, which must be one integer column. Ids may have gaps. */
+  nextId(): Promise<R[Key]>
+  /** Sets columns of the row with this key. Does nothing if there is no such row. */
+  update(key: TableKey<R, Key>, changes: Partial<Omit<R, Key>>): void
+  /** Adds amounts to columns of the row with this key. Does nothing if there is no such row. A string is an exact decimal. */
+  add(key: TableKey<R, Key>, amounts: { readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }): void
+  /** Inserts a row, or updates the row that has its key. An existing row gets the `add` columns added, and keeps its `insertOnly` columns. */
+  upsert(
+    row: New & Pick<R, Key>,
+    options?: {
+      readonly add?: readonly Exclude<keyof R, Key>[] | undefined
+      readonly insertOnly?: readonly (keyof R)[] | undefined
+    },
+  ): void
+  /** Deletes the row with this key, if there is one. */
+  delete(key: TableKey<R, Key>): void
+}
+
+/** The `tables` that `run` gets. */
+export type TableWriters<T extends Tables> = {
+  readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer New>
+    ? [Key] extends [never]
+      ? TableAppender<New>
+      : TableWriter<R, Key, New>
+    : never
+}
+
+/** The tables that the `load` of a query gets. */
+export type TableReaders<T extends Tables> = {
+  readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer _New> ? TableReader<R, Key> : never
+}
+
+const plainName = /^[A-Za-z_][\w$]*$/
+
+/**
+ * Declares a table of a database. Headrace does not create the table, and checks the declaration against
+ * the database when the app starts. Throws 'app-invalid', 'option-unknown' and 'option-invalid'.
+ */
+export function table<R extends RowOf<R>, New = Partial<R>>(
+  database: DatabaseHandle,
+  name: string,
+  options: TableOptions<R> = {},
+): KeylessTable<R, New> {
+  const parts = typeof name === 'string' ? name.split('.') : []
+  if (database?.kind !== 'database')
+    throw new HeadraceError('app-invalid', "The first argument of table() must be a database, as in table(sqlite('shop'), 'stock').")
+  if (parts.length === 0 || parts.length > 2 || !parts.every((part) => plainName.test(part)) || /headrace_/i.test(name))
+    throw new HeadraceError(
+      'app-invalid',
+      `The table name ${JSON.stringify(name)} is not valid: use letters, digits and underscores, as in 'stock' or 'shop.stock'. Names with headrace_ are reserved.`,
+    )
+  checkNames(`table '${name}'`, options, ['readOnly', 'triggersSet'])
+  const { readOnly = false, triggersSet = [] } = options
+  if (typeof readOnly !== 'boolean') throw new HeadraceError('option-invalid', `readOnly of table '${name}' must be true or false.`)
+  if (!Array.isArray(triggersSet) || !triggersSet.every((column) => typeof column === 'string'))
+    throw new HeadraceError('option-invalid', `triggersSet of table '${name}' must be a list of columns, such as ['updated_at'].`)
+  const declared = { kind: 'table', database, name, options: Object.freeze({ ...options }) } as const
+  return Object.freeze({
+    ...declared,
+    keyColumns: [],
+    key(...columns: string[]) {
+      const isValid = columns.every((column) => typeof column === 'string' && plainName.test(column))
+      if (!isValid || columns.length === 0 || new Set(columns).size < columns.length)
+        throw new HeadraceError(
+          'app-invalid',
+          `The key of table '${name}' must name each column once, as in .key('id') or .key('post', 'fan').`,
+        )
+      return Object.freeze({ ...declared, keyColumns: Object.freeze(columns) })
+    },
+  })
+}
+
+/** Throws 'app-invalid' if one of the values was not made by `table()`. */
+export function checkTables(owner: string, tables: Tables | undefined): void {
+  for (const [name, declared] of Object.entries(tables ?? {})) {
+    if ((declared as Tables[string] | null | undefined)?.kind !== 'table')
+      throw new HeadraceError(
+        'app-invalid',
+        `'${name}' in the tables of ${owner} is not a table. Pass the value returned by table(database, '…').`,
+      )
+  }
+}
+
+/** The databases of a command or a query, including those of its tables. A database may occur more than once. */
+export function databasesIn(declared?: {
+  readonly databases?: Readonly<Record<string, DatabaseHandle>> | undefined
+  readonly tables?: Tables | undefined
+}): DatabaseHandle[] {
+  return [...Object.values(declared?.databases ?? {}), ...Object.values(declared?.tables ?? {}).map(({ database }) => database)]
+}

@@ -1,0 +1,81 @@
+/** The part of a table's description that is the same on every engine. */
+import { HeadraceError } from '../../std/errors.ts'
+import type { ReadDatabase, Row, SqlValue } from '../contract.ts'
+import { type ColumnSchema, type Predicted, unknown, type ValueType } from '../table-contract.ts'
+
+export interface ColumnFacts {
+  readonly name: string
+  readonly type: ValueType
+  readonly isNotNull: boolean
+  /** The default as SQL, or null if there is none. */
+  readonly defaultSql: string | null
+  readonly isComputed: boolean
+}
+
+/**
+ * `checks` is the SQL of checks, generated columns and indexes on expressions. `relations` is the SQL of unique indexes
+ * and foreign keys, or the names of their columns. A column counts as part of each text that contains its name.
+ */
+export function columnsOf(
+  facts: readonly ColumnFacts[],
+  checks: readonly string[],
+  relations: readonly string[],
+): Map<string, ColumnSchema> {
+  const nonNegative = checks.map((sql) => /^(?:check)?[\s(]*["`]?(\w+)["`]?\s*>=\s*\(?0\)?(?:::numeric)?[\s)]*$/i.exec(sql)?.[1])
+  const isKnown = (name: string | undefined): boolean => facts.some((each) => each.name === name && each.type.arithmetic !== undefined)
+  const isChecked = mentions(checks.filter((_, index) => !isKnown(nonNegative[index])))
+  const isRelated = mentions(relations)
+  const hasComputedRelation = facts.some(({ name, isComputed }) => isComputed && isRelated(name))
+  return new Map(
+    facts.map(({ name, type, isNotNull, defaultSql, isComputed }) => {
+      const refusesNegative = isKnown(name) && nonNegative.includes(name)
+      const store = (value: SqlValue): Predicted => {
+        if (value === null) return isNotNull ? unknown : null
+        const stored = type.store(value)
+        return refusesNegative && stored !== unknown && Number(stored) < 0 ? unknown : stored
+      }
+      const constant = constantOf(defaultSql, type)
+      const column: ColumnSchema = {
+        name,
+        type,
+        store,
+        defaultValue: constant === unknown ? unknown : store(constant),
+        isComputed,
+        isChecked: isComputed || isChecked(name),
+        isRelated: isRelated(name) || (hasComputedRelation && isChecked(name)),
+      }
+      return [name, column]
+    }),
+  )
+}
+
+function mentions(texts: readonly string[]): (column: string) => boolean {
+  const all = texts.join(' ').toLowerCase()
+  const words = new Set(all.split(/[^\w$]+/))
+  // An expression may take the whole row.
+  return (column) => words.has(column.toLowerCase()) || all.includes('.*')
+}
+
+function constantOf(sql: string | null, type: ValueType): Predicted {
+  if (sql === null || /^null(::[\w ]+)?$/i.test(sql)) return null
+  if (/^(true|false)$/i.test(sql)) return sql.toLowerCase() === 'true'
+  if (/^(0|-?[1-9]\d{0,8})$/.test(sql)) return Number(sql)
+  if (/^-?\d+\.\d+$/.test(sql) && type.arithmetic !== undefined) return sql
+  return /^'([^'\\]*)'(?:::[\w ".]+)?$/.exec(sql)?.[1] ?? unknown
+}
+
+/** Runs a statement whose text is built at run time. */
+export const ask = (database: ReadDatabase, sql: string): Promise<Row[]> => database.sql(Object.assign([sql], { raw: [sql] }))
+
+/** Returns the `count` integers that follow the highest of the given values. */
+export function idsAfter(values: readonly (SqlValue | undefined)[], count: number): bigint[] {
+  const highest = values.reduce<bigint>(
+    (max, value) => (/^\d+$/.test(String(value)) && BigInt(String(value)) > max ? BigInt(String(value)) : max),
+    0n,
+  )
+  return Array.from({ length: count }, (_, index) => highest + BigInt(index + 1))
+}
+
+export function tableChanged(table: string): HeadraceError {
+  return new HeadraceError('sql-conflict', `The definition of the table '${table}' has changed. Try again.`, { details: { table } })
+}

@@ -1,0 +1,102 @@
+/** The types of columns that the engines share. Each type predicts only the plain cases, and returns `unknown` for the rest. */
+import { isDate } from '../../std/date.ts'
+import { isStorable } from '../../std/text.ts'
+import { type NonNull, unknown, type ValueType } from '../table-contract.ts'
+
+export const opaque: ValueType = { store: () => unknown, fold: () => null }
+
+const only = (isPlain: (value: NonNull) => boolean): ValueType => ({ store: (value) => (isPlain(value) ? value : unknown), fold: String })
+
+/** Integers beyond 2^53 are read as bigint, and all others as numbers. */
+const narrowed = (whole: bigint): number | bigint => (Number.isSafeInteger(Number(whole)) ? Number(whole) : whole)
+
+export function integer(min: bigint, max: bigint): ValueType {
+  const within = (lowest: bigint): ValueType['store'] => {
+    const [low, high] = [Math.max(Number(lowest), Number.MIN_SAFE_INTEGER), Math.min(Number(max), Number.MAX_SAFE_INTEGER)]
+    return (value) => {
+      // Adding zero turns -0 into 0.
+      if (typeof value === 'number') return Number.isInteger(value) && value >= low && value <= high ? value + 0 : unknown
+      if (typeof value !== 'bigint' && !(typeof value === 'string' && /^-?\d{1,20}$/.test(value))) return unknown
+      const whole = BigInt(value)
+      return whole >= lowest && whole <= max ? narrowed(whole) : unknown
+    }
+  }
+  const sum = (a: NonNull, b: NonNull): NonNull =>
+    typeof a === 'number' && typeof b === 'number' && Number.isSafeInteger(a + b) ? a + b : BigInt(a as number) + BigInt(b as number)
+  return { store: within(min), fold: String, arithmetic: { amount: within(-max), sum } }
+}
+
+export const signedInteger = (bits: number): ValueType => integer(-(2n ** BigInt(bits - 1)), 2n ** BigInt(bits - 1) - 1n)
+
+const placesOf = (digits: string): number => (digits.includes('.') ? digits.length - digits.indexOf('.') - 1 : 0)
+const unitsOf = (digits: string, places: number): bigint => BigInt(digits.replace('.', '') + '0'.repeat(places - placesOf(digits)))
+
+function decimalText(units: bigint, places: number): string {
+  const digits = String(units < 0n ? -units : units).padStart(places + 1, '0')
+  return `${units < 0n ? '-' : ''}${places === 0 ? digits : `${digits.slice(0, -places)}.${digits.slice(-places)}`}`
+}
+
+/** A decimal that is read as text. Without a scale, it keeps the places that it is given. */
+export function decimal(precision = 100, scale?: number): ValueType {
+  const limit = 10n ** BigInt(precision)
+  const store: ValueType['store'] = (value) => {
+    const digits = typeof value === 'object' ? '' : String(value)
+    if (!/^-?\d{1,100}(\.\d{1,100})?$/.test(digits)) return unknown
+    const places = scale ?? placesOf(digits)
+    if (placesOf(digits) > places) return unknown
+    const units = unitsOf(digits, places)
+    return units < limit && units > -limit ? decimalText(units, places) : unknown
+  }
+  const sum = (a: NonNull, b: NonNull): string => {
+    const places = Math.max(placesOf(String(a)), placesOf(String(b)))
+    return decimalText(unitsOf(String(a), places) + unitsOf(String(b), places), places)
+  }
+  const fold = (stored: NonNull): string => (String(stored).includes('.') ? String(stored).replace(/\.?0*$/, '') : String(stored))
+  return { store, fold, arithmetic: { amount: store, sum } }
+}
+
+export function text(lengthMax: number, fold: (stored: string) => string | null = (stored) => stored): ValueType {
+  return {
+    store(value) {
+      // Engines differ in how they spell larger numbers.
+      const stored = typeof value === 'number' && value === (value | 0) ? String(value) : value
+      return typeof stored === 'string' && stored.length <= lengthMax && isStorable(stored) ? stored : unknown
+    },
+    fold: (stored) => fold(stored as string),
+  }
+}
+
+export function bytes(lengthMin: number, lengthMax: number): ValueType {
+  const { store } = only((value) => value instanceof Uint8Array && value.length >= lengthMin && value.length <= lengthMax)
+  return { store, fold: (stored) => Buffer.from(stored as Uint8Array).toString('hex') }
+}
+
+/** The end of the range that every type of timestamp can hold. */
+const timestampMsMax = Date.UTC(2038, 0, 1)
+
+/** A point in time, with so many digits after the second. */
+export function timestamp(places: number, msMax = timestampMsMax): ValueType {
+  const stepMs = 10 ** Math.max(0, 3 - places)
+  const { store } = only((value) => isDate(value) && value.getTime() >= 1_000 && value.getTime() < msMax && value.getTime() % stepMs === 0)
+  return { store, fold: (stored) => String((stored as Date).getTime()), losesPrecision: places > 3 }
+}
+
+export const uuid: ValueType = {
+  store: (value) => (typeof value === 'string' && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(value) ? value.toLowerCase() : unknown),
+  fold: String,
+}
+
+export const date = only((value) => typeof value === 'string' && /^[12]/.test(value) && new Date(value).toJSON()?.slice(0, 10) === value)
+export const boolean = only((value) => typeof value === 'boolean')
+export const double = only(
+  (value) => typeof value === 'number' && (Object.is(value, 0) || (Math.abs(value) > 1e-9 && Math.abs(value) < 1e15)),
+)
+export const oneOf = (labels: readonly string[]): ValueType => only((value) => labels.includes(value as string))
+
+/** The same type for an engine that converts some values before it sends them. */
+export const converting = (type: ValueType, convert: (value: NonNull) => NonNull): ValueType => ({
+  ...type,
+  store: (value) => type.store(convert(value)),
+})
+
+export const booleanAsNumber = (value: NonNull): NonNull => (typeof value === 'boolean' ? Number(value) : value)

@@ -1,0 +1,290 @@
+/**
+ * The rows of one segment, as the commands so far have left them. The cache predicts the effect of each accepted write.
+ * Where it cannot, it forgets rows. A *wave* then sends the pending writes and reads all wanted rows in one round trip.
+ *
+ * Rows are never changed in place, so a read is still current exactly if the cache returns the same object for it.
+ */
+import type { Row, SqlValue } from '../../databases/contract.ts'
+import { unknown } from '../../databases/table-contract.ts'
+import { isDate } from '../../std/date.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { groupBy } from '../../std/group-by.ts'
+import type { Fallback } from '../costs.ts'
+import { idValue, select, sortByKey } from './direct.ts'
+import { findRowsMax } from './handle.ts'
+import { type BoundTable, idOf, type PredictedRow } from './layout.ts'
+import { entryOf, WriteLog } from './write-log.ts'
+import { isCertain, rowAfter, shapeOf, type Write } from './writes.ts'
+
+/** The most rows that one segment reads. A batch that needs more is split. */
+const segmentRowsMax = 250_000
+/** The most `find` statements of a table in one wave. Each may return `findRowsMax` rows. */
+const findsPerWaveMax = 25
+
+/** A read. `id` is the `idOf` of the condition. For 'id', it names the command and the call, so that a second run gets the same value. */
+export interface Lookup {
+  readonly kind: 'get' | 'find' | 'id'
+  readonly table: BoundTable
+  readonly where: Row
+  readonly columns: readonly string[]
+  readonly id: string | null
+}
+
+/** A row or null for 'get', rows for 'find', and a number for 'id'. */
+export type Found = PredictedRow | readonly PredictedRow[] | SqlValue
+
+export function findLookup(table: BoundTable, where: Row): Lookup {
+  const columns = Object.keys(where)
+  const isComparable = [...columns, ...table.key].every((name) => table.schema.columns.get(name)?.type.losesPrecision !== true)
+  return { kind: 'find', table, where, columns, id: isComparable ? idOf(table, columns, where) : null }
+}
+
+/** Returns the `idOf` of a row for a `find` by these columns. A row with null in one of them matches nothing, and gets `undefined`. */
+export function matchIdOf(table: BoundTable, columns: readonly string[], row: PredictedRow | null | undefined): string | null | undefined {
+  return row === null || row === undefined || columns.some((name) => row[name] === null) ? undefined : idOf(table, columns, row)
+}
+
+/** True if a write may move a row into or out of the result of a `find` by these columns. */
+export function mayMove({ shape }: Write, columns: readonly string[]): boolean {
+  const changed = [...shape.set, ...shape.added].map(({ name }) => name)
+  return shape.createsRows || columns.some((name) => changed.includes(name) || shape.table.computed.includes(name))
+}
+
+export const hasUnknown = (row: PredictedRow | null): boolean => row !== null && Object.values(row).includes(unknown)
+
+/** The complete results of `find` by one set of columns. */
+interface Index {
+  readonly columns: readonly string[]
+  readonly groups: Map<string, { readonly ids: Set<string>; sorted: readonly PredictedRow[] | null }>
+}
+
+class CachedTable {
+  /** By id. Null stands for a row that is known to be absent. */
+  readonly rows = new Map<string, PredictedRow | null>()
+  readonly indexes = new Map<string, Index>()
+  /** Results that only the database could match, by the text of their lookup. Any write to the table drops them. */
+  readonly verbatim = new Map<string, Found>()
+  /** Reserved ids by lookup, and the highest of them. */
+  readonly ids = new Map<string, SqlValue>()
+  highestId = 0n
+  wanted: Lookup[] = []
+  /** The kinds of lookups that need a statement each, because a shared statement could not be divided among them. */
+  readonly readAlone = new Set<string>()
+
+  forget(): void {
+    this.rows.clear()
+    this.indexes.clear()
+    this.verbatim.clear()
+    this.ids.clear()
+  }
+}
+
+export class RowCache {
+  /** Why the cache last had to forget something. */
+  lastLoss: Fallback | null = null
+  readonly #tables = new Map<BoundTable, CachedTable>()
+  readonly #log = new WriteLog()
+  #rowsRead = 0
+
+  /** Returns undefined if the lookup needs a wave. */
+  peek(lookup: Lookup): Found | undefined {
+    const { kind, table, id } = lookup
+    const cache = this.#of(table)
+    if (kind === 'id') return cache.ids.get(id as string)
+    const found = id === null ? undefined : kind === 'get' ? cache.rows.get(id) : this.#group(cache, lookup, id)
+    return found !== undefined || cache.verbatim.size === 0 ? found : cache.verbatim.get(textOf(lookup))
+  }
+
+  /** Adds the lookup to the next wave, unless it is cached. Returns whether it is cached. */
+  want(lookup: Lookup): boolean {
+    if (this.peek(lookup) !== undefined) return true
+    this.#of(lookup.table).wanted.push(lookup)
+    return false
+  }
+
+  dropWanted(): void {
+    for (const cache of this.#tables.values()) if (cache.wanted.length > 0) cache.wanted = []
+  }
+
+  /** Starts the statements of a wave. Some lookups may need a further wave. No write may be committed until the promise has settled. */
+  async load(): Promise<void> {
+    const writes = this.#log.send()
+    const reads: Promise<() => void>[] = []
+    for (const [table, cache] of this.#tables) {
+      let finds = 0
+      const groupOf = (lookup: Lookup): string => {
+        const shared = `${lookup.kind} ${lookup.columns}`
+        return lookup.id === null || cache.readAlone.has(shared) ? textOf(lookup) : shared
+      }
+      for (const lookups of groupBy(cache.wanted, groupOf).values()) {
+        const distinct = [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
+        const { kind } = lookups[0]
+        if (kind === 'id') reads.push(this.#reserve(table, distinct))
+        else if (kind === 'get' || ++finds <= findsPerWaveMax) reads.push(this.#read(table, distinct))
+      }
+      cache.wanted = []
+    }
+    // A failed statement must leave nothing in the cache, so results are stored only when all have arrived.
+    const [stores] = await Promise.all([Promise.all(reads), ...writes])
+    for (const store of stores) store()
+    if (this.#rowsRead > segmentRowsMax)
+      throw new HeadraceError('table-limit', `The handler read more than ${segmentRowsMax} rows. Split the work into several commands.`)
+  }
+
+  /** Starts the statements of all unsent writes. */
+  flush(): Promise<unknown> {
+    return Promise.all(this.#log.send())
+  }
+
+  /** Applies a write of an accepted command. */
+  commit(write: Write): void {
+    const { shape, values, id } = write
+    const { table, verb } = shape
+    const cache = this.#of(table)
+    if (shape.createsRows && cache.ids.size > 0 && table.schema.sequences === null && !isReserved(cache, values[table.key[0] as string])) {
+      // The row may have taken an id that a later command has reserved.
+      cache.ids.clear()
+      this.lastLoss = { reason: 'dependent-read', table: table.schema.name, detail: null }
+    }
+    if (cache.verbatim.size > 0 || (id === null && table.key.length > 0)) {
+      cache.verbatim.clear()
+      this.lastLoss = { reason: 'key-comparison', table: table.schema.name, detail: null }
+    }
+    if (shape.spreads !== null) {
+      for (const each of this.#tables.values()) each.forget()
+      this.lastLoss = shape.spreads
+    } else if (id === null) cache.forget()
+    if (shape.spreads !== null || id === null) return this.#log.push(write)
+
+    const before = cache.rows.get(id)
+    if (before === undefined && verb !== 'insert' && verb !== 'delete') {
+      for (const [name, { columns }] of cache.indexes) if (mayMove(write, columns)) this.#dropIndex(table, name)
+      return this.#log.push(write)
+    }
+    const after = rowAfter(write, before ?? null)
+    this.#put(table, id, after)
+    // An absent row is not locked, so another program may have inserted it meanwhile. A write must not touch that row,
+    // which its command has not seen. An insert fails instead, and the command runs again.
+    if (before === null && after === null && isCertain(write)) return
+    if (before === null && verb === 'upsert') this.#log.push({ shape: shapeOf(table, 'insert', Object.keys(values)), values, id })
+    else this.#log.push(verb === 'add' && after !== null ? asUpdate(write, after) : write)
+  }
+
+  /** Drops the rows that have unknown values, so that the next wave reads them. */
+  forgetUnknown(): void {
+    for (const { rows, indexes } of this.#tables.values()) {
+      for (const [id, row] of rows) {
+        if (!hasUnknown(row)) continue
+        rows.delete(id)
+        indexes.clear()
+      }
+    }
+  }
+
+  #of(table: BoundTable): CachedTable {
+    return this.#tables.get(table) ?? entryOf(this.#tables, table, () => new CachedTable())
+  }
+
+  #group({ rows, indexes }: CachedTable, { table, columns }: Lookup, id: string): Found | undefined {
+    const group = indexes.get(columns.join())?.groups.get(id)
+    if (group === undefined) return undefined
+    group.sorted ??= sortByKey(
+      [...group.ids].map((each) => rows.get(each) as PredictedRow),
+      table.key,
+    )
+    return group.sorted
+  }
+
+  #put(table: BoundTable, id: string, row: PredictedRow | null): void {
+    const { rows, indexes } = this.#of(table)
+    const before = rows.get(id)
+    rows.set(id, row)
+    for (const [name, { columns, groups }] of indexes) {
+      const [from, to] = [matchIdOf(table, columns, before), matchIdOf(table, columns, row)]
+      if (to === null) this.#dropIndex(table, name)
+      const [left, entered] = [from, to].map((each) => (typeof each === 'string' ? groups.get(each) : undefined))
+      left?.ids.delete(id)
+      entered?.ids.add(id)
+      for (const group of [left, entered]) if (group !== undefined) group.sorted = null
+    }
+  }
+
+  #dropIndex(table: BoundTable, name: string): void {
+    this.#of(table).indexes.delete(name)
+    this.lastLoss = { reason: 'dependent-read', table: table.schema.name, detail: null }
+  }
+
+  async #read(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
+    const [first] = lookups as [Lookup]
+    const { kind, columns } = first
+    const wheres = lookups.map(({ where }) => where)
+    const rows = await select(table, wheres, kind === 'find' ? findRowsMax + 1 : undefined)
+    return () => {
+      this.#rowsRead += rows.length
+      const cache = this.#of(table)
+      const ids = rows.map((row) => idOf(table, table.key, row))
+      const wanted = new Set(lookups.map(({ id }) => id))
+      const matches = kind === 'get' ? ids : rows.map((row) => idOf(table, columns, row))
+      const isComplete = kind === 'get' || rows.length <= findRowsMax
+      if (isComplete && !wanted.has(null) && !ids.includes(null) && matches.every((id) => wanted.has(id)))
+        this.#store(first, wanted as Set<string>, ids as string[], rows)
+      else if (lookups.length > 1) cache.readAlone.add(`${kind} ${columns}`)
+      else cache.verbatim.set(textOf(first), kind === 'get' ? (rows[0] ?? null) : sortByKey(rows, table.key))
+    }
+  }
+
+  #store({ kind, table, columns }: Lookup, wanted: ReadonlySet<string>, ids: readonly string[], found: readonly Row[]): void {
+    const { rows, indexes } = this.#of(table)
+    for (const [place, id] of ids.entries()) {
+      // A cached row is kept, so that the reads of it stay current.
+      const known = rows.get(id) ?? null
+      if (known === null || hasUnknown(known)) this.#put(table, id, found[place] as Row)
+    }
+    if (kind === 'get') {
+      for (const id of wanted) if (!rows.has(id)) rows.set(id, null)
+      return
+    }
+    const { groups } = entryOf(indexes, columns.join(), () => ({ columns, groups: new Map() }))
+    for (const id of wanted) groups.set(id, { ids: new Set(), sorted: null })
+    for (const id of ids) groups.get(matchIdOf(table, columns, rows.get(id)) ?? '\0')?.ids.add(id)
+  }
+
+  async #reserve(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
+    const cache = this.#of(table)
+    const ids = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, lookups.length, cache.highestId)
+    return () => {
+      for (const [place, { id }] of lookups.entries()) cache.ids.set(id as string, idValue(ids[place] as bigint))
+      cache.highestId = ids.at(-1) ?? cache.highestId
+    }
+  }
+}
+
+function isReserved({ ids }: CachedTable, value: SqlValue | undefined): boolean {
+  for (const id of ids.values()) if (id === value) return true
+  return false
+}
+
+/** The row is locked, so an addition with a known result can be sent as an update. Updates merge whatever the signs of the amounts. */
+function asUpdate(write: Write, after: PredictedRow): Write {
+  const { table, added } = write.shape
+  const values = { ...write.values }
+  for (const { name } of added) {
+    const sum = after[name]
+    if (sum === unknown || sum === undefined) return write
+    values[name] = sum
+  }
+  return {
+    shape: shapeOf(
+      table,
+      'update',
+      added.map(({ name }) => name),
+    ),
+    values,
+    id: write.id,
+  }
+}
+
+function textOf({ kind, where }: Lookup): string {
+  const values = Object.entries(where).map(([name, value]) => [name, typeof value, isDate(value) ? value.toISOString() : String(value)])
+  return `${kind} ${JSON.stringify(values)}`
+}

@@ -1,0 +1,92 @@
+/**
+ * The descriptions of an app's declared tables. They are read once and remembered. Another program may alter a
+ * table at any time, so every segment ends with `verify`, and every failure of a segment makes the owner read them again.
+ */
+import type { Definition } from '../../app/definition.ts'
+import type { Tables } from '../../app/table.ts'
+import type { DatabaseHandle, ReadDatabase } from '../../databases/contract.ts'
+import type { CatalogHandle, TableCatalog, TableSchema } from '../../databases/table-contract.ts'
+import { HeadraceError } from '../../std/errors.ts'
+import { nearest } from '../../std/nearest.ts'
+
+export type DeclaredTable = Tables[string]
+
+export class TableSchemas {
+  readonly #handles: ReadonlyMap<string, CatalogHandle>
+  readonly #known = new Map<DeclaredTable, TableSchema>()
+
+  /** In a test app, `databases` replaces the handles that the tables were declared with. */
+  constructor(databases: readonly DatabaseHandle[]) {
+    this.#handles = new Map(databases.map((handle) => [handle.name, handle]))
+  }
+
+  catalogOf({ database }: DeclaredTable): TableCatalog {
+    const catalog = this.#handles.get(database.name)?.tableCatalog
+    if (catalog !== undefined) return catalog
+    throw new HeadraceError(
+      'table-invalid',
+      `The engine of database '${database.name}' does not support table(). Declare databases instead.`,
+    )
+  }
+
+  /** Throws 'table-invalid' if the declaration does not match the database. */
+  async of(declared: DeclaredTable, database: ReadDatabase): Promise<TableSchema> {
+    let schema = this.#known.get(declared)
+    if (schema === undefined) {
+      schema = checked(declared, await this.catalogOf(declared).describe(database, declared.name))
+      this.#known.set(declared, schema)
+    }
+    return schema
+  }
+
+  forget(): void {
+    this.#known.clear()
+  }
+}
+
+function checked({ database, name, keyColumns, options }: DeclaredTable, schema: TableSchema | null): TableSchema {
+  const invalid = (problem: string): HeadraceError =>
+    new HeadraceError('table-invalid', `The table '${name}' of database '${database.name}' ${problem}`, {
+      details: { database: database.name, table: name },
+    })
+  if (schema === null)
+    throw invalid('does not exist. Correct the name in table(), or create the table. On a server, headrace migrate runs your schema.')
+  const missing = [...keyColumns, ...(options.triggersSet ?? [])].find((column) => !schema.columns.has(column))
+  if (missing !== undefined) throw invalid(noSuchColumn(schema, missing))
+  const isKey = (columns: readonly string[]): boolean =>
+    columns.length === keyColumns.length && columns.every((each) => keyColumns.includes(each))
+  if (keyColumns.length > 0 && !schema.uniqueKeys.some(isKey)) {
+    const others = schema.uniqueKeys.map((columns) => `(${columns.join(', ')})`).join(' or ')
+    throw invalid(
+      `has no primary key or unique index on exactly (${keyColumns.join(', ')}). Add such an index${others === '' ? '' : `, or use ${others} as the key`}.`,
+    )
+  }
+  const changing = keyColumns.find((column) => schema.columns.get(column)?.isComputed === true || options.triggersSet?.includes(column))
+  if (changing !== undefined) throw invalid(`cannot have '${changing}' in its key, because the database changes that column.`)
+  return schema
+}
+
+/** The end of a sentence about a table. */
+export function noSuchColumn({ columns }: TableSchema, column: string): string {
+  const proposal = nearest(column, [...columns.keys()])
+  return `has no column ${JSON.stringify(column.slice(0, 80))}${proposal === null ? '.' : `; did you mean '${proposal}'?`}`
+}
+
+export function declaredTables({ commands, queries }: Pick<Definition, 'commands' | 'queries'>): DeclaredTable[] {
+  const sets: (Tables | undefined)[] = [
+    ...[...commands.values()].map(({ options }) => options.tables),
+    ...[...queries.values()].map(({ definition }) => definition.tables),
+  ]
+  return [...new Set(sets.flatMap((tables) => Object.values(tables ?? {})))]
+}
+
+/** Throws one 'table-invalid' that names every misdeclared table. A database that does not respond is checked by the first command instead. */
+export async function checkDeclaredTables(definition: Definition, databaseOf: (name: string) => ReadDatabase): Promise<void> {
+  const schemas = new TableSchemas(definition.databases)
+  const results = await Promise.allSettled(declaredTables(definition).map((table) => schemas.of(table, databaseOf(table.database.name))))
+  const problems = results.flatMap((result) => {
+    const error: unknown = result.status === 'rejected' ? result.reason : null
+    return HeadraceError.is(error) && error.code === 'table-invalid' ? [error.message] : []
+  })
+  if (problems.length > 0) throw new HeadraceError('table-invalid', [...new Set(problems)].join(' '))
+}

@@ -1,0 +1,135 @@
+/**
+ * Applies table commands together, with the results that they would have one at a time. Aria (Lu et al., VLDB 2020)
+ * and Block-STM use the same idea.
+ *
+ *   speculate  All handlers run at once against the row cache. Their reads share one statement per table and wave.
+ *   validate   In order, each command keeps its result if the rows that it read are unchanged. Otherwise it runs again,
+ *              usually from memory. The writes of an accepted command go into the cache and its log.
+ *   flush      The caller sends the log. No result counts before the database has taken those writes.
+ */
+import { handlerTimeout } from '../../app/within-time.ts'
+import { answerLimit } from '../../std/answer-limit.ts'
+import type { Command } from '../command.ts'
+import type { Costs, Fallback } from '../costs.ts'
+import { RowCache } from './row-cache.ts'
+import { Run } from './run.ts'
+
+/** How often the remaining commands of a segment speculate again, after a second run has taken another path than the first. */
+const respeculationsMax = 2
+
+export interface SegmentHost {
+  readonly costs: Costs
+  timeoutMsOf(command: Command): number
+  /** Calls the command's handler with the tables of this run. */
+  call(command: Command, run: Run): unknown
+  /** True if the command must wait for an earlier command of its key. */
+  skips(command: Command): boolean
+  /** Records the result, unless `run.fallback` is set afterwards. Returns whether the command is accepted. */
+  settle(command: Command, run: Run): boolean
+  /** Starts statements as one round trip, and waits for them within the time limit. */
+  roundTrip(start: () => Promise<void>): Promise<void>
+}
+
+/** Resolves once all promise callbacks that can run now have run, without giving the event loop a turn. */
+const handlersIdle = (): Promise<void> => new Promise((resolve) => queueMicrotask(() => process.nextTick(resolve)))
+
+export class TableSegment {
+  readonly cache = new RowCache()
+  readonly #host: SegmentHost
+  #waves = 0
+  #respeculations = 0
+  #waiting: (() => void) | null = null
+  readonly #wake = (): void => this.#waiting?.()
+
+  constructor(host: SegmentHost) {
+    this.#host = host
+  }
+
+  /** Returns how many commands it has handled. If that is not all of them, the next command must run alone. */
+  async apply(commands: readonly Command[]): Promise<number> {
+    const host = this.#host
+    const runs = await this.#runTogether(commands)
+    for (const [index, command] of commands.entries()) {
+      if (host.skips(command)) continue
+      let run = runs[index] as Run
+      let isSurprised = false
+      // A run that shared its time with others is not blamed for a timeout.
+      let isValid = run.isCurrent && !(run.hasTimedOut && commands.length > 1)
+      for (; ; isValid = true) {
+        if (!isValid || run.fallback?.reason === 'unknown-value') {
+          const cause = this.#prepareRerun(run, isValid)
+          const waves = this.#waves
+          run = (await this.#runTogether([command]))[0] as Run
+          if (this.#waves > waves) host.costs.fellBack(command, cause ?? { reason: 'dependent-read', table: null, detail: null })
+          isSurprised ||= this.#waves > waves && cause === null
+        }
+        if (run.fallback === null && host.settle(command, run)) for (const write of run.writes) this.cache.commit(write)
+        if (run.fallback?.reason !== 'unknown-value') break
+      }
+      if (run.fallback !== null) {
+        host.costs.fellBack(command, run.fallback)
+        return index
+      }
+      if (isSurprised && this.#respeculations++ < respeculationsMax) await this.#speculateAgain(commands, runs, index + 1)
+    }
+    return commands.length
+  }
+
+  /** Lets the next wave read all that the last run has read. Returns why some of that is not cached, or null if it all is. */
+  #prepareRerun(last: Run, isValid: boolean): Fallback | null {
+    if (isValid) this.cache.forgetUnknown()
+    if (last.wantAgain()) return null
+    return isValid ? last.fallback : this.cache.lastLoss
+  }
+
+  async #speculateAgain(commands: readonly Command[], runs: Run[], from: number): Promise<void> {
+    const stale = [...runs.keys()].filter((index) => index >= from && !runs[index]?.isCurrent)
+    const again = await this.#runTogether(stale.map((index) => commands[index] as Command))
+    for (const [place, index] of stale.entries()) runs[index] = again[place] as Run
+  }
+
+  /** Resolves when every run has ended, and no statement is in flight. */
+  async #runTogether(commands: readonly Command[]): Promise<Run[]> {
+    const host = this.#host
+    const runs = commands.map((command) => {
+      const run = new Run(command, this.cache, this.#wake)
+      run.start(() => host.call(command, run))
+      return run
+    })
+    // Most runs are served from memory, so the timers start only before the first real wait.
+    let stopTimers: (() => void)[] | null = null
+    let active = runs
+    try {
+      for (;;) {
+        await handlersIdle()
+        const before = active
+        active = active.filter((run) => !run.isOver)
+        if (active.length < before.length) host.costs.charge(before)
+        if (active.length === 0) return runs
+        let hasAnswered = false
+        for (const run of active) hasAnswered = run.answer() || hasAnswered
+        if (hasAnswered) continue
+        stopTimers ??= this.#startTimers(commands, runs)
+        if (active.some((run) => run.hasPendingReads)) {
+          this.#waves += 1
+          await host.roundTrip(() => this.cache.load())
+        } else await new Promise<void>((resolve) => (this.#waiting = resolve))
+      }
+    } finally {
+      this.#waiting = null
+      for (const stop of stopTimers ?? []) stop()
+      for (const run of active) run.fail(null)
+      this.cache.dropWanted()
+    }
+  }
+
+  #startTimers(commands: readonly Command[], runs: readonly Run[]): (() => void)[] {
+    const timeouts = commands.map((command) => this.#host.timeoutMsOf(command))
+    return [...new Set(timeouts)].map((ms) =>
+      answerLimit(ms, () => {
+        for (const [index, run] of runs.entries())
+          if (timeouts[index] === ms && !run.isOver) run.timeOut(handlerTimeout(`run of command '${run.entry.command}'`, ms))
+      }),
+    )
+  }
+}

@@ -1,0 +1,173 @@
+/** One write of a handler: what it does to a row, and how it is sent. */
+import type { Row, SqlValue } from '../../databases/contract.ts'
+import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
+import type { Fallback } from '../costs.ts'
+import type { BoundTable, PredictedRow } from './layout.ts'
+
+export type WriteVerb = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
+
+/** All that writes of one statement have in common. There is one object for each shape in a segment. */
+export interface Shape {
+  readonly table: BoundTable
+  readonly verb: WriteVerb
+  /** The columns that the write gives, other than the key. */
+  readonly given: readonly ColumnSchema[]
+  /** The columns that are set in an existing row. */
+  readonly set: readonly ColumnSchema[]
+  /** The columns that are added to in an existing row. */
+  readonly added: readonly ColumnSchema[]
+  readonly insertOnly: readonly string[]
+  readonly createsRows: boolean
+  /** True if the write deletes a row, or changes a column of a unique index or a foreign key. */
+  readonly isRelated: boolean
+  /** Set if the write may change any row of any table. */
+  readonly spreads: Fallback | null
+  /** True if the database need not see each version of the row. */
+  readonly isMergeable: boolean
+}
+
+export interface Write {
+  readonly shape: Shape
+  /** Includes the key. */
+  readonly values: Row
+  /** The `idOf` of the key. */
+  readonly id: string | null
+}
+
+const shapes = new WeakMap<BoundTable, Map<string, Shape>>()
+
+/** `names` are columns of the table. `add` and `insertOnly` are the options of an upsert. */
+export function shapeOf(
+  table: BoundTable,
+  verb: WriteVerb,
+  names: readonly string[],
+  add: readonly string[] = [],
+  insertOnly: readonly string[] = [],
+): Shape {
+  let known = shapes.get(table)
+  if (known === undefined) {
+    known = new Map()
+    shapes.set(table, known)
+  }
+  const text = verb === 'upsert' ? `${verb} ${names} ${add} ${insertOnly}` : `${verb} ${names}`
+  let shape = known.get(text)
+  if (shape === undefined) {
+    shape = newShape(table, verb, names, add, insertOnly)
+    known.set(text, shape)
+  }
+  return shape
+}
+
+function newShape(
+  table: BoundTable,
+  verb: WriteVerb,
+  names: readonly string[],
+  add: readonly string[],
+  insertOnly: readonly string[],
+): Shape {
+  const { schema, key } = table
+  const given = names.filter((name) => !key.includes(name)).map((name) => schema.columns.get(name) as ColumnSchema)
+  const added = verb === 'add' ? given : given.filter(({ name }) => add.includes(name))
+  const kept = [...add, ...insertOnly, ...schema.primaryKey]
+  const set = verb === 'update' ? given : verb === 'upsert' ? given.filter(({ name }) => !kept.includes(name)) : []
+  const isRelated = verb === 'delete' || [...set, ...added].some((column) => column.isRelated)
+  const spreads = table.anyWriteSpreads ?? (isRelated ? table.relatedWriteSpreads : null)
+  const isMergeable =
+    verb !== 'insert' && !isRelated && spreads === null && schema.sideEffects === null && !given.some((each) => each.isChecked)
+  return {
+    table,
+    verb,
+    given,
+    set,
+    added,
+    insertOnly: [...insertOnly],
+    createsRows: verb === 'insert' || verb === 'upsert',
+    isRelated,
+    spreads,
+    isMergeable,
+  }
+}
+
+/** Returns the row after the write, or null if there is none. */
+export function rowAfter({ shape, values }: Write, before: PredictedRow | null): PredictedRow | null {
+  const { table, verb } = shape
+  if (verb === 'delete' || (before === null && !shape.createsRows)) return null
+  const row: Record<string, Predicted> = before === null || verb === 'insert' ? {} : { ...before }
+  if (before === null || verb === 'insert') {
+    for (const column of table.schema.columns.values())
+      row[column.name] = Object.hasOwn(values, column.name) ? column.store(values[column.name] as SqlValue) : column.defaultValue
+  } else {
+    for (const column of shape.set) row[column.name] = column.store(values[column.name] as SqlValue)
+    for (const column of shape.added) row[column.name] = sumOf(column, before[column.name], values[column.name] as NonNull)
+  }
+  for (const name of table.computed) row[name] = unknown
+  return row
+}
+
+function sumOf(column: ColumnSchema, value: Predicted | undefined, amount: NonNull): Predicted {
+  const { store, arithmetic } = column.type
+  if (arithmetic === undefined || value === unknown || value === undefined) return unknown
+  const term = arithmetic.amount(amount)
+  if (term === unknown) return unknown
+  if (value === null) return null
+  const stored = store(value)
+  return stored === unknown ? unknown : column.store(arithmetic.sum(stored, term))
+}
+
+/** True if the database is certain to take each value of the write. */
+export function isCertain({ shape: { verb, given, added }, values }: Write): boolean {
+  const isAmount = ({ name, type }: ColumnSchema): boolean => (type.arithmetic?.amount(values[name] as NonNull) ?? unknown) !== unknown
+  return added.every(isAmount) && (verb === 'add' || given.every((column) => column.store(values[column.name] as SqlValue) !== unknown))
+}
+
+/** Returns one write with the effect of two certain, mergeable writes to the same row, or null if there is none. */
+export function merged(earlier: Write, later: Write): Write | null {
+  const { shape, id } = later
+  if (shape.verb === 'update' && earlier.shape.verb === 'update') {
+    if (shape === earlier.shape) return later
+    const values = { ...earlier.values, ...later.values }
+    return { shape: shapeOf(shape.table, 'update', Object.keys(values)), values, id }
+  }
+  if (shape !== earlier.shape) return null
+  const values = { ...earlier.values }
+  for (const { name } of shape.set) values[name] = later.values[name] as SqlValue
+  for (const { name, type } of shape.added) {
+    const { amount, sum } = type.arithmetic as NonNullable<typeof type.arithmetic>
+    const [a, b] = [amount(values[name] as NonNull) as NonNull, amount(later.values[name] as NonNull) as NonNull]
+    const both = amount(sum(a, b))
+    // If all amounts have the same sign, no sum on the way is out of range unless the last one is.
+    if (both === unknown || Number(a) * Number(b) < 0) return null
+    values[name] = both
+  }
+  return { shape, values, id }
+}
+
+/** Sends writes of one shape as one statement. */
+export function send({ table, verb, added, insertOnly }: Shape, rows: readonly Row[]): Promise<unknown> {
+  const { database, key } = table
+  const { name } = table.schema
+  // Ids from `nextId` must be accepted by an identity column.
+  const inserting = {
+    setsIdentity: key.length === 1 && table.schema.sequences?.has(key[0] as string) === true,
+    onConflict: 'fail',
+  } as const
+  switch (verb) {
+    case 'insert':
+      return database.insertMany(name, rows, inserting)
+    case 'update':
+      return database.updateMany(name, key, rows)
+    case 'add':
+      return database.addMany(name, key, rows)
+    case 'upsert':
+      return database.upsertMany(name, key, rows, { ...inserting, add: added.map((column) => column.name), insertOnly })
+    case 'delete':
+      return database.deleteIn(name, ...asArguments(key, rows))
+  }
+}
+
+/** The columns and values that `selectIn` and `deleteIn` take for these rows. */
+export function asArguments(columns: readonly string[], rows: readonly Row[]): [string | readonly string[], SqlValue[] | SqlValue[][]] {
+  const [only] = columns
+  if (only !== undefined && columns.length === 1) return [only, rows.map((row) => row[only] as SqlValue)]
+  return [columns, rows.map((row) => columns.map((name) => row[name] as SqlValue))]
+}

@@ -1,0 +1,105 @@
+/** Apps with declared tables for tests, on every engine. A test passes its handlers as functions, and runs them in one batch. */
+import { join } from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { createConnection } from 'mysql2/promise'
+import pg from 'pg'
+import { z } from 'zod'
+import { mysql } from '../../src/entries/mysql.ts'
+import { postgres } from '../../src/entries/postgres.ts'
+import { sqlite } from '../../src/entries/sqlite.ts'
+import {
+  type AppOptions,
+  accept,
+  command,
+  type DatabaseHandle,
+  type Decision,
+  defineApp,
+  type Outcome,
+  type Tables,
+} from '../../src/index.ts'
+import { afterTest, started, temporaryFolder } from './apps.ts'
+import { newDatabase } from './shared-servers.ts'
+
+export type Engine = 'sqlite' | 'postgres' | 'mariadb'
+
+export interface TestDatabase {
+  readonly handle: DatabaseHandle
+  /** Runs one statement as another program, on a connection of its own. */
+  other(sql: string): Promise<Record<string, unknown>[]>
+}
+
+/** `through` may put a relay between the app and the server. */
+export async function openDatabase(
+  engine: Engine,
+  schema: string,
+  name = 'shop',
+  through = async (url: string) => url,
+): Promise<TestDatabase> {
+  if (engine === 'sqlite') {
+    const file = join(temporaryFolder(), `${name}.sqlite`)
+    const other = async (sql: string) => {
+      const database = new DatabaseSync(file, { timeout: 10_000 })
+      try {
+        return database
+          .prepare(sql)
+          .all()
+          .map((row: object) => ({ ...row }))
+      } finally {
+        database.close()
+      }
+    }
+    return { handle: sqlite(name, { file, schema }), other }
+  }
+  const url = await newDatabase(engine)
+  const handle = (engine === 'postgres' ? postgres : mysql)(name, { url: await through(url), schema })
+  const participant = await handle.connect()
+  await participant.migrate()
+  await participant.close()
+  if (engine === 'mariadb') {
+    const connection = await createConnection(url)
+    afterTest(() => connection.end())
+    return { handle, other: async (sql) => (await connection.query(sql))[0] as never }
+  }
+  const client = new pg.Client(url)
+  await client.connect()
+  afterTest(() => client.end())
+  return { handle, other: async (sql) => (await client.query(sql)).rows }
+}
+
+/** The handler of one command. Returning nothing accepts the command. */
+// biome-ignore lint/suspicious/noExplicitAny: tests also make the calls that the types forbid
+export type Step = (tables: any, context: any) => unknown
+
+/** Starts an app with the command 'batched', and with 'alone', which also declares a database. Their input selects a step. */
+export async function startSteps(tables: Tables, { constraints, ...options }: AppOptions & { constraints?: Record<string, string> } = {}) {
+  const steps: Step[] = []
+  const common = {
+    input: z.object({ step: z.int(), list: z.array(z.int()) }),
+    key: ({ step }: { step: number }) => step,
+    tables,
+    retries: 0,
+    constraints,
+    async run(context: { readonly input: { step: number }; readonly tables: unknown }): Promise<Decision> {
+      return ((await steps[context.input.step]?.(context.tables, context)) as Decision | undefined) ?? accept()
+    },
+  }
+  const batched = command('batched', common)
+  const alone = command('alone', { ...common, databases: { database: Object.values(tables)[0]?.database as DatabaseHandle } })
+  const app = await started(
+    defineApp({ name: 'steps', dataDir: temporaryFolder(), commands: [batched, alone], handlerTimeoutMs: 10_000, ...options }),
+  )
+  const submit = (step: Step, form: typeof batched | typeof alone = batched): Promise<Outcome> =>
+    app.submit(form as typeof batched, { step: steps.push(step) - 1, list: [1] })
+  /** The result of a committed command, the code of a rejected one, and the code and message of a dead letter. */
+  const summary = async (outcome: Outcome): Promise<unknown> => {
+    if (outcome.status === 'committed') return outcome.result
+    return outcome.status === 'rejected' ? outcome.code : `${outcome.code}: ${(await app.deadLetters.get(outcome.position))?.message}`
+  }
+  return {
+    app,
+    /** Applies the steps in one batch. */
+    batch: (...given: Step[]) => Promise.all(given.map((step) => submit(step).then(summary))),
+    /** Applies the steps in one batch, each under a savepoint. */
+    alone: (...given: Step[]) => Promise.all(given.map((step) => submit(step, alone).then(summary))),
+  }
+}
