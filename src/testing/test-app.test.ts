@@ -8,7 +8,7 @@ import { codeOf, temporaryFolder } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { type App, accept, command, type DatabaseHandle, defineApp, reject } from '../index.ts'
+import { type App, accept, command, type DatabaseHandle, defineApp, reject, table } from '../index.ts'
 import { createTestApp, type TestApp } from './test-app.ts'
 
 const put = (notes: DatabaseHandle) =>
@@ -96,4 +96,25 @@ test('a test app has SQLite files in the place of several servers, when it is to
   onTestFinished(() => app.stop())
   expect(await app.submit(both, 'x')).toMatchObject({ status: 'committed', result: 2 })
   expect(await app.database(databases.b).sql`select id from t`).toEqual([{ id: 'x' }])
+})
+
+test('a test app runs the tables of a database on a server in SQLite', async () => {
+  const schema = 'create table post (id text primary key not null, likes integer not null)'
+  const server = postgres('social', { url: `postgres://${nowhere}/social`, schema })
+  const like = command('post.like', {
+    input: z.object({ id: z.string() }),
+    key: ({ id }) => id,
+    tables: { posts: table<{ id: string; likes: number }>(server, 'post').key('id') },
+    async run({ input: { id }, tables: { posts } }) {
+      posts.upsert({ id, likes: 1 }, { add: ['likes'] })
+      return accept((await posts.get(id))?.likes)
+    },
+  })
+  const app = await createTestApp(defineApp({ name: 'social', commands: [like] }), { onSqlite: true })
+  try {
+    const outcomes = await Promise.all([1, 2, 3].map(() => app.submit(like, { id: 'a' })))
+    expect(outcomes).toMatchObject([{ result: 1 }, { result: 2 }, { result: 3 }])
+  } finally {
+    await app.stop()
+  }
 })

@@ -5,22 +5,22 @@ import { errorOf, heard, started, temporaryFolder } from '../../../test/support/
 import { type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { accept, defineApp, query, reject, table } from '../../index.ts'
 
-interface Item {
+export interface Item {
   id: number
   n: number
   tag: string | null
 }
 
-const items = `create table if not exists item (id integer primary key not null, n integer not null default 0, tag varchar(20));
+export const items = `create table if not exists item (id integer primary key not null, n integer not null default 0, tag varchar(20));
   insert into item (id, n, tag) values (1, 0, 'a'), (2, 0, 'a'), (3, 0, 'b')`
 
-const count: Step = async ({ item }) => {
+export const count: Step = async ({ item }) => {
   const { n } = await item.get(1)
   item.update(1, { n: n + 1 })
   return accept(n)
 }
 
-async function startItems(engine: Engine, more = '', options: Parameters<typeof startSteps>[1] = {}) {
+export async function startItems(engine: Engine, more = '', options: Parameters<typeof startSteps>[1] = {}) {
   const database = await openDatabase(engine, `${items}${more === '' ? '' : `; ${more}`}`)
   const values = async () => (await database.other('select n from item order by id')).map(({ n }) => n)
   return { ...database, values, ...(await startSteps({ item: table<Item>(database.handle, 'item').key('id') }, options)) }
@@ -133,6 +133,22 @@ export function tablesOn(engine: Engine): void {
         while ((await item.get(1)).n < n);
       }
     expect(await shop.batch(count, until(1), until(5), count)).toEqual([0, null, expect.stringMatching(/^table-limit: .*10000 reads/), 1])
+  })
+
+  it('fails only the command whose find matches too many rows', async () => {
+    const digits = `(select 0 as d ${[1, 2, 3, 4, 5, 6, 7, 8, 9].map((d) => `union all select ${d}`).join(' ')})`
+    const many = `insert into item (id, tag) select 10 + a.d + 10 * b.d + 100 * c.d + 1000 * d.d, 'a' from ${digits} a, ${digits} b, ${digits} c, ${digits} d`
+    const shop = await startItems(engine, many)
+    const find =
+      (tag: string): Step =>
+      async ({ item }) =>
+        accept((await item.find({ tag })).length)
+    const remove: Step = ({ item }) => {
+      for (const id of [1, 2]) item.delete(id)
+    }
+    const tooMany = expect.stringMatching(/^table-limit: find\(\) on the table 'item' by tag matches more than 10000 rows/)
+    expect(await shop.alone(find('a'))).toEqual([tooMany])
+    expect(await shop.batch(find('b'), find('a'), find('c'), remove, find('a'))).toEqual([1, tooMany, 0, null, 10_000])
   })
 
   it('reads again what the database has computed, also for the command that wrote it', async () => {

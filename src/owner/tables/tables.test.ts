@@ -1,5 +1,176 @@
 /** Commands with `tables` on SQLite, and what does not depend on the engine. */
-import { describe } from 'vitest'
-import { tablesOn } from './conformance.ts'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { describe, expect, it, vi } from 'vitest'
+import { z } from 'zod'
+import { afterTest, heard, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { Verbs } from '../../databases/sqlite/verbs.ts'
+import { accept, command, defineApp, table } from '../../index.ts'
+import { count, type Item, items, startItems, tablesOn } from './conformance.ts'
 
 describe('on SQLite', () => tablesOn('sqlite'))
+
+/** Returns a function that lists the statements on the app's tables since its last call. */
+function statements(): () => string[] {
+  const run = vi.spyOn(Verbs.prototype, 'run')
+  afterTest(() => run.mockRestore())
+  return () => run.mock.calls.splice(0).flatMap(([verb]) => (verb.verb === 'sql' ? [] : [`${verb.verb} ${verb.table}`]))
+}
+
+describe('a segment', () => {
+  it('has one read and one write per table, whatever the names and keys of its commands', async () => {
+    const { handle } = await openDatabase('sqlite', `${items}; create table line (id integer primary key, item integer references item)`)
+    const named = (name: string) =>
+      command(name, {
+        input: z.int(),
+        key: () => 'same',
+        // Each command has its own declarations.
+        tables: { item: table<Item>(handle, 'item').key('id'), line: table<{ item: number }>(handle, 'line') },
+        async run({ input, tables: { item, line } }) {
+          const row = await item.get(input)
+          item.add(input, { n: 1 })
+          line.insert({ item: input })
+          return accept(row?.n)
+        },
+      })
+    const commands = [named('a'), named('b')] as const
+    const app = await started(defineApp({ name: 'two', dataDir: temporaryFolder(), commands }))
+    const sent = statements()
+    const outcomes = await Promise.all([1, 1, 2, 1, 2, 3].map((id, place) => app.submit(commands[place % 2 === 0 ? 0 : 1], id)))
+    expect(outcomes).toMatchObject([0, 1, 0, 2, 1, 0].map((result) => ({ result })))
+    expect(sent()).toEqual(['selectIn item', 'updateMany item', 'insertMany line'])
+  })
+
+  it('reads together again after the first runs have stopped early', async () => {
+    const shop = await startItems('sqlite')
+    const sent = statements()
+    const open: Step = ({ item }) => item.insert({ id: 100 })
+    const enter =
+      (id: number): Step =>
+      async ({ item }) =>
+        accept((await item.get(100)) && (await item.get(id)))
+    await shop.batch(open, ...[4, 5, 6, 7, 8, 9].map(enter))
+    expect(sent().filter((each) => each.startsWith('select'))).toHaveLength(3)
+  })
+
+  it('sees what a command with its own SQL has written between two of its commands', async () => {
+    const { handle } = await openDatabase('sqlite', items)
+    const common = { input: z.null(), key: () => 'same' }
+    const tables = { item: table<Item>(handle, 'item').key('id') }
+    const add = command('add', { ...common, tables, run: (context) => count(context.tables, context) as never })
+    const triple = command('triple', {
+      ...common,
+      tables,
+      databases: { shop: handle },
+      async run({ tables: { item }, databases: { shop } }) {
+        item.add(1, { n: 1 })
+        await shop.sql`update item set n = n * 3`
+        return accept((await item.get(1))?.n)
+      },
+    })
+    const app = await started(defineApp({ name: 'mixed', dataDir: temporaryFolder(), commands: [add, triple] }))
+    const outcomes = await Promise.all([app.submit(add, null), app.submit(triple, null), app.submit(add, null)])
+    expect(outcomes).toMatchObject([{ result: 0 }, { result: 6 }, { result: 6 }])
+  })
+
+  it('keeps the later commands of a key behind a command that is retried', async () => {
+    const { handle } = await openDatabase('sqlite', items)
+    let isFailing = true
+    const add = command('add', {
+      input: z.object({ key: z.string(), fails: z.boolean() }),
+      key: ({ key }) => key,
+      tables: { item: table<Item>(handle, 'item').key('id') },
+      async run(context) {
+        const decision = await count(context.tables, context)
+        if (context.input.fails && isFailing) throw new Error('not yet')
+        return decision as never
+      },
+    })
+    const app = await started(defineApp({ name: 'retry', dataDir: temporaryFolder(), commands: [add] }))
+    const [first, second, other] = [
+      ['a', true],
+      ['a', false],
+      ['b', false],
+    ].map(([key, fails]) => app.submit(add, { key, fails } as never))
+    expect(await other).toMatchObject({ result: 0 })
+    isFailing = false
+    expect(await Promise.all([first, second])).toMatchObject([{ result: 1 }, { result: 2 }])
+  })
+})
+
+describe('a run', () => {
+  it('gets its input as it was, after an outdated run has changed it', async () => {
+    const shop = await startItems('sqlite')
+    const pop: Step = async (tables, { input }) => (await count(tables, null)) && accept(input.list.pop())
+    expect(await shop.batch(count, pop)).toEqual([0, 1])
+  })
+
+  it('cannot change a row or an argument for others', async () => {
+    const shop = await startItems('sqlite')
+    const assign: Step = async ({ item }) => void ((await item.get(1)).n = 5)
+    const reuse: Step = ({ item }) => {
+      const changes = { n: 1 }
+      item.update(2, changes)
+      changes.n = 2
+    }
+    expect(await shop.batch(assign, count, reuse)).toEqual([expect.stringContaining('read only'), 0, null])
+    expect(await shop.values()).toEqual([1, 1, 0])
+  })
+
+  it('fails alone when it hangs, and its signal aborts', async () => {
+    const { handle } = await openDatabase('sqlite', items)
+    const common = { input: z.int(), key: (key: number) => key, retries: 0, tables: { item: table<Item>(handle, 'item').key('id') } }
+    const signals: AbortSignal[] = []
+    const hang = command('hang', { ...common, timeoutMs: 20, run: ({ signal }) => new Promise<never>(() => signals.push(signal)) })
+    const slow = command('slow', {
+      ...common,
+      timeoutMs: 10_000,
+      run: (context) => sleep(60).then(() => count(context.tables, context) as never),
+    })
+    const app = await started(defineApp({ name: 'hang', dataDir: temporaryFolder(), commands: [hang, slow] }))
+    const retries = heard('headrace:retry')
+    const outcomes = await Promise.all([app.submit(slow, 1), app.submit(hang, 2), app.submit(slow, 3)])
+    expect(outcomes).toMatchObject([{ result: 0 }, { status: 'failed', code: 'handler-timeout' }, { result: 1 }])
+    expect(signals.map(({ aborted }) => aborted)).toEqual([true, true])
+    expect(retries).toEqual([])
+  })
+
+  it('warns of a write that comes after it has returned', async () => {
+    const shop = await startItems('sqlite')
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
+    afterTest(() => warn.mockRestore())
+    let late = () => {}
+    await shop.batch(({ item }) => void (late = () => item.delete(1)))
+    late()
+    expect(warn).toHaveBeenCalledWith(expect.stringMatching(/^delete\(\) on the table 'item' was ignored/), { code: 'HEADRACE_LATE_WRITE' })
+  })
+
+  it('cannot write to a read-only table, or read one without a key', async () => {
+    const { handle } = await openDatabase('sqlite', items)
+    const shop = await startSteps({ item: table<Item>(handle, 'item', { readOnly: true }).key('id'), log: table<Item>(handle, 'item') })
+    expect(await shop.batch(count, ({ log }) => log.get(1))).toEqual([
+      expect.stringContaining('declared readOnly'),
+      expect.stringContaining('needs a key'),
+    ])
+  })
+})
+
+describe('a declaration', () => {
+  const shop = { kind: 'database', name: 'shop', engine: 'other', options: {} } as const
+  const common = { input: z.null(), key: () => 1 }
+
+  it.each<[() => unknown, RegExp]>([
+    [() => table('stock' as never, 'stock'), /first argument of table\(\) must be a database/],
+    [() => table(shop, 'stock; drop table stock'), /table name .* is not valid/],
+    [() => table(shop, 'headrace_home'), /reserved/],
+    [() => table(shop, 'stock', { readonly: true } as never), /readOnly/],
+    [() => table<Item>(shop, 'stock').key(['id'] as never), /must name each column once/],
+    [
+      () => command('a', { ...common, tables: { shop } as never, run: () => accept() }),
+      /'shop' in the tables of command 'a' is not a table/,
+    ],
+    [() => command('a', { ...common, tables: {}, load() {}, decide: () => accept(), save() {} }), /declares tables, so it needs run/],
+  ])('is refused at once if it is malformed (%#)', (declare, message) => {
+    expect(declare).toThrow(message)
+  })
+})

@@ -1,0 +1,69 @@
+/** What a user's editor knows about tables: rows, keys and changes. */
+import type { Generated, Insertable, Selectable } from 'kysely'
+import { describe, expectTypeOf, it } from 'vitest'
+import { z } from 'zod'
+import { sqlite } from '../entries/sqlite.ts'
+import { accept, command, query, type ReadDatabase, table } from '../index.ts'
+
+interface Member {
+  room: number
+  who: string
+  unread: number
+}
+
+interface Stock {
+  sku: string
+  left: Generated<number>
+  price: string
+}
+
+const shop = sqlite('shop')
+const members = table<Member>(shop, 'member').key('room', 'who')
+const stock = table<Selectable<Stock>, Insertable<Stock>>(shop, 'stock').key('sku')
+const log = table<{ text: string }>(shop, 'log')
+const common = { input: z.object({}), key: () => 'a' }
+
+describe('tables', () => {
+  it('type the rows, keys and changes of a command', () => {
+    command('a', {
+      ...common,
+      tables: { members, stock, log },
+      async run({ tables: { members, stock, log } }) {
+        expectTypeOf(await members.get({ room: 1, who: 'ann' })).toEqualTypeOf<Readonly<Member> | null>()
+        expectTypeOf((await stock.find({ price: '1' }))[0]?.left).toEqualTypeOf<number | undefined>()
+        members.add({ room: 1, who: 'ann' }, { unread: 1 })
+        stock.insert({ sku: 'pen', price: '1.50' })
+        log.insert({ text: 'a' })
+        // @ts-expect-error half of a key
+        await members.get({ room: 1 })
+        // @ts-expect-error the key is a string
+        stock.delete(1)
+        // @ts-expect-error a key does not change
+        members.update({ room: 1, who: 'ann' }, { who: 'bob' })
+        // @ts-expect-error there is no such column
+        stock.update('pen', { rest: 1 })
+        // @ts-expect-error price has no default
+        stock.insert({ sku: 'pen' })
+        // @ts-expect-error a table without a key only takes insert
+        await log.find({ text: 'a' })
+        return accept()
+      },
+    })
+    // @ts-expect-error there is no such column
+    table<Member>(shop, 'member').key('id')
+  })
+
+  it('only read in a query', () => {
+    query('a', {
+      input: z.object({}),
+      tables: { stock },
+      databases: { shop },
+      async load(_, { stock, shop }) {
+        expectTypeOf(shop).toEqualTypeOf<ReadDatabase>()
+        // @ts-expect-error a query only reads
+        stock.delete('pen')
+        return stock.get('pen')
+      },
+    })
+  })
+})
