@@ -1,0 +1,129 @@
+/**
+ * Commands with `tables` against the other forms of a command and against a hand-written connection pool, over HTTP,
+ * with PostgreSQL a millisecond away. `npm run bench -- distance`. It needs Linux, PostgreSQL, wrk and a C compiler.
+ *
+ * Environment variables narrow a run, for example to profile it:
+ *
+ *     BENCH_GROUP=tpcc            runs only this group
+ *     BENCH_CONTENDER=tables-64   runs only this contender, and leaves out the ratios
+ *     BENCH_SECONDS=20            sets the measured time of each turn
+ */
+import { spawnSync } from 'node:child_process'
+import { headraceOnPostgres, headraceOnSqlite, poolOnPostgres } from './distance/contenders.ts'
+import { roundTrip } from './distance/postgres.ts'
+import { shop, tpcc } from './distance/workloads.ts'
+import { bench, type Comparison, comparison, type FigureOptions } from './harness.ts'
+
+const seconds = Number(process.env['BENCH_SECONDS'] ?? 2)
+if (!(seconds > 0 && seconds <= 3_600)) throw new Error('BENCH_SECONDS must be a number above 0, and at most 3600.')
+
+const decideGoals = { 64: 0.9, 256: 0.8 }
+const connectionCounts = [64, 256] as const
+
+function figuresAgainstDecide(title: string, connections: 64 | 256): FigureOptions<`${'tables' | 'decide'}-${64 | 256}`>[] {
+  const [tables, decide] = [`tables-${connections}`, `decide-${connections}`] as const
+  return [
+    { name: `${title}, ${connections} connections: tables`, of: tables },
+    { name: '… load/decide/save', of: decide },
+    { name: '… tables over load/decide/save', ratio: [tables, decide], goal: { atLeast: decideGoals[connections] } },
+  ]
+}
+
+function ordersOnPostgres(title: string, products: number, poolGoals: typeof decideGoals): Comparison {
+  const headrace = headraceOnPostgres(shop(products))
+  const pool = poolOnPostgres(shop(products))
+  const figuresWith = (connections: 64 | 256) =>
+    [
+      ...figuresAgainstDecide(`PostgreSQL, ${title}`, connections),
+      { name: '… a pool, one transaction an order', of: `pool-${connections}` },
+      {
+        name: '… tables over the pool',
+        ratio: [`tables-${connections}`, `pool-${connections}`],
+        goal: { atLeast: poolGoals[connections] },
+      },
+    ] as const
+  return comparison({
+    unit: 'orders/s',
+    contenders: {
+      'tables-64': headrace('/commands/order.tables', 64, seconds),
+      'decide-64': headrace('/commands/order.decide', 64, seconds),
+      'pool-64': pool('/commands/order.pool', 64, seconds),
+      'databases-64': headrace('/commands/order.databases', 64, seconds),
+      'tables-256': headrace('/commands/order.tables', 256, seconds),
+      'decide-256': headrace('/commands/order.decide', 256, seconds),
+      'pool-256': pool('/commands/order.pool', 256, seconds),
+    },
+    figures: [...figuresWith(64), { name: '… run with databases', of: 'databases-64' }, ...figuresWith(256)],
+  })
+}
+
+function ordersOnSqlite(title: string, products: number): Comparison {
+  const headrace = headraceOnSqlite(shop(products))
+  return comparison({
+    unit: 'orders/s',
+    contenders: {
+      'tables-64': headrace('/commands/order.tables', 64, seconds),
+      'decide-64': headrace('/commands/order.decide', 64, seconds),
+      'tables-256': headrace('/commands/order.tables', 256, seconds),
+      'decide-256': headrace('/commands/order.decide', 256, seconds),
+    },
+    figures: connectionCounts.flatMap((connections) => figuresAgainstDecide(`SQLite, ${title}`, connections)),
+  })
+}
+
+const groups: Readonly<Record<string, Comparison>> = {
+  'round-trip': comparison({
+    unit: 'ms',
+    contenders: { relayed: roundTrip('relayedUrl'), direct: roundTrip('directUrl') },
+    figures: [
+      { name: 'round trip to PostgreSQL through the relay', of: 'relayed' },
+      { name: '… without the relay', of: 'direct' },
+    ],
+  }),
+  'one-product': ordersOnPostgres('one product', 1, { 64: 8, 256: 14 }),
+  'many-products': ordersOnPostgres('10,000 products', 10_000, { 64: 2.2, 256: 3.5 }),
+  'sqlite-one-product': ordersOnSqlite('one product', 1),
+  'sqlite-many-products': ordersOnSqlite('10,000 products', 10_000),
+  tpcc: comparison({
+    unit: 'transactions/s',
+    contenders: {
+      'tables-64': headraceOnPostgres(tpcc)('/commands/tpcc', 64, seconds),
+      'pool-64': poolOnPostgres(tpcc)('/commands/tpcc', 64, seconds),
+    },
+    figures: [
+      { name: 'TPC-C NewOrder and Payment, one warehouse, 64 connections: tables', of: 'tables-64' },
+      { name: '… a pool', of: 'pool-64' },
+      { name: '… tables over the pool', ratio: ['tables-64', 'pool-64'], goal: { atLeast: 3 } },
+    ],
+  }),
+}
+
+function selectGroups(name: string | undefined): Comparison[] {
+  if (name === undefined) return Object.values(groups)
+  if (!Object.hasOwn(groups, name)) throw new Error(`BENCH_GROUP must be one of ${Object.keys(groups).join(', ')}, not '${name}'.`)
+  return [groups[name] as Comparison]
+}
+
+function selectContender(comparisons: readonly Comparison[], name: string | undefined): readonly Comparison[] {
+  if (name === undefined) return comparisons
+  const known = new Set(comparisons.flatMap(({ contenders }) => Object.keys(contenders)))
+  if (!known.has(name)) throw new Error(`BENCH_CONTENDER must be one of ${[...known].join(', ')}, not '${name}'.`)
+  return comparisons.flatMap(({ unit, contenders: { [name]: contender }, figures }) =>
+    contender === undefined
+      ? []
+      : [{ unit, contenders: { [name]: contender }, figures: figures.filter((figure) => 'of' in figure && figure.of === name) }],
+  )
+}
+
+function requireProgram(program: string, purpose: string, debianPackages: string): void {
+  if (spawnSync(program, ['--version']).error === undefined) return
+  throw new Error(`This benchmark needs ${program} on PATH to ${purpose}. On Debian or Ubuntu, run: apt-get install ${debianPackages}`)
+}
+
+requireProgram('wrk', 'send the requests', 'wrk')
+requireProgram('cc', 'compile the relay', 'gcc libc6-dev')
+
+export default bench('distance', {
+  libraries: ['fastify', 'pg'],
+  comparisons: selectContender(selectGroups(process.env['BENCH_GROUP']), process.env['BENCH_CONTENDER']),
+})

@@ -1,0 +1,113 @@
+/**
+ * The servers under load. Each server has its own database.
+ *
+ * After every turn, the database must contain exactly the commands that were acknowledged, and its sums must agree.
+ * Otherwise the benchmark fails.
+ */
+import { writeFileSync } from 'node:fs'
+import path from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { postgres } from 'headrace/postgres'
+import { endChild, forkChild, type Node, startNode } from '../embedded/child.ts'
+import { type Opening, shared, type Workplace } from '../harness.ts'
+import { distantPostgres, withClient } from './postgres.ts'
+import type { Workload } from './workloads.ts'
+import { runWrk } from './wrk.ts'
+
+type Sums = Readonly<Record<string, unknown>>
+
+interface Running {
+  readonly url: string
+  readSums(): Promise<Sums>
+  close(): Promise<void>
+}
+
+/** Returns a contender that sends requests to a route. All contenders from one such function share a server. */
+export type Contenders = (route: string, connections: number, seconds: number) => Opening
+
+function contendersOf(workload: Workload, start: (workplace: Workplace) => Promise<Running>): Contenders {
+  const server = shared(start)
+  let acknowledged = 0
+  return (route, connections, seconds) => async (workplace) => {
+    const { url, readSums } = await server.enter(workplace)
+    return {
+      async run({ quick, signal }) {
+        const load = { url, route, connections, seconds: quick ? 0.2 : seconds, settings: workload.settings, signal }
+        const { perSecond, committed, p50Ms, p99Ms } = await runWrk(load)
+        acknowledged += committed
+        verify(await readSums(), acknowledged)
+        return { value: perSecond, p50Ms, p99Ms }
+      },
+      close: () => server.leave(),
+    }
+  }
+}
+
+function verify(sums: Sums, acknowledged: number): void {
+  const { commands, ...differences } = sums
+  if (Number(commands) === acknowledged && Object.values(differences).every((difference) => Number(difference) === 0)) return
+  throw new Error(`The database does not agree with the ${acknowledged} acknowledged commands: ${JSON.stringify(sums)}`)
+}
+
+function onPostgres(
+  workload: Workload,
+  start: (databaseUrl: string, directory: string) => Promise<Pick<Node, 'child' | 'url'>>,
+): Contenders {
+  return contendersOf(workload, async (workplace) => {
+    const server = await distantPostgres.enter(workplace)
+    try {
+      const { directUrl, relayedUrl } = await server.createDatabase(workload.setupSql)
+      const { child, url } = await start(relayedUrl, workplace.directory)
+      return {
+        url,
+        readSums: () => withClient(directUrl, async (client) => (await client.query(workload.verificationSql)).rows[0]),
+        async close() {
+          await endChild(child)
+          await distantPostgres.leave()
+        },
+      }
+    } catch (error) {
+      await distantPostgres.leave()
+      throw error
+    }
+  })
+}
+
+export function headraceOnPostgres(workload: Workload): Contenders {
+  return onPostgres(workload, async (databaseUrl, directory) => {
+    const connection = await postgres('bench', { url: databaseUrl }).connect()
+    await connection.migrate()
+    await connection.close()
+    return startNode(directory, { BENCH_URL: databaseUrl }, workload.app)
+  })
+}
+
+export function poolOnPostgres(workload: Workload): Contenders {
+  return onPostgres(workload, async (databaseUrl) => {
+    const { child, message } = await forkChild<{ url: string }>('../distance/pool.ts', [databaseUrl])
+    return { child, url: message.url }
+  })
+}
+
+function withSqlite<Result>(file: string, work: (database: InstanceType<typeof DatabaseSync>) => Result): Result {
+  const database = new DatabaseSync(file)
+  try {
+    return work(database)
+  } finally {
+    database.close()
+  }
+}
+
+export function headraceOnSqlite(workload: Workload): Contenders {
+  return contendersOf(workload, async ({ directory }) => {
+    const file = path.join(directory, 'shop.sqlite')
+    writeFileSync(file, '', { mode: 0o600 })
+    withSqlite(file, (database) => database.exec(workload.setupSql))
+    const { child, url } = await startNode(directory, {}, workload.app)
+    return {
+      url,
+      readSums: async () => withSqlite(file, (database) => database.prepare(workload.verificationSql).get() as Sums),
+      close: () => endChild(child),
+    }
+  })
+}

@@ -1,0 +1,59 @@
+/** Runs wrk with requests.lua. Unlike a plain run of wrk, this leaves no request without a response. */
+import { spawn } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { fileURLToPath } from 'node:url'
+
+const warmUpSeconds = 0.4
+const responseSecondsMax = 20
+
+export interface LoadOptions {
+  readonly url: string
+  readonly route: string
+  readonly connections: number
+  readonly seconds: number
+  /** The workload's settings for requests.lua. */
+  readonly settings: Readonly<Record<string, string | number>>
+  readonly signal: AbortSignal
+}
+
+export interface LoadResult {
+  /** Responses per second in the measured period. */
+  readonly perSecond: number
+  /** All commands that were acknowledged as committed, also before and after the measured period. */
+  readonly committed: number
+  readonly p50Ms: number
+  readonly p99Ms: number
+}
+
+export async function runWrk({ url, route, connections, seconds, settings, signal }: LoadOptions): Promise<LoadResult> {
+  const script = fileURLToPath(new URL('./requests.lua', import.meta.url))
+  const secondsMax = Math.ceil(warmUpSeconds + seconds + responseSecondsMax)
+  const variables = Object.entries({
+    ...settings,
+    RUN_ID: randomUUID().slice(0, 13),
+    ROUTE: route,
+    CONNECTIONS: connections,
+    WARM_UP_SECONDS: warmUpSeconds,
+    MEASURED_SECONDS: seconds,
+  })
+  const wrk = spawn('wrk', ['-t1', `-c${connections}`, `-d${secondsMax}s`, `-T${responseSecondsMax}s`, '-s', script, url], {
+    env: { ...process.env, ...Object.fromEntries(variables.map(([name, value]) => [name, String(value)])) },
+    stdio: ['ignore', 'pipe', 'inherit'],
+    signal,
+  })
+  const reported: Partial<LoadResult & { socketErrors: number }> = {}
+  createInterface(wrk.stdout).on('line', (line) => {
+    if (!line.startsWith('{')) return
+    const isFirst = Object.keys(reported).length === 0
+    Object.assign(reported, JSON.parse(line))
+    // A script cannot end wrk's run, but an interrupt does.
+    if (isFirst) wrk.kill('SIGINT')
+  })
+  await once(wrk, 'close')
+  if (reported.committed === undefined || reported.socketErrors !== 0) {
+    throw new Error(`${route} did not respond to all requests as expected. wrk reported ${JSON.stringify(reported)}.`)
+  }
+  return reported as LoadResult
+}
