@@ -20,8 +20,9 @@ export const rowWaitMs = 50
 export class Failures {
   /** Of the first call that failed; null when none did. */
   first: unknown = null
-  /** Calls that overlap share a round trip, except on MySQL, which takes one statement at a time. */
+  /** Calls share a round trip until one of them is answered, except on MySQL, which takes one statement at a time. */
   roundTrips = 0
+  #answeredTrips = 0
   readonly #running = new Set<Promise<unknown>>()
   readonly #servers = new Set<Pick<Participant, 'reader'>>()
 
@@ -79,13 +80,17 @@ export class Failures {
   }
 
   note<T>(call: Promise<T>, mayOverlap = true): Promise<T> {
-    if (!mayOverlap || this.#running.size === 0) this.roundTrips += 1
+    if (!mayOverlap || this.#answeredTrips === this.roundTrips) this.roundTrips += 1
+    const trip = this.roundTrips
     const noted = call.catch((error: unknown) => {
       this.first ??= error
       throw error
     })
     this.#running.add(noted)
-    const ended = (): void => void this.#running.delete(noted)
+    const ended = (): void => {
+      this.#running.delete(noted)
+      this.#answeredTrips = Math.max(this.#answeredTrips, trip)
+    }
     // A handler may leave a call unawaited: its failure must not end the process.
     noted.then(ended, ended)
     return noted

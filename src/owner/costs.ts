@@ -1,4 +1,7 @@
-/** Accounts for the time that the owner spends in handlers, by command name. Attempts that fail count, too. */
+/**
+ * Accounts for the time that the owner spends in handlers and their statements, by command name. Attempts that fail
+ * count, too. Beginning and committing a batch is charged to no command.
+ */
 import type { Batch } from '../home/contract.ts'
 import type { Command } from './command.ts'
 
@@ -20,27 +23,42 @@ export interface Fallback {
 }
 
 export interface CommandCost {
+  readonly command: string
+  /** How many commands were attempted. A command counts again when it or its batch is retried. */
+  attempts: number
   ms: number
+  /** The part of `ms` in which batched table handlers waited for something other than their tables. */
+  outsideMs: number
   /** Waits for a database on a server. A wait that several commands share is divided among them. */
   roundTrips: number
-  readonly fallbacks: Map<Fallback['reason'], { count: number; last: Fallback }>
+  /** One entry for each reason, with the table and the detail of its first occurrence. */
+  readonly fallbacks: (Fallback & { count: number })[]
 }
 
+type Named = Pick<Command, 'entry'>
+
 export class Costs {
-  #costs = new Map<string, CommandCost>()
+  readonly #report: (costs: readonly CommandCost[]) => void
+  readonly #costs = new Map<string, CommandCost>()
   #batch: Pick<Batch, 'roundTrips'> = {}
   #chargedUntil = 0
   #chargedTrips = 0
 
+  /** `report` gets the costs of each attempt. */
+  constructor(report: (costs: readonly CommandCost[]) => void) {
+    this.#report = report
+  }
+
   /** Starts the clock, before the first handler of an attempt. */
-  start(batch: Pick<Batch, 'roundTrips'>): void {
+  start(batch: Pick<Batch, 'roundTrips'>, segments: readonly (readonly Named[])[]): void {
     this.#batch = batch
     this.#chargedUntil = performance.now()
     this.#chargedTrips = batch.roundTrips ?? 0
+    for (const commands of segments) for (const { entry } of commands) costOf(this.#costs, entry.command).attempts += 1
   }
 
   /** Divides the time and the round trips since the last call evenly among these commands. */
-  charge(commands: readonly Pick<Command, 'entry'>[]): void {
+  charge(commands: readonly Named[], hasWaitedOutside = false): void {
     if (commands.length === 0) return
     const [now, trips] = [performance.now(), this.#batch.roundTrips ?? 0]
     const msEach = (now - this.#chargedUntil) / commands.length
@@ -48,30 +66,36 @@ export class Costs {
     this.#chargedUntil = now
     this.#chargedTrips = trips
     for (const { entry } of commands) {
-      const cost = this.#of(entry.command)
+      const cost = costOf(this.#costs, entry.command)
       cost.ms += msEach
       cost.roundTrips += tripsEach
+      if (hasWaitedOutside) cost.outsideMs += msEach
     }
   }
 
-  fellBack({ entry }: Pick<Command, 'entry'>, fallback: Fallback): void {
-    const { fallbacks } = this.#of(entry.command)
-    fallbacks.set(fallback.reason, { count: (fallbacks.get(fallback.reason)?.count ?? 0) + 1, last: fallback })
+  fellBack({ entry }: Named, fallback: Fallback): void {
+    addFallback(costOf(this.#costs, entry.command), fallback, 1)
   }
 
-  /** Returns the costs since the last call, by command name. */
-  take(): ReadonlyMap<string, CommandCost> {
-    const costs = this.#costs
-    this.#costs = new Map()
-    return costs
+  /** Reports the attempt, whether or not it has failed. */
+  end(): void {
+    const costs = [...this.#costs.values()]
+    this.#costs.clear()
+    if (costs.length > 0) this.#report(costs)
   }
+}
 
-  #of(name: string): CommandCost {
-    let cost = this.#costs.get(name)
-    if (cost === undefined) {
-      cost = { ms: 0, roundTrips: 0, fallbacks: new Map() }
-      this.#costs.set(name, cost)
-    }
-    return cost
+function costOf(costs: Map<string, CommandCost>, command: string): CommandCost {
+  let cost = costs.get(command)
+  if (cost === undefined) {
+    cost = { command, attempts: 0, ms: 0, outsideMs: 0, roundTrips: 0, fallbacks: [] }
+    costs.set(command, cost)
   }
+  return cost
+}
+
+function addFallback({ fallbacks }: CommandCost, fallback: Fallback, count: number): void {
+  const known = fallbacks.find(({ reason }) => reason === fallback.reason)
+  if (known === undefined) fallbacks.push({ ...fallback, count })
+  else known.count += count
 }

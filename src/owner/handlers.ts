@@ -63,7 +63,7 @@ export async function callHandlers(
     schemas,
     costs,
     mayDefer,
-    runsAlone: new Set(),
+    runsAlone: new Map(),
     batch,
     work,
     inputs,
@@ -71,15 +71,19 @@ export async function callHandlers(
     left: segments.toReversed(),
     putOff: null,
   }
-  costs.start(batch)
-  for (let commands = nextOf(calls); commands !== undefined; commands = nextOf(calls)) {
-    // A handler has caught it. A savepoint would take it for that of its own command, and go on with half of the work before it.
-    if (batch.failure !== null) throw new HandlerFailed(batch.failure)
-    try {
-      await (commands[0]?.definition?.options.tables === undefined ? applySegment : applyTables)(calls, commands)
-    } finally {
-      costs.charge(commands)
+  costs.start(batch, segments)
+  try {
+    for (let commands = nextOf(calls); commands !== undefined; commands = nextOf(calls)) {
+      // A handler has caught it. A savepoint would take it for that of its own command, and go on with half of the work before it.
+      if (batch.failure !== null) throw new HandlerFailed(batch.failure)
+      try {
+        await (commands[0]?.definition?.options.tables === undefined ? applySegment : applyTables)(calls, commands)
+      } finally {
+        costs.charge(commands)
+      }
     }
+  } finally {
+    costs.end()
   }
   return work
 }

@@ -84,7 +84,7 @@ export class Loop {
       log: queues.log,
       violations: new Violations(),
       schemas: new TableSchemas(definition.databases),
-      costs: new Costs(),
+      costs: new Costs((costs) => tell('headrace:costs', () => ({ app: definition.name, costs }))),
       givenUpAt: new Map(),
       stopped: this.#life.signal,
       committed: (result, ms) => this.#committed(result, ms),

@@ -16,7 +16,7 @@ import { HeadraceError } from '../std/errors.ts'
 import type { Given } from './accept.ts'
 import type { BatchSigns } from './batch-signs.ts'
 import type { Command } from './command.ts'
-import type { Costs } from './costs.ts'
+import type { Costs, Fallback } from './costs.ts'
 import { storedEvents } from './events.ts'
 import { KeptInput } from './inputs.ts'
 import type { Judged } from './judgement.ts'
@@ -90,8 +90,8 @@ export interface Calls extends HandlerContext {
   readonly inputs: Inputs
   /** True if the batch has only table commands, whose last writes may go with the commit. */
   readonly mayDefer: boolean
-  /** The names of table commands that have turned out to need a savepoint of their own in this attempt. */
-  readonly runsAlone: Set<string>
+  /** The names of table commands that have turned out to need a savepoint of their own in this attempt, and why. */
+  readonly runsAlone: Map<string, Fallback>
   /** Keys of failed commands that are tried again. */
   readonly waitingKeys: Set<string>
   /** The segments that have not begun, the next one last. */

@@ -32,6 +32,18 @@ export interface DiagnosticEvents {
     readonly outcomes: ReadonlyMap<{ readonly entry: Entry; readonly takenAt: number }, StoredOutcome>
     readonly repeated: ReadonlySet<{ readonly entry: Entry }>
   }
+  /** What the handlers of one attempt at a batch have cost, by command name. The attempt may have failed. */
+  'headrace:costs': {
+    readonly app: string
+    readonly costs: readonly {
+      readonly command: string
+      readonly attempts: number
+      readonly ms: number
+      readonly outsideMs: number
+      readonly roundTrips: number
+      readonly fallbacks: readonly { readonly reason: string; readonly count: number }[]
+    }[]
+  }
   /** A command got its outcome. */
   'headrace:outcome': {
     readonly app: string

@@ -49,8 +49,8 @@ function requeue({ left }: Calls, segments: readonly (readonly Command[])[]): vo
 async function applyAlone(calls: Calls, commands: readonly Command[], layout: Layout): Promise<void> {
   const [first] = commands as [Command]
   const handler = handlerOf(first)
-  if (!isBatchedWithTables(first))
-    for (const command of commands) calls.costs.fellBack(command, { reason: 'databases', table: null, detail: null })
+  const fallback = calls.runsAlone.get(first.entry.command) ?? { reason: 'databases', table: null, detail: null }
+  for (const command of commands) calls.costs.fellBack(command, fallback)
   await runSegment(calls, segmentOf(calls, commands), {
     run: (context) => runDirectly(layout.bindingsOf(definitionOf(first)), (tables) => handler({ ...context, tables })),
   })
@@ -101,6 +101,7 @@ async function applyTogether(calls: Calls, commands: readonly Command[], layout:
     timeoutMsOf,
     roundTrip,
     skips: (command) => standsBehind(calls, command),
+    mustRunAlone: ({ entry }, fallback) => calls.runsAlone.set(entry.command, fallback),
     settle: (command, run) => settle(calls, command, run),
     call(command, run) {
       signs.alive(timeoutMs)
@@ -110,11 +111,7 @@ async function applyTogether(calls: Calls, commands: readonly Command[], layout:
     },
   })
   const count = await segment.apply(commands)
-  const next = commands[count]
-  if (next !== undefined) {
-    calls.runsAlone.add(next.entry.command)
-    requeue(calls, [commands.slice(count)])
-  }
+  if (count < commands.length) requeue(calls, [commands.slice(count)])
   const decidedAt = performance.now()
   work.times.decideMs += decidedAt - startedAt
   if (mayDefer && batch.together !== undefined && calls.left.length === 0 && calls.putOff === null) {

@@ -9,6 +9,7 @@
  */
 import { handlerTimeout } from '../../app/within-time.ts'
 import { answerLimit } from '../../std/answer-limit.ts'
+import { groupBy } from '../../std/group-by.ts'
 import type { Command } from '../command.ts'
 import type { Costs, Fallback } from '../costs.ts'
 import { RowCache } from './row-cache.ts'
@@ -24,6 +25,7 @@ export interface SegmentHost {
   call(command: Command, run: Run): unknown
   /** True if the command must wait for an earlier command of its key. */
   skips(command: Command): boolean
+  mustRunAlone(command: Command, fallback: Fallback): void
   /** Records the result, unless `run.fallback` is set afterwards. Returns whether the command is accepted. */
   settle(command: Command, run: Run): boolean
   /** Starts statements as one round trip, and waits for them within the time limit. */
@@ -67,7 +69,7 @@ export class TableSegment {
         if (run.fallback?.reason !== 'unknown-value') break
       }
       if (run.fallback !== null) {
-        host.costs.fellBack(command, run.fallback)
+        host.mustRunAlone(command, run.fallback)
         return index
       }
       if (isSurprised && this.#respeculations++ < respeculationsMax) await this.#speculateAgain(commands, runs, index + 1)
@@ -91,29 +93,38 @@ export class TableSegment {
   /** Resolves when every run has ended, and no statement is in flight. */
   async #runTogether(commands: readonly Command[]): Promise<Run[]> {
     const host = this.#host
-    const runs = commands.map((command) => {
+    const runs = commands.map((command, index) => {
       const run = new Run(command, this.cache, this.#wake)
       run.start(() => host.call(command, run))
+      if (commands[index + 1]?.entry.command !== command.entry.command) host.costs.charge([run])
       return run
     })
     // Most runs are served from memory, so the timers start only before the first real wait.
     let stopTimers: (() => void)[] | null = null
     let active = runs
     try {
+      await handlersIdle()
       for (;;) {
-        await handlersIdle()
-        const before = active
         active = active.filter((run) => !run.isOver)
-        if (active.length < before.length) host.costs.charge(before)
         if (active.length === 0) return runs
         let hasAnswered = false
-        for (const run of active) hasAnswered = run.answer() || hasAnswered
+        // The handlers continue name by name, so that each name is charged with its own computing time.
+        for (const named of active.length === 1 ? [active] : groupBy(active, ({ entry }) => entry.command).values()) {
+          const answered = named.filter((run) => run.answer())
+          if (answered.length === 0) continue
+          hasAnswered = true
+          await handlersIdle()
+          host.costs.charge(answered)
+        }
         if (hasAnswered) continue
         stopTimers ??= this.#startTimers(commands, runs)
-        if (active.some((run) => run.hasPendingReads)) {
+        const reading = active.filter((run) => run.hasPendingReads)
+        if (reading.length > 0) {
           this.#waves += 1
           await host.roundTrip(() => this.cache.load())
         } else await new Promise<void>((resolve) => (this.#waiting = resolve))
+        await handlersIdle()
+        host.costs.charge(reading.length > 0 ? reading : active, reading.length === 0)
       }
     } finally {
       this.#waiting = null
