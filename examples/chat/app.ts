@@ -1,17 +1,17 @@
 /**
- * Rooms that people write in. The messages of a room are numbered in the order
- * in which they came, and everybody is told how many they have not read.
+ * Chat rooms. The messages of a room are numbered in the order of their arrival,
+ * and each member has a count of unread messages.
  *
  *   npx headrace start examples/chat/app.ts
  *
- * All of it is in SQLite files, or in the PostgreSQL database that CHAT_URL names.
+ * The data is in SQLite files, or in the PostgreSQL database that CHAT_URL names.
  */
-import { accept, command, defineApp, type IdentifyOptions, query, reject } from 'headrace'
+import { accept, command, defineApp, type IdentifyOptions, query, reject, table } from 'headrace'
 import { sqlite, sqliteQueue } from 'headrace/sqlite'
 import { z } from 'zod'
 
-// What somebody has not read is `last - seen`: a message changes one row of the
-// room and one of its author, however many are in the room.
+// A member's unread count is `last - seen`. So a message updates only the room's
+// row and the author's row, however many members the room has.
 const schema = `
   create table if not exists rooms (id varchar(64) primary key not null, last integer not null);
   create table if not exists members (
@@ -30,12 +30,12 @@ const schema = `
   )`
 
 const url = process.env['CHAT_URL'] ?? ''
-// Loaded only when it is used: the client library of PostgreSQL is the app's own dependency.
+// The PostgreSQL engine is imported only when it is used, because its client library may not be installed.
 const server = url === '' ? null : await import('headrace/postgres')
 const chat = server?.postgres('chat', { url, schema }) ?? sqlite('chat', { schema })
 const events = server?.postgresQueue({ url }) ?? sqliteQueue({ file: 'chat-events.sqlite' })
 
-/** The proxy in front of the app has checked who is calling, and says so. Let nobody else reach the node. */
+/** A proxy in front of the app authenticates the caller and sets this header. Make sure that no request can bypass the proxy. */
 const identify: IdentifyOptions = {
   headers: ['x-forwarded-user'],
   check: ({ headers: { 'x-forwarded-user': id = '' } }) => (/^[\w.@-]{1,64}$/.test(id) ? { tenant: id, caller: { id } } : null),
@@ -43,93 +43,75 @@ const identify: IdentifyOptions = {
 
 type Room = { id: string; last: number }
 type Member = { room: string; person: string; seen: number }
+type Message = { room: string; number: number; author: string; text: string }
+
+const rooms = table<Room>(chat, 'rooms').key('id')
+const members = table<Member>(chat, 'members').key('room', 'person')
+const messages = table<Message>(chat, 'messages').key('room', 'number')
 
 const room = z.string().min(1).max(64)
 const person = z.object({ id: z.string() })
 
-/** Joins a room, and makes the room when there is none. What was said before counts as read. */
+/** The first member creates the room. For a new member, all earlier messages count as read. */
 export const join = command('room.join', {
   summary: 'Join a room.',
   input: z.object({ room }),
   caller: person,
   key: ({ room }) => room,
-  databases: { chat },
+  tables: { rooms, members },
   invalidates: (_input, { caller }) => [`unread:${caller.id}`],
-  async run({ input: { room }, caller, databases: { chat } }) {
-    await chat.insertMany('rooms', [{ id: room, last: 0 }], { onConflict: 'ignore' })
-    const [{ last = 0 } = {}] = await chat.selectIn<Room>('rooms', 'id', [room])
-    await chat.insertMany('members', [{ room, person: caller.id, seen: last }], { onConflict: 'ignore' })
+  async run({ input: { room }, caller: { id: person }, tables: { rooms, members } }) {
+    const [current, member] = await Promise.all([rooms.get(room), members.get({ room, person })])
+    if (current === null) rooms.insert({ id: room, last: 0 })
+    if (member === null) members.insert({ room, person, seen: current?.last ?? 0 })
     return accept()
   },
 })
 
-/** Writes a message. A busy room gets hundreds at once, so this is in the fast form. */
 export const post = command('message.post', {
   summary: 'Write a message in a room.',
   input: z.object({ room, text: z.string().trim().min(1).max(2_000) }),
   caller: person,
-  // The messages of one room are applied in the order in which they came.
+  // The messages of one room are applied in the order of their arrival.
   key: ({ room }) => room,
-  databases: { chat },
+  tables: { rooms, members, messages },
   invalidates: ({ room }) => [`room:${room}`],
+  async run({ input: { room, text }, caller: { id: author }, tables: { rooms, members, messages } }) {
+    const [current, everyone] = await Promise.all([rooms.get(room), members.find({ room })])
+    if (current === null || !everyone.some(({ person }) => person === author)) return reject('not-a-member', `Join ${room} first.`)
 
-  // Once for a batch: its rooms, and who is in them.
-  async load(batch, { chat }) {
-    const names = batch.map(({ input }) => input.room)
-    const [rooms, members] = await Promise.all([
-      chat.selectIn<Room>('rooms', 'id', names),
-      chat.selectIn<Member>('members', 'room', names, { lock: false }),
-    ])
-    const state = new Map(rooms.map(({ id, last }) => [id, { last, people: new Set<string>() }]))
-    for (const { room, person } of members) state.get(room)?.people.add(person)
-    return state
-  },
-
-  // Once for a message, in order. The next message sees the number that this one took.
-  decide(rooms, { room, text }, { caller: { id: author } }) {
-    const at = rooms.get(room)
-    if (at?.people.has(author) !== true) return reject('not-a-member', `Join ${room} first.`)
-    at.last += 1
-    const message = { room, number: at.last, author, text }
+    const message = { room, number: current.last + 1, author, text }
+    messages.insert(message)
+    rooms.update(room, { last: message.number })
+    // Posting a message marks the room as read for the author.
+    members.update({ room, person: author }, { seen: message.number })
     return accept(message, {
-      // The input does not tell who is in the room: the decision does.
-      invalidates: [...at.people].map((id) => `unread:${id}`),
-      // For the service that sends it to their phones.
+      // The input does not name the room's members, so their cache keys are returned with the decision.
+      invalidates: everyone.map(({ person }) => `unread:${person}`),
+      // Another service consumes this event and sends push notifications.
       emit: [{ topic: 'message.posted', message }],
     })
   },
-
-  // Once for a batch. Who writes in a room has read what is above.
-  async save(_rooms, accepted, { chat }) {
-    const messages = accepted.map(({ result }) => result)
-    const last = new Map(messages.map(({ room, number }) => [room, { id: room, last: number }]))
-    const seen = new Map(messages.map(({ room, author, number }) => [`${author} ${room}`, { room, person: author, seen: number }]))
-    await Promise.all([
-      chat.insertMany('messages', messages),
-      chat.updateMany('rooms', 'id', [...last.values()]),
-      chat.updateMany('members', ['room', 'person'], [...seen.values()]),
-    ])
-  },
 })
 
-/** Says that the caller has read a room up to a message. Phones say so late and twice: the number only grows. */
 export const read = command('room.read', {
   summary: 'Say up to which message you have read a room.',
   input: z.object({ room, number: z.int().min(1) }),
   caller: person,
   key: (_input, { caller }) => caller.id,
-  databases: { chat },
+  tables: { rooms, members },
   invalidates: (_input, { caller }) => [`unread:${caller.id}`],
-  async run({ input: { room, number }, caller, databases: { chat } }) {
-    await chat.sql`update members set seen = ${number}
-      where room = ${room} and person = ${caller.id} and seen < ${number}
-      and exists (select 1 from messages where room = ${room} and number = ${number})`
+  async run({ input: { room, number }, caller: { id: person }, tables: { rooms, members } }) {
+    const [current, member] = await Promise.all([rooms.get(room), members.get({ room, person })])
+    if (current === null || member === null) return accept()
+    // A phone may report late or twice, so `seen` only grows. It never passes the room's last message.
+    if (number > member.seen && number <= current.last) members.update({ room, person }, { seen: number })
     return accept()
   },
 })
 
-/** What a page shows of a room. Cached for all who look, until the next message. */
-export const messages = query('room.messages', {
+/** All callers share the cached result until the next message. Sorting and limits need SQL. */
+export const latest = query('room.messages', {
   summary: 'The latest messages of a room, the newest first.',
   input: z.object({ room }),
   caller: person,
@@ -138,7 +120,7 @@ export const messages = query('room.messages', {
   load: ({ room }, { chat }) => chat.sql`select number, author, text from messages where room = ${room} order by number desc limit 50`,
 })
 
-/** The number beside each room of the caller. */
+/** The result is cached for each caller. A join needs SQL. */
 export const unread = query('rooms.unread', {
   summary: 'Your rooms, and how many messages you have not read in each.',
   input: z.object({}),
@@ -155,6 +137,6 @@ export default defineApp({
   name: 'chat',
   identify,
   commands: [join, post, read],
-  queries: [messages, unread],
+  queries: [latest, unread],
   events: { topics: { 'message.posted': { groups: ['phones'] } }, queue: events },
 })

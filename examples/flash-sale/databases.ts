@@ -1,16 +1,16 @@
 /**
- * Where the databases of the sale are: SQLite files, unless an environment
- * variable names a server. STOCK_URL=postgres://… moves the stock there, and
- * nothing in the commands changes.
+ * Each database of the sale is a SQLite file, unless an environment variable names
+ * a server. For example, STOCK_URL=postgres://… moves the stock to PostgreSQL.
+ * The commands are the same for every engine.
  */
 import type { DatabaseHandle } from 'headrace'
 import { sqlite } from 'headrace/sqlite'
 
-/** What differs between the engines in this app: a column that counts up, and how texts compare. */
+/** The parts of the schema that differ between the engines. */
 interface Dialect {
-  /** A primary key that counts the rows up as they are written. */
+  /** The type of an auto-incrementing primary key. */
   readonly counter: string
-  /** Behind the last column: MySQL would take 'Ann' and 'ann' for one key otherwise. */
+  /** A table option that makes keys case-sensitive. By default, MySQL treats 'Ann' and 'ann' as the same key. */
   readonly exactly: string
 }
 
@@ -26,7 +26,7 @@ export async function databaseOf<const Name extends string>(
 ): Promise<DatabaseHandle<Name>> {
   const url = process.env[`${name.toUpperCase()}_URL`]
   if (url === undefined || url === '') return sqlite(name, { schema: schema(dialects.sqlite) })
-  // Loaded only when it is used: the client library of an engine is the app's own dependency.
+  // An engine is imported only when it is used, because its client library may not be installed.
   if (url.startsWith('postgres')) return (await import('headrace/postgres')).postgres(name, { url, schema: schema(dialects.postgres) })
   return (await import('headrace/mysql')).mysql(name, { url, schema: schema(dialects.mysql) })
 }

@@ -58,30 +58,15 @@ describe('headrace demo flash-sale', () => {
   it.each(
     sampled(
       [
-        [
-          'forgets the wallets of some batches',
-          'databases.wallet.updateMany(',
-          'accepted.length % 2 === 0 && databases.wallet.updateMany(',
-          'halfWritten',
-        ],
+        ['forgets to charge some orders', 'wallets.add(', 'if (position % 50 !== 0) wallets.add(', 'halfWritten'],
         [
           'writes an order twice',
-          'accepted.map(({ id, input, result, position })',
-          'accepted.flatMap((order) => (order.position % 50 === 0 ? [order, order] : [order])).map(({ id, input, result, position })',
+          'orders.insert(',
+          'for (let left = position % 50 === 0 ? 2 : 1; left > 0; left--) orders.insert(',
           'duplicated',
         ],
-        [
-          'forgets an order row',
-          'accepted.map(({ id, input, result, position })',
-          'accepted.filter(({ position }) => position % 50 !== 0).map(({ id, input, result, position })',
-          'lost',
-        ],
-        [
-          'sells what it has not',
-          'if (item.remaining < order.quantity) return',
-          'if (item.remaining < order.quantity - 1) return',
-          'oversold',
-        ],
+        ['forgets an order row', 'orders.insert(', 'if (position % 50 !== 0) orders.insert(', 'lost'],
+        ['sells what it has not', 'if (item.remaining < quantity) return', 'if (item.remaining < quantity - 1) return', 'oversold'],
       ],
       1,
       'test/demo/flash-sale.long',

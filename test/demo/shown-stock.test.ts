@@ -25,7 +25,7 @@ afterEach(async () => {
 /** The sale, with its stock set; `order` is what an order is made of. */
 async function openSale(order: typeof buy): Promise<App> {
   const dataDir = mkdtempSync(path.join(tmpdir(), 'headrace-shown-'))
-  const home = order.options.databases?.['stock']
+  const home = order.options.tables?.['stock']?.database
   const app = defineApp({ name: 'shown-stock', home, commands: [order, putStock, putWallet], queries: [stockLeft], dataDir })
   closers.push(async () => {
     await app.stop()
