@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { createTestApp } from 'headrace/testing'
 import shop, { add, buy, left } from './app.ts'
 
-// Each test has the real app, on SQLite files of its own. It needs no server.
+// Each test runs the real app on its own SQLite files, so the tests need no server.
 const start = () => createTestApp(shop, { onSqlite: true })
 
 test('100 buyers at once get no more than there is', async (t) => {

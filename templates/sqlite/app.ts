@@ -1,8 +1,12 @@
-import { accept, command, defineApp, query, reject } from 'headrace'
+import { accept, command, defineApp, query, reject, table } from 'headrace'
 import { z } from 'zod'
 import { shop } from './database.ts'
 
-type Stock = { sku: string; units: number }
+type Item = { sku: string; units: number }
+type Order = { number: number; sku: string; buyer: string; units: number }
+
+const stock = table<Item>(shop, 'stock').key('sku')
+const orders = table<Order>(shop, 'orders').key('number')
 
 const sku = z.string().min(1).max(64)
 const units = z.int().min(1).max(1_000_000)
@@ -10,34 +14,36 @@ const units = z.int().min(1).max(1_000_000)
 export const add = command('stock.add', {
   input: z.object({ sku, units }),
   key: ({ sku }) => sku,
-  databases: { shop },
-  async run({ input, databases: { shop } }) {
-    await shop.upsertMany('stock', 'sku', [input], { add: ['units'] })
+  tables: { stock },
+  run({ input, tables: { stock } }) {
+    // This inserts the row, or adds to its units if the row exists.
+    stock.upsert(input, { add: ['units'] })
     return accept()
   },
 })
 
 export const buy = command('order.buy', {
   input: z.object({ sku, buyer: z.string().min(1).max(64), units }),
-  // Commands with the same key are applied in the order in which they came.
+  // Commands with the same key are applied in the order of their arrival.
   key: ({ sku }) => sku,
-  databases: { shop },
-  // Both writes happen or neither, and only once for each Idempotency-Key.
-  async run({ input, position, databases: { shop } }) {
-    const [stock] = await shop.selectIn<Stock>('stock', 'sku', [input.sku])
-    if (stock === undefined || stock.units < input.units) return reject('sold-out')
-    await shop.addMany('stock', 'sku', [{ sku: input.sku, units: -input.units }])
-    await shop.insertMany('orders', [{ number: position, ...input }])
+  tables: { stock, orders },
+  // Headrace may call run more than once, so run must do nothing but use its tables and return.
+  async run({ input, position, tables: { stock, orders } }) {
+    const item = await stock.get(input.sku)
+    if (item === null || item.units < input.units) return reject('sold-out')
+    // Both writes happen or neither, and only once for each Idempotency-Key.
+    stock.add(input.sku, { units: -input.units })
+    orders.insert({ number: position, ...input })
     return accept({ order: position })
   },
 })
 
 export const left = query('stock.left', {
   input: z.object({ sku }),
-  databases: { shop },
-  async load({ sku }, { shop }) {
-    const [stock] = await shop.selectIn<Stock>('stock', 'sku', [sku])
-    return { sku, units: stock?.units ?? 0 }
+  tables: { stock },
+  async load({ sku }, { stock }) {
+    const item = await stock.get(sku)
+    return { sku, units: item?.units ?? 0 }
   },
 })
 

@@ -48,7 +48,7 @@ test('a project on SQLite passes its checks and serves, and its test can fail', 
   expect(readFileSync(path.join(folder, 'README.md'), 'utf8').trimEnd().split('\n').length).toBeLessThanOrEqual(10)
   expect(readFileSync(path.join(folder, '.gitignore'), 'utf8')).toContain('data')
   const app = path.join(folder, 'app.ts')
-  writeFileSync(app, readFileSync(app, 'utf8').replace('stock.units < input.units', 'false'))
+  writeFileSync(app, readFileSync(app, 'utf8').replace('item.units < input.units', 'false'))
   await expect(place.shell('npm test', folder)).rejects.toThrow('fail 1')
 })
 
