@@ -111,9 +111,10 @@ export class RowCache {
     const writes = this.#log.send()
     const reads: Promise<() => void>[] = []
     for (const [table, cache] of this.#tables) {
+      if (cache.wanted.length === 0) continue
       let finds = 0
       const groupOf = (lookup: Lookup): string => {
-        const shared = `${lookup.kind} ${lookup.columns}`
+        const shared = statementOf(lookup)
         return lookup.id === null || cache.readAlone.has(shared) ? textOf(lookup) : shared
       }
       for (const lookups of groupBy(cache.wanted, groupOf).values()) {
@@ -228,7 +229,7 @@ export class RowCache {
       const isComplete = kind === 'get' || rows.length <= findRowsMax
       if (isComplete && !wanted.has(null) && !ids.includes(null) && matches.every((id) => wanted.has(id)))
         this.#store(first, wanted as Set<string>, ids as string[], rows)
-      else if (lookups.length > 1) cache.readAlone.add(`${kind} ${columns}`)
+      else if (lookups.length > 1) cache.readAlone.add(statementOf(first))
       else cache.verbatim.set(textOf(first), kind === 'get' ? (rows[0] ?? null) : sortByKey(rows, table.key))
     }
   }
@@ -283,6 +284,9 @@ function asUpdate(write: Write, after: PredictedRow): Write {
     id: write.id,
   }
 }
+
+/** Lookups with the same text can share a statement. */
+const statementOf = ({ kind, columns }: Lookup): string => (kind === 'find' ? `find ${columns}` : kind)
 
 function textOf({ kind, where }: Lookup): string {
   const values = Object.entries(where).map(([name, value]) => [name, typeof value, isDate(value) ? value.toISOString() : String(value)])

@@ -32,8 +32,8 @@ export interface SegmentHost {
   roundTrip(start: () => Promise<void>): Promise<void>
 }
 
-/** Resolves once all promise callbacks that can run now have run, without giving the event loop a turn. */
-const handlersIdle = (): Promise<void> => new Promise((resolve) => queueMicrotask(() => process.nextTick(resolve)))
+/** Called after an `await`, it resolves once all promise callbacks that can run have run. The event loop gets no turn. */
+const handlersIdle = (): Promise<void> => new Promise((resolve) => process.nextTick(resolve))
 
 export class TableSegment {
   readonly cache = new RowCache()

@@ -34,28 +34,27 @@ export interface Write {
   readonly id: string | null
 }
 
-const shapes = new WeakMap<BoundTable, Map<string, Shape>>()
+/** The arguments that each shape was made for. A table has few shapes, and comparing them is faster than building a key. */
+const shapes = new WeakMap<BoundTable, { shape: Shape; names: readonly string[]; add: readonly string[] }[]>()
+const none: readonly string[] = []
 
 /** `names` are columns of the table. `add` and `insertOnly` are the options of an upsert. */
-export function shapeOf(
-  table: BoundTable,
-  verb: WriteVerb,
-  names: readonly string[],
-  add: readonly string[] = [],
-  insertOnly: readonly string[] = [],
-): Shape {
-  let known = shapes.get(table)
-  if (known === undefined) {
-    known = new Map()
-    shapes.set(table, known)
+export function shapeOf(table: BoundTable, verb: WriteVerb, names: readonly string[], add = none, insertOnly = none): Shape {
+  const known = shapes.get(table) ?? []
+  for (const each of known) {
+    const { shape } = each
+    if (shape.verb === verb && areEqual(each.names, names) && areEqual(each.add, add) && areEqual(shape.insertOnly, insertOnly)) return shape
   }
-  const text = verb === 'upsert' ? `${verb} ${names} ${add} ${insertOnly}` : `${verb} ${names}`
-  let shape = known.get(text)
-  if (shape === undefined) {
-    shape = newShape(table, verb, names, add, insertOnly)
-    known.set(text, shape)
-  }
+  const shape = newShape(table, verb, names, add, insertOnly)
+  known.push({ shape, names, add: [...add] })
+  shapes.set(table, known)
   return shape
+}
+
+function areEqual(a: readonly string[], b: readonly string[]): boolean {
+  if (a.length !== b.length) return false
+  for (let place = 0; place < a.length; place++) if (a[place] !== b[place]) return false
+  return true
 }
 
 function newShape(
