@@ -12,6 +12,7 @@ import { isBatchedWithTables, segmentsBy } from '../segments.ts'
 import { partsOf } from '../violations.ts'
 import { type Calls, call, handOut, note, noteFailed, segmentOf, settleRefused, standsBehind, submittedOf } from '../work.ts'
 import { runDirectly } from './direct.ts'
+import { tablesOf } from './handle.ts'
 import { Layout } from './layout.ts'
 import type { Run } from './run.ts'
 import { TableSegment } from './segment.ts'
@@ -105,7 +106,7 @@ async function applyTogether(calls: Calls, commands: readonly Command[], layout:
     settle: (command, run) => settle(calls, command, run),
     call(command, run) {
       signs.alive(timeoutMs)
-      const tables = run.handles(layout.bindingsOf(definitionOf(command)))
+      const tables = tablesOf(layout.bindingsOf(definitionOf(command)), run)
       run.submitted = submittedOf(command, handOut(calls.inputs, command))
       return handlerOf(command)(new Context(run.submitted, tables, run))
     },

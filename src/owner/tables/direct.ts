@@ -1,7 +1,8 @@
 /** Tables without batching: each call is one statement. Queries read this way, and so does a command that runs alone under a savepoint. */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row, Selecting, SqlValue } from '../../databases/contract.ts'
-import { Access, findRowsMax, ReadHandle, type Reading, tooManyRows, unawaitedRead, warnOfLateWrite } from './handle.ts'
+import { Access } from './access.ts'
+import { findRowsMax, ReadHandle, type Reading, tablesOf, tooManyRows } from './handle.ts'
 import type { Binding, BoundTable, PredictedRow } from './layout.ts'
 import { asArguments, send, type Write } from './writes.ts'
 
@@ -54,25 +55,28 @@ export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDa
 }
 
 /** Calls a handler whose writes are sent at once. The batch notes a write that fails, so the handler never sees that error. */
-export async function runDirectly<T>(bindings: readonly Binding[], handler: (tables: object) => Promise<T> | T): Promise<T> {
-  const access = new DirectAccess()
-  try {
-    const result = await handler(access.handles(bindings))
-    if (access.failure !== null) throw access.failure.error
-    if (access.unanswered > 0) throw unawaitedRead()
-    access.hasReturned = true
-    return result
-  } finally {
-    access.isOpen = false
-  }
+export function runDirectly<T>(bindings: readonly Binding[], handler: (tables: object) => Promise<T> | T): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const access = new DirectAccess(resolve as (result: unknown) => void, reject)
+    access.start(() => handler(tablesOf(bindings, access)))
+  })
 }
 
 class DirectAccess extends Access {
-  isOpen = true
-  hasReturned = false
-  unanswered = 0
-  failure: { readonly error: unknown } | null = null
+  readonly #resolve: (result: unknown) => void
+  readonly #reject: (error: unknown) => void
   readonly #lastIds = new Map<BoundTable, Promise<bigint>>()
+  #unanswered = 0
+
+  constructor(resolve: (result: unknown) => void, reject: (error: unknown) => void) {
+    super()
+    this.#resolve = resolve
+    this.#reject = reject
+  }
+
+  get hasPendingReads(): boolean {
+    return this.#unanswered > 0
+  }
 
   get(table: BoundTable, key: Row): Promise<unknown> {
     return this.#read(() => reading.get(table, key))
@@ -86,37 +90,34 @@ class DirectAccess extends Access {
     return this.#read(() => {
       const { catalog, database, schema, key } = table
       const reserve = async (above: bigint): Promise<bigint> =>
-        this.isOpen ? ((await catalog.nextIds(database, schema, key[0] as string, 1, above))[0] as bigint) : above
+        this.isOver ? above : ((await catalog.nextIds(database, schema, key[0] as string, 1, above))[0] as bigint)
       const id = this.#lastIds.get(table)?.then(reserve) ?? reserve(0n)
       this.#lastIds.set(table, id)
       return id.then(idValue)
     })
   }
 
-  write(write: Write): void {
-    if (this.isOpen) send(write.shape, [write.values]).catch(() => undefined)
-    else if (this.hasReturned) warnOfLateWrite(write)
+  protected accept({ shape, values }: Write): void {
+    send(shape, [values]).catch(() => undefined)
   }
 
-  fail(error: unknown): void {
-    this.failure ??= { error }
+  protected ended(result: unknown, hasFailed: boolean): void {
+    if (hasFailed) this.#reject(result)
+    else this.#resolve(result)
   }
 
-  /** After the handler has ended, a read never settles. Code that nobody awaits then neither continues nor rejects. */
+  /** As in a batch, a read that fails ends the run, so that a handler cannot turn the error into a decision. */
   #read(read: () => Promise<unknown>): Promise<unknown> {
-    return new Promise((resolve, reject) => {
-      if (!this.isOpen) return
-      this.unanswered += 1
-      const settle = (how: (value: unknown) => void) => (value: unknown) => {
-        this.unanswered -= 1
-        if (this.isOpen) how(value)
-      }
-      // As in a batch, a handler cannot turn a failed read into a decision.
-      const fail = (error: unknown): void => {
-        this.fail(error)
-        reject(error)
-      }
-      read().then(settle(resolve), settle(fail))
+    return new Promise((resolve) => {
+      if (this.isOver) return
+      this.#unanswered += 1
+      read().then(
+        (value) => {
+          this.#unanswered -= 1
+          if (!this.isOver) resolve(value)
+        },
+        (error: unknown) => this.fail(error),
+      )
     })
   }
 }

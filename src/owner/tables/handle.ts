@@ -3,50 +3,24 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
-import { shown } from '../../std/shown.ts'
+import type { Access } from './access.ts'
 import { type Binding, type BoundTable, idOf } from './layout.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
-import { shapeOf, type Write, type WriteVerb } from './writes.ts'
+import { shapeOf, type WriteVerb } from './writes.ts'
 
 /** The most rows that one `find` may match. */
 export const findRowsMax = 10_000
-/** The most calls of one run of a handler. They end a handler that loops. */
-const readsMax = 10_000
-const writesMax = 100_000
 
 export interface Reading<T> {
   get(table: T, key: Row): Promise<unknown>
   find(table: T, where: Row): Promise<unknown>
 }
 
-/** One run of a command's handler, either batched or alone. */
-export abstract class Access implements Reading<BoundTable> {
-  #reads = 0
-  #writes = 0
-
-  abstract get(table: BoundTable, key: Row): Promise<unknown>
-  abstract find(table: BoundTable, where: Row): Promise<unknown>
-  abstract nextId(table: BoundTable): Promise<unknown>
-  abstract write(write: Write): void
-  /** Ends the run with this error, even if the handler catches it. */
-  abstract fail(error: unknown): void
-
-  handles(bindings: readonly Binding[]): Record<string, TableHandle> {
-    const handles: Record<string, TableHandle> = {}
-    for (const { name, declared, table } of bindings) handles[name] = new TableHandle(declared, table, this)
-    return handles
-  }
-
-  count(isWrite: boolean): void {
-    if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
-    const calls = isWrite ? `${writesMax} writes` : `${readsMax} reads`
-    const error = new HeadraceError(
-      'table-limit',
-      `The handler made more than ${calls}. End its loop, or split the work into several commands.`,
-    )
-    this.fail(error)
-    throw error
-  }
+/** The `tables` of one run. */
+export function tablesOf(bindings: readonly Binding[], access: Access): object {
+  const handles: Record<string, TableHandle> = {}
+  for (const { name, declared, table } of bindings) handles[name] = new TableHandle(declared, table, access)
+  return handles
 }
 
 export class ReadHandle<T> {
@@ -134,7 +108,7 @@ function remedyFor(value: unknown): string {
   return 'Check that every read is awaited. Use null for no value, or omit the column.'
 }
 
-export class TableHandle extends ReadHandle<BoundTable> {
+class TableHandle extends ReadHandle<BoundTable> {
   readonly #declared: DeclaredTable
   readonly #table: BoundTable
   readonly #access: Access
@@ -240,20 +214,3 @@ export function tooManyRows(table: string, where: Row): HeadraceError {
     `find() on the table '${table}' by ${Object.keys(where).join(' and ')} matches more than ${findRowsMax} rows. Narrow the condition, or use sql.`,
   )
 }
-
-export function unawaitedRead(): HeadraceError {
-  return new HeadraceError(
-    'table-misused',
-    'The handler returned before one of its reads had finished. Await every get(), find() and nextId().',
-  )
-}
-
-/** Reports a write that comes after its handler has returned. Throwing would end the process, because nobody awaits that code any more. */
-export function warnOfLateWrite({ shape }: Write): void {
-  const message = `${shape.verb}() on the table '${shape.table.schema.name}' was ignored, because its handler had already returned. Await all work before the handler returns.`
-  if (warned.has(message)) return
-  warned.add(message)
-  process.emitWarning(shown(message), { code: 'HEADRACE_LATE_WRITE' })
-}
-
-const warned = new Set<string>()

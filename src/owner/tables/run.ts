@@ -9,11 +9,11 @@ import type { Submitted } from '../../app/command.ts'
 import type { Row } from '../../databases/contract.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
-import { isThenable } from '../../std/thenable.ts'
 import type { Command } from '../command.ts'
 import type { Fallback } from '../costs.ts'
+import { Access } from './access.ts'
 import { sortByKey } from './direct.ts'
-import { Access, findRowsMax, tooManyRows, unawaitedRead, warnOfLateWrite } from './handle.ts'
+import { findRowsMax, tooManyRows } from './handle.ts'
 import { type BoundTable, idOf, type PredictedRow } from './layout.ts'
 import { type Found, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, type RowCache } from './row-cache.ts'
 import { rowAfter, type Write } from './writes.ts'
@@ -33,8 +33,9 @@ export class Run extends Access {
   readonly writes: Write[] = []
   /** Set if the run needs something that only the database knows. Then its result does not count. */
   fallback: Fallback | null = null
-  isOver = false
-  hasTimedOut = false
+  /** The run was out of time, or the runs that it started with were out of calls. */
+  wasInterrupted = false
+  readonly #budget: { calls: number }
   readonly #cache: RowCache
   readonly #wake: () => void
   readonly #reads: Read[] = []
@@ -45,9 +46,10 @@ export class Run extends Access {
   #hasFailed = false
   #control: AbortController | null = null
 
-  /** `wake` is called when the run ends or makes a read. */
-  constructor({ entry }: Command, cache: RowCache, wake: () => void) {
+  /** `budget` is shared by the runs that start together. `wake` is called when the run ends or makes a read. */
+  constructor({ entry }: Command, cache: RowCache, budget: { calls: number }, wake: () => void) {
     super()
+    this.#budget = budget
     this.entry = entry
     this.#cache = cache
     this.#wake = wake
@@ -65,20 +67,6 @@ export class Run extends Access {
   get isCurrent(): boolean {
     for (const { lookup, found } of this.#reads) if (found !== undefined && this.#cache.peek(lookup) !== found) return false
     return true
-  }
-
-  start(handler: () => unknown): void {
-    try {
-      const result = handler()
-      if (isThenable(result))
-        result.then(
-          (value) => this.#return(value),
-          (error: unknown) => this.fail(error),
-        )
-      else this.#return(result)
-    } catch (error) {
-      this.fail(error)
-    }
   }
 
   /** Returns what the handler returned, or throws what it threw. */
@@ -109,9 +97,9 @@ export class Run extends Access {
     return true
   }
 
-  timeOut(error: Error): void {
+  interrupt(error: Error | null): void {
     if (this.isOver) return
-    this.hasTimedOut = true
+    this.wasInterrupted = true
     this.fail(error)
     this.#control ??= new AbortController()
     this.#control.abort(error)
@@ -129,29 +117,22 @@ export class Run extends Access {
     return this.#read({ kind: 'id', table, where: {}, columns: [], id: `${this.entry.position} ${this.#idCalls++}` })
   }
 
-  write(write: Write): void {
-    if (!this.isOver) this.writes.push(write)
-    else if (!this.#hasFailed) warnOfLateWrite(write)
+  override count(isWrite: boolean): void {
+    if (--this.#budget.calls < 0) this.interrupt(null)
+    super.count(isWrite)
   }
 
-  fail(error: unknown): void {
-    this.#end(error, true)
+  protected accept(write: Write): void {
+    this.writes.push(write)
   }
 
-  #return(result: unknown): void {
-    if (this.hasPendingReads) this.fail(unawaitedRead())
-    else this.#end(result, false)
-  }
-
-  #end(result: unknown, hasFailed: boolean): void {
-    if (this.isOver) return
-    this.isOver = true
+  protected ended(result: unknown, hasFailed: boolean): void {
     this.#result = result
     this.#hasFailed = hasFailed
+    if (hasFailed) this.writes.length = 0
     this.#wake()
   }
 
-  /** After the run has ended, a read never settles. Code that nobody awaits then neither continues nor rejects. */
   #read(lookup: Lookup): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return

@@ -17,6 +17,10 @@ import { Run } from './run.ts'
 
 /** How often the remaining commands of a segment speculate again, after a second run has taken another path than the first. */
 const respeculationsMax = 2
+/** The most calls of all handlers that run together. This bounds their memory. The handlers that exceed it run again in their turn. */
+const sharedCallsMax = 200_000
+/** How long runs from memory may keep the event loop from its timers, such as the node's heartbeat. */
+const blockingMsMax = 50
 
 export interface SegmentHost {
   readonly costs: Costs
@@ -40,6 +44,7 @@ export class TableSegment {
   readonly #host: SegmentHost
   #waves = 0
   #respeculations = 0
+  #yieldAt = performance.now() + blockingMsMax
   #waiting: (() => void) | null = null
   readonly #wake = (): void => this.#waiting?.()
 
@@ -55,8 +60,8 @@ export class TableSegment {
       if (host.skips(command)) continue
       let run = runs[index] as Run
       let isSurprised = false
-      // A run that shared its time with others is not blamed for a timeout.
-      let isValid = run.isCurrent && !(run.hasTimedOut && commands.length > 1)
+      // A run that shared its limits with others is not blamed for exceeding them.
+      let isValid = run.isCurrent && !(run.wasInterrupted && commands.length > 1)
       for (; ; isValid = true) {
         if (!isValid || run.fallback?.reason === 'unknown-value') {
           const cause = this.#prepareRerun(run, isValid)
@@ -93,8 +98,13 @@ export class TableSegment {
   /** Resolves when every run has ended, and no statement is in flight. */
   async #runTogether(commands: readonly Command[]): Promise<Run[]> {
     const host = this.#host
+    if (performance.now() > this.#yieldAt) {
+      await new Promise(setImmediate)
+      this.#yieldAt = performance.now() + blockingMsMax
+    }
+    const budget = { calls: commands.length > 1 ? sharedCallsMax : Number.POSITIVE_INFINITY }
     const runs = commands.map((command, index) => {
-      const run = new Run(command, this.cache, this.#wake)
+      const run = new Run(command, this.cache, budget, this.#wake)
       run.start(() => host.call(command, run))
       if (commands[index + 1]?.entry.command !== command.entry.command) host.costs.charge([run])
       return run
@@ -139,7 +149,7 @@ export class TableSegment {
     return [...new Set(timeouts)].map((ms) =>
       answerLimit(ms, () => {
         for (const [index, run] of runs.entries())
-          if (timeouts[index] === ms && !run.isOver) run.timeOut(handlerTimeout(`run of command '${run.entry.command}'`, ms))
+          if (timeouts[index] === ms && !run.isOver) run.interrupt(handlerTimeout(`run of command '${run.entry.command}'`, ms))
       }),
     )
   }

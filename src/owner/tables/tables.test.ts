@@ -135,6 +135,24 @@ describe('a run', () => {
     expect(retries).toEqual([])
   })
 
+  it('leaves the event loop its turns while a whole batch loops, even inside try', async () => {
+    const shop = await startItems('sqlite')
+    let [calls, callsAtTimer] = [0, 0]
+    const loop: Step = async ({ item }) => {
+      if (calls === 0) setTimeout(() => (callsAtTimer = calls), 0)
+      for (;;) {
+        try {
+          calls += 1
+          await item.get(1)
+        } catch {}
+      }
+    }
+    const [last, ...loops] = (await shop.batch(...Array.from({ length: 40 }, () => loop), count)).reverse()
+    expect([last, new Set(loops)]).toEqual([0, new Set([expect.stringMatching(/^table-limit/)])])
+    expect(callsAtTimer).toBeGreaterThan(0)
+    expect(callsAtTimer).toBeLessThan(400_000)
+  })
+
   it('warns of a write that comes after it has returned', async () => {
     const shop = await startItems('sqlite')
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)

@@ -43,7 +43,8 @@ export function shapeOf(table: BoundTable, verb: WriteVerb, names: readonly stri
   const known = shapes.get(table) ?? []
   for (const each of known) {
     const { shape } = each
-    if (shape.verb === verb && areEqual(each.names, names) && areEqual(each.add, add) && areEqual(shape.insertOnly, insertOnly)) return shape
+    if (shape.verb === verb && areEqual(each.names, names) && areEqual(each.add, add) && areEqual(shape.insertOnly, insertOnly))
+      return shape
   }
   const shape = newShape(table, verb, names, add, insertOnly)
   known.push({ shape, names, add: [...add] })
