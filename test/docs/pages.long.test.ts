@@ -9,11 +9,12 @@ import { type CompiledPage, compile, run } from './run.ts'
 /** Each page, with the environment variables in which its programs look for servers; 'app' is the app.ts of the page. */
 const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd' | 'app'>>>> = {
   'README.md': {},
-  'docs/project.md': { POSTS_URL: 'postgres' },
+  'docs/project.md': { DATABASE_URL: 'postgres' },
   'docs/lock.md': { DATABASE_URL: 'postgres', REDIS_URL: 'redis' },
   'docs/cache.md': { REDIS_URL: 'redis', MEMCACHED_URL: 'memcached' },
   'docs/etcd.md': { ETCD_URL: 'etcd', STOCK_URL: 'postgres', WALLET_URL: 'mariadb' },
   'docs/commands.md': {},
+  'docs/tables.md': {},
   'docs/overload.md': {},
   'docs/databases.md': {},
   'docs/testing.md': {},
