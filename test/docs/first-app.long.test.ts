@@ -61,7 +61,7 @@ describe('the first app of the README', () => {
   test.skipIf(missing !== null)(`answers the same on PostgreSQL, with its commands as they are${because(missing)}`, async () => {
     const url = await newDatabase('postgres')
     const moved = app.replace(/import \{ sqlite \}.*/, "import { postgres } from 'headrace/postgres'")
-    installed.write('moved.ts', moved.replace("sqlite('posts', {", `postgres('posts', { url: '${url}',`))
+    installed.write('moved.ts', moved.replace("sqlite('social', {", `postgres('social', { url: '${url}',`))
     symlinkSync(path.join(root, 'node_modules/pg'), path.join(installed.folder, 'node_modules/pg'))
     expect(await installed.shell('npx headrace migrate moved.ts')).toContain('No problems found.')
     await installed.expectAnswers('moved.ts')

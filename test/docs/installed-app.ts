@@ -93,7 +93,7 @@ export class InstalledApp {
   /** The first app in both languages, the demo, and each part alone. */
   async expectAllToRun(): Promise<void> {
     await this.expectAnswers('app.ts')
-    this.write('app.js', app)
+    this.write('app.js', app.replaceAll(/(?<=\btable)<.*?>/g, ''))
     await this.expectAnswers('app.js')
     expect(await this.shell('npx headrace demo flash-sale --once --orders 500 --kill 1')).toContain('it all adds up')
     cpSync(path.join(root, 'test/package/parts.mjs'), path.join(this.folder, 'parts.mjs'))
