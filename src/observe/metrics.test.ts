@@ -66,6 +66,16 @@ describe('what happens is counted', () => {
     expect(await sampleOf(metrics, 'headrace_command_duration_seconds_sum{command="order.buy",status="rejected"}')).toBeCloseTo(0.02)
   })
 
+  test("by command, with the owner's time, round trips and fallbacks", async () => {
+    const metrics = metricsOf('a')
+    const fallbacks = [{ reason: 'cascade', count: 3 }]
+    const costs = [{ command: 'order.buy', attempts: 4, ms: 250, outsideMs: 0, roundTrips: 1.5, fallbacks }]
+    for (const app of ['a', 'a', 'b']) tell('headrace:costs', () => ({ app, costs }))
+    expect(await sampleOf(metrics, 'headrace_command_owner_seconds_total{command="order.buy"}')).toBe(0.5)
+    expect(await sampleOf(metrics, 'headrace_command_round_trips_total{command="order.buy"}')).toBe(3)
+    expect(await sampleOf(metrics, 'headrace_command_fallbacks_total{command="order.buy",reason="cascade"}')).toBe(6)
+  })
+
   test('by batch, with its phases', async () => {
     const metrics = metricsOf('a')
     tell('headrace:batch', () => ({

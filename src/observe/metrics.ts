@@ -119,6 +119,24 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
     ['command', 'status'],
     durations,
   )
+  const ownerTime = new Counters(
+    registry,
+    'headrace_command_owner_seconds_total',
+    "Time that the owner spent in a command's handlers and their statements, including failed attempts.",
+    ['command'],
+  )
+  const roundTrips = new Counters(
+    registry,
+    'headrace_command_round_trips_total',
+    "Round trips to database servers for a command's handlers. A shared round trip is divided among its commands.",
+    ['command'],
+  )
+  const fallbacks = new Counters(
+    registry,
+    'headrace_command_fallbacks_total',
+    'Times that a command with tables could not be batched fully, by reason.',
+    ['command', 'reason'],
+  )
   const batchSize = new Histograms(registry, 'headrace_batch_size_commands', 'Commands in a batch.', [], sizes)
   const batchTime = new Histograms(registry, 'headrace_batch_duration_seconds', 'Time to apply a batch.', [], durations)
   const phaseTime = new Histograms(
@@ -171,6 +189,14 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
       phaseTime.observe(event.saveMs / 1_000, 'save')
       phaseTime.observe(event.commitMs / 1_000, 'commit')
       queueWait.observe(event.waitMs / 1_000)
+    }),
+    on('headrace:costs', (event) => {
+      for (const cost of event.costs) {
+        const name = command(cost.command)
+        ownerTime.add(cost.ms / 1_000, name)
+        roundTrips.add(cost.roundTrips, name)
+        for (const { reason, count } of cost.fallbacks) fallbacks.add(count, name, reason)
+      }
     }),
     on('headrace:retry', (event) => retries.add(1, event.way)),
     on('headrace:conflict', (event) => conflicts.add(1, command(event.command))),
