@@ -33,7 +33,7 @@ export type Examined = Pick<Required<Operations>, 'status' | 'nodes' | 'database
 /** A check that stands earlier may be the cause of those behind it. */
 const causes = [
   ...['process', 'database', 'owner', 'disk', 'held-row', 'home', 'in-doubt', 'nodes', 'events', 'blocked-keys', 'dead-letters'],
-  ...['dead-events', 'tenants', 'draining', 'troubles', 'ready'],
+  ...['dead-events', 'commands', 'slow-command', 'tenants', 'draining', 'troubles', 'ready'],
 ]
 const urgency: Readonly<Record<Level, number>> = { error: 0, warn: 1, unknown: 2, info: 3, ok: 3 }
 

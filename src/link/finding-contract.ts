@@ -11,7 +11,7 @@ export interface Finding {
   readonly level: Level
   /** What was found, in figures. */
   readonly found: string
-  /** What to do about it; not for 'ok' and 'info'. */
+  /** What to do about it. Absent for 'ok'. For 'info', it is only a suggestion. */
   readonly remedy?: string
   /** Figures for programs. */
   readonly details?: Readonly<Record<string, unknown>>

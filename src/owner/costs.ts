@@ -35,6 +35,13 @@ export interface CommandCost {
   readonly fallbacks: (Fallback & { count: number })[]
 }
 
+export interface RecentCosts {
+  /** The time that was observed, in milliseconds: 50 to 60 seconds, and less after the owner's start. */
+  readonly overMs: number
+  /** The command that took the most time comes first. */
+  readonly commands: readonly CommandCost[]
+}
+
 type Named = Pick<Command, 'entry'>
 
 export class Costs {
@@ -83,6 +90,16 @@ export class Costs {
     this.#costs.clear()
     if (costs.length > 0) this.#report(costs)
   }
+}
+
+/** Adds a cost to the sum for its command name. */
+export function addCost(sums: Map<string, CommandCost>, cost: CommandCost): void {
+  const sum = costOf(sums, cost.command)
+  sum.attempts += cost.attempts
+  sum.ms += cost.ms
+  sum.outsideMs += cost.outsideMs
+  sum.roundTrips += cost.roundTrips
+  for (const fallback of cost.fallbacks) addFallback(sum, fallback, fallback.count)
 }
 
 function costOf(costs: Map<string, CommandCost>, command: string): CommandCost {

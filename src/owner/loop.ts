@@ -26,6 +26,7 @@ import { applyBatch, type BatchResult, decidedIn } from './batch.ts'
 import { BatchSigns } from './batch-signs.ts'
 import type { Answer } from './callers.ts'
 import type { Command } from './command.ts'
+import type { CostHistory } from './cost-history.ts'
 import { Costs } from './costs.ts'
 import { crowded } from './crowd.ts'
 import type { Impairment } from './impairment.ts'
@@ -53,6 +54,7 @@ export interface LoopParts {
   readonly impairment: Impairment
   readonly stalls: Stalls
   readonly tenants: TenantCounts
+  readonly costHistory: CostHistory
   /** A batch has made room. */
   readonly openGates: () => void
   /** The storage failed, or another owner took over: nothing goes on. */
@@ -84,7 +86,7 @@ export class Loop {
       log: queues.log,
       violations: new Violations(),
       schemas: new TableSchemas(definition.databases),
-      costs: new Costs((costs) => tell('headrace:costs', () => ({ app: definition.name, costs }))),
+      costs: new Costs((costs) => parts.costHistory.add(costs)),
       givenUpAt: new Map(),
       stopped: this.#life.signal,
       committed: (result, ms) => this.#committed(result, ms),

@@ -40,6 +40,7 @@ import { late, within } from '../std/within.ts'
 import { check, type Checked } from './accept.ts'
 import { Arrivals } from './arrivals.ts'
 import { cleanUp } from './clean-up.ts'
+import { CostHistory } from './cost-history.ts'
 import { isFatal, isOutage } from './judgement.ts'
 import type { Identifier } from './identifier.ts'
 import { Impairment } from './impairment.ts'
@@ -127,8 +128,10 @@ export class Owner implements Link {
     this.#impairment = new Impairment(home, this.#life, definition.commands)
     this.#rates = new RateCounts(definition.rates, definition.commands)
     this.stalls = new Stalls(definition.options.retryMaxMs)
+    const costHistory = new CostHistory(definition.name)
     this.#loop = new Loop({
       ...parts,
+      costHistory,
       stalls: this.stalls,
       tenants: this.tenants,
       waiting,
@@ -162,6 +165,8 @@ export class Owner implements Link {
     this.#room = room
     const troubles = new Troubles({
       databases: definition.databases,
+      commands: definition.commands,
+      costHistory,
       home,
       waiting,
       stalls,

@@ -4,9 +4,12 @@
  * Whether there is a trouble is known from memory, so it is known while home is silent.
  * Only its explanation may ask a database, within a bound.
  */
+import type { AnyCommand } from '../app/command.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { HeldCleanUp, Home } from '../home/contract.ts'
 import { type Asked, type Finding, finding, quotedMax, sentence, some, span } from '../link/finding-contract.ts'
+import { costFindings } from './cost-findings.ts'
+import type { CostHistory } from './cost-history.ts'
 import { whoHolds } from './database-looks.ts'
 import type { HeldTopic } from '../queue/relay.ts'
 import type { Impairment } from './impairment.ts'
@@ -29,6 +32,8 @@ const namedMax = 3
 
 export interface TroubleSources {
   readonly databases: readonly DatabaseHandle[]
+  readonly commands: ReadonlyMap<string, AnyCommand>
+  readonly costHistory: CostHistory
   readonly home: Home
   readonly waiting: Pick<Waiting, 'blocked'>
   readonly stalls: Stalls
@@ -56,14 +61,14 @@ export class Troubles {
 
   /** With a line for what is well, too. */
   async findings(): Promise<Finding[]> {
-    const { home, tenants, relay } = this.#sources
+    const { home, tenants, relay, commands, costHistory } = this.#sources
     const letters = readLetters(home)
     const found = (await Promise.all(this.sight(() => letters).map(async ({ explain }) => explain()))).flat()
     const lacks = (...checks: string[]): boolean => found.every(({ check }) => !checks.includes(check))
     if (lacks('home', 'disk', 'in-doubt')) found.push(finding('home', 'ok', 'No batch is waiting for home.'))
     if (lacks('blocked-keys', 'held-row')) found.push(finding('blocked-keys', 'ok', 'None.'))
     if (lacks('tenants')) found.push(ofTenants(tenants.read(namedMax)))
-    found.push(this.#sources.room.carried)
+    found.push(...costFindings(costHistory.read(), commands), this.#sources.room.carried)
     const read = await letters
     return [...found, ...ofEvents(relay.held, 'answer' in read ? read.answer.events : null), ...letterFindings(read)]
   }

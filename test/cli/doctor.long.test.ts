@@ -98,6 +98,21 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${because(noPostgr
     await Promise.all([owner.line(/Trouble ended \(held-row\)/), owner.line(/Trouble began \(nodes\)/)])
   })
 
+  test("a standby reports the owner's time and round trips by command, and the owner has them as metrics", async (t) => {
+    const url = await migrated('postgres')
+    const owner = await started(t, url)
+    const standby = await started(t, url)
+    await add(standby, 'a')
+    expect((await report(standby)).findings.find(({ check }) => check === 'commands')).toMatchObject({
+      level: 'info',
+      found: expect.stringMatching(/^Share of the owner's time .* 'counter\.add' .* round trips? each/),
+      details: { commands: [{ command: 'counter.add' }] },
+    })
+    expect(await (await fetch(`${owner.url}/metrics`)).text()).toMatch(
+      /^headrace_command_round_trips_total\{command="counter\.add"\} [1-9]/m,
+    )
+  })
+
   test('names who locks a whole table, a database that is silent, and a process that stands still', async (t) => {
     const url = await migrated('postgres')
     const proxy = await TcpProxy.to(Number(new URL(url).port))
