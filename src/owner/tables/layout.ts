@@ -166,6 +166,7 @@ export function idOf({ schema }: BoundTable, columns: readonly string[], row: Pr
 
 function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
   if (column === undefined || value === undefined || value === null || value === unknown) return null
-  const stored = column.type.store(value)
-  return stored === unknown ? null : column.type.fold(stored)
+  // A value that a check refuses gets no id either. Otherwise the cache would hold a row whose key is unknown.
+  const stored = column.store(value)
+  return stored === unknown || stored === null ? null : column.type.fold(stored)
 }
