@@ -142,5 +142,8 @@ function valueTypeOf(type: string, collation: string | undefined): ValueType {
   if (/int/i.test(type)) return sent(types.signedInteger(64))
   if (/char|clob|text/i.test(type)) return sent(types.text(lengthMax, folds.get(collation) ?? (() => null)))
   if (/blob|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
-  return /real|floa|doub/i.test(type) ? types.double : sent(types.signedInteger(64))
+  if (/real|floa|doub/i.test(type)) return types.double
+  const whole = sent(types.signedInteger(64))
+  // SQLite stores a decimal with a fraction as a double, so each addition rounds.
+  return /dec|num|money/i.test(type) ? { store: whole.store, fold: whole.fold } : whole
 }
