@@ -16,6 +16,11 @@ function isTable(name: string, schemaColumn = 'table_schema', tableColumn = 'tab
 const hasTriggers = (name: string): string =>
   `exists (select 1 from information_schema.triggers where ${isTable(name, 'event_object_schema', 'event_object_table')})`
 
+/** MariaDB opens every table that it searches, so the search covers only the table's own schema. */
+const hasCascadingChild = (name: string): string => `exists (select 1 from information_schema.referential_constraints
+  where ${isTable(name, 'constraint_schema', 'referenced_table_name')}
+    and (delete_rule not in ('NO ACTION', 'RESTRICT') or update_rule not in ('NO ACTION', 'RESTRICT')))`
+
 const isGranted = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
 
 /** The server hides triggers from an account that lacks the TRIGGER privilege. These views omit what a role grants. */
@@ -25,7 +30,7 @@ const tableQuery = (
   exists (select 1 from information_schema.user_privileges where ${isGranted})
     or exists (select 1 from information_schema.schema_privileges where ${isGranted} and t.table_schema like table_schema)
     or exists (select 1 from information_schema.table_privileges where ${isGranted} and ${isTable(name)}) as sees_triggers,
-  table_type as kind
+  ${hasCascadingChild(name)} as has_cascading_child, table_type as kind
 from information_schema.tables t where ${isTable(name)}`
 
 const columnsQuery = (name: string): string => `select column_name as name, column_type as type, is_nullable as nullable, extra as extra,
@@ -66,8 +71,7 @@ export const tableCatalog: TableCatalog = {
       uniqueKeys: unique.filter((key) => /^\((`[^`]+`( DESC)?,?)+\)/.test(key)).map(namesIn),
       foreignKeys,
       sideEffects: sideEffectsOf(table),
-      // Finding the children of a table would open every table on the server. Cascades fire no triggers, so the child's side is enough.
-      cascades: links.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line)) ? 'child' : null,
+      cascades: cascadesOf(table, links),
       sequences: null,
     }
   },
@@ -107,6 +111,15 @@ function defaultIn(line: string): string | null {
 function foreignKeyOf(line: string): ForeignKey {
   const [, columns, parent, parentColumns] = /FOREIGN KEY \((.*?)\) REFERENCES (.*?) \((.*?)\)/.exec(line) ?? []
   return { parent: namesIn(parent).at(-1)?.toLowerCase() ?? '', columns: namesIn(columns), parentColumns: namesIn(parentColumns) }
+}
+
+/**
+ * The child's side shows every cascade that changes rows which commands read. The parent's side adds cascades into
+ * undeclared tables, whose foreign keys may decide whether a later write is refused.
+ */
+function cascadesOf({ has_cascading_child }: Row, links: readonly string[]): 'parent' | 'child' | null {
+  if (links.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line))) return 'child'
+  return Number(has_cascading_child) === 1 ? 'parent' : null
 }
 
 function sideEffectsOf({ has_triggers, sees_triggers, kind }: Row): string | null {
