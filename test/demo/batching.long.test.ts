@@ -1,0 +1,76 @@
+/** People copy the examples, so no command of an example may fall back to round trips of its own. */
+import { expect, it, onTestFinished, vi } from 'vitest'
+import type { App } from '../../src/index.ts'
+import { Costs } from '../../src/owner/costs.ts'
+import { createRandom, type Random } from '../../src/std/random.ts'
+import { createTestApp } from '../../src/testing/test-app.ts'
+import { temporaryFolder } from '../support/apps.ts'
+
+type Call = readonly [command: string, input: object, user?: string]
+
+const users = Array.from({ length: 12 }, (_, n) => `user${n}`)
+
+/** For each app, one random call of each command. `item` is the SKU, post, room or match. */
+const workloads: Record<string, (random: Random, item: string, user: string) => readonly Call[]> = {
+  'examples/flash-sale': (random, sku, buyer) => [
+    ['stock.put', { sku, price: random.between(1, 9), remaining: random.int(6) }],
+    ['wallet.put', { buyer, balance: random.int(40) }],
+    ['order.buy', { sku, buyer, quantity: random.between(1, 5) }],
+  ],
+  'examples/social': (_random, post, user) => [
+    ['post.like', { post, user }],
+    ['post.unlike', { post, user }],
+    ['post.comment', { post, user, text: 'nice' }],
+  ],
+  'examples/wallet': (random, _item, user) => [
+    ['money.pay-in', { to: user, cents: random.between(1, 9) }, 'bank'],
+    ['money.send', { to: random.pick(users), cents: random.between(1, 60) }, user],
+  ],
+  'examples/chat': (random, room, user) => [
+    ['room.join', { room }, user],
+    ['message.post', { room, text: 'hello' }, user],
+    ['room.read', { room, number: random.between(1, 12) }, user],
+  ],
+  'examples/match': (_random, match, user) => [
+    ['match.start', { match, red: users.slice(0, 5), blue: users.slice(5, 10) }, 'matchmaker'],
+    ['match.report', { match, winner: user === 'user9' ? 'blue' : 'red' }, user],
+  ],
+  'templates/sqlite': (random, sku, buyer) => [
+    ['stock.add', { sku, units: random.between(1, 3) }],
+    ['order.buy', { sku, buyer, units: random.between(1, 5) }],
+  ],
+}
+
+it.each(Object.entries(workloads))('every command of %s is batched', async (folder, workload) => {
+  vi.stubEnv('SECRET', 'x'.repeat(32))
+  // The chat example creates its queue file in the working directory.
+  const cwd = process.cwd()
+  process.chdir(temporaryFolder())
+  const fellBack = vi.spyOn(Costs.prototype, 'fellBack')
+  onTestFinished(() => {
+    process.chdir(cwd)
+    vi.unstubAllEnvs()
+    fellBack.mockRestore()
+  })
+  const example = (await import(new URL(`../../${folder}/app.ts`, import.meta.url).pathname)) as { default: App }
+  const app = await createTestApp(example.default)
+  onTestFinished(() => app.stop())
+  const { commands } = app.definition
+
+  const random = createRandom(1)
+  for (let round = 0; round < 10; round++) {
+    // Each round has a new item, so that rows are created and used within one batch.
+    const calls = Array.from({ length: 150 }, () => random.pick(workload(random, `item${round + random.int(2)}`, random.pick(users))))
+    await Promise.all(
+      calls.map(([name, input, id]) =>
+        app.submit(commands.get(name) as never, input, { caller: id === undefined ? undefined : { id, role: id } }),
+      ),
+    )
+  }
+
+  expect(fellBack.mock.calls.map(([{ entry }, fallback]) => ({ command: entry.command, ...fallback }))).toEqual([])
+  expect([...commands].filter(([, { options }]) => options.tables === undefined).map(([name]) => name)).toEqual([])
+  expect(app.outcomes.filter(({ status }) => status === 'failed')).toEqual([])
+  const committed = app.outcomes.filter(({ status }) => status === 'committed').map(({ command }) => command)
+  expect(new Set(committed)).toEqual(new Set(commands.keys()))
+})
