@@ -89,6 +89,7 @@ describe('headrace demo flash-sale', () => {
 
   it('leaves the server up without --once, with lines that can be copied, and stops it on Ctrl-C', async () => {
     const running = spawnHeadrace(['demo', 'flash-sale', '--orders', '200', '--kill', '1', '--seed', '5'])
+    await running.line(/speed +[\d,]+ orders\/s between the kills$/)
     await running.line(/Verdict: it all adds up/)
     await running.line(/Ctrl-C stops the server/)
     const url = /http:\/\/\S+/.exec(await running.line(/still up at/))?.[0]?.replace(/\.$/, '') ?? ''

@@ -14,6 +14,7 @@ export interface Sale {
   readonly halfWritten: number
   readonly kills: number
   readonly throughput: number
+  readonly throughputBetweenKills: number | null
   readonly p50Ms: number
   readonly p99Ms: number
   readonly disordered: number
@@ -34,6 +35,6 @@ export async function sellWhileKilled(orders: number, kills: number): Promise<vo
   expect(sale.accepted).toBeGreaterThan(0)
   expect(sale.rejected).toBeGreaterThan(0)
   expect(sale.repeats.sent).toBeGreaterThan(orders / 20)
-  for (const figure of [sale.throughput, sale.p50Ms, sale.p99Ms, sale.sold]) expect(figure).toBeGreaterThan(0)
+  for (const figure of [sale.throughput, sale.throughputBetweenKills, sale.p50Ms, sale.p99Ms, sale.sold]) expect(figure).toBeGreaterThan(0)
   expect(ended.code).toBe(0)
 }

@@ -18,6 +18,7 @@ import { checkOutcomes, resolvePending } from './outcome-check.ts'
 import { openQueuePlace, startsQueueServer } from './queue-place.ts'
 import type { QueuePlace } from './queue-place-contract.ts'
 import { orderId, orderInput, planSale, type SaleOptions, type SalePlan } from './plan.ts'
+import { rateBetweenKills } from './rate.ts'
 import { SaleRecord } from './record.ts'
 import { RollingRestart } from './rolling-restart.ts'
 import { openBalancer, type SaleBalancer } from './sale-balancer.ts'
@@ -73,6 +74,8 @@ export interface FlashSaleResult {
   readonly verdict: Verdict
   readonly state: SaleState
   readonly load: LoadSummary
+  /** Orders per second while no process was down. Null if no order was answered in that time. */
+  readonly throughputBetweenKills: number | null
   readonly kills: readonly Kill[]
   readonly restarted: number
   readonly databaseKills: readonly Kill[]
@@ -131,11 +134,16 @@ export async function runFlashSale(options: FlashSaleOptions, steps: FlashSaleSt
     steps.ordering({ nodes, tally, killer, databaseKiller, queueKiller, restart })
     const { connections, seed } = options
     const sender = queue.sender?.(transport) ?? singleSender(transport, { command: 'order.buy' })
+    const orderedAt = performance.now()
     const end = await order({ sender, plan, record, tally, killers, restart, signal, connections, seed })
     await calm()
     await restart?.settled()
     steps.ordered()
     signal.throwIfAborted()
+
+    // A rolling restart slows the orders on purpose, so only the responses before it count.
+    const times = [orderedAt, ...record.answeredAt.toSorted().subarray(0, killedUntil)]
+    const kills = killers.flatMap((each) => each.kills)
 
     steps.checking()
     const target = { transport, command: 'order.buy', connections: options.connections }
@@ -153,6 +161,7 @@ export async function runFlashSale(options: FlashSaleOptions, steps: FlashSaleSt
       verdict,
       state,
       load: tally.summary(end),
+      throughputBetweenKills: rateBetweenKills(times, kills),
       kills: killer.kills,
       restarted: restart?.restarted ?? 0,
       databaseKills: databaseKiller.kills,

@@ -17,6 +17,8 @@ export interface Mortal {
 export interface Kill {
   /** Commands that had been answered. */
   readonly at: number
+  /** The time of the kill, from `performance.now()`. */
+  readonly killedAt: number
   /** From the kill until commands were taken again. */
   readonly downMs: number
 }
@@ -74,11 +76,11 @@ export class Killer {
 
   async #kill(at: number): Promise<void> {
     await pause(this.#random.next() * hesitationMsMax)
-    const from = performance.now()
+    const killedAt = performance.now()
     this.#down = true
     await this.#node.kill()
     await this.#node.start()
     this.#down = false
-    this.kills.push({ at, downMs: performance.now() - from })
+    this.kills.push({ at, killedAt, downMs: performance.now() - killedAt })
   }
 }

@@ -7,7 +7,7 @@ import type { SaleNodes } from './sale-nodes.ts'
 
 /** The one object that --json prints. */
 export function summaryOf(result: FlashSaleResult): Readonly<Record<string, unknown>> {
-  const { verdict, load, nodes, kills, restarted, databaseKills, queueKills, plan } = result
+  const { verdict, load, nodes, kills, restarted, databaseKills, queueKills, plan, throughputBetweenKills } = result
   const { ok, accepted, rejected, sold, lost, duplicated, oversold, halfWritten } = verdict
   return {
     ok,
@@ -26,6 +26,7 @@ export function summaryOf(result: FlashSaleResult): Readonly<Record<string, unkn
     databaseKills: databaseKills.length,
     queueKills: queueKills.length,
     throughput: Math.round(load.throughput),
+    throughputBetweenKills: throughputBetweenKills === null ? null : Math.round(throughputBetweenKills),
     p50Ms: load.latencyMs.p50,
     p99Ms: load.latencyMs.p99,
     maxMs: load.latencyMs.max,
@@ -46,19 +47,25 @@ export function summaryOf(result: FlashSaleResult): Readonly<Record<string, unkn
 
 export function printVerdict(
   terminal: Terminal,
-  { verdict, load, kills, databaseKills, queueKills, plan, nodes }: FlashSaleResult,
+  { verdict, load, throughputBetweenKills, kills, databaseKills, queueKills, plan, nodes }: FlashSaleResult,
   options: FlashSaleOptions,
 ): void {
   const dim = (text: string): string => terminal.style('dim', text)
   const rejections = Object.entries(load.answers.rejected).map(([code, value]) => `${count(value)} ${code}`)
   const retries = Object.values(load.retries).reduce((sum, value) => sum + value, 0)
+  const wasKilled = kills.length + databaseKills.length + queueKills.length > 0
+  const overall = `${count(load.throughput)} orders/s; p50 ${duration(load.latencyMs.p50)}, p99 ${duration(load.latencyMs.p99)}${wasKilled ? ', restarts included' : ''}`
+  const speeds =
+    wasKilled && throughputBetweenKills !== null
+      ? [
+          ['speed', `${count(throughputBetweenKills)} orders/s between the kills`],
+          ['overall', overall],
+        ]
+      : [['speed', overall]]
   const rows = [
     ['answers', [`${count(verdict.accepted)} accepted`, ...rejections].join(', ')],
     ['sold', `${counted(verdict.sold, 'unit')} for ${amount(verdict.revenue)}`],
-    [
-      'speed',
-      `${count(load.throughput)} orders/s; p50 ${duration(load.latencyMs.p50)}, p99 ${duration(load.latencyMs.p99)}${kills.length + databaseKills.length + queueKills.length > 0 ? ', restarts included' : ''}`,
-    ],
+    ...speeds,
     ['repeats', `${counted(load.repeats.sent, 'order')} sent twice with the same Idempotency-Key`],
   ]
   const killed = (of: readonly Kill[]): string =>
