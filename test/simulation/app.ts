@@ -1,5 +1,5 @@
 /** The app: counters, as in test/nodes/app.mjs. `step` has no key here, so that what is done twice is seen. */
-import { accept, type App, command, defineApp, query, type ReadDatabase } from 'headrace'
+import { accept, type App, command, defineApp, query, type ReadDatabase, table } from 'headrace'
 import { z } from 'zod'
 import { databasesOf, type Layout } from './databases.ts'
 import type { AppTable } from './postgres/contract.ts'
@@ -16,8 +16,19 @@ const asked = z.object({ name: z.string() })
 /** The names of the counters. */
 export const keys = ['a', 'b', 'c']
 
+/** The counter of `counter.tally`. That command reads nothing, so it cannot know its number: its steps and results are all 0. */
+export const tallyKey = 'tally'
+
 /** Commands that fail at a service outside, which no crash of ours sets back: how often each has, and how often one may. */
 export const failures = { of: new Map<string, number>(), most: Number.POSITIVE_INFINITY }
+
+/** Throws in the first `fails` attempts of a command. */
+function failAtFirst(id: string, fails: number): void {
+  const failed = failures.of.get(id) ?? 0
+  if (failed >= Math.min(fails, failures.most)) return
+  failures.of.set(id, failed + 1)
+  throw new Error('not yet')
+}
 
 /** Each newer version has one command more, so that its node is to own home. */
 export function makeApp(layout: Layout, nodeName: string, version: number, queues: Queues = {}): App {
@@ -29,11 +40,7 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     invalidates: ({ name }) => [name, 'total'],
     async run({ id, position, input: { name, fails = 0 }, databases }) {
       await databases.counters.upsertMany('counter', 'name', [{ name, n: 1 }], { add: ['n'] })
-      const failed = failures.of.get(id) ?? 0
-      if (failed < Math.min(fails, failures.most)) {
-        failures.of.set(id, failed + 1)
-        throw new Error('not yet')
-      }
+      failAtFirst(id, fails)
       const [row] = await databases.counters.selectIn('counter', 'name', [name])
       await databases.steps.insertMany('step', [{ id, name, n: Number(row?.['n']), position }])
       return accept(Number(row?.['n']), emitted(queues, { id, key: name, n: Number(row?.['n']) }))
@@ -68,6 +75,39 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
       ])
     },
   })
+  const tables = {
+    counter: table<{ name: string; n: number }>(counters, 'counter').key('name'),
+    step: table<{ id: string; name: string; n: number; position: number }>(steps, 'step'),
+  }
+  // The same with tables. It writes the number that it has computed, so a stale read loses an update.
+  const bump = command('counter.bump', {
+    input,
+    key: ({ name }) => name,
+    tables,
+    invalidates: ({ name }) => [name, 'total'],
+    async run({ id, position, input: { name, fails = 0 }, tables: { counter, step } }) {
+      const row = await counter.get(name)
+      const n = (row?.n ?? 0) + 1
+      if (row === null) counter.insert({ name, n })
+      else counter.update(name, { n })
+      failAtFirst(id, fails)
+      step.insert({ id, name, n, position })
+      return accept(n, emitted(queues, { id, key: name, n }))
+    },
+  })
+  // On a home in PostgreSQL, a batch of only these commands can be a single message, from BEGIN to COMMIT.
+  const tally = command('counter.tally', {
+    input,
+    key: ({ name }) => name,
+    tables,
+    invalidates: ({ name }) => [name, 'total'],
+    run({ id, position, input: { name, fails = 0 }, tables: { counter, step } }) {
+      counter.upsert({ name, n: 1 }, { add: ['n'] })
+      failAtFirst(id, fails)
+      step.insert({ id, name, n: 0, position })
+      return accept(0, emitted(queues, { id, key: name, n: 0 }))
+    },
+  })
   const read = {
     input: asked,
     databases: { counters },
@@ -84,7 +124,7 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     key: () => 'total',
     databases: { counters },
     async load(_, databases) {
-      const rows = await databases.counters.selectIn('counter', 'name', keys)
+      const rows = await databases.counters.selectIn('counter', 'name', [...keys, tallyKey])
       return rows.reduce((sum, row) => sum + Number(row['n']), 0)
     },
   })
@@ -95,7 +135,7 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     name: 'counters',
     nodeName,
     ...(home === undefined ? {} : { home }),
-    commands: [add, raise, ...newer],
+    commands: [add, raise, bump, tally, ...newer],
     queries: [count, now, total],
     ...queues,
   })

@@ -28,6 +28,8 @@ export const planted: Readonly<Record<string, readonly Edit[]>> = {
       'await batch.releaseSavepoint();\n            work.outcomes.delete(command);',
     ],
   ],
+  // A table command keeps its result although an earlier command of the batch has changed the row that it read.
+  'all-or-none/validation': [['owner/tables/run.js', 'this.#cache.peek(lookup) !== found', 'false']],
   // Home keeps another result than the one that is told.
   'same-answer': [
     [

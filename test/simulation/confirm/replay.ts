@@ -22,6 +22,8 @@ interface Answer {
 const interrupted: ReadonlySet<string> = new Set(['55P03', '57014', '40P01'])
 const leftOut =
   /^set (local )?(lock_timeout|statement_timeout|idle_in_transaction_session_timeout) =|current_setting\('server_version|to_regclass|has_schema_privilege|pg_blocking_pids|\.headrace_meta|^select count\(\*\)::int as number, min\(gid\)/
+/** The catalog query of `table()`. */
+const describesTable = /^select json_build_object\(\n {2}'identity'/
 const controls = /^(begin|commit|rollback|savepoint|release|set|prepare transaction)\b/
 const endings = /^(commit|prepare transaction|rollback prepared)\b/
 const ofQueue = /headrace_queue_/
@@ -35,6 +37,12 @@ const answerMsMax = 20_000
 export const clock = `create function clock_of_history() returns timestamptz language sql volatile as
   $$ select timestamptz 'epoch' + (1700000000000 + current_setting('history.ms')::double precision) * interval '1 millisecond' $$`
 export const inHistory = (text: string): string => text.replaceAll('clock_timestamp()', 'clock_of_history()')
+
+/** A value without the parts that differ between any two servers: times, and the oid and version of a table. */
+function comparable(column: string, value: string | null | undefined): unknown {
+  if (column === 'facts') return { ...JSON.parse(String(value)), identity: '', version: '' }
+  return ofTime.has(column) ? '' : value
+}
 
 class Session {
   readonly client: pg.Client
@@ -117,7 +125,7 @@ export class Replay {
   async #ask(session: Session, asked: Asked, isAnsweredNext: boolean): Promise<void> {
     session.asked = asked
     const { text } = asked
-    if (leftOut.test(text)) session.asked = null
+    if (leftOut.test(text) && !describesTable.test(text)) session.asked = null
     else if (text.startsWith('begin') && session.state === 'alone') {
       session.state = 'open'
       session.asked = null
@@ -147,7 +155,7 @@ export class Replay {
     else if (heard.kind === 'answered' && heard.columns.length > 0) {
       const simulated = heard.rows.map((row) => Object.fromEntries(row.map((value, n) => [heard.columns[n], value])))
       const [one, other] = [simulated, answer?.rows ?? []].map((rows) => {
-        const lines = rows.map((row) => JSON.stringify(heard.columns.map((name) => (ofTime.has(name) ? '' : row[name]))))
+        const lines = rows.map((row) => JSON.stringify(heard.columns.map((name) => comparable(name, row[name]))))
         return (text.includes('order by') ? lines : lines.sort()).join('\n')
       })
       if (one !== other) this.#differ(asked, String(one), String(other))

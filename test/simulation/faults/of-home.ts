@@ -9,6 +9,8 @@ const homeFault = (run: Fault['run']): Fault => ({ at: 'home', run })
 /** Statements that change who owns home, or what it holds; and any other. */
 const moments = [
   /for update$/,
+  /for no key update$/,
+  /^\/\* table versions/,
   /^update headrace.headrace_home set node/,
   /^update headrace.headrace_home set epoch/,
   /^update headrace.headrace_home set successor/,

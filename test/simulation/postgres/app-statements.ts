@@ -105,7 +105,7 @@ const select: Reader = (whole, { schema }) => {
   const described = Object.entries(columns)
     .map((each) => each.join(':'))
     .join(' ')
-  const locks = text.includes(' for update')
+  const locks = / for (no key )?update/.test(text)
   return function* (session, [value]) {
     const wanted = (many === undefined ? [value] : list(value)).map((each) => valueIn(columns[column], each))
     if (text.includes(' order by ')) wanted.sort()
@@ -152,5 +152,27 @@ const insert: Reader = (whole, { schema }) => {
   return statement
 }
 
+/** One row as its values, or several rows as one array for each column. No two rows have the same key. */
+const update: Reader = (whole, { schema }) => {
+  const found = /^update "(\w+)" as t set (.*?)( from unnest.*)? where t\."(\w+)" = (\S+)$/.exec(shortOf(whole))
+  if (found === null) return null
+  const [, table = '', assignments = '', many, key = '', keyValue = ''] = found
+  const { columns, key: primaryKey } = tableOf(schema, table)
+  const set = assignments.split(', ').map((each) => /^"(\w+)" = (\$\d+::\w+|s\.c\d+)$/.exec(each))
+  if (key !== primaryKey || !set.every((each) => each !== null)) return null
+  // The first parameter is called `$1` in a statement for one row, and `s.c0` in a statement for several.
+  const placeOf = (value = ''): number => Number(/\d+/.exec(value)?.[0]) - (many === undefined ? 1 : 0)
+  return function* (session, values) {
+    const lists = values.map((value) => (many === undefined ? [value] : list(value)))
+    let count = 0
+    for (const [i, at] of (lists[placeOf(keyValue)] ?? []).entries()) {
+      const changes = Object.fromEntries(set.map(([, name = '', value]) => [name, valueIn(columns[name], lists[placeOf(value)]?.[i])]))
+      if ((yield* session.change(table, String(at), (row) => ({ ...row, ...changes }))) !== null) count += 1
+    }
+    return done('UPDATE', count)
+  }
+}
+
 read(select)
+read(update)
 read(insert)

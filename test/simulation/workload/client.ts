@@ -5,6 +5,7 @@ import { keys } from '../app.ts'
 import { fetchFrom, port } from '../net/fetch.ts'
 import type { Command } from '../rules/rule.ts'
 import type { Act, Caller } from './caller.ts'
+import { chooseCommand } from './commands.ts'
 import { everywhere } from './queries.ts'
 
 /** After these errors the command may take effect all the same; after every other one nothing was written. */
@@ -58,9 +59,9 @@ const limitOf = (random: Random): number => random.pick([500, 5_000, 30_000])
 export const call: Act = async (caller, id, random) => {
   const { world, rules } = caller
   const client = clientOf(caller)
-  const command: Command = { id, caller: caller.name, key: keys[random.zipf(keys.length)] as string }
-  const name = random.pick(['add', 'raise'])
-  const input = { name: command.key, ...(name === 'add' && random.chance(0.1) ? { fails: 1 } : {}) }
+  const { verb: name, key } = chooseCommand(random)
+  const command: Command = { id, caller: caller.name, key }
+  const input = { name: command.key, ...(name !== 'raise' && random.chance(0.1) ? { fails: 1 } : {}) }
   // Only who has an id can ask again.
   const leavesId = random.chance(0.3)
   const isPatient = random.chance(0.8)

@@ -1,9 +1,9 @@
 /** Commands that other programs put into the queue of the app, without HTTP. */
 import { createQueue, type Queue } from 'headrace/queue'
-import { keys } from '../app.ts'
 import { commandTopic, openEngine } from '../queue/queues.ts'
 import type { Command } from '../rules/rule.ts'
 import type { Act, Caller } from './caller.ts'
+import { chooseCommand } from './commands.ts'
 import { outcomeOf } from './requests.ts'
 
 const queues = new WeakMap<Caller, Queue>()
@@ -20,8 +20,8 @@ function queueOf(caller: Caller): Queue {
 /** Under its key a command has its place among those of callers over HTTP. Without one, the node finds it. */
 export const publish: Act = async (caller, id, random) => {
   const { world } = caller
-  const key = keys[random.zipf(keys.length)] as string
-  const name = random.pick(['counter.add', 'counter.raise'])
+  const { verb, key } = chooseCommand(random)
+  const name = `counter.${verb}`
   const isKeyed = random.chance(0.7)
   const command: Command = { id, caller: isKeyed ? caller.name : id, key }
   world.log(`${caller.name} publishes ${id} for '${key}'${isKeyed ? '' : ', and names no key'}`)

@@ -1,26 +1,27 @@
 /** What callers do with the counters of the app. A new kind of request is a function here, and a place in `mix`. */
-import { keys } from '../app.ts'
 import type { Request } from '../http.ts'
 import type { Command } from '../rules/rule.ts'
 import type { Act, Caller } from './caller.ts'
 import { ask, call } from './client.ts'
+import { chooseCommand } from './commands.ts'
 import { everywhere, query } from './queries.ts'
 
 const json = { 'content-type': 'application/json' }
 
 /** One command; some want no more than 202, and ask for the outcome later. */
 const add: Act = async (caller, id, random) => {
-  const command: Command = { id, caller: caller.name, key: keys[random.zipf(keys.length)] as string }
+  const { verb, key } = chooseCommand(random)
+  const command: Command = { id, caller: caller.name, key }
   const later = random.chance(0.3)
-  const name = random.pick(['counter.add', 'counter.raise'])
-  const fails = name === 'counter.add' && random.chance(0.1) ? { fails: 1 + random.int(2) } : {}
+  const name = `counter.${verb}`
+  const fails = verb !== 'raise' && random.chance(0.1) ? { fails: 1 + random.int(2) } : {}
   const request: Request = {
     method: 'POST',
     url: `/commands/${name}`,
     headers: { ...json, 'idempotency-key': id, ...(later ? { prefer: 'respond-async' } : {}) },
     payload: JSON.stringify({ name: command.key, ...fails }),
   }
-  caller.world.log(`${caller.name} adds to '${command.key}' as ${id}${later ? ', and does not wait' : ''}`)
+  caller.world.log(`${caller.name} sends ${verb} for '${key}' as ${id}${later ? ', and does not wait' : ''}`)
   const answer = await caller.ask(request, random)
   if (answer === null) return
   caller.rules.accepted(command)
@@ -64,11 +65,16 @@ export async function outcomeOf(caller: Caller, command: Command, name: string, 
 
 /** Many commands in one request: its lines are taken in their order. */
 const bulk: Act = async (caller, id, random) => {
-  const key = keys[random.zipf(keys.length)] as string
+  const { verb, key } = chooseCommand(random, ['raise', 'raise', 'bump', 'bump', 'tally'])
   const commands = Array.from({ length: 1 + random.int(40) }, (_, n): Command => ({ id: `${id}.${n}`, caller: caller.name, key }))
   const payload = commands.map((command) => `${JSON.stringify({ id: command.id, input: { name: key } })}\n`).join('')
-  const request: Request = { method: 'POST', url: '/commands/counter.raise', headers: { 'content-type': 'application/x-ndjson' }, payload }
-  caller.world.log(`${caller.name} adds ${commands.length} to '${key}' as ${id}`)
+  const request: Request = {
+    method: 'POST',
+    url: `/commands/counter.${verb}`,
+    headers: { 'content-type': 'application/x-ndjson' },
+    payload,
+  }
+  caller.world.log(`${caller.name} sends ${verb} ${commands.length} times for '${key}' as ${id}`)
   for (let first = true; ; first = false) {
     const answer = await caller.ask(request, random)
     if (answer === null) return

@@ -1,0 +1,39 @@
+/** The statements of src/databases/postgres/table-catalog.ts. No table is altered during a history, so each has one version. */
+import { versionCheck } from '../../../dist/connections/postgres/errors.js'
+import type { AppTable } from './contract.ts'
+import { atOnce, read, rowsOf } from './statement.ts'
+
+/** `confirm/` compares all of this with a real server, except `identity` and `version`. */
+function factsOf(name: string, { key, columns }: AppTable): object {
+  return {
+    identity: String(Buffer.from(name).reduce((sum, byte) => sum + byte, 16_384)),
+    version: '1',
+    columns: Object.entries(columns).map(([column, type]) => ({
+      name: column,
+      type: type === 'int' ? 'bigint' : 'text',
+      isNotNull: column === key,
+      defaultSql: null,
+      isComputed: false,
+      labels: [],
+      isExact: true,
+      sequence: null,
+    })),
+    keys: key === null ? [] : [{ isPrimary: true, isImmediate: true, columns: [key] }],
+    checks: [],
+    indexes: key === null ? [] : [` USING btree (${key})`],
+    foreignKeys: [],
+    cascades: false,
+    sideEffects: null,
+  }
+}
+
+read((text) => {
+  if (text.startsWith(versionCheck)) return atOnce(() => rowsOf('int4:int', [{ int4: 1 }]))
+  const [, hex] = /^select json_build_object\(\n {2}'identity'.*to_regclass\(convert_from\(decode\('(\w+)'/s.exec(text) ?? []
+  if (hex === undefined) return null
+  const name = Buffer.from(hex, 'hex').toString().replaceAll('"', '')
+  return atOnce(({ server }) => {
+    const table = server.schema[name]
+    return rowsOf('facts:text', table === undefined ? [] : [{ facts: JSON.stringify(factsOf(name, table)) }])
+  })
+})
