@@ -25,7 +25,7 @@ import { pathToFileURL } from 'node:url'
 
 const { dist, dataDir, skus, unitsPerSku, buyers, balancePerBuyer, price, creditMax, places = {}, queue } = JSON.parse(process.argv[2])
 const load = (file) => import(new URL(file, pathToFileURL(`${dist}/`)).href)
-const { accept, command, defineApp, reject } = await load('index.js')
+const { accept, command, defineApp, reject, table } = await load('index.js')
 const { sqlite } = await load('entries/sqlite.js')
 const { listen } = await load('std/diagnostics.js')
 
@@ -37,7 +37,7 @@ const databaseOf = async (name, options) => {
   return (await load('entries/mysql.js')).mysql(name, { url })
 }
 
-const seed = (table, names, value) => names.map((name) => `insert or ignore into ${table} values ('${name}', ${value});`).join('\n')
+const seed = (into, names, value) => names.map((name) => `insert or ignore into ${into} values ('${name}', ${value});`).join('\n')
 
 const stock = await databaseOf('stock', {
   // The trigger is counted by the checks: a redo that fires it would count twice.
@@ -152,11 +152,62 @@ const crediting = (name, onDeadLetter) =>
     },
   })
 
+const tables = {
+  // The trigger changes only `movement`, which no command reads.
+  stock: table(stock, 'stock', { triggersSet: [] }).key('sku'),
+  effect: table(orders, 'effect'),
+  wallet: table(wallet, 'wallet').key('buyer'),
+}
+
+/** Like `buying`, with tables. The handler reads, and then writes to all three databases. */
+const buyingWithTables = (name, onDeadLetter) =>
+  command(name, {
+    input,
+    key: ({ sku }) => sku,
+    tables,
+    retries: 1,
+    onDeadLetter,
+    async run(submitted) {
+      const { sku, buyer, units, poison } = submitted.input
+      const { stock, effect, wallet } = submitted.tables
+      const [item, purse] = await Promise.all([stock.get(sku), wallet.get(buyer)])
+      failIfPoisoned('decide', poison)
+      if (item.units < units) return reject('sold-out')
+      if (purse.balance < units * price) return reject('insufficient-funds')
+      stock.update(sku, { units: item.units - units })
+      effect.insert(effectOf(submitted, name, units, -units * price))
+      failIfPoisoned('save', poison)
+      wallet.update(buyer, { balance: purse.balance - units * price })
+      return accept({ left: item.units - units })
+    },
+  })
+
+/** Like `crediting`, with tables. The handler writes without reading. */
+const creditingWithTables = (name, onDeadLetter) =>
+  command(name, {
+    input,
+    key: ({ buyer }) => `wallet:${buyer}`,
+    tables: { effect: tables.effect, wallet: tables.wallet },
+    retries: 1,
+    onDeadLetter,
+    run(submitted) {
+      const { buyer, money, poison } = submitted.input
+      submitted.tables.wallet.add(buyer, { balance: money })
+      submitted.tables.effect.insert(effectOf(submitted, name, 0, money))
+      failIfPoisoned('run', poison)
+      return money > creditMax ? reject('too-much') : accept({ credited: money })
+    },
+  })
+
 const commands = [
   buying('order.buy', 'skip'),
   buying('order.reserve', 'block'),
   crediting('wallet.credit', 'skip'),
   crediting('wallet.grant', 'block'),
+  buyingWithTables('order.buy-tables', 'skip'),
+  buyingWithTables('order.reserve-tables', 'block'),
+  creditingWithTables('wallet.credit-tables', 'skip'),
+  creditingWithTables('wallet.grant-tables', 'block'),
 ]
 
 const say = (line) => {

@@ -22,6 +22,8 @@ export interface LoadShape {
   readonly enqueued: number
   /** Share of commands whose handler throws until the app is healed. */
   readonly poisoned: number
+  /** Share of commands that declare `tables`. Only a batch without other commands sends its writes with the commit. Default: a third. */
+  readonly tables?: number
 }
 
 /** What the node may say instead of an outcome, when something befalls its disk. Without, every error is a finding. */
@@ -229,15 +231,17 @@ export function heal(dataDir: string): void {
 }
 
 function blocks(command: string): boolean {
-  return command === 'order.reserve' || command === 'wallet.grant'
+  return command.startsWith('order.reserve') || command.startsWith('wallet.grant')
 }
 
 function commandsOf(random: Random, sender: string, shape: LoadShape): Sent[] {
+  const forms = random.fork('forms')
   return Array.from({ length: shape.commandsPerSender }, (_, number) => {
     const poisoned = random.chance(shape.poisoned)
     const { command, input, key } = random.chance(0.75) ? purchase(random, poisoned) : credit(random, poisoned)
+    const form = forms.chance(shape.tables ?? 1 / 3) ? '-tables' : ''
     return {
-      submission: { command, input: { ...input, sender, number }, id: `${sender}-${number}` },
+      submission: { command: command + form, input: { ...input, sender, number }, id: `${sender}-${number}` },
       key,
       sender,
       number,

@@ -139,7 +139,9 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
       const blows: Blow[] = [20, 60].map((after) => ({ after, engine: 'postgres', trouble }))
       const lives = [{ trouble: dealing(places, blows, createRandom(troubleNames.indexOf(trouble) + 1)) }]
-      mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed: 1, shape: long, limits: patient, lives }))
+      // Nearly half of the batches have only table commands, and send their writes with the commit.
+      const shape = { ...long, tables: 0.8 }
+      mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed: 1, shape, limits: patient, lives }))
     })
   }
 

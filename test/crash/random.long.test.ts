@@ -53,6 +53,7 @@ function storyOf(random: Random): Omit<Story, 'dataDir' | 'seed'> {
       commandsPerSender: random.between(10, 24),
       enqueued: random.next(),
       poisoned: random.pick([0, 0, 0.05, 0.15]),
+      tables: random.pick([0.2, 0.5, 1]),
     },
     limits: {
       HEADRACE_BATCH_COMMANDS_MAX: batchCommandsMax,

@@ -37,6 +37,11 @@ const modes = {
   enqueued: { shape: { senders: 8, commandsPerSender: 8, enqueued: 1, poisoned: 0 }, limits: { HEADRACE_BATCH_COMMANDS_MAX: 8 } },
   /** Some commands fail: their keys wait, are skipped or blocked, and are redriven. */
   poisoned: { shape: { senders: 8, commandsPerSender: 6, enqueued: 0.5, poisoned: 0.12 }, limits: { HEADRACE_BATCH_COMMANDS_MAX: 4 } },
+  /** Only table commands, of which some fail. On a home in PostgreSQL, their writes go with the commit. */
+  tables: {
+    shape: { senders: 8, commandsPerSender: 6, enqueued: 0.5, poisoned: 0.12, tables: 1 },
+    limits: { HEADRACE_BATCH_COMMANDS_MAX: 4 },
+  },
   /** One command a batch: the load lasts for several rounds of what is done now and then. */
   single: {
     shape: { senders: 8, commandsPerSender: 24, enqueued: 0, poisoned: 0 },
@@ -81,13 +86,11 @@ const spread = ['direct', 'enqueued', 'poisoned'] as const
 /** For each set each point: killed there at the first visit, the one that follows in its recovery, and the next at the third visit. */
 const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set, index) => {
   if (set === homeSet)
-    return ofServerHome.map((name) =>
-      caseOf(
-        set,
-        'poisoned',
-        [1, 1, 5].map((visit) => ({ name, visit })),
-      ),
-    )
+    return ofServerHome.flatMap((name) => {
+      const deaths = [1, 1, 5].map((visit) => ({ name, visit }))
+      // An append is the same for every form of command.
+      return [caseOf(set, 'poisoned', deaths), ...(name.startsWith('append.') ? [] : [caseOf(set, 'tables', deaths)])]
+    })
   const points: readonly Point[] = [...ofTransactions, ...ofCommit]
   return [
     ...points.map((name, at): Case => {

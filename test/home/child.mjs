@@ -2,6 +2,7 @@
  * A process that works on a home as an owner does, until it is killed, and says
  * what is safe: 'decided N' once a batch with the command N has committed, and
  * 'kept N' once home keeps it. Every third command is kept first, and decided later.
+ * On PostgreSQL, every other batch sends its writes with the commit, as a batch of table commands does.
  */
 import { writeSync } from 'node:fs'
 
@@ -38,13 +39,22 @@ const entryOf = (position) => ({
   suspect: false,
 })
 
+let batches = 0
+
 async function decide(positions, done) {
   const ids = positions.map((position) => `id-${position}`)
-  const batch = await home.begin(names, ids)
+  const mayDefer = batches++ % 2 === 1
+  const batch = await home.begin(names, ids, mayDefer)
   const fresh = positions.filter((position) => !batch.outcomes.has(`id-${position}`))
   const rows = fresh.map((position) => ({ id: `id-${position}`, n: position, note: 'x'.repeat(200) }))
-  for (const name of names) await batch.database(name).insertMany('item', rows)
-  await batch.database(names[0]).upsertMany('total', 'one', [{ one: 1, n: fresh.length }], { add: ['n'] })
+  const write = () =>
+    Promise.all([
+      ...names.map((name) => batch.database(name).insertMany('item', rows)),
+      batch.database(names[0]).upsertMany('total', 'one', [{ one: 1, n: fresh.length }], { add: ['n'] }),
+    ])
+  // If a deferred write fails, the commit reports it.
+  if (mayDefer && batch.together !== undefined) batch.together(write, true).catch(() => {})
+  else await write()
   const outcomes = fresh.map((position) => ({ id: `id-${position}`, status: 'committed', digest: 'digest', body: '{}', position, at: 1 }))
   const { shown } = await batch.commit({ position: next - 1, outcomes, done, parked: [], blocked: [], dead: [], events: [], stale: [] })
   await shown

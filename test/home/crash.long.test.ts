@@ -139,7 +139,8 @@ describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () =>
     async (place) => {
       const url = await newPostgres()
       const said = nothingSaid()
-      for (const visit of [1, 5]) {
+      // The sixth batch sends its writes with the commit, and the first does not.
+      for (const visit of [1, 6]) {
         expect(await run(url, names, said, { crashAt: `${place}:${visit}`, until: said.decided.size + 60 })).toBe(false)
         expect(await findings(url, names, said)).toEqual([])
       }

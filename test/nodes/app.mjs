@@ -1,5 +1,5 @@
 /** Counters in PostgreSQL: each step is a row, and each answer tells how many there were. */
-import { accept, command, defineApp, query } from 'headrace'
+import { accept, command, defineApp, query, table } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { z } from 'zod'
 
@@ -25,6 +25,20 @@ const add = command('counter.add', {
   },
 })
 
+/** The same with tables. */
+const bump = command('counter.bump', {
+  input,
+  key: ({ name }) => name,
+  tables: { counter: table(counters, 'counter').key('name'), step: table(counters, 'step').key('id') },
+  invalidates: ({ name }) => [name],
+  async run({ id, position, input: { name }, tables: { counter, step } }) {
+    const n = Number((await counter.get(name))?.n ?? 0) + 1
+    counter.upsert({ name, n })
+    step.insert({ id, name, n, position })
+    return accept(n)
+  },
+})
+
 const count = query('counter.count', {
   input,
   key: ({ name }) => name,
@@ -35,4 +49,4 @@ const count = query('counter.count', {
   },
 })
 
-export default defineApp({ name: 'counters', commands: [add], queries: [count] })
+export default defineApp({ name: 'counters', commands: [add, bump], queries: [count] })

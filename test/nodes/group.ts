@@ -45,6 +45,9 @@ export interface Written {
   readonly failures: readonly string[]
 }
 
+/** After this many answers, the callers change between table commands only and a mix of commands. */
+const phaseAnswers = 25
+
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 export class Group {
@@ -149,8 +152,10 @@ export class Group {
       for (let turn = 0; going; turn++) {
         const name = `key-${(place + turn) % keys}`
         const id = `${place}-${turn}`
+        // Half of the time all callers use tables, because only then do the writes of a batch go with its commit.
+        const usesTables = Math.floor(answers.size / phaseAnswers) % 2 === 0 || Math.random() < 0.25
         const startedAt = performance.now()
-        const { result } = (await ask('/commands/counter.add', {
+        const { result } = (await ask(`/commands/counter.${usesTables ? 'bump' : 'add'}`, {
           method: 'POST',
           headers: { 'content-type': 'application/json', 'idempotency-key': id },
           body: JSON.stringify({ name }),
