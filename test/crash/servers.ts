@@ -75,12 +75,12 @@ export async function readServer<Row>(url: string, sql: string): Promise<Row[]> 
 let number = 0
 
 /** New databases with their tables and their first rows. */
-export async function newPlaces(servers: Servers, { of, shared = false }: DatabaseSet): Promise<Places> {
+export async function newPlaces(servers: Partial<Servers>, { of, shared = false }: DatabaseSet): Promise<Places> {
   const story = `story_${process.pid}_${number++}`
   const places: Partial<Record<DatabaseName, string>> = {}
   const made = new Set<string>()
   for (const [name, engine] of Object.entries(of) as [DatabaseName, Engine][]) {
-    const { url } = servers[engine]
+    const { url } = servers[engine] as Server
     const database = shared ? story : `${story}_${name}`
     places[name] = url.replace(/[^/]+$/, database)
     if (!made.has(places[name])) await readServer(url, `create database ${database}${engine === 'mariadb' ? ' character set utf8mb4' : ''}`)
