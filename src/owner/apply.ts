@@ -28,6 +28,7 @@ import type { Command } from './command.ts'
 import { hopelessSuspect, isClosed, isFatal, isForOthers, isOutage, type Judged, judge, postponed } from './judgement.ts'
 import { Outage, type OutageContext } from './outage.ts'
 import { reportRetry } from './report.ts'
+import { isBatchedWithTables } from './segments.ts'
 import { InDoubt } from './strays.ts'
 import type { Waiting } from './waiting.ts'
 import { Culprits, type Failure, HandlerFailed, type Inputs } from './work.ts'
@@ -48,6 +49,8 @@ interface Whole {
   /** Commands that wait for something that is not their fault: they are parked, and lose no try. */
   readonly aside: Set<Command>
   readonly kept: Inputs['kept']
+  /** Until an attempt has failed. Later attempts wait for each step, so that a failure shows where it belongs. */
+  mayDefer: boolean
 }
 
 /** `due` says that the commands were parked, and that their keys are blocked by nothing but them. */
@@ -60,7 +63,7 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
     const error = hopelessSuspect(command)
     if (error !== null) hopeless.push(judge(command, error, context.limits))
   }
-  const whole: Whole = { context, mustWait, blocked, aside: new Set(), kept: new Map() }
+  const whole: Whole = { context, mustWait, blocked, aside: new Set(), kept: new Map(), mayDefer: true }
   await applyPart(whole, without(commands, hopeless), hopeless, new Outage(context))
 }
 
@@ -75,9 +78,11 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     const startedAt = performance.now()
     let result: BatchResult
     let wasCalled = false
+    const { kept, mayDefer } = whole
     try {
-      result = await applyBatch(context, { ready, held, aside, failed, kept: whole.kept, calling: () => (wasCalled = true) })
+      result = await applyBatch(context, { ready, held, aside, failed, kept, mayDefer, calling: () => (wasCalled = true) })
     } catch (error) {
+      whole.mayDefer = false
       const violation = violationOf(error)
       let isAmongThem = false
       const gaveWay = ready.length > 0 && neighbours.met(error, ready)
@@ -106,7 +111,10 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
         throw error
       } else if (violation !== null && ready.length > 1) {
         isAmongThem = !context.violations.guard(ready, violation)
-      } else isAmongThem = true
+      } else {
+        // With a deferred BEGIN, a handler's first read is also the first to meet a connection that has gone silent.
+        isAmongThem = !(mayDefer && isInstance(error, HandlerFailed) && ready.every(isBatchedWithTables))
+      }
 
       if (!isAmongThem) continue
       const why = isInstance(error, HandlerFailed) ? error.error : error

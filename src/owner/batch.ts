@@ -38,6 +38,8 @@ export interface BatchPlan {
   /** The same as `held`, but it is for them that their keys are blocked, for a while. */
   readonly aside: readonly Command[]
   readonly kept: Inputs['kept']
+  /** If true, and all of `ready` are table commands, BEGIN goes with the first reads, and the last writes go with the commit. */
+  readonly mayDefer?: boolean
   /** Called when some of `ready` have no outcome yet, before their handlers. */
   readonly calling: () => void
 }
@@ -86,7 +88,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   crashPoint('apply.before-load')
   // A home in files may move its log first, which holds the event loop for as long as the disk needs.
   if (!home.shared) signs.waitsForDisk()
-  const mayDefer = ready.length > 0 && ready.every(isBatchedWithTables)
+  const mayDefer = plan.mayDefer === true && ready.length > 0 && ready.every(isBatchedWithTables)
   const batch = await home.begin(
     databasesOf(ready),
     [...ready, ...held, ...aside, ...plan.failed].map(({ entry }) => entry.id),

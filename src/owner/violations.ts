@@ -22,16 +22,21 @@ import { outcomeOf } from './outcome.ts'
 const guardedBatches = 16
 /** More commands are halved, whatever the error tells: if all were refused, each would be cut off alone, and the rest run again. */
 const searchedCommandsMax = 64
+/** How often a table command runs again for a different refused value. On MySQL, another program may take each id that `nextId` returns. */
+const idRacesMax = 16
 
 export class Violations {
   /** Batches that are left, by the name of the command. */
   readonly #guarded = new Map<string, number>()
-  /** What was refused in this batch: values where the error tells them, else commands that ran alone. */
-  readonly #seen = new Set<string | Command>()
+  /** The values that were refused in this batch, where the error tells them. */
+  readonly #seen = new Set<string>()
+  /** How often each command was refused in this batch while it ran alone. */
+  readonly #refusals = new Map<Command, number>()
 
   /** Once for a batch, however often it is tried. */
   batchBegins(): void {
     if (this.#seen.size > 0) this.#seen.clear()
+    if (this.#refusals.size > 0) this.#refusals.clear()
     if (this.#guarded.size === 0) return
     for (const [name, left] of this.#guarded) {
       if (left === 0) this.#guarded.delete(name)
@@ -55,9 +60,11 @@ export class Violations {
   /** Of a command that ran alone. Null: it has to run once more. */
   judge(command: Command, violation: Violation): Judged | null {
     const value = valueKey(violation)
+    const refusals = this.#refusals.get(command) ?? 0
+    const racesMax = value !== null && command.definition?.options.tables !== undefined ? idRacesMax : 1
     // A value that was refused before was there when this command read.
-    const isFinal = !violation.mayBeRace || this.#seen.has(command) || (value !== null && this.#seen.has(value))
-    this.#seen.add(command)
+    const isFinal = !violation.mayBeRace || refusals >= racesMax || (value !== null && this.#seen.has(value))
+    this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
     if (!isFinal) return null
     const { entry, definition } = command

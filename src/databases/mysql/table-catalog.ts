@@ -33,6 +33,10 @@ const tableQuery = (
   ${hasCascadingChild(name)} as has_cascading_child, table_type as kind
 from information_schema.tables t where ${isTable(name)}`
 
+/** In a transaction, MariaDB's information_schema omits a table that is being altered. A list of names opens no table, and omits none. */
+const listedQuery = (name: string): string =>
+  `select table_name from information_schema.tables where ${isTable(name, 'table_schema', 'cast(table_name as binary)')}`
+
 const columnsQuery = (name: string): string => `select column_name as name, column_type as type, is_nullable as nullable, extra as extra,
   character_maximum_length as length, character_set_name as charset, collation_name as collation
 from information_schema.columns where ${isTable(name)} order by ordinal_position`
@@ -42,10 +46,11 @@ const versionOf = (definition: string | null, triggers: unknown): string => `${N
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
     const [table] = await ask(database, tableQuery(name))
-    if (table === undefined) return null
+    if (table === undefined && (await ask(database, listedQuery(name))).length === 0) return null
     // The definition is read first, so that `verify` notices a change during the other statements.
     const definition = definitionOf(await ask(database, definitionQuery(name)))
     const columns = (await ask(database, columnsQuery(name))).filter(({ extra }) => !/invisible/i.test(textOf(extra)))
+    if (table === undefined || columns.length === 0) throw tableChanged(name)
     const lines = (definition ?? '').split('\n').map((line) => line.trim().replace(/( COMMENT '([^'\\]|''|\\.)*')?,?$/, ''))
     const unique = lines.filter((line) => /^(PRIMARY|UNIQUE) KEY/.test(line)).map((line) => line.slice(line.indexOf('(')))
     const links = lines.filter((line) => /^CONSTRAINT \S+ FOREIGN KEY/.test(line))

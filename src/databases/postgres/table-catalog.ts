@@ -25,6 +25,7 @@ const describeQuery = (name: string): string => `select json_build_object(
       'defaultSql', case when attidentity <> '' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
       'isComputed', attgenerated <> '', 'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),
       'isExact', coalesce((select collisdeterministic from pg_collation where oid = attcollation), true),
+      'isIndexed', exists (select from pg_index where indrelid = attrelid and attnum = any(indkey::int2[])),
       'sequence', coalesce(pg_get_serial_sequence(t.oid::regclass::text, attname), substring(pg_get_expr(adbin, adrelid) from '^nextval[(]''([^'']+)''::regclass[)]$')))
     from pg_attribute join pg_type on pg_type.oid = atttypid left join pg_attrdef on adrelid = attrelid and adnum = attnum
     where attrelid = t.oid and attnum > 0 and not attisdropped order by attnum),
@@ -60,6 +61,7 @@ interface Facts {
     readonly isComputed: boolean
     readonly labels: readonly string[]
     readonly isExact: boolean
+    readonly isIndexed: boolean
     readonly sequence: string | null
   }[]
   readonly keys: readonly { readonly isPrimary: boolean; readonly isImmediate: boolean; readonly columns: readonly string[] }[]
@@ -108,16 +110,17 @@ export const tableCatalog: TableCatalog = {
   },
 }
 
-/** A longer text may be too large for an index, which only the database can tell. */
-const textLengthMax = 1_000_000
+/** An entry of a B-tree holds 2,704 bytes. Only the database can tell whether a longer value fits after compression. */
+const indexedLengthMax = 600
 const timestampMsMax = Date.UTC(10_000, 0, 1)
 
 /** Outside of printable ASCII, case depends on the locale. In Turkish, even the lower case of I does. */
 const foldCase = (stored: string): string | null => (/^[ -HJ-~]*$/.test(stored) ? stored.toLowerCase() : null)
 
-function valueTypeOf({ type, labels, isExact }: Facts['columns'][number]): ValueType {
+function valueTypeOf({ type, labels, isExact, isIndexed }: Facts['columns'][number]): ValueType {
   if (labels.length > 0) return types.oneOf(labels)
   const [first, second] = /\((.*)\)/.exec(type)?.[1]?.split(',').map(Number) ?? []
+  const lengthMax = isIndexed ? indexedLengthMax : 1_000_000
   const fold = isExact ? undefined : (): null => null
   switch (type.replace(/\([\d,]*\)/, '')) {
     case 'smallint':
@@ -134,13 +137,13 @@ function valueTypeOf({ type, labels, isExact }: Facts['columns'][number]): Value
       return types.boolean
     case 'text':
     case 'character varying':
-      return types.text(first ?? textLengthMax, fold)
+      return types.text(Math.min(first ?? lengthMax, lengthMax), fold)
     case 'citext':
-      return types.text(textLengthMax, fold ?? foldCase)
+      return types.text(lengthMax, fold ?? foldCase)
     case 'uuid':
       return types.uuid
     case 'bytea':
-      return types.bytes(0, textLengthMax)
+      return types.bytes(0, lengthMax)
     case 'date':
       return types.date
     case 'timestamp with time zone':

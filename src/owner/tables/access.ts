@@ -2,22 +2,36 @@
  * One run of a command's handler, either batched (run.ts) or alone (direct.ts). A run ends when its handler returns or throws,
  * or when `fail` is called. From then on a read never settles, so code that nobody awaits neither continues nor rejects.
  */
-import type { Row } from '../../databases/contract.ts'
+import type { Row, SqlValue } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { shown } from '../../std/shown.ts'
 import { isThenable } from '../../std/thenable.ts'
-import type { BoundTable } from './layout.ts'
-import type { Write } from './writes.ts'
+import { type BoundTable, idOf, spellingOf } from './layout.ts'
+import { forAbsentRow, type Write } from './writes.ts'
 
-/** The most calls of one run. They end a handler that loops. */
+/** The most calls of one run, and the most rows that it finds. They end a handler that loops. */
 const readsMax = 10_000
 const writesMax = 100_000
+const foundRowsMax = 100_000
+
+export interface ReadCall {
+  readonly kind: 'get' | 'find' | 'id'
+  readonly table: BoundTable
+  /** The key or the condition. Empty for `nextId`. */
+  readonly where: Row
+}
 
 export abstract class Access {
   isOver = false
+  /** How many writes were passed to `accept`. */
+  protected writeCount = 0
   #hasReturned = false
   #reads = 0
   #writes = 0
+  #foundRows = 0
+  /** The keys that this run has read as absent, or has got from `nextId`. */
+  #absent: Map<BoundTable, Set<string>> | null = null
+  #hasUncertainKey = false
 
   abstract readonly hasPendingReads: boolean
   abstract get(table: BoundTable, key: Row): Promise<unknown>
@@ -48,19 +62,49 @@ export abstract class Access {
     this.ended(error, true)
   }
 
-  write(write: Write): void {
-    if (!this.isOver) this.accept(write)
-    else if (this.#hasReturned) warnOfLateWrite(write)
+  write(given: Write): void {
+    if (this.isOver) {
+      if (this.#hasReturned) warnOfLateWrite(given)
+      return
+    }
+    const { shape, values, id } = given
+    const absent = this.#absent?.get(shape.table)
+    const key = absent === undefined ? '' : (id ?? spellingOf(shape.table.key, values))
+    const write = absent?.has(key) === true ? forAbsentRow(given) : given
+    if (write === null) return
+    // A trigger may create any row, and so may a write with a key that only the database can compare.
+    if (shape.spreads !== null) this.#absent = null
+    else if (shape.createsRows && (id === null || this.#hasUncertainKey)) absent?.clear()
+    else if (shape.createsRows) absent?.delete(key)
+    this.writeCount += 1
+    this.accept(write)
   }
+
+  /** Called with what a read returns. `writeCount` is as of the read's call. */
+  protected noteResult(read: ReadCall, writeCount: number, result: unknown): void {
+    const { kind, table } = read
+    if (kind === 'find') {
+      const { length } = result as Row[]
+      this.#foundRows += length
+      this.spend(length)
+      if (this.#foundRows > foundRowsMax) this.fail(tooMuch(`found more than ${foundRowsMax} rows`))
+    } else if ((kind === 'id' || result === null) && writeCount === this.writeCount) {
+      const key = kind === 'id' ? { [table.key[0] as string]: result as SqlValue } : read.where
+      const id = idOf(table, table.key, key)
+      this.#hasUncertainKey ||= id === null
+      this.#absent ??= new Map()
+      this.#absent.set(table, (this.#absent.get(table) ?? new Set<string>()).add(id ?? spellingOf(table.key, key)))
+    }
+  }
+
+  /** Called with each call and with each number of found rows. */
+  protected spend(_work: number): void {}
 
   /** Called for each call of the handler. */
   count(isWrite: boolean): void {
+    this.spend(1)
     if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
-    const calls = isWrite ? `${writesMax} writes` : `${readsMax} reads`
-    const error = new HeadraceError(
-      'table-limit',
-      `The handler made more than ${calls}. End its loop, or split the work into several commands.`,
-    )
+    const error = tooMuch(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
     this.fail(error)
     // A read that never settles ends a loop that awaits it, even inside `try`. Only an error ends a synchronous loop.
     if (isWrite || this.#reads > 2 * readsMax) throw error
@@ -78,6 +122,9 @@ export abstract class Access {
     this.ended(result, false)
   }
 }
+
+const tooMuch = (what: string): HeadraceError =>
+  new HeadraceError('table-limit', `The handler ${what}. End its loop, or split the work into several commands.`)
 
 const warned = new Set<string>()
 

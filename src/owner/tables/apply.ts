@@ -95,8 +95,8 @@ async function applyTogether(calls: Calls, commands: readonly Command[], layout:
   const startedAt = performance.now()
   const timeoutMsOf = (command: Command): number => definitionOf(command).options.timeoutMs ?? limits.handlerTimeoutMs
   const timeoutMs = commands.reduce((longest, command) => Math.max(longest, timeoutMsOf(command)), 0)
-  const roundTrip = <T>(start: () => Promise<T>): Promise<T> =>
-    call(calls, { commands, timeoutMs }, 'statements', () => batch.together?.(start, false) ?? start())
+  const roundTrip = <T>(start: () => Promise<T>, ms = timeoutMs): Promise<T> =>
+    call(calls, { commands, timeoutMs: ms }, 'statements', () => batch.together?.(start, false) ?? start())
   const segment = new TableSegment({
     costs: calls.costs,
     timeoutMsOf,
@@ -104,8 +104,9 @@ async function applyTogether(calls: Calls, commands: readonly Command[], layout:
     skips: (command) => standsBehind(calls, command),
     mustRunAlone: ({ entry }, fallback) => calls.runsAlone.set(entry.command, fallback),
     settle: (command, run) => settle(calls, command, run),
-    call(command, run) {
-      signs.alive(timeoutMs)
+    heartbeat: () => signs.alive(timeoutMs),
+    call(run) {
+      const { command } = run
       const tables = tablesOf(layout.bindingsOf(definitionOf(command)), run)
       run.submitted = submittedOf(command, handOut(calls.inputs, command))
       return handlerOf(command)(new Context(run.submitted, tables, run))
@@ -120,7 +121,9 @@ async function applyTogether(calls: Calls, commands: readonly Command[], layout:
     return
   }
   // A table that has changed is no failure of a handler, so the error of `verify` is thrown as it is.
-  const [, [verified]] = await roundTrip(() => Promise.all([segment.cache.flush(), Promise.allSettled([layout.verify()])]))
+  const finish = () => Promise.all([segment.cache.flush(), Promise.allSettled([layout.verify()])])
+  // The writes get as much time as they would with the commit.
+  const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason
   work.times.saveMs += performance.now() - decidedAt
 }
@@ -150,9 +153,14 @@ class Context {
     Object.assign(this, submitted)
     this.tables = tables
     this.#run = run
+    Object.defineProperty(this, 'signal', Context.#signal)
   }
 
-  get signal(): AbortSignal {
-    return this.#run.signal
+  /** An own property, so that `{ ...context }` has the signal, too. */
+  static readonly #signal: PropertyDescriptor = {
+    enumerable: true,
+    get(this: Context) {
+      return this.#run.signal
+    },
   }
 }

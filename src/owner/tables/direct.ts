@@ -1,7 +1,7 @@
 /** Tables without batching: each call is one statement. Queries read this way, and so does a command that runs alone under a savepoint. */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row, Selecting, SqlValue } from '../../databases/contract.ts'
-import { Access } from './access.ts'
+import { Access, type ReadCall } from './access.ts'
 import { findRowsMax, ReadHandle, type Reading, tablesOf, tooManyRows } from './handle.ts'
 import type { Binding, BoundTable, PredictedRow } from './layout.ts'
 import { asArguments, send, type Write } from './writes.ts'
@@ -79,15 +79,15 @@ class DirectAccess extends Access {
   }
 
   get(table: BoundTable, key: Row): Promise<unknown> {
-    return this.#read(() => reading.get(table, key))
+    return this.#read({ kind: 'get', table, where: key }, () => reading.get(table, key))
   }
 
   find(table: BoundTable, where: Row): Promise<unknown> {
-    return this.#read(() => reading.find(table, where))
+    return this.#read({ kind: 'find', table, where }, () => reading.find(table, where))
   }
 
   nextId(table: BoundTable): Promise<unknown> {
-    return this.#read(() => {
+    return this.#read({ kind: 'id', table, where: {} }, () => {
       const { catalog, database, schema, key } = table
       const reserve = async (above: bigint): Promise<bigint> =>
         this.isOver ? above : ((await catalog.nextIds(database, schema, key[0] as string, 1, above))[0] as bigint)
@@ -107,13 +107,15 @@ class DirectAccess extends Access {
   }
 
   /** As in a batch, a read that fails ends the run, so that a handler cannot turn the error into a decision. */
-  #read(read: () => Promise<unknown>): Promise<unknown> {
+  #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
+      const { writeCount } = this
       this.#unanswered += 1
       read().then(
         (value) => {
           this.#unanswered -= 1
+          this.noteResult(call, writeCount, value)
           if (!this.isOver) resolve(value)
         },
         (error: unknown) => this.fail(error),

@@ -1,8 +1,9 @@
 /** The tables of one segment. All declarations of a table that have the same key share one `BoundTable`, and so one cache. */
 import type { AnyCommand } from '../../app/command.ts'
-import type { Database } from '../../databases/contract.ts'
+import type { Database, Row } from '../../databases/contract.ts'
 import { type ColumnSchema, type Predicted, type TableCatalog, type TableSchema, unknown } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
+import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { groupBy } from '../../std/group-by.ts'
 import type { Fallback } from '../costs.ts'
@@ -162,6 +163,12 @@ export function idOf({ schema }: BoundTable, columns: readonly string[], row: Pr
     id = id === null ? part : `${id}\0${part}`
   }
   return id
+}
+
+/** Returns a text that is the same exactly for rows that spell these columns in the same way. It differs from every `idOf`. */
+export function spellingOf(columns: readonly string[], row: Row): string {
+  const parts = columns.map((name) => [name, typeof row[name], isDate(row[name]) ? row[name].toISOString() : String(row[name])])
+  return `${'\0'.repeat(columns.length)}${JSON.stringify(parts)}`
 }
 
 function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {

@@ -6,15 +6,15 @@
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
-import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { groupBy } from '../../std/group-by.ts'
 import type { Fallback } from '../costs.ts'
+import type { ReadCall } from './access.ts'
 import { idValue, select, sortByKey } from './direct.ts'
 import { findRowsMax } from './handle.ts'
-import { type BoundTable, idOf, type PredictedRow } from './layout.ts'
+import { type BoundTable, idOf, type PredictedRow, spellingOf } from './layout.ts'
 import { entryOf, WriteLog } from './write-log.ts'
-import { isCertain, rowAfter, shapeOf, type Write } from './writes.ts'
+import { forAbsentRow, rowAfter, shapeOf, type Write } from './writes.ts'
 
 /** The most rows that one segment reads. A batch that needs more is split. */
 const segmentRowsMax = 250_000
@@ -22,16 +22,16 @@ const segmentRowsMax = 250_000
 const findsPerWaveMax = 25
 
 /** A read. `id` is the `idOf` of the condition. For 'id', it names the command and the call, so that a second run gets the same value. */
-export interface Lookup {
-  readonly kind: 'get' | 'find' | 'id'
-  readonly table: BoundTable
-  readonly where: Row
+export interface Lookup extends ReadCall {
   readonly columns: readonly string[]
   readonly id: string | null
 }
 
 /** A row or null for 'get', rows for 'find', and a number for 'id'. */
 export type Found = PredictedRow | readonly PredictedRow[] | SqlValue
+
+/** The `id` of the lookup for a command's nth call of `nextId`. */
+export const reservationOf = (position: number, nth: number): string => `${position} ${nth}`
 
 export function findLookup(table: BoundTable, where: Row): Lookup {
   const columns = Object.keys(where)
@@ -82,6 +82,7 @@ class CachedTable {
 export class RowCache {
   /** Why the cache last had to forget something. */
   lastLoss: Fallback | null = null
+  writeCount = 0
   readonly #tables = new Map<BoundTable, CachedTable>()
   readonly #log = new WriteLog()
   #rowsRead = 0
@@ -137,12 +138,18 @@ export class RowCache {
     return Promise.all(this.#log.send())
   }
 
-  /** Applies a write of an accepted command. */
-  commit(write: Write): void {
+  /** Applies a write of the accepted command at this position. */
+  commit(write: Write, position: number): void {
+    this.writeCount += 1
     const { shape, values, id } = write
     const { table, verb } = shape
     const cache = this.#of(table)
-    if (shape.createsRows && cache.ids.size > 0 && table.schema.sequences === null && !isReserved(cache, values[table.key[0] as string])) {
+    if (
+      shape.createsRows &&
+      cache.ids.size > 0 &&
+      table.schema.sequences === null &&
+      !isReserved(cache, position, values[table.key[0] as string])
+    ) {
       // The row may have taken an id that a later command has reserved.
       cache.ids.clear()
       this.lastLoss = { reason: 'dependent-read', table: table.schema.name, detail: null }
@@ -164,11 +171,8 @@ export class RowCache {
     }
     const after = rowAfter(write, before ?? null)
     this.#put(table, id, after)
-    // An absent row is not locked, so another program may have inserted it meanwhile. A write must not touch that row,
-    // which its command has not seen. An insert fails instead, and the command runs again.
-    if (before === null && after === null && isCertain(write)) return
-    if (before === null && verb === 'upsert') this.#log.push({ shape: shapeOf(table, 'insert', Object.keys(values)), values, id })
-    else this.#log.push(verb === 'add' && after !== null ? asUpdate(write, after) : write)
+    const sent = before === null ? forAbsentRow(write) : verb === 'add' && after !== null ? asUpdate(write, after) : write
+    if (sent !== null) this.#log.push(sent)
   }
 
   /** Drops the rows that have unknown values, so that the next wave reads them. */
@@ -260,9 +264,12 @@ export class RowCache {
   }
 }
 
-function isReserved({ ids }: CachedTable, value: SqlValue | undefined): boolean {
-  for (const id of ids.values()) if (id === value) return true
-  return false
+/** True if the command at this position has reserved the value. */
+function isReserved({ ids }: CachedTable, position: number, value: SqlValue | undefined): boolean {
+  for (let nth = 0; ; nth++) {
+    const id = ids.get(reservationOf(position, nth))
+    if (id === undefined || id === value) return id !== undefined
+  }
 }
 
 /** The row is locked, so an addition with a known result can be sent as an update. Updates merge whatever the signs of the amounts. */
@@ -288,7 +295,4 @@ function asUpdate(write: Write, after: PredictedRow): Write {
 /** Lookups with the same text can share a statement. */
 const statementOf = ({ kind, columns }: Lookup): string => (kind === 'find' ? `find ${columns}` : kind)
 
-function textOf({ kind, where }: Lookup): string {
-  const values = Object.entries(where).map(([name, value]) => [name, typeof value, isDate(value) ? value.toISOString() : String(value)])
-  return `${kind} ${JSON.stringify(values)}`
-}
+const textOf = ({ kind, where }: Lookup): string => `${kind} ${spellingOf(Object.keys(where), where)}`

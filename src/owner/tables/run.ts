@@ -15,27 +15,29 @@ import { Access } from './access.ts'
 import { sortByKey } from './direct.ts'
 import { findRowsMax, tooManyRows } from './handle.ts'
 import { type BoundTable, idOf, type PredictedRow } from './layout.ts'
-import { type Found, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, type RowCache } from './row-cache.ts'
+import { type Found, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, type RowCache, reservationOf } from './row-cache.ts'
 import { rowAfter, type Write } from './writes.ts'
 
 interface Read {
   readonly lookup: Lookup
   /** How many writes the handler had made before this call. */
   readonly writeCount: number
-  readonly resolve: (value: unknown) => void
+  /** Null once the read is answered, so that the handler's copies of the rows can be freed. */
+  resolve: ((value: unknown) => void) | null
   found: Found | undefined
 }
 
 export class Run extends Access {
+  readonly command: Command
   readonly entry: Command['entry']
-  /** The command as the handler got it. */
+  /** The command as the handler got it. Null until the run has started. */
   submitted: Submitted<unknown> | null = null
   readonly writes: Write[] = []
   /** Set if the run needs something that only the database knows. Then its result does not count. */
   fallback: Fallback | null = null
-  /** The run was out of time, or the runs that it started with were out of calls. */
+  /** The run was out of time, or the runs that it started with had used up their budget. */
   wasInterrupted = false
-  readonly #budget: { calls: number }
+  readonly #budget: { work: number }
   readonly #cache: RowCache
   readonly #wake: () => void
   readonly #reads: Read[] = []
@@ -47,10 +49,11 @@ export class Run extends Access {
   #control: AbortController | null = null
 
   /** `budget` is shared by the runs that start together. `wake` is called when the run ends or makes a read. */
-  constructor({ entry }: Command, cache: RowCache, budget: { calls: number }, wake: () => void) {
+  constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
     super()
     this.#budget = budget
-    this.entry = entry
+    this.command = command
+    this.entry = command.entry
     this.#cache = cache
     this.#wake = wake
   }
@@ -92,7 +95,9 @@ export class Run extends Access {
       const read = reads[this.#answered++] as Read
       read.found = this.#cache.peek(read.lookup)
       const value = this.#valueOf(read)
-      if (!this.isOver) read.resolve(value)
+      if (!this.isOver) this.noteResult(read.lookup, read.writeCount, value)
+      if (!this.isOver) read.resolve?.(value)
+      read.resolve = null
     }
     return true
   }
@@ -114,12 +119,12 @@ export class Run extends Access {
   }
 
   nextId(table: BoundTable): Promise<unknown> {
-    return this.#read({ kind: 'id', table, where: {}, columns: [], id: `${this.entry.position} ${this.#idCalls++}` })
+    return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.entry.position, this.#idCalls++) })
   }
 
-  override count(isWrite: boolean): void {
-    if (--this.#budget.calls < 0) this.interrupt(null)
-    super.count(isWrite)
+  protected override spend(work: number): void {
+    this.#budget.work -= work
+    if (this.#budget.work < 0) this.interrupt(null)
   }
 
   protected accept(write: Write): void {
@@ -136,7 +141,7 @@ export class Run extends Access {
   #read(lookup: Lookup): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
-      this.#reads.push({ lookup, writeCount: this.writes.length, resolve, found: undefined })
+      this.#reads.push({ lookup, writeCount: this.writeCount, resolve, found: undefined })
       this.#wake()
     })
   }

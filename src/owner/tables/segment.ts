@@ -9,7 +9,6 @@
  */
 import { handlerTimeout } from '../../app/within-time.ts'
 import { answerLimit } from '../../std/answer-limit.ts'
-import { groupBy } from '../../std/group-by.ts'
 import type { Command } from '../command.ts'
 import type { Costs, Fallback } from '../costs.ts'
 import { RowCache } from './row-cache.ts'
@@ -17,8 +16,11 @@ import { Run } from './run.ts'
 
 /** How often the remaining commands of a segment speculate again, after a second run has taken another path than the first. */
 const respeculationsMax = 2
-/** The most calls of all handlers that run together. This bounds their memory. The handlers that exceed it run again in their turn. */
-const sharedCallsMax = 200_000
+/** The most calls and found rows of all handlers that run together. This bounds their memory. The handlers beyond it run again in their turn. */
+const sharedWorkMax = 200_000
+/** A segment ends after so many writes or milliseconds. This bounds its log, and the time for which its transaction is idle. */
+const segmentWritesMax = 200_000
+const segmentMsMax = 2_000
 /** How long runs from memory may keep the event loop from its timers, such as the node's heartbeat. */
 const blockingMsMax = 50
 
@@ -26,7 +28,9 @@ export interface SegmentHost {
   readonly costs: Costs
   timeoutMsOf(command: Command): number
   /** Calls the command's handler with the tables of this run. */
-  call(command: Command, run: Run): unknown
+  call(run: Run): unknown
+  /** Called before a handler starts or continues. */
+  heartbeat(): void
   /** True if the command must wait for an earlier command of its key. */
   skips(command: Command): boolean
   mustRunAlone(command: Command, fallback: Fallback): void
@@ -52,13 +56,16 @@ export class TableSegment {
     this.#host = host
   }
 
-  /** Returns how many commands it has handled. If that is not all of them, the next command must run alone. */
+  /** Returns how many commands it has handled. The others need another segment. */
   async apply(commands: readonly Command[]): Promise<number> {
     const host = this.#host
-    const runs = await this.#runTogether(commands)
+    const endAt = performance.now() + segmentMsMax
+    const runs: (Run | null)[] = await this.#runTogether(commands)
     for (const [index, command] of commands.entries()) {
+      if (index > 0 && (this.cache.writeCount > segmentWritesMax || performance.now() > endAt)) return index
       if (host.skips(command)) continue
       let run = runs[index] as Run
+      runs[index] = null
       let isSurprised = false
       // A run that shared its limits with others is not blamed for exceeding them.
       let isValid = run.isCurrent && !(run.wasInterrupted && commands.length > 1)
@@ -70,7 +77,8 @@ export class TableSegment {
           if (this.#waves > waves) host.costs.fellBack(command, cause ?? { reason: 'dependent-read', table: null, detail: null })
           isSurprised ||= this.#waves > waves && cause === null
         }
-        if (run.fallback === null && host.settle(command, run)) for (const write of run.writes) this.cache.commit(write)
+        if (run.fallback === null && host.settle(command, run))
+          for (const write of run.writes) this.cache.commit(write, command.entry.position)
         if (run.fallback?.reason !== 'unknown-value') break
       }
       if (run.fallback !== null) {
@@ -89,7 +97,7 @@ export class TableSegment {
     return isValid ? last.fallback : this.cache.lastLoss
   }
 
-  async #speculateAgain(commands: readonly Command[], runs: Run[], from: number): Promise<void> {
+  async #speculateAgain(commands: readonly Command[], runs: (Run | null)[], from: number): Promise<void> {
     const stale = [...runs.keys()].filter((index) => index >= from && !runs[index]?.isCurrent)
     const again = await this.#runTogether(stale.map((index) => commands[index] as Command))
     for (const [place, index] of stale.entries()) runs[index] = again[place] as Run
@@ -98,42 +106,37 @@ export class TableSegment {
   /** Resolves when every run has ended, and no statement is in flight. */
   async #runTogether(commands: readonly Command[]): Promise<Run[]> {
     const host = this.#host
-    if (performance.now() > this.#yieldAt) {
-      await new Promise(setImmediate)
-      this.#yieldAt = performance.now() + blockingMsMax
-    }
-    const budget = { calls: commands.length > 1 ? sharedCallsMax : Number.POSITIVE_INFINITY }
-    const runs = commands.map((command, index) => {
-      const run = new Run(command, this.cache, budget, this.#wake)
-      run.start(() => host.call(command, run))
-      if (commands[index + 1]?.entry.command !== command.entry.command) host.costs.charge([run])
-      return run
-    })
-    // Most runs are served from memory, so the timers start only before the first real wait.
+    const budget = { work: commands.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
+    const runs = commands.map((command) => new Run(command, this.cache, budget, this.#wake))
+    const firstWave = this.#waves
+    // Most runs are served from memory, so the timers start only when time begins to pass.
     let stopTimers: (() => void)[] | null = null
     let active = runs
     try {
-      await handlersIdle()
       for (;;) {
+        // One handler computes at a time, so that each has its own time until the next heartbeat is due.
+        for (const run of active) {
+          while (this.#resume(run)) {
+            await handlersIdle()
+            if (performance.now() < this.#yieldAt) continue
+            stopTimers ??= this.#startTimers(commands, runs)
+            await new Promise(setImmediate)
+            this.#yieldAt = performance.now() + blockingMsMax
+          }
+          host.costs.charge([run])
+        }
         active = active.filter((run) => !run.isOver)
         if (active.length === 0) return runs
-        let hasAnswered = false
-        // The handlers continue name by name, so that each name is charged with its own computing time.
-        for (const named of active.length === 1 ? [active] : groupBy(active, ({ entry }) => entry.command).values()) {
-          const answered = named.filter((run) => run.answer())
-          if (answered.length === 0) continue
-          hasAnswered = true
-          await handlersIdle()
-          host.costs.charge(answered)
-        }
-        if (hasAnswered) continue
-        stopTimers ??= this.#startTimers(commands, runs)
         const reading = active.filter((run) => run.hasPendingReads)
+        // The first wave also carries the writes of earlier commands, whose time must not count against these runs.
+        if (reading.length === 0 || this.#waves > firstWave) stopTimers ??= this.#startTimers(commands, runs)
         if (reading.length > 0) {
           this.#waves += 1
           await host.roundTrip(() => this.cache.load())
-        } else await new Promise<void>((resolve) => (this.#waiting = resolve))
-        await handlersIdle()
+        } else {
+          await new Promise<void>((resolve) => (this.#waiting = resolve))
+          await handlersIdle()
+        }
         host.costs.charge(reading.length > 0 ? reading : active, reading.length === 0)
       }
     } finally {
@@ -142,6 +145,15 @@ export class TableSegment {
       for (const run of active) run.fail(null)
       this.cache.dropWanted()
     }
+  }
+
+  /** Starts the handler, or answers its reads. Returns false if the run has ended or must wait. */
+  #resume(run: Run): boolean {
+    if (run.isOver) return false
+    this.#host.heartbeat()
+    if (run.submitted !== null) return run.answer()
+    run.start(() => this.#host.call(run))
+    return true
   }
 
   #startTimers(commands: readonly Command[], runs: readonly Run[]): (() => void)[] {

@@ -1,4 +1,5 @@
 /** Commands with `tables` on PostgreSQL, MySQL and MariaDB. */
+import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { describe, expect, it } from 'vitest'
@@ -7,6 +8,7 @@ import { afterTest, heard, next } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { accept, table } from '../../index.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
+import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { count, type Item, items, startItems, tablesOn } from './conformance.ts'
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
@@ -26,17 +28,55 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect(await shop.values()).toEqual([50_060, 0, 0])
     })
 
-    it('does not overwrite a row that another program inserts after it was read as missing', async () => {
-      const shop = await startItems(engine)
+    const trigger =
+      engine === 'postgres'
+        ? 'create function keep() returns trigger language plpgsql as $$ begin return new; end $$; create trigger keep before update on item for each row execute function keep()'
+        : 'create trigger keep before update on item for each row set new.tag = new.tag'
+
+    it.each([
+      ['batch', 4, ''],
+      ['alone', 4, ''],
+      ['batch', ' 4', ''],
+      ['batch', 4, trigger],
+    ] as const)('does not overwrite a row that another program inserts after it was read as missing (%s, %#)', async (form, id, more) => {
+      const shop = await startItems(engine, more)
       let isFirst = true
       const raise: Step = async ({ item }) => {
-        const row = await item.get(4)
+        const row = await item.get(id)
         if (isFirst) await shop.other('insert into item (id, n) values (4, 100)')
         isFirst = false
-        item.upsert({ id: 4, n: (row?.n ?? 0) + 1 })
+        item.upsert({ id, n: (row?.n ?? 0) + 1 })
       }
-      expect(await shop.batch(raise)).toEqual([null])
+      expect(await shop[form](raise)).toEqual([null])
       expect(await shop.values()).toEqual([0, 0, 0, 101])
+    })
+
+    it('takes another id when another program has used the one from nextId', async () => {
+      const { handle, other } = await openDatabase(engine, 'create table line (id serial primary key, n integer)')
+      const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
+      let races = 3
+      const append: Step = async ({ line }) => {
+        const id = await line.nextId()
+        if (races-- > 0) await other('insert into line (n) values (0)')
+        line.upsert({ id, n: 1 })
+      }
+      expect(await shop.batch(append)).toEqual([null])
+      expect(await other('select n from line where n = 0')).toHaveLength(engine === 'postgres' ? 1 : 3)
+    })
+
+    it('fails no command while another program alters the table again and again', async () => {
+      const shop = await startItems(engine, '', { retryBaseMs: 1, retryMaxMs: 20, batchRetriesMax: 100 })
+      let isAltering = true
+      const alter = async () => {
+        for (let round = 0; round < 12; round++)
+          await shop.other(`alter table item add column c${round} integer${engine === 'mariadb' ? ', force' : ''}`)
+        isAltering = false
+      }
+      const altering = alter()
+      const results: unknown[] = []
+      while (isAltering) results.push(...(await shop.batch(count)))
+      await altering
+      expect(results).toEqual(results.map((_, place) => place))
     })
 
     it('applies the other keys while another program locks a row that a command only writes', async () => {
@@ -114,6 +154,31 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${because(n
     const other = await startItems('postgres')
     expect(await other.batch(count, unsendable, count)).toEqual([0, expect.stringMatching(/^sql-failed: .*zero character/), 1])
     expect(await other.values()).toEqual([2, 0, 0])
+  })
+
+  it('blames no command for a connection that has gone silent', async () => {
+    let proxy: TcpProxy | undefined
+    const { handle } = await openDatabase('postgres', items, 'shop', async (url) => {
+      const target = new URL(url)
+      proxy = await TcpProxy.to(Number(target.port))
+      afterTest(() => proxy?.close())
+      target.port = String(proxy.port)
+      return target.href
+    })
+    const shop = await startSteps({ item: table<Item>(handle, 'item').key('id') }, { handlerTimeoutMs: 1_000, statementTimeoutMs: 2_000 })
+    await shop.batch(count)
+    proxy?.forget()
+    expect(await shop.batch(count)).toEqual([1])
+  })
+
+  it('refuses a value that is too long for its index, although a later command overwrites it', async () => {
+    const shop = await startItems('postgres', 'alter table item alter column tag type text; create index on item (tag)')
+    const set =
+      (tag: string): Step =>
+      ({ item }) =>
+        item.update(1, { tag })
+    const long = Array.from({ length: 100 }, (_, n) => createHash('sha256').update(String(n)).digest('hex')).join('')
+    expect(await shop.batch(set(long), set('short'))).toEqual([expect.stringMatching(/^sql-failed: .*index row/), null])
   })
 
   it('follows a change of type without failing a command', async () => {

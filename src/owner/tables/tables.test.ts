@@ -6,6 +6,7 @@ import { afterTest, heard, started, temporaryFolder } from '../../../test/suppor
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { Verbs } from '../../databases/sqlite/verbs.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
+import { BatchSigns } from '../batch-signs.ts'
 import { count, type Item, items, startItems, tablesOn } from './conformance.ts'
 
 describe('on SQLite', () => tablesOn('sqlite'))
@@ -107,7 +108,7 @@ describe('a run', () => {
 
   it('cannot change a row or an argument for others', async () => {
     const shop = await startItems('sqlite')
-    const assign: Step = async ({ item }) => void ((await item.get(1)).n = 5)
+    const assign: Step = async ({ item }) => Object.assign(await item.get(1), { n: 5 })
     const reuse: Step = ({ item }) => {
       const changes = { n: 1 }
       item.update(2, changes)
@@ -153,12 +154,43 @@ describe('a run', () => {
     expect(callsAtTimer).toBeLessThan(400_000)
   })
 
+  it('has a heartbeat of its own each time that it computes', async () => {
+    const shop = await startItems('sqlite')
+    const alive = vi.spyOn(BatchSigns.prototype, 'alive')
+    afterTest(() => alive.mockRestore())
+    const look: Step = async ({ item }) => (await item.get(1)) && accept(alive.mock.calls.length)
+    expect(new Set(await shop.batch(look, look, look)).size).toBe(3)
+  })
+
+  it('fails alone when it loops on a large find', async () => {
+    const many =
+      "with recursive n (id) as (select 10 union all select id + 1 from n where id < 5000) insert into item (id, tag) select id, 'a' from n"
+    const shop = await startItems('sqlite', many)
+    const loop: Step = async ({ item }) => {
+      for (;;) await item.find({ tag: 'a' })
+    }
+    expect(await shop.batch(loop, count)).toEqual([expect.stringMatching(/^table-limit: .*found more than 100000 rows/), 0])
+  })
+
+  it('gets no id that an earlier command has used', async () => {
+    const shop = await startItems('sqlite')
+    const next: Step = async ({ item }) => accept(await item.nextId())
+    expect(await shop.batch(({ item }) => item.upsert({ id: 4 }), next)).toEqual([null, 5])
+  })
+
+  it('passes its signal on in a copy of its context', async () => {
+    const shop = await startItems('sqlite')
+    expect(await shop.batch((_, context) => accept({ ...context }.signal.aborted))).toEqual([false])
+  })
+
   it('warns of a write that comes after it has returned', async () => {
     const shop = await startItems('sqlite')
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
     afterTest(() => warn.mockRestore())
     let late = () => {}
-    await shop.batch(({ item }) => void (late = () => item.delete(1)))
+    await shop.batch(({ item }) => {
+      late = () => item.delete(1)
+    })
     late()
     expect(warn).toHaveBeenCalledWith(expect.stringMatching(/^delete\(\) on the table 'item' was ignored/), { code: 'HEADRACE_LATE_WRITE' })
   })

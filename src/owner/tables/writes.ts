@@ -120,6 +120,16 @@ export function isCertain({ shape: { verb, given, added }, values }: Write): boo
   return added.every(isAmount) && (verb === 'add' || given.every((column) => column.store(values[column.name] as SqlValue) !== unknown))
 }
 
+/**
+ * Returns what to send for a row that was read as absent, or null for nothing. An absent row is not locked, so another program
+ * may have inserted it meanwhile. The write must not touch that row. An upsert becomes an insert, which fails and makes its command run again.
+ */
+export function forAbsentRow(write: Write): Write | null {
+  const { shape, values, id } = write
+  if (shape.verb === 'upsert') return { shape: shapeOf(shape.table, 'insert', Object.keys(values)), values, id }
+  return shape.verb === 'insert' || !isCertain(write) ? write : null
+}
+
 /** Returns one write with the effect of two certain, mergeable writes to the same row, or null if there is none. */
 export function merged(earlier: Write, later: Write): Write | null {
   const { shape, id } = later
