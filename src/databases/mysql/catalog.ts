@@ -16,6 +16,7 @@ import { dropOldest } from '../../std/drop-oldest.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { schemaAndTable } from '../sql/rules.ts'
+import { tableChanged } from '../sql/table-schema.ts'
 import { Charsets } from './charsets.ts'
 import { type Column, isPrintedShort, kindOf } from './columns.ts'
 import type { Quote } from './values.ts'
@@ -68,13 +69,17 @@ export class Catalog {
     // First: what changes after it is noticed behind the first statement.
     const definition = await ask(definitionQuery(name)).then(definitionOf, unseen)
     const [table] = await ask(`select engine as engine from information_schema.tables where ${where}`)
-    if (table === undefined) throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)
+    if (table === undefined && definition === null)
+      throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)
     const columnRows = await ask(
       `select column_name as name, data_type as type, coalesce(numeric_scale, datetime_precision) as places, character_set_name as charset, collation_name as collation, extra as extra, column_type as whole_type, column_default as otherwise from information_schema.columns where ${where}`,
     )
     const keys = await ask(
       `select index_name as name, column_name as col, sub_part as part from information_schema.statistics where ${where} and non_unique = 0`,
     )
+    // In a transaction, MariaDB's information_schema omits a table that is being altered.
+    if (table === undefined || columnRows.length === 0 || (keys.length === 0 && /^ *(PRIMARY|UNIQUE) KEY/m.test(definition ?? '')))
+      throw tableChanged(name)
     const described = new Map<string, Column>()
     for (const row of columnRows) described.set(String(row['name']).toLowerCase(), await this.#column(row, ask))
     const parts = keys as unknown as KeyPart[]
