@@ -31,7 +31,7 @@ export { accept, command, reject } from './app/command.ts'
 export type { AppDefinition, EventOptions, EventTopic, LogEventOptions } from './app/definition.ts'
 export type { CallerRequest, IdentifyOptions } from './app/identify.ts'
 export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/options.ts'
-export type { AnyQuery, Query, QueryDefinition } from './app/query.ts'
+export type { AnyQuery, Query, QueryDefinition, TableQueryDefinition } from './app/query.ts'
 export { query } from './app/query.ts'
 export type { Rate, Rates } from './app/rates.ts'
 export type {

@@ -7,21 +7,18 @@ import { checkCaller, checkDatabases, checkName, type Handles, type Identity } f
 import { limitTable } from './options.ts'
 import { checkTables, type TableReaders, type Tables } from './table.ts'
 
-type ReadDatabases<H extends Handles> = { readonly [K in keyof H]: ReadDatabase }
-
 export interface QueryDefinition<
   Schema extends StandardSchemaV1,
   H extends Handles,
   Result,
   Who extends StandardSchemaV1 = StandardSchemaV1,
-  T extends Tables = Record<never, never>,
 > {
   /** The shape of the input: any Standard Schema. `headrace/client` sends what JSON can hold; in a plain address such as `?page=2` each field is a text. */
   readonly input: Schema
   /** Who may ask: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
   readonly caller?: Who | undefined
   /** The tables that `load` reads with `get` and `find`. It gets them in one object with the databases. */
-  readonly tables?: T | undefined
+  readonly tables?: Tables | undefined
   /** The databases on which `load` runs any SQL that only reads. */
   readonly databases?: H | undefined
   /**
@@ -41,7 +38,24 @@ export interface QueryDefinition<
   /** Reads the answer; plain data that JSON can hold. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
-    sources: [keyof T] extends [never] ? ReadDatabases<H> : ReadDatabases<H> & TableReaders<T>,
+    databases: { readonly [K in keyof H]: ReadDatabase },
+    from: Identity<StandardSchemaV1.InferOutput<Who>>,
+  ) => Promise<Result> | Result
+}
+
+/** A `QueryDefinition` whose `load` gets its tables with their types. */
+export interface TableQueryDefinition<
+  Schema extends StandardSchemaV1,
+  H extends Handles,
+  Result,
+  Who extends StandardSchemaV1,
+  T extends Tables,
+> extends Omit<QueryDefinition<Schema, H, Result, Who>, 'load'> {
+  readonly tables?: T | undefined
+  /** Reads the result, which must be plain data that JSON can hold. */
+  readonly load: (
+    input: StandardSchemaV1.InferOutput<Schema>,
+    sources: { readonly [K in keyof H]: ReadDatabase } & ([keyof T] extends [never] ? unknown : TableReaders<T>),
     from: Identity<StandardSchemaV1.InferOutput<Who>>,
   ) => Promise<Result> | Result
 }
@@ -76,9 +90,10 @@ export function query<
   T extends Tables = Record<never, never>,
 >(
   name: Name,
-  definition: QueryDefinition<Schema, H, Result, Who, T>,
+  definition: TableQueryDefinition<Schema, H, Result, Who, T>,
 ): Query<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, Result>
-export function query(name: string, definition: QueryDefinition<StandardSchemaV1, Handles, unknown>): AnyQuery {
+export function query(name: string, given: object): AnyQuery {
+  const definition = given as QueryDefinition<StandardSchemaV1, Handles, unknown>
   checkName('query', name)
   checkNames(`query '${name}'`, definition, ['input', 'caller', 'tables', 'databases', 'key', 'ttlMs', 'summary', 'timeoutMs', 'load'])
   if (typeof definition.input?.['~standard']?.validate !== 'function') {

@@ -53,6 +53,19 @@ describe('tables', () => {
     table<Member>(shop, 'member').key('id')
   })
 
+  it('take any column without a type argument', () => {
+    command('a', {
+      ...common,
+      tables: { posts: table(shop, 'post').key('id'), likes: table(shop, 'liked').key('post', 'fan') },
+      async run({ tables: { posts, likes } }) {
+        likes.insert({ post: 'a', fan: 'b' })
+        posts.upsert({ id: 'a', likes: 1 }, { add: ['likes'] })
+        posts.update('a', { likes: 1 })
+        return accept([await posts.get('a'), await likes.get({ post: 'a', fan: 'b' })])
+      },
+    })
+  })
+
   it('only read in a query', () => {
     query('a', {
       input: z.object({}),

@@ -1,5 +1,5 @@
 /** `table()`: a table that commands and queries declare, so that Headrace can batch their reads and writes. */
-import type { DatabaseHandle, RowOf } from '../databases/contract.ts'
+import type { DatabaseHandle, Row, RowOf } from '../databases/contract.ts'
 import { checkNames } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 
@@ -94,10 +94,10 @@ const plainName = /^[A-Za-z_][\w$]*$/
  * Declares a table of a database. Headrace does not create the table, and checks the declaration against
  * the database when the app starts. Throws 'app-invalid', 'option-unknown' and 'option-invalid'.
  */
-export function table<R extends RowOf<R>, New = Partial<R>>(
+export function table<R extends RowOf<R> = Row, New = Partial<R>>(
   database: DatabaseHandle,
   name: string,
-  options: TableOptions<R> = {},
+  options: TableOptions<NoInfer<R>> = {},
 ): KeylessTable<R, New> {
   const parts = typeof name === 'string' ? name.split('.') : []
   if (database?.kind !== 'database')
