@@ -64,10 +64,11 @@ export class Costs {
     for (const commands of segments) for (const { entry } of commands) costOf(this.#costs, entry.command).attempts += 1
   }
 
-  /** Divides the time and the round trips since the last call evenly among these commands. */
-  charge(commands: readonly Named[], hasWaitedOutside = false): void {
-    if (commands.length === 0) return
-    const [now, trips] = [performance.now(), this.#batch.roundTrips ?? 0]
+  /** Divides the time and the round trips since the last call evenly among these commands. Returns the time of this call. */
+  charge(commands: readonly Named[], hasWaitedOutside = false): number {
+    const now = performance.now()
+    if (commands.length === 0) return now
+    const trips = this.#batch.roundTrips ?? 0
     const msEach = (now - this.#chargedUntil) / commands.length
     const tripsEach = (trips - this.#chargedTrips) / commands.length
     this.#chargedUntil = now
@@ -78,6 +79,7 @@ export class Costs {
       cost.roundTrips += tripsEach
       if (hasWaitedOutside) cost.outsideMs += msEach
     }
+    return now
   }
 
   fellBack({ entry }: Named, fallback: Fallback): void {

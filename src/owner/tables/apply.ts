@@ -105,11 +105,13 @@ async function applyTogether(calls: Calls, commands: readonly Command[], layout:
     mustRunAlone: ({ entry }, fallback) => calls.runsAlone.set(entry.command, fallback),
     settle: (command, run) => settle(calls, command, run),
     heartbeat: () => signs.alive(timeoutMs),
-    call(run) {
+    call(run, signal) {
       const { command } = run
       const tables = tablesOf(layout.bindingsOf(definitionOf(command)), run)
       run.submitted = submittedOf(command, handOut(calls.inputs, command))
-      return handlerOf(command)(new Context(run.submitted, tables, run))
+      // On Node 20, a spread with further fields is slow.
+      const { input, id, key, tenant, caller, position, acceptedAt } = run.submitted
+      return handlerOf(command)({ input, id, key, tenant, caller, position, acceptedAt, tables, databases: noDatabases, signal })
     },
   })
   const count = await segment.apply(commands)
@@ -142,25 +144,3 @@ function settle(calls: Calls, command: Command, run: Run): boolean {
 }
 
 const noDatabases = Object.freeze({})
-
-/** What `run` gets. Few handlers use the signal, and creating one costs as much as a whole run from memory. */
-class Context {
-  readonly databases = noDatabases
-  readonly tables: object
-  readonly #run: Run
-
-  constructor(submitted: Submitted<unknown>, tables: object, run: Run) {
-    Object.assign(this, submitted)
-    this.tables = tables
-    this.#run = run
-    Object.defineProperty(this, 'signal', Context.#signal)
-  }
-
-  /** An own property, so that `{ ...context }` has the signal, too. */
-  static readonly #signal: PropertyDescriptor = {
-    enumerable: true,
-    get(this: Context) {
-      return this.#run.signal
-    },
-  }
-}

@@ -161,11 +161,12 @@ export class RowCache {
     if (shape.spreads !== null) {
       for (const each of this.#tables.values()) each.forget()
       this.lastLoss = shape.spreads
-    } else if (id === null) cache.forget()
+    } else if (id === null && table.key.length > 0) cache.forget()
     if (shape.spreads !== null || id === null) return this.#log.push(write)
 
     const before = cache.rows.get(id)
-    if (before === undefined && verb !== 'insert' && verb !== 'delete') {
+    // A row that no run has read is predicted only if a `find` may need it.
+    if (before === undefined && (cache.indexes.size === 0 || (verb !== 'insert' && verb !== 'delete'))) {
       for (const [name, { columns }] of cache.indexes) if (mayMove(write, columns)) this.#dropIndex(table, name)
       return this.#log.push(write)
     }
@@ -275,7 +276,8 @@ function isReserved({ ids }: CachedTable, position: number, value: SqlValue | un
 /** The row is locked, so an addition with a known result can be sent as an update. Updates merge whatever the signs of the amounts. */
 function asUpdate(write: Write, after: PredictedRow): Write {
   const { table, added } = write.shape
-  const values = { ...write.values }
+  const values: Record<string, SqlValue> = {}
+  for (const name of table.key) values[name] = write.values[name] as SqlValue
   for (const { name } of added) {
     const sum = after[name]
     if (sum === unknown || sum === undefined) return write

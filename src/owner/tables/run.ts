@@ -46,7 +46,6 @@ export class Run extends Access {
   #idCalls = 0
   #result: unknown
   #hasFailed = false
-  #control: AbortController | null = null
 
   /** `budget` is shared by the runs that start together. `wake` is called when the run ends or makes a read. */
   constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
@@ -56,11 +55,6 @@ export class Run extends Access {
     this.entry = command.entry
     this.#cache = cache
     this.#wake = wake
-  }
-
-  get signal(): AbortSignal {
-    this.#control ??= new AbortController()
-    return this.#control.signal
   }
 
   get hasPendingReads(): boolean {
@@ -106,8 +100,6 @@ export class Run extends Access {
     if (this.isOver) return
     this.wasInterrupted = true
     this.fail(error)
-    this.#control ??= new AbortController()
-    this.#control.abort(error)
   }
 
   get(table: BoundTable, where: Row): Promise<unknown> {
@@ -159,7 +151,8 @@ export class Run extends Access {
     if (kind === 'id')
       return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found)) ? found : this.#giveUp('own-write', table)
     if (kind === 'get') {
-      const row = own.reduce((before, write) => rowAfter(write, before), found as PredictedRow | null)
+      let row = found as PredictedRow | null
+      for (const write of own) row = rowAfter(write, row)
       return row === null ? null : this.#copyOf(table, row)
     }
     const stored = found as readonly PredictedRow[]
@@ -190,9 +183,12 @@ export class Run extends Access {
     )
   }
 
-  /** An unknown column gets a getter, so that only a handler that looks at it pays for it. */
-  #copyOf(table: BoundTable, row: PredictedRow): Readonly<Record<string, Predicted>> {
-    const copy = { ...row }
+  /** Runs share a row that cannot be changed. In a copy, an unknown column gets a getter, so that only a handler that looks at it pays for it. */
+  #copyOf(table: BoundTable, row: PredictedRow): PredictedRow {
+    let isImmutable = true
+    for (const name in row) isImmutable &&= row[name] === null || (typeof row[name] !== 'object' && row[name] !== unknown)
+    if (isImmutable) return Object.freeze(row)
+    const copy = Object.assign<Record<string, Predicted>, PredictedRow>({}, row)
     for (const name in copy) {
       const value = copy[name]
       if (value === unknown) Object.defineProperty(copy, name, { enumerable: true, get: () => this.#lookedAt(table, name) })

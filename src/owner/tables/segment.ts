@@ -7,8 +7,10 @@
  *              usually from memory. The writes of an accepted command go into the cache and its log.
  *   flush      The caller sends the log. No result counts before the database has taken those writes.
  */
+import { setMaxListeners } from 'node:events'
 import { handlerTimeout } from '../../app/within-time.ts'
 import { answerLimit } from '../../std/answer-limit.ts'
+import { groupBy } from '../../std/group-by.ts'
 import type { Command } from '../command.ts'
 import type { Costs, Fallback } from '../costs.ts'
 import { RowCache } from './row-cache.ts'
@@ -28,7 +30,7 @@ export interface SegmentHost {
   readonly costs: Costs
   timeoutMsOf(command: Command): number
   /** Calls the command's handler with the tables of this run. */
-  call(run: Run): unknown
+  call(run: Run, signal: AbortSignal): unknown
   /** Called before a handler starts or continues. */
   heartbeat(): void
   /** True if the command must wait for an earlier command of its key. */
@@ -46,6 +48,8 @@ const handlersIdle = (): Promise<void> => new Promise((resolve) => process.nextT
 export class TableSegment {
   readonly cache = new RowCache()
   readonly #host: SegmentHost
+  /** By timeout. Runs share a signal until it aborts, because creating one costs as much as a whole run from memory. */
+  readonly #controls = new Map<number, AbortController>()
   #waves = 0
   #respeculations = 0
   #yieldAt = performance.now() + blockingMsMax
@@ -114,22 +118,30 @@ export class TableSegment {
     let active = runs
     try {
       for (;;) {
-        // One handler computes at a time, so that each has its own time until the next heartbeat is due.
-        for (const run of active) {
-          while (this.#resume(run)) {
-            await handlersIdle()
-            if (performance.now() < this.#yieldAt) continue
-            stopTimers ??= this.#startTimers(commands, runs)
+        for (let moving = active; moving.length > 0; ) {
+          const resumed: Run[] = []
+          for (const run of moving) {
+            if (!this.#resume(run)) continue
+            resumed.push(run)
+            // The handler computes before the next one resumes, so that each has its own heartbeat and its own cost.
+            await undefined
+            if (host.costs.charge([run]) < this.#yieldAt) continue
+            stopTimers ??= this.#startTimers(runs)
             await new Promise(setImmediate)
             this.#yieldAt = performance.now() + blockingMsMax
           }
-          host.costs.charge([run])
+          // The promise of a handler that has returned is settled one step later.
+          await undefined
+          moving = resumed.filter((run) => !run.isOver)
+          if (moving.length === 0) break
+          await handlersIdle()
+          host.costs.charge(moving)
         }
         active = active.filter((run) => !run.isOver)
         if (active.length === 0) return runs
         const reading = active.filter((run) => run.hasPendingReads)
         // The first wave also carries the writes of earlier commands, whose time must not count against these runs.
-        if (reading.length === 0 || this.#waves > firstWave) stopTimers ??= this.#startTimers(commands, runs)
+        if (reading.length === 0 || this.#waves > firstWave) stopTimers ??= this.#startTimers(runs)
         if (reading.length > 0) {
           this.#waves += 1
           await host.roundTrip(() => this.cache.load())
@@ -152,16 +164,29 @@ export class TableSegment {
     if (run.isOver) return false
     this.#host.heartbeat()
     if (run.submitted !== null) return run.answer()
-    run.start(() => this.#host.call(run))
+    run.start(() => this.#host.call(run, this.#controlOf(this.#host.timeoutMsOf(run.command)).signal))
     return true
   }
 
-  #startTimers(commands: readonly Command[], runs: readonly Run[]): (() => void)[] {
-    const timeouts = commands.map((command) => this.#host.timeoutMsOf(command))
-    return [...new Set(timeouts)].map((ms) =>
+  #controlOf(timeoutMs: number): AbortController {
+    let control = this.#controls.get(timeoutMs)
+    if (control === undefined) {
+      control = new AbortController()
+      setMaxListeners(0, control.signal)
+      this.#controls.set(timeoutMs, control)
+    }
+    return control
+  }
+
+  #startTimers(runs: readonly Run[]): (() => void)[] {
+    return [...groupBy(runs, ({ command }) => this.#host.timeoutMsOf(command))].map(([ms, timed]) =>
       answerLimit(ms, () => {
-        for (const [index, run] of runs.entries())
-          if (timeouts[index] === ms && !run.isOver) run.interrupt(handlerTimeout(`run of command '${run.entry.command}'`, ms))
+        const timeoutOf = ({ entry }: Run): Error => handlerTimeout(`run of command '${entry.command}'`, ms)
+        const late = timed.filter((run) => !run.isOver)
+        for (const run of late) run.interrupt(timeoutOf(run))
+        if (late[0] === undefined) return
+        this.#controlOf(ms).abort(timeoutOf(late[0]))
+        this.#controls.delete(ms)
       }),
     )
   }

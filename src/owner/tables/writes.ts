@@ -92,11 +92,12 @@ function newShape(
 export function rowAfter({ shape, values }: Write, before: PredictedRow | null): PredictedRow | null {
   const { table, verb } = shape
   if (verb === 'delete' || (before === null && !shape.createsRows)) return null
-  const row: Record<string, Predicted> = before === null || verb === 'insert' ? {} : { ...before }
+  const row: Record<string, Predicted> = {}
   if (before === null || verb === 'insert') {
     for (const column of table.schema.columns.values())
       row[column.name] = Object.hasOwn(values, column.name) ? column.store(values[column.name] as SqlValue) : column.defaultValue
   } else {
+    for (const name in before) row[name] = before[name] as Predicted
     for (const column of shape.set) row[column.name] = column.store(values[column.name] as SqlValue)
     for (const column of shape.added) row[column.name] = sumOf(column, before[column.name], values[column.name] as NonNull)
   }
