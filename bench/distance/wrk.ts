@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 
-const warmUpSeconds = 0.4
+const warmUpSeconds = 1
 const responseSecondsMax = 20
 
 export interface LoadOptions {
