@@ -135,6 +135,15 @@ export function tablesOn(engine: Engine): void {
     expect(await shop.batch(count, until(1), until(5), count)).toEqual([0, null, expect.stringMatching(/^table-limit: .*10000 reads/), 1])
   })
 
+  it('does not trust a hot row that another program has changed since the last batch', async () => {
+    const shop = await startItems(engine)
+    await shop.batch(count, count)
+    await shop.other('update item set n = 10 where id = 1')
+    expect(await shop.batch(count, count)).toEqual([10, 11])
+    await shop.other('delete from item where id = 1')
+    expect(await shop.batch(async ({ item }) => accept(await item.get(1)))).toEqual([null])
+  })
+
   it('fails only the command whose find matches too many rows', async () => {
     const digits = `(select 0 as d ${[1, 2, 3, 4, 5, 6, 7, 8, 9].map((d) => `union all select ${d}`).join(' ')})`
     const many = `insert into item (id, tag) select 10 + a.d + 10 * b.d + 100 * c.d + 1000 * d.d, 'a' from ${digits} a, ${digits} b, ${digits} c, ${digits} d`

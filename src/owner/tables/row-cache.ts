@@ -5,7 +5,7 @@
  * Rows are never changed in place, so a read is still current exactly if the cache returns the same object for it.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import { unknown } from '../../databases/table-contract.ts'
+import { type TableSchema, unknown } from '../../databases/table-contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { groupBy } from '../../std/group-by.ts'
 import type { Fallback } from '../costs.ts'
@@ -58,7 +58,14 @@ interface Index {
   readonly groups: Map<string, { readonly ids: Set<string>; sorted: readonly PredictedRow[] | null }>
 }
 
+/** By table, the rows that were written more than once in its last segment. Other programs may have changed them since. */
+const hotRows = new WeakMap<TableSchema, ReadonlyMap<string, PredictedRow>>()
+
 class CachedTable {
+  /** The hot rows of the last segment. */
+  readonly guesses: ReadonlyMap<string, PredictedRow> | undefined
+  readonly hot = new Map<string, PredictedRow>()
+  readonly written = new Set<string>()
   /** By id. Null stands for a row that is known to be absent. */
   readonly rows = new Map<string, PredictedRow | null>()
   readonly indexes = new Map<string, Index>()
@@ -70,6 +77,11 @@ class CachedTable {
   wanted: Lookup[] = []
   /** The kinds of lookups that need a statement each, because a shared statement could not be divided among them. */
   readonly readAlone = new Set<string>()
+
+  constructor(schema: TableSchema) {
+    this.guesses = hotRows.get(schema)
+    hotRows.set(schema, this.hot)
+  }
 
   forget(): void {
     this.rows.clear()
@@ -83,6 +95,9 @@ export class RowCache {
   /** Why the cache last had to forget something. */
   lastLoss: Fallback | null = null
   writeCount = 0
+  /** True if a guess was handed out, and the wave that reads the real row is still due. */
+  owesWave = false
+  #hasLoaded = false
   readonly #tables = new Map<BoundTable, CachedTable>()
   readonly #log = new WriteLog()
   #rowsRead = 0
@@ -103,12 +118,24 @@ export class RowCache {
     return false
   }
 
+  /**
+   * Before the first wave, returns a hot row as the last segment left it. A run that gets it is never current. But the run
+   * continues to its next reads, so that they join the first wave. Commands that share a hot row would run again anyway.
+   */
+  guess({ kind, table, id }: Lookup): PredictedRow | undefined {
+    const row = this.#hasLoaded || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#of(table).guesses?.get(id)
+    this.owesWave ||= row !== undefined
+    return row
+  }
+
   dropWanted(): void {
     for (const cache of this.#tables.values()) if (cache.wanted.length > 0) cache.wanted = []
   }
 
   /** Starts the statements of a wave. Some lookups may need a further wave. No write may be committed until the promise has settled. */
   async load(): Promise<void> {
+    this.#hasLoaded = true
+    this.owesWave = false
     const writes = this.#log.send()
     const reads: Promise<() => void>[] = []
     for (const [table, cache] of this.#tables) {
@@ -172,6 +199,8 @@ export class RowCache {
     }
     const after = rowAfter(write, before ?? null)
     this.#put(table, id, after)
+    if (after !== null && cache.written.has(id)) cache.hot.set(id, after)
+    else cache.written.add(id)
     const sent = before === null ? forAbsentRow(write) : verb === 'add' && after !== null ? asUpdate(write, after) : write
     if (sent !== null) this.#log.push(sent)
   }
@@ -188,7 +217,7 @@ export class RowCache {
   }
 
   #of(table: BoundTable): CachedTable {
-    return this.#tables.get(table) ?? entryOf(this.#tables, table, () => new CachedTable())
+    return this.#tables.get(table) ?? entryOf(this.#tables, table, () => new CachedTable(table.schema))
   }
 
   #group({ rows, indexes }: CachedTable, { table, columns }: Lookup, id: string): Found | undefined {

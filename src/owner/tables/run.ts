@@ -82,12 +82,15 @@ export class Run extends Access {
   /** Answers the pending reads and returns true, or asks the cache for the missing rows and returns false. */
   answer(): boolean {
     const reads = this.#reads
-    let isCached = this.hasPendingReads
-    for (let place = this.#answered; place < reads.length; place++) isCached = this.#cache.want((reads[place] as Read).lookup) && isCached
-    if (!isCached) return false
+    let isAnswerable = this.hasPendingReads
+    for (let place = this.#answered; place < reads.length; place++) {
+      const { lookup } = reads[place] as Read
+      if (!this.#cache.want(lookup) && this.#cache.guess(lookup) === undefined) isAnswerable = false
+    }
+    if (!isAnswerable) return false
     while (!this.isOver && this.#answered < reads.length) {
       const read = reads[this.#answered++] as Read
-      read.found = this.#cache.peek(read.lookup)
+      read.found = this.#cache.guess(read.lookup) ?? this.#cache.peek(read.lookup)
       const value = this.#valueOf(read)
       if (!this.isOver) this.noteResult(read.lookup, read.writeCount, value)
       if (!this.isOver) read.resolve?.(value)

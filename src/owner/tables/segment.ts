@@ -138,18 +138,20 @@ export class TableSegment {
           host.costs.charge(moving)
         }
         active = active.filter((run) => !run.isOver)
-        if (active.length === 0) return runs
+        const { owesWave } = this.cache
+        if (active.length === 0 && !owesWave) return runs
         const reading = active.filter((run) => run.hasPendingReads)
+        const isWave = reading.length > 0 || owesWave
         // The first wave also carries the writes of earlier commands, whose time must not count against these runs.
-        if (reading.length === 0 || this.#waves > firstWave) stopTimers ??= this.#startTimers(runs)
-        if (reading.length > 0) {
+        if (!isWave || this.#waves > firstWave) stopTimers ??= this.#startTimers(runs)
+        if (isWave) {
           this.#waves += 1
           await host.roundTrip(() => this.cache.load())
         } else {
           await new Promise<void>((resolve) => (this.#waiting = resolve))
           await handlersIdle()
         }
-        host.costs.charge(reading.length > 0 ? reading : active, reading.length === 0)
+        host.costs.charge(reading.length > 0 ? reading : isWave ? runs : active, !isWave)
       }
     } finally {
       this.#waiting = null

@@ -137,13 +137,16 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${because(n
       line.insert({ id, item: 1 })
       item.add(1, { n: 1 })
     }
-    const twoWaves: Step = async (tables) => accept([await tables.item.get(3), await count(tables, null)])
+    const twoWaves: Step = async (tables) =>
+      accept([await tables.item.get(3), await Promise.all([tables.item.get(2), count(tables, null)])])
     const batchOf = (step: Step) => shop.batch(...Array.from({ length: 64 }, () => step))
     // The first batch also reads the catalog.
     await batchOf(oneWave)
     counts.length = 0
-    for (const step of [noWave, oneWave, twoWaves]) await batchOf(step)
-    expect(counts).toEqual([1, 2, 3])
+    const hotRowFirst: Step = async (tables) => accept([await count(tables, null), await tables.item.get(3)])
+    for (const step of [noWave, oneWave, twoWaves, hotRowFirst]) await batchOf(step)
+    // A read that follows one of a hot row joins the first wave.
+    expect(counts).toEqual([1, 2, 3, 2])
   })
 
   it('blames only the command whose write fails in the message of the commit', async () => {
