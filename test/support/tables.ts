@@ -1,4 +1,5 @@
 /** Apps with declared tables for tests, on every engine. A test passes its handlers as functions, and runs them in one batch. */
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { createConnection } from 'mysql2/promise'
@@ -37,6 +38,8 @@ export async function openDatabase(
 ): Promise<TestDatabase> {
   if (engine === 'sqlite') {
     const file = join(temporaryFolder(), `${name}.sqlite`)
+    // The other program may be the first to open the file, and would create it readable for everybody.
+    writeFileSync(file, '', { mode: 0o600 })
     const other = async (sql: string) => {
       const database = new DatabaseSync(file, { timeout: 10_000 })
       try {
