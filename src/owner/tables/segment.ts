@@ -44,6 +44,8 @@ export interface SegmentHost {
 
 /** Called after an `await`, it resolves once all promise callbacks that can run have run. The event loop gets no turn. */
 const handlersIdle = (): Promise<void> => new Promise((resolve) => process.nextTick(resolve))
+/** Awaiting it lets the promise callbacks run that are already queued. */
+const nextMicrotask = Promise.resolve()
 
 export class TableSegment {
   readonly cache = new RowCache()
@@ -124,14 +126,14 @@ export class TableSegment {
             if (!this.#resume(run)) continue
             resumed.push(run)
             // The handler computes before the next one resumes, so that each has its own heartbeat and its own cost.
-            await undefined
+            await nextMicrotask
             if (host.costs.charge([run]) < this.#yieldAt) continue
             stopTimers ??= this.#startTimers(runs)
             await new Promise(setImmediate)
             this.#yieldAt = performance.now() + blockingMsMax
           }
           // The promise of a handler that has returned is settled one step later.
-          await undefined
+          await nextMicrotask
           moving = resumed.filter((run) => !run.isOver)
           if (moving.length === 0) break
           await handlersIdle()
