@@ -13,7 +13,7 @@ const busyShareMin = 0.5
 const fallbackShareMin = 0.1
 
 export interface Advice {
-  readonly cause: string
+  readonly explanation: string
   readonly remedy: string
 }
 
@@ -29,8 +29,8 @@ export function costFindings(recent: RecentCosts, definitions: ReadonlyMap<strin
   const shares = named.map((cost) => `'${cost.command}' ${percent(cost.ms / overMs)} (${each(cost)})`)
   const summary = `Share of the owner's time in the last ${span(overMs)}: ${shares.join(', ')}.`
   const advise = (cost: CommandCost): Finding[] =>
-    adviceFor(cost, definitions.get(cost.command)).map(({ cause, remedy }) =>
-      finding('slow-command', level, `'${cost.command}' takes ${percent(cost.ms / overMs)} of the owner's time. ${cause}`, remedy, {
+    adviceFor(cost, definitions.get(cost.command)).map(({ explanation, remedy }) =>
+      finding('slow-command', level, `'${cost.command}' takes ${percent(cost.ms / overMs)} of the owner's time. ${explanation}`, remedy, {
         ...cost,
         overMs,
       }),
@@ -43,15 +43,15 @@ function adviceFor({ attempts, ms, outsideMs, roundTrips, fallbacks }: CommandCo
   const { tables, databases = {} } = definition.options
   if (tables !== undefined) {
     const frequent = fallbacks.filter(({ count }) => count >= attempts * fallbackShareMin).map(explainFallback)
-    const cause = 'Its handler mostly waits for something other than its tables, and the whole batch waits with it.'
-    return outsideMs >= ms / 2 ? [{ cause, remedy: moveOut }] : frequent
+    const explanation = 'Its handler mostly waits for something other than its tables, and the whole batch waits with it.'
+    return outsideMs >= ms / 2 ? [{ explanation, remedy: moveOut }] : frequent
   }
   const alone = 'Its handler runs for one command at a time, while all other commands wait.'
-  if (Object.keys(databases).length === 0) return [{ cause: alone, remedy: `Keep long computations out of the handler. ${moveOut}` }]
+  if (Object.keys(databases).length === 0) return [{ explanation: alone, remedy: `Keep long computations out of the handler. ${moveOut}` }]
   const gain = roundTrips > 0 ? 'the commands of a batch share their round trips' : 'the commands of a batch share their statements'
   return [
     {
-      cause: alone,
+      explanation: alone,
       remedy: `Declare \`tables\` instead of \`databases\`, so that ${gain} (${guide}). Do not call outside services in a handler.`,
     },
   ]
@@ -62,48 +62,48 @@ export function explainFallback({ reason, table, detail }: Fallback): Advice {
   switch (reason) {
     case 'databases':
       return {
-        cause: 'It declares `databases` as well as `tables`, so it runs for one command at a time.',
+        explanation: 'It declares `databases` as well as `tables`, so it runs for one command at a time.',
         remedy: `Use only \`tables\` in this command (${guide}). If it needs SQL, use load, decide and save.`,
       }
     case 'own-write':
       return {
-        cause: `It runs for one command at a time, because it reads ${detail === null ? 'rows' : `the column '${detail}'`} after its own write to '${table}', and only the database knows the result.`,
+        explanation: `It runs for one command at a time, because it reads ${detail === null ? 'rows' : `the column '${detail}'`} after its own write to '${table}', and only the database knows the result.`,
         remedy: 'Make all reads before the first write, and compute new values in the handler.',
       }
     case 'side-effects': {
       const remedy = detail?.includes('TRIGGER privilege')
         ? "Grant the TRIGGER privilege on the table directly to the app's account, not through a role, and restart the app."
         : 'If a write reads and changes no other rows, list the columns that the database sets in the option `triggersSet` of table(). The list may be empty.'
-      return { cause: `${readAgain} that table ${detail}.`, remedy }
+      return { explanation: `${readAgain} that table ${detail}.`, remedy }
     }
     case 'cascade':
       return {
-        cause: `Its rows are read again after each delete or change of a referenced column in '${table}', because a foreign key may carry that write on to other rows.`,
+        explanation: `Its rows are read again after each delete or change of a referenced column in '${table}', because a foreign key may carry that write on to other rows.`,
         remedy: 'Remove the CASCADE, SET NULL or SET DEFAULT action from the foreign key, and change the dependent rows in the handler.',
       }
     case 'two-keys':
       return {
-        cause: `${readAgain} that table is declared with different keys.`,
+        explanation: `${readAgain} that table is declared with different keys.`,
         remedy: 'Declare the table with one key, and use find() to look up rows by other columns.',
       }
     case 'key-comparison':
       return {
-        cause: `${readAgain} only the database can compare the values that identify those rows.`,
+        explanation: `${readAgain} only the database can compare the values that identify those rows.`,
         remedy: 'Look up rows by integers, UUIDs, or text with a binary collation, and give every new row its key.',
       }
     case 'unknown-value':
       return {
-        cause: `It needs round trips of its own to read the column '${detail}' of '${table}', which the database computed or rounded in an earlier command's write.`,
+        explanation: `It needs round trips of its own to read the column '${detail}' of '${table}', which the database computed or rounded in an earlier command's write.`,
         remedy: 'Write the exact value from the handler, or do not read that column. Returning or copying a whole row reads every column.',
       }
     case 'dependent-read':
       return {
-        cause: "It needs round trips of its own, because an earlier command's write decides which rows it reads.",
+        explanation: "It needs round trips of its own, because an earlier command's write decides which rows it reads.",
         remedy: "Take the keys from the command's input where you can, and read the rows together with Promise.all.",
       }
     case 'violation':
       return {
-        cause: 'The database often refuses its writes, and each time the batch is applied again in smaller groups.',
+        explanation: 'The database often refuses its writes, and each time the batch is applied again in smaller groups.',
         remedy: 'Check for the conflict with get() or find(), and return reject() before the write.',
       }
   }

@@ -57,8 +57,8 @@ export class CostHistory {
     const { reason, table } = fallback
     if (!loggedReasons.has(reason) || this.#logged.has(`${reason} ${command}`)) return
     this.#logged.add(`${reason} ${command}`)
-    const { cause, remedy } = explainFallback(fallback)
-    const message = `Command '${command}' is not fully batched. ${cause} ${remedy}`
+    const { explanation, remedy } = explainFallback(fallback)
+    const message = `Command '${command}' is not fully batched. ${explanation} ${remedy}`
     tell('headrace:notice', () => ({ app: this.#app, level: 'info', message, details: { command, reason, table } }))
   }
 }
