@@ -19,6 +19,8 @@ const internal = ['Definition', 'Link', 'Local', 'Settings', 'OutcomeState']
 const handles = [
   ...['App', 'Command', 'Query', 'Accepted', 'Database', 'Gateway', 'Served', 'RunningServer', 'Branch'],
   ...['Queue', 'Locks', 'Cache', 'Namespace', 'Coordinator', 'GlobalTransaction', 'Orchestrator', 'HttpClient'],
+  // The calls on a table take columns, not options, and refuse `undefined` as a value at run time, too.
+  ...['Table', 'TableReader', 'TableWriter'],
 ]
 
 const found = publicTypes({ got: [...engines, ...internal], passed: [...engines, ...internal, ...handles] })
