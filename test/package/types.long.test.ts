@@ -17,13 +17,13 @@ const engines = [
 const internal = ['Definition', 'Link', 'Local', 'Settings', 'OutcomeState']
 /** Headrace makes them, and users only hand them on. */
 const handles = [
-  ...['App', 'Command', 'Query', 'Accepted', 'Database', 'Gateway', 'Served', 'RunningServer', 'Branch'],
+  ...['App', 'Command', 'Query', 'Table', 'Accepted', 'Database', 'Gateway', 'Served', 'RunningServer', 'Branch'],
   ...['Queue', 'Locks', 'Cache', 'Namespace', 'Coordinator', 'GlobalTransaction', 'Orchestrator', 'HttpClient'],
-  // The calls on a table take columns, not options, and refuse `undefined` as a value at run time, too.
-  ...['Table', 'TableReader', 'TableWriter'],
 ]
+/** Their calls take columns, not options, and refuse `undefined` as a value at run time, too. */
+const tables = ['TableReader', 'TableWriter']
 
-const found = publicTypes({ got: [...engines, ...internal], passed: [...engines, ...internal, ...handles] })
+const found = publicTypes({ got: [...engines, ...internal, ...tables], passed: [...engines, ...internal, ...handles] })
 
 test('every optional member of what users pass takes undefined: write `| undefined`, and `Optional` for `Partial`', () => {
   expect([...found.followed]).toEqual(expect.arrayContaining(['SubmitOptions', 'AcquireOptions', 'EmittedEvent', 'PostgresOptions']))

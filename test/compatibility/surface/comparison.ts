@@ -138,8 +138,8 @@ export class Comparison {
     if (olds !== null && nows !== null && old.flags === now.flags && olds.length === nows.length)
       return olds.flatMap((each, at) => this.of(each, nows[at] as ts.Type, flow, place))
     // A value that the user gets may gain members, and so may become an intersection of the old type with others.
-    if (flow === 'out' && nows !== null && now.isIntersection() && now.types.some((each) => this.of(old, each, flow, place).length === 0))
-      return []
+    const kept = flow === 'out' && nows !== null && now.isIntersection() ? now.types.find(({ flags }) => flags === old.flags) : undefined
+    if (kept !== undefined) return this.of(old, kept, flow, place)
     const [given, taken] = flow === 'out' ? [now, old] : [old, now]
     if (olds !== null || nows !== null || !isObject(old) || !isObject(now))
       return checker.isTypeAssignableTo(given, taken) ? [] : this.#changed(old, now, place)
