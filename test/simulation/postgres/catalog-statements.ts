@@ -16,6 +16,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
       isComputed: false,
       labels: [],
       isExact: true,
+      isIndexed: column === key,
       sequence: null,
     })),
     keys: key === null ? [] : [{ isPrimary: true, isImmediate: true, columns: [key] }],
