@@ -6,13 +6,14 @@
  * It runs in the process of the test runner; tests ask by `shared-servers.ts`.
  */
 import { once } from 'node:events'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, statfsSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import type { TestProject } from 'vitest/node'
+import { testCache } from '../../src/testing/servers/cache.ts'
 import { type Server, startMariadb, startPostgres, startRabbitmq } from '../../src/testing/servers/index.ts'
 
 declare module 'vitest' {
@@ -25,6 +26,18 @@ declare module 'vitest' {
 const connectionsMax = 500
 const preparedMax = 500
 const virtualHostsMax = 40
+const memoryFolder = '/dev/shm'
+const memoryFreeBytesMin = 6 * 1024 ** 3
+
+/**
+ * No test crashes a shared server, so its data can be in memory, where an fsync costs nothing. Turning fsync off in the
+ * server's settings is no alternative, because Headrace checks these settings and warns.
+ */
+function folderInMemory(): string | undefined {
+  if (!existsSync(memoryFolder)) return undefined
+  const { bavail, bsize } = statfsSync(memoryFolder)
+  return bavail * bsize >= memoryFreeBytesMin ? memoryFolder : undefined
+}
 
 const nameOf = (number: number): string => `test${number}`
 const virtualHosts = Array.from({ length: virtualHostsMax }, (_, number) => nameOf(number))
@@ -37,7 +50,12 @@ interface SharedServer {
 const servers: Readonly<Record<string, SharedServer>> = {
   postgres: {
     async start() {
-      const server = await startPostgres({ maxConnections: connectionsMax, maxPreparedTransactions: preparedMax })
+      const server = await startPostgres({
+        maxConnections: connectionsMax,
+        maxPreparedTransactions: preparedMax,
+        parentFolder: folderInMemory(),
+        args: ['-c', 'max_wal_size=256MB', '-c', 'full_page_writes=off'],
+      })
       // It trusts everybody but the members of this role: see `roleWithPassword`.
       const rules = join(server.directory, 'pg_hba.conf')
       writeFileSync(rules, `host all +asks_password 127.0.0.1/32 scram-sha-256\n${readFileSync(rules, 'utf8')}`)
@@ -56,7 +74,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
     },
   },
   mariadb: {
-    start: () => startMariadb({ settings: { max_connections: connectionsMax } }),
+    start: () => startMariadb({ settings: { max_connections: connectionsMax }, parentFolder: folderInMemory() }),
     async create({ url }, name) {
       const connection = await createConnection(url)
       await connection.query(`create database ${name} character set utf8mb4`)
@@ -64,7 +82,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
     },
   },
   rabbitmq: {
-    start: () => startRabbitmq({ virtualHosts }),
+    start: () => startRabbitmq({ virtualHosts, parentFolder: folderInMemory() }),
     async create(_server, name) {
       if (!virtualHosts.includes(name)) throw new Error(`All ${virtualHostsMax} virtual hosts are taken: raise virtualHostsMax.`)
     },
@@ -72,6 +90,8 @@ const servers: Readonly<Record<string, SharedServer>> = {
 }
 
 export default async function setup({ provide }: TestProject): Promise<() => Promise<void>> {
+  // Workers and the processes that they start inherit the variable.
+  process.env['TEST_SERVER_TEMPLATES'] = testCache()
   const started = new Map<string, { readonly server: Promise<Server>; taken: number }>()
 
   async function newUrl(kind: string): Promise<string> {

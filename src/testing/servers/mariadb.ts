@@ -4,6 +4,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { programPath } from './binaries.ts'
+import { fillDataFolder, templatesFolder } from './data-template.ts'
 import { copyMysqlData, mysqld, mysqldArgs } from './mysql.ts'
 import { type Server, startServer } from './server-process.ts'
 
@@ -12,6 +13,8 @@ export interface MariadbServerOptions {
   readonly settings?: Readonly<Record<string, string | number>> | undefined
   /** More arguments of mariadbd, such as `['--innodb-lock-wait-timeout=1']`. */
   readonly args?: readonly string[] | undefined
+  /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
+  readonly parentFolder?: string | undefined
 }
 
 /**
@@ -24,6 +27,7 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
   const mysql = mysqld()
   return startServer({
     name: 'mariadb',
+    parentFolder: options.parentFolder,
     stopSignal: 'SIGTERM',
     readyLine: /ready for connections/,
     async prepare(directory) {
@@ -33,12 +37,7 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
       const tmp = join(directory, 'tmp')
       mkdirSync(tmp)
       if (mysql !== null) await copyMysqlData(mysql, data, asRoot)
-      else
-        await promisify(execFile)(
-          programPath('mariadb-install-db'),
-          ['--no-defaults', `--datadir=${data}`, '--auth-root-authentication-method=normal', '--skip-test-db', ...asRoot],
-          { env: { ...process.env, TMPDIR: tmp } },
-        )
+      else await fillMariadbData(data, tmp, asRoot)
       writeFileSync(
         join(directory, 'init.sql'),
         "CREATE USER IF NOT EXISTS 'root'@'127.0.0.1';\nGRANT ALL PRIVILEGES ON *.* TO 'root'@'127.0.0.1' WITH GRANT OPTION;\nCREATE DATABASE IF NOT EXISTS test CHARACTER SET utf8mb4;\n",
@@ -68,5 +67,19 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
       ],
     }),
     url: (port) => `mysql://root@127.0.0.1:${port}/test`,
+  })
+}
+
+function fillMariadbData(data: string, tmp: string, asRoot: readonly string[]): Promise<void> {
+  // A small redo log is quick to copy. The server resizes the log to its configured size when it starts.
+  const args = ['--auth-root-authentication-method=normal', '--skip-test-db', '--innodb-log-file-size=4M', ...asRoot]
+  return fillDataFolder(data, {
+    folder: templatesFolder(),
+    program: programPath('mariadbd'),
+    inputs: args,
+    initialise: () =>
+      promisify(execFile)(programPath('mariadb-install-db'), ['--no-defaults', `--datadir=${data}`, ...args], {
+        env: { ...process.env, TMPDIR: tmp },
+      }),
   })
 }

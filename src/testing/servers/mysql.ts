@@ -4,12 +4,11 @@
  * program, and each server gets a copy.
  */
 import { execFile } from 'node:child_process'
-import { createHash } from 'node:crypto'
-import { existsSync, mkdirSync, mkdtempSync, realpathSync, renameSync, statSync } from 'node:fs'
-import { cp, rm } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { testCache } from './cache.ts'
+import { fillDataFolder } from './data-template.ts'
 
 /** The program that is started for "mariadb"; null: MariaDB. */
 export const mysqld = (): string | null => process.env['HEADRACE_MYSQLD'] || null
@@ -28,24 +27,16 @@ export const mysqldArgs: readonly string[] = [
 ]
 
 /** Fills `data` for a new server. `args` are for the program when it has to make the first one. */
-export async function copyMysqlData(program: string, data: string, args: readonly string[]): Promise<void> {
-  const path = realpathSync(program)
-  const { size, mtimeMs } = statSync(path)
-  const cache = testCache()
-  const first = join(cache, `mysql-${createHash('sha256').update(`${path} ${size} ${mtimeMs}`).digest('hex').slice(0, 16)}`)
-  if (!existsSync(first)) {
-    mkdirSync(cache, { recursive: true })
-    const draft = mkdtempSync(`${first}-`)
-    try {
-      await promisify(execFile)(program, ['--no-defaults', '--initialize-insecure', `--datadir=${draft}`, ...mysqldArgs, ...args])
-      // It names the server: each makes its own.
-      await rm(join(draft, 'auto.cnf'))
-      renameSync(draft, first)
-    } catch (error) {
-      await rm(draft, { recursive: true, force: true })
-      // Another process may have been faster.
-      if (!existsSync(first)) throw error
-    }
-  }
-  await cp(first, data, { recursive: true })
+export function copyMysqlData(program: string, data: string, args: readonly string[]): Promise<void> {
+  const inputs = [...mysqldArgs, ...args]
+  return fillDataFolder(data, {
+    folder: testCache(),
+    program,
+    inputs,
+    async initialise() {
+      await promisify(execFile)(program, ['--no-defaults', '--initialize-insecure', `--datadir=${data}`, ...inputs])
+      // This file holds the server's UUID, which each server must generate for itself.
+      await rm(join(data, 'auto.cnf'))
+    },
+  })
 }

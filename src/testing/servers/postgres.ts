@@ -2,7 +2,10 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { programPath } from './binaries.ts'
+import { fillDataFolder, templatesFolder } from './data-template.ts'
 import { type Server, startServer } from './server-process.ts'
+
+const initdbArgs = ['-A', 'trust', '--locale=C', '-E', 'UTF8']
 
 export interface PostgresServerOptions {
   /** Default: 64. The server's own default is 0, which refuses PREPARE TRANSACTION. */
@@ -13,6 +16,8 @@ export interface PostgresServerOptions {
   readonly follows?: Server | undefined
   /** More settings, such as `['-c', 'synchronous_commit=off']`. */
   readonly args?: readonly string[] | undefined
+  /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
+  readonly parentFolder?: string | undefined
 }
 
 /** Starts PostgreSQL with one superuser `postgres` and no password. It refuses to run as root: as root it runs as the user `postgres`. */
@@ -20,18 +25,24 @@ export function startPostgres(options: PostgresServerOptions = {}): Promise<Serv
   const { maxPreparedTransactions = 64, maxConnections = 100, follows, args = [] } = options
   return startServer({
     name: 'postgres',
+    parentFolder: options.parentFolder,
     runAs: 'postgres',
     stopSignal: 'SIGINT',
     readyLine: /database system is ready to accept (read-only )?connections/,
     async prepare(directory, identity) {
-      const [program, args] =
-        follows === undefined
-          ? (['initdb', ['-A', 'trust', '--locale=C', '-E', 'UTF8']] as const)
-          : (['pg_basebackup', ['-h', follows.host, '-p', String(follows.port), '-R', '-c', 'fast']] as const)
-      await promisify(execFile)(programPath(program), ['-D', directory, '-U', 'postgres', '--no-sync', ...args], {
-        ...identity,
-        cwd: directory,
-      })
+      const run = (program: string, args: readonly string[]): Promise<unknown> =>
+        promisify(execFile)(programPath(program), ['-D', directory, '-U', 'postgres', '--no-sync', ...args], {
+          ...identity,
+          cwd: directory,
+        })
+      if (follows !== undefined) {
+        await run('pg_basebackup', ['-h', follows.host, '-p', String(follows.port), '-R', '-c', 'fast'])
+        return
+      }
+      // initdb writes the time zone of its environment into postgresql.conf.
+      const inputs = [...initdbArgs, process.env['TZ'] ?? '', Intl.DateTimeFormat().resolvedOptions().timeZone]
+      const initialise = (): Promise<unknown> => run('initdb', initdbArgs)
+      await fillDataFolder(directory, { folder: templatesFolder(), program: programPath('postgres'), inputs, initialise }, identity)
     },
     command: (directory, port) => ({
       program: programPath('postgres'),

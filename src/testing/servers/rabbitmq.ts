@@ -19,6 +19,8 @@ export interface RabbitmqServerOptions {
   readonly settings?: Readonly<Record<string, string | number>> | undefined
   /** Names of virtual hosts that it starts with, beside /. They cost next to nothing; `ctl('add_vhost', name)` costs a second. */
   readonly virtualHosts?: readonly string[] | undefined
+  /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
+  readonly parentFolder?: string | undefined
 }
 
 export interface RabbitmqServer extends Server {
@@ -48,6 +50,7 @@ export async function startRabbitmq(options: RabbitmqServerOptions = {}): Promis
   }
   const spec: ServerSpec = {
     name: 'rabbitmq',
+    parentFolder: options.parentFolder,
     stopSignal: 'SIGTERM',
     startTimeoutMs,
     readyLine: /Server startup complete/,

@@ -47,6 +47,8 @@ export interface ServerSpec {
   readonly name: string
   /** The user that must run it when the tests run as root, if the server refuses root. */
   readonly runAs?: string
+  /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
+  readonly parentFolder?: string | undefined
   /** Makes an empty data folder usable. */
   prepare?(directory: string, identity: Identity): Promise<void> | void
   command(directory: string, port: number): { readonly program: string; readonly args: readonly string[] }
@@ -97,7 +99,7 @@ class ServerProcess implements Server {
     this.#spec = spec
     this.port = port
     this.#identity = identityOf(spec.runAs)
-    this.#root = mkdtempSync(join(realpathSync(tmpdir()), `headrace-test-${spec.name}-`))
+    this.#root = mkdtempSync(join(realpathSync(spec.parentFolder ?? tmpdir()), `headrace-test-${spec.name}-`))
     watchFolder(this.#root)
     own(this.#root, this.#identity)
   }

@@ -1,0 +1,67 @@
+/**
+ * A database server needs seconds to initialise a data folder, and much less time to copy one. So the first folder is saved
+ * as a template, and later servers get a copy.
+ *
+ * A template appears by an atomic rename and never changes, so any number of processes can share the templates.
+ * Copies have the same PostgreSQL system identifier, as a standby and its primary do.
+ */
+import { execFile } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { existsSync, mkdirSync, mkdtempSync, realpathSync, renameSync, statSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import { promisify } from 'node:util'
+import type { Identity } from './server-process.ts'
+
+const run = promisify(execFile)
+
+export interface DataTemplate {
+  /** The folder of all templates. Without a folder, every server initialises its own data. */
+  readonly folder: string | undefined
+  /** The server program. Each build of the program has its own template. */
+  readonly program: string
+  /** Everything else that the content of the data folder depends on. */
+  readonly inputs: readonly string[]
+  /** Initialises the empty data folder. */
+  initialise(): Promise<unknown>
+}
+
+/** Only Headrace's own tests set this variable, so `headrace demo` leaves no templates on a user's machine. */
+export const templatesFolder = (): string | undefined => process.env['TEST_SERVER_TEMPLATES'] || undefined
+
+/** Fills the empty folder `data` for a new server, which runs as `owner`. */
+export async function fillDataFolder(data: string, template: DataTemplate, owner: Identity = {}): Promise<void> {
+  const path = pathOf(template)
+  if (path !== null && existsSync(path)) {
+    await copy(path, data)
+    if (owner.uid !== undefined) await run('chown', ['-R', `${owner.uid}:${owner.gid}`, data])
+    return
+  }
+  // The data is initialised in place, because the server's user may have no access to the templates.
+  await template.initialise()
+  if (path !== null) await save(data, path)
+}
+
+function pathOf({ folder, program, inputs }: DataTemplate): string | null {
+  if (folder === undefined) return null
+  const path = realpathSync(program)
+  const { size, mtimeMs } = statSync(path)
+  const digest = createHash('sha256').update(JSON.stringify([path, size, mtimeMs, inputs]))
+  return join(folder, `${basename(path)}-${digest.digest('hex').slice(0, 16)}`)
+}
+
+async function save(data: string, path: string): Promise<void> {
+  mkdirSync(join(path, '..'), { recursive: true })
+  const draft = mkdtempSync(`${path}-`)
+  try {
+    await copy(data, draft)
+    renameSync(draft, path)
+  } catch (error) {
+    await rm(draft, { recursive: true, force: true })
+    // Another process may have saved the same template first.
+    if (!existsSync(path)) throw error
+  }
+}
+
+/** The program `cp` is several times faster than `fs.cp` on the thousand files of a PostgreSQL cluster. */
+const copy = (from: string, to: string): Promise<unknown> => run('cp', ['-R', `${from}/.`, to])
