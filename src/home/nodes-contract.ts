@@ -32,7 +32,7 @@ export interface NodeAbout {
   readonly version: string
   /** The commands of its app. */
   readonly commands: readonly string[]
-  /** Its queries. Nodes of 65c8e7d do not say so. */
+  /** Its queries. Nodes of 0.2.0 do not say so. */
   readonly queries?: readonly string[]
   /** The last batch that its cache knows of. */
   readonly seen: number
@@ -42,7 +42,7 @@ export interface NodeAbout {
   readonly sends?: boolean
   /** Why no write would go through while it owns home. Nodes of earlier versions do not say so. */
   readonly trouble?: string | undefined
-  /** Made up by its process, and those that it has read of the others: see `nodes/proofs.ts`. Nodes of 65c8e7d have neither. */
+  /** Made up by its process, and those that it has read of the others: see `nodes/proofs.ts`. Nodes of 0.2.0 have neither. */
   readonly challenge?: string
   readonly repeats?: readonly string[]
 }

@@ -45,7 +45,7 @@ it.each([
   { beats: [7, 7, 7], isSubscriber: false, isProven: false },
   { beats: [7, 5_000, 5_000], isSubscriber: false, isProven: false },
   { beats: [7, 8, 9], isSubscriber: true, isProven: false },
-])('a node of 65c8e7d with the signs $beats, in a subscriber: $isSubscriber, is proven: $isProven', ({ beats, isSubscriber, isProven }) => {
+])('a node of 0.2.0 with the signs $beats, in a subscriber: $isSubscriber, is proven: $isProven', ({ beats, isSubscriber, isProven }) => {
   const proofs = new Proofs()
   for (const beat of beats) proofs.hear({ nodes: [rowOf('old', {}, beat)], secret, isSubscriber })
   const psk = Buffer.from(secret, 'base64url')
@@ -53,7 +53,7 @@ it.each([
   expect(proofs.keyFor('headrace')).toEqual(isProven ? psk : null)
 })
 
-it('a node of 65c8e7d is proven by the signs that it gives after a subscription has ended', () => {
+it('a node of 0.2.0 is proven by the signs that it gives after a subscription has ended', () => {
   const proofs = new Proofs()
   const provenAt = [7, 8, 9, 10, 11].filter((beat) => {
     proofs.hear({ nodes: [rowOf('old', {}, beat)], secret, isSubscriber: beat <= 9 })

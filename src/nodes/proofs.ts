@@ -8,7 +8,7 @@
  * key of a link is made of both challenges, so whoever listens at the address of
  * that node later does not have it.
  *
- * Nodes of 65c8e7d repeat nothing, and their key is that of home as it is. They are
+ * Nodes of 0.2.0 repeat nothing, and their key is that of home as it is. They are
  * proven by signs of life that go on, unless a subscription may have brought those.
  */
 import { createHmac, randomBytes } from 'node:crypto'
@@ -17,11 +17,11 @@ import type { Pass } from './peers.ts'
 
 /** A challenge is no secret: it must only differ from all others. */
 const challengeBytes = 6
-/** Signs that prove a node of 65c8e7d. One could come with a newer copy that is restored over this one. */
+/** Signs that prove a node of 0.2.0. One could come with a newer copy that is restored over this one. */
 const signsMin = 2
 /** A node that lives is proven within this time, in milliseconds: three signs of life, and less than a balancer waits for the list. */
 export const provenMsMax = 750
-/** What a node of 65c8e7d calls itself when it connects. */
+/** What a node of 0.2.0 calls itself when it connects. */
 const unnamed = 'headrace'
 
 /** Of one process of a node. */

@@ -52,7 +52,7 @@ async function lookAt(topic: QueueTopic, group: string, id: string, followed: st
   if (typeof queued === 'string') return { queued, status: hasEnded(status) ? status : unknown }
   if (job !== queued.job) return { queued, status: job === followed && hasEnded(status) ? status : open }
   if (status.state === 'open' || (status.state === 'done' && job === '')) return { queued, status }
-  // Consumers of 65c8e7d name no stay.
+  // Consumers of 0.2.0 name no stay.
   const isLeaving = status.state === 'done' || (status.state === 'dead' && (death ?? queued.stay) === queued.stay)
   return { queued, isLeaving, status: isLeaving ? { ...open, progress: status.progress } : open }
 }

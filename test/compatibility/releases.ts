@@ -1,11 +1,16 @@
-/** The released commits. Each has a folder here with what was made with it once. Tests need only those files, never the commit. */
+/** The releases. Each has a folder here with the files that its build generated. Tests need only those files, never the commit. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-export const releases = ['81a1c7f', '65c8e7d'] as const
-export type Release = (typeof releases)[number]
+const commits = { '0.1.0': '81a1c7f', '0.2.0': '65c8e7d' } as const
+
+export type Release = keyof typeof commits
+export const releases = Object.keys(commits) as readonly Release[]
+
+/** The name of the coordinator in a release's `parts/transactions`. The stored transaction ids begin with this name. */
+export const deploymentOf = (release: Release): string => `r${commits[release]}`
 
 /** For the scripts that make the files: a folder with the commit, installed and built. Programs inside of it import that build as `headrace`. */
 export function checkoutOf(release: Release): string {
@@ -13,7 +18,7 @@ export function checkoutOf(release: Release): string {
   if (existsSync(join(folder, 'dist/index.js'))) return folder
   rmSync(folder, { recursive: true, force: true })
   mkdirSync(folder, { recursive: true })
-  const archive = execFileSync('git', ['archive', release], { cwd: join(import.meta.dirname, '../..'), maxBuffer: 2 ** 30 })
+  const archive = execFileSync('git', ['archive', commits[release]], { cwd: join(import.meta.dirname, '../..'), maxBuffer: 2 ** 30 })
   execFileSync('tar', ['x', '-C', folder], { input: archive })
   execFileSync(process.execPath, ['scripts/setup.mjs'], { cwd: folder, stdio: 'inherit' })
   return folder

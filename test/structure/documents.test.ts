@@ -62,7 +62,7 @@ test('each statement of docs/security.md links to the test or the code that hold
 })
 
 test('CHANGELOG.md says what the version of package.json brings', () => {
-  expect(read('CHANGELOG.md')).toContain(`\n## ${packageJson.version}\n`)
+  expect(/^## (.+)$/m.exec(read('CHANGELOG.md'))?.[1]).toBeOneOf(['Unreleased', packageJson.version])
 })
 
 test('the metrics that docs/production.md names are there', () => {

@@ -6,7 +6,7 @@ import { headrace } from '../../../test/cli/headrace.ts'
 test('a node that stands by is shown as that, however long nobody has asked it for an answer', async ({ onTestFinished }) => {
   const server = fastify()
   onTestFinished(() => server.close())
-  const node = { url: null, state: 'ready', version: '0.1.0', silentMs: 5 }
+  const node = { url: null, state: 'ready', version: '0.4.0', silentMs: 5 }
   const nodes = [
     { ...node, name: 'web-1', owner: true, epoch: 3, lag: 0 },
     { ...node, name: 'web-2', owner: false, epoch: null, lag: 454 },
@@ -16,8 +16,8 @@ test('a node that stands by is shown as that, however long nobody has asked it f
   const { stdout } = await headrace(['nodes', '--url', url])
   expect(stdout.split('\n').map((line) => line.trim().split(/ {2,}/))).toEqual([
     ['node', 'state', 'role', 'version', 'url'],
-    ['web-1', 'ready', 'owner, epoch 3', '0.1.0', '–'],
-    ['web-2', 'ready', 'standby', '0.1.0', '–'],
+    ['web-1', 'ready', 'owner, epoch 3', '0.4.0', '–'],
+    ['web-2', 'ready', 'standby', '0.4.0', '–'],
     [''],
   ])
 })

@@ -123,7 +123,7 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
 
   it('gets the tables of the first layout, too', async () => {
     const { own, sql, open } = await shop()
-    await sql(readFileSync('test/compatibility/81a1c7f/parts/transactions/wallet.sql', 'utf8'))
+    await sql(readFileSync('test/compatibility/0.1.0/parts/transactions/wallet.sql', 'utf8'))
     const wallet = await open(own)
     await expect(wallet.marker('a')).rejects.toMatchObject({ code: 'tables-outdated' })
     await wallet.move(own)

@@ -24,7 +24,7 @@ const ofHome: Readonly<Record<number, string>> = {
 }
 
 /**
- * The steps of home are noted in a row of their own, which 65c8e7d does not read. So its nodes may start
+ * The steps of home are noted in a row of their own, which 0.2.0 does not read. So its nodes may start
  * and take over until a newer one has owned home; from then on a constraint of step 2 refuses them.
  */
 const inMeta: VersionRecord = {

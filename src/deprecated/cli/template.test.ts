@@ -1,4 +1,4 @@
-/** Old templates give the inputs that 81a1c7f made of them with the same seed. */
+/** Old templates give the inputs that 0.1.0 made of them with the same seed. */
 import { expect, test } from 'vitest'
 import { createRandom } from '../../std/random.ts'
 import { templateAsExpression } from './template.ts'

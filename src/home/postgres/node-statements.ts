@@ -142,7 +142,7 @@ export function ownerAfter({ ownership: before, server, batch }: Census, name: s
   return [name, before?.closed === true ? before.reign : '-', ...all.map((each) => `${each.server}@${each.batch}`)].join(' ')
 }
 
-/** Where home was taken, the latest first. A node of 65c8e7d that takes home leaves none. */
+/** Where home was taken, the latest first. A node of 0.2.0 that takes home leaves none. */
 export function takings(ownership: Ownership | null): ServerBatch[] {
   return (ownership?.owner.split(' ').slice(2) ?? []).map((each) => {
     const [server = '', batch] = each.split('@')

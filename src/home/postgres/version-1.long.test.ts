@@ -1,4 +1,4 @@
-/** A home in PostgreSQL with the tables of 65c8e7d. */
+/** A home in PostgreSQL with the tables of 0.2.0. */
 import { randomUUID } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'

@@ -54,7 +54,7 @@ export async function closeClients(): Promise<void> {
 export const declare = (engine: RabbitmqQueueEngine, name: string, messagesMax = 1_000_000): Promise<QueueTopic> =>
   engine.declare({ name, partitions, groups: [group], messagesMax })
 
-/** Makes the queues of a topic as 65c8e7d did; a declaration adds the rest. */
+/** Makes the queues of a topic as 0.2.0 did; a declaration adds the rest. */
 export async function declareOldQueues(url: string, name: string): Promise<void> {
   const connection = await connect(url)
   const channel = await connection.createChannel()

@@ -217,7 +217,7 @@ function timeIn(name: string): number | null {
 }
 
 /**
- * Other programs name no letter, and Headrace 0.1 named some of messages without
+ * Other programs name no letter, and Headrace 0.1.0 and 0.2.0 named some of messages without
  * a key alike (their names begin with a dash): those are told apart by what they hold.
  */
 function nameOf(raw: ConsumeMessage): string {

@@ -137,7 +137,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare(topicOf('alike', ['g']))
-      // Version 0.1.0 may have named several alike, and other programs name none.
+      // Versions 0.1.0 and 0.2.0 may have named several alike, and other programs name none.
       const letterOf = (messageId: string, headers: Record<string, string>) => ({
         exchange: '',
         routingKey: deadName('alike', 'g'),

@@ -27,7 +27,7 @@ it.each<[string, Step[], string]>([
   ['it is published during a purge', [note('queued', '', '7 0'), purge], 'unseen nothing'],
   ['it runs during a purge', [note('queued'), report('open'), purge], 'unseen nothing'],
   [
-    'a death of 65c8e7d is undone',
+    'a death of 0.2.0 is undone',
     [(standings) => standings.report('g', 'a', '', '{"state":"dead"}'), note('queued', '', '1 1')],
     'queued dead',
   ],

@@ -81,7 +81,7 @@ export class Standings {
     const status = report?.text ?? null
     const { state, death } = keptIn(status)
     const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
-    // Consumers of 65c8e7d name no stay.
+    // Consumers of 0.2.0 name no stay.
     const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)
     if (state === 'done' || isDead) return { status, queued: 'gone' }
     if (newest === stay && stay.text === '') return { status: cancelledText(job), queued: 'gone' }

@@ -30,7 +30,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     'of %s, in the layout %s, is served by headrace start',
     async ([release, layout]) => {
       const data = await stored(release, layout)
-      const named = release !== '81a1c7f' && layout === 'files' ? { HOME_DATABASE: 'orders' } : {}
+      const named = release !== '0.1.0' && layout === 'files' ? { HOME_DATABASE: 'orders' } : {}
       const node = await startNode(file('app.ts'), data.dataDir, [], {
         environment: { ...data.environment, ...named },
       })
@@ -44,7 +44,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       expect((await post(node.url, 'order.buy', 'fresh', { sku: 'a', units: 1 })).body).toMatchObject({ result: { left: 6 } })
       const { code, stdout, stderr } = await node.stop()
       expect(code).toBe(0)
-      expect((stdout + stderr).match(/has taken over .*journal\.sqlite/g)?.length ?? 0).toBe(release === '81a1c7f' ? 1 : 0)
+      expect((stdout + stderr).match(/has taken over .*journal\.sqlite/g)?.length ?? 0).toBe(release === '0.1.0' ? 1 : 0)
       await mustBeWhole(data, {}, ['fresh'])
     },
   )
@@ -73,14 +73,14 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
   test.for(sampled(cases, 3, 'test/compatibility/apps/apps.long'))(
     'of a journal, in the layout %s with %o, is there once after a kill at %s',
     async ([layout, more, point]) => {
-      const data = await stored('81a1c7f', layout)
+      const data = await stored('0.1.0', layout)
       await killAt(point, data, more)
       await mustBeWhole(data, more)
     },
   )
 
   test('of a journal on one PostgreSQL database stays in a file, beside the home of another app, and may get a further database', async () => {
-    const data = await stored('81a1c7f', 'postgres')
+    const data = await stored('0.1.0', 'postgres')
     const other = await started(data, { HEADRACE_DATA_DIR: newFolder() }, { name: 'billing' })
     await other.app.stop()
     await mustBeWhole(data)
@@ -91,7 +91,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
 
   describe('of a journal, for an app that names PostgreSQL as its home,', () => {
     test('is known to every node once home has decided; before, no node without it makes a home', async () => {
-      const data = await stored('81a1c7f', 'postgres')
+      const data = await stored('0.1.0', 'postgres')
       const dataDir = newFolder()
       const elsewhere = { ...data, dataDir, environment: { ...data.environment, HEADRACE_DATA_DIR: dataDir } }
       await expect(started(elsewhere)).rejects.toMatchObject({ code: 'database-claimed' })
@@ -102,7 +102,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     })
 
     test('is not taken over when it would fill outcomesMax', async () => {
-      const data = await stored('81a1c7f', 'postgres')
+      const data = await stored('0.1.0', 'postgres')
       const columns = 'hash, status, digest, body, position, partition, at, crc'
       const more = 'with recursive more (i) as (select 1 union all select i + 1 from more where i < 600)'
       tamper(
@@ -115,7 +115,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     })
 
     test('cannot go on as a copy that is put back', async () => {
-      const [data, backup] = [await stored('81a1c7f', 'postgres'), newFolder()]
+      const [data, backup] = [await stored('0.1.0', 'postgres'), newFolder()]
       cpSync(data.dataDir, backup, { recursive: true })
       await mustBeWhole(data, named)
       const putBack = { environment: { ...data.environment, HEADRACE_DATA_DIR: backup } }
@@ -138,13 +138,13 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     }
 
     test('is taken over though a power cut has left the session of the last try', async () => {
-      const data = await stored('81a1c7f', 'postgres')
+      const data = await stored('0.1.0', 'postgres')
       await leftSession(data, true)
       await mustBeWhole(data, named)
     })
 
     test('holds no stop up while it waits for the database', async () => {
-      const data = await stored('81a1c7f', 'postgres')
+      const data = await stored('0.1.0', 'postgres')
       await leftSession(data, false)
       const { app } = shop({ ...data.environment, ...named }, { statementTimeoutMs: 3_600_000 })
       const refused = expect(app.start()).rejects.toMatchObject({ code: 'stopping' })
@@ -156,7 +156,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
   })
 
   test('of a journal is rolled back on servers where it has no decision', async () => {
-    const data = await stored('81a1c7f', 'servers')
+    const data = await stored('0.1.0', 'servers')
     const { STOCK = '' } = data.environment
     const [{ gid } = {}] = await runSql(STOCK, 'select gid from pg_prepared_xacts where database = current_database()')
     const undecided = String(gid).replace('_1.', '_2.')
@@ -166,7 +166,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
   })
 
   test('of a journal is shown by headrace tx, with its decision, before the first start', async () => {
-    const data = await stored('81a1c7f', 'postgres')
+    const data = await stored('0.1.0', 'postgres')
     const listed = onlyDocument(await headrace(['tx', 'ls', file('app.ts'), '--json'], data))
     expect(JSON.stringify(listed)).toMatch(/"home":"journal".*"commit"/)
     await mustBeWhole(data)

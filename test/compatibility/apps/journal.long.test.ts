@@ -17,7 +17,7 @@ import { shop } from './shop.ts'
 import { isOfMachine } from '../../support/apps.ts'
 import { mustBeWhole, type Stored, started, stored } from './stored.ts'
 
-const files = (): Promise<Stored> => stored('81a1c7f', 'files')
+const files = (): Promise<Stored> => stored('0.1.0', 'files')
 /** The release opens format 2 alone. */
 const formatOf = ({ dataDir }: Stored): unknown => rowsIn(dataDir, 'journal', "select value from meta where name = 'format'")[0]
 
@@ -32,7 +32,7 @@ test.for([
   ['files', {}, 'home.sqlite'],
   ['files', { HOME_DATABASE: 'orders' }, 'orders.sqlite'],
 ] as const)('a journal beside %s, with %o, goes into %s, and is closed to the release', async ([layout, named, home]) => {
-  const data = await stored('81a1c7f', layout)
+  const data = await stored('0.1.0', layout)
   await mustBeWhole(data, named)
   expect(homesIn(data.dataDir)).toEqual([join(data.dataDir, home)])
   expect(formatOf(data)).not.toBe(2)
@@ -158,7 +158,7 @@ describe('after the takeover', () => {
   }
 
   async function takenOver(layout: Layout): Promise<[data: Stored, backup: string]> {
-    const [data, backup] = [await stored('81a1c7f', layout), newFolder()]
+    const [data, backup] = [await stored('0.1.0', layout), newFolder()]
     cpSync(data.dataDir, backup, { recursive: true })
     await (await started(data)).app.stop()
     return [data, backup]
@@ -195,7 +195,7 @@ describe('after the takeover', () => {
 })
 
 test('apps that used one journal in turn both get their ids', async () => {
-  const data = await stored('81a1c7f', 'file')
+  const data = await stored('0.1.0', 'file')
   tamper(data.dataDir, 'journal', "insert into file values ('other', 'other.sqlite', 0)")
   const [identity] = rowsIn(data.dataDir, 'journal', "select value from meta where name = 'deployment'")
   tamper(

@@ -9,7 +9,7 @@ import { cpSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Server, startMariadb, startMemcached, startPostgres, startRabbitmq, startRedis } from '../../../src/testing/servers/index.ts'
 import { dumpOf, runSql } from '../dumps.ts'
-import { checkoutOf, releases } from '../releases.ts'
+import { checkoutOf, deploymentOf, releases } from '../releases.ts'
 
 const starts = { postgres: startPostgres, mariadb: startMariadb, redis: startRedis, memcached: startMemcached, rabbitmq: startRabbitmq }
 
@@ -33,7 +33,7 @@ for (const program of chosen.length > 0
   }
   try {
     const { store } = await import(join(programs, `${program}.mjs`))
-    await store({ release, folder, start, dumpOf, runSql })
+    await store({ release, deployment: deploymentOf(release), folder, start, dumpOf, runSql })
   } finally {
     await Promise.all(servers.map((server) => server.stop()))
   }

@@ -65,7 +65,7 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
     it.each(cases)('of %s, %s, has every message once, in the order of its key, and goes on', async (release, state) => {
       const { open, shop } = await engines[name](release)
       if (state === 'upgraded') expect((await closedAtEnd(open()).upgrade?.('orders', orders.groups))?.messages).toBeGreaterThan(20)
-      const isFirst = release === '81a1c7f'
+      const isFirst = release === '0.1.0'
       const isBroker = name === 'rabbitmq'
       // Two processes at once, and one that comes later.
       await Promise.all([1, 2].map(() => queueOn(open()).declare('orders', orders)))
@@ -80,7 +80,7 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
       await topic.redrive({ group: 'billing' })
       for (const key of keys) await queue.producer.publish('orders', { id: `new-${key}` }, { id: `new-${key}`, key })
       await queue.producer.publish('orders', { id: 'keyless-3' }, { id: 'keyless-3' })
-      const coordinator = closedAtEnd(await createCoordinator({ deployment: `q${release}`, databases: [shop] }))
+      const coordinator = closedAtEnd(await createCoordinator({ deployment: `q${releases.indexOf(release)}`, databases: [shop] }))
       const transact: Transact = (run) => coordinator.transaction({}, (tx) => run(tx.database('shop')))
       closedAtEnd(startOutboxRelay({ engine: queue.engine, transact }))
 
@@ -133,9 +133,9 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
     })
   })
 
-describeOn(['rabbitmq'], 'a queue of 81a1c7f on rabbitmq', () => {
+describeOn(['rabbitmq'], 'a queue of 0.1.0 on rabbitmq', () => {
   it('goes on from epochs that its locks gave ahead of the clock, which an inbox has seen', async () => {
-    const url = await storedBroker('81a1c7f', (body) => body.replace(/"epoch":\d+/, `"epoch":${4e15}`))
+    const url = await storedBroker('0.1.0', (body) => body.replace(/"epoch":\d+/, `"epoch":${4e15}`))
     const queue = queueOn(rabbitmqQueue({ url, timeoutMs: 60_000 }))
     await queue.declare('orders', orders)
     const epochs = new Map<number, number>()
@@ -144,8 +144,8 @@ describeOn(['rabbitmq'], 'a queue of 81a1c7f on rabbitmq', () => {
   })
 })
 
-describe('a queue file of 81a1c7f', () => {
-  const release = '81a1c7f'
+describe('a queue file of 0.1.0', () => {
+  const release = '0.1.0'
 
   it('is as it was after an upgrade that failed at its end', async () => {
     const file = storedFile(release, 'queues/queue.sqlite')
@@ -202,8 +202,8 @@ describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
     expect(stored).toEqual(made)
   })
 
-  it('of 81a1c7f ask for the migration where they cannot be upgraded, which keeps the rights of an account', async () => {
-    const url = await storedPostgres('81a1c7f')
+  it('of 0.1.0 ask for the migration where they cannot be upgraded, which keeps the rights of an account', async () => {
+    const url = await storedPostgres('0.1.0')
     const account = `queue_${Date.now()}`
     await runSql(url, `create role ${account} login; grant select, insert, update, delete on all tables in schema public to ${account}`)
     const limited = queueOn(postgresQueue({ url: Object.assign(new URL(url), { username: account }).href }))
@@ -217,8 +217,8 @@ describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
     await expect.poll(() => handled.toSorted()).toEqual(['2', '4', '5'])
   })
 
-  it('of 81a1c7f are as they were when the upgrade is killed after it has begun to change them', async () => {
-    const url = await storedPostgres('81a1c7f')
+  it('of 0.1.0 are as they were when the upgrade is killed after it has begun to change them', async () => {
+    const url = await storedPostgres('0.1.0')
     await runSql(
       url,
       `create function die() returns event_trigger language plpgsql as 'begin perform pg_terminate_backend(pg_backend_pid()); perform pg_sleep(10); end';

@@ -57,7 +57,7 @@ for (const name of ['sqlite', 'postgres', 'mariadb'] as const)
 
     it.each(releases)('of %s leave a barrier that knows their calls', async (release) => {
       const { participant } = await open(name, release)
-      const branch = await participant.begin({ gid: `barrier_${release}`, statementTimeoutMs: 10_000 })
+      const branch = await participant.begin({ gid: `barrier_${releases.indexOf(release)}`, statementTimeoutMs: 10_000 })
       const pass = (gid: string, operation: 'try' | 'confirm') =>
         barrier(branch.database, { gid, branch: 'book', operation, attempt: 2 }, () => 'new')
       expect(await pass('tried', 'try')).toEqual({ outcome: 'repeated', answer: 'seat 7' })

@@ -5,7 +5,7 @@ import { createCoordinator } from '../../../src/transaction/index.ts'
 import { describe, expect, it } from 'vitest'
 import type { Participant } from '../../../src/databases/participant-contract.ts'
 import { runSql } from '../dumps.ts'
-import { type Release, releases } from '../releases.ts'
+import { deploymentOf, type Release, releases } from '../releases.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile, storedJson } from './stored.ts'
 
 interface InDoubt {
@@ -18,7 +18,7 @@ const storedWallet = (release: Release) => storedDatabase(release, 'transactions
 const stockAt = async (url: string) => closedAtEnd(await postgres('stock', { url }).connect())
 const errorsOf = async (participant: Participant, asHome = false) =>
   (await participant.check(asHome)).filter(({ level }) => level === 'error')
-const epochsOf = (release: Release, epoch: number) => [{ deployment: `r${release}`, partition: 0, epoch }]
+const epochsOf = (release: Release, epoch: number) => [{ deployment: deploymentOf(release), partition: 0, epoch }]
 
 /** A marker in MariaDB names its connection, before its time. */
 const ofThisSession = (rows: string): string => rows.replace(/,\d+,'20/, ",connection_id(),'20")
@@ -26,7 +26,7 @@ const ofThisSession = (rows: string): string => rows.replace(/,\d+,'20/, ",conne
 /** Each branch holds a lock on the table of epochs, too. */
 async function prepareAgain(release: Release, urls: Record<'stock' | 'wallet', string>): Promise<InDoubt['transactions']> {
   const { transactions, branches } = storedJson<InDoubt>(release, 'transactions/in-doubt.json')
-  const epochs = release === '81a1c7f' ? 'headrace_partition' : 'headrace_epoch'
+  const epochs = release === '0.1.0' ? 'headrace_partition' : 'headrace_epoch'
   for (const [index, { database, name, rows }] of branches.entries())
     await runSql(
       urls[database],
@@ -49,7 +49,9 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
       const urls = { stock: await storedStock(release), wallet: await storedWallet(release) }
       const transactions = await prepareAgain(release, urls)
       const databases = [postgres('stock', { url: urls.stock }), mysql('wallet', { url: urls.wallet }), await handles.SQLite()]
-      const coordinator = closedAtEnd(await createCoordinator({ deployment: `r${release}`, databases, recovery: false, graceMs: 0 }))
+      const coordinator = closedAtEnd(
+        await createCoordinator({ deployment: deploymentOf(release), databases, recovery: false, graceMs: 0 }),
+      )
       const sell = (epoch: number) =>
         coordinator.transaction({ epochs: epochsOf(release, epoch) }, async (tx) => {
           for (const { name } of databases) await tx.database(name).insertMany('sale', [{ gid: tx.gid }])
@@ -94,8 +96,8 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
     })
   })
 
-  describe('of 81a1c7f in PostgreSQL', () => {
-    const release = '81a1c7f'
+  describe('of 0.1.0 in PostgreSQL', () => {
+    const release = '0.1.0'
     const hasHome = async (url: string) => (await runSql(url, "select from pg_tables where tablename = 'headrace_home'")).length === 1
 
     it('are upgraded by several at once, but by no check, and show new epochs to a process of that release', async () => {

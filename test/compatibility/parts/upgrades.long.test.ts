@@ -9,9 +9,10 @@ import { queueEngineFromUrl } from '../../../src/cli/queues/engine.ts'
 import { needsUpgrade } from '../../../src/queue/sqlite/file.ts'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { runSql } from '../dumps.ts'
+import { deploymentOf } from '../releases.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile } from './stored.ts'
 
-const release = '81a1c7f'
+const release = '0.1.0'
 const storedPostgres = (part: string) => storedDatabase(release, part, 'postgres')
 const queueOn = (engine: QueueEngine) => closedAtEnd(createQueue({ engine }))
 
@@ -133,7 +134,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
   })
 
   it('of a queue of version 1 lets a transaction end that uses it, and keeps the calls of older nodes', async () => {
-    const url = await storedDatabase('65c8e7d', 'queues/postgres.sql', 'postgres')
+    const url = await storedDatabase('0.2.0', 'queues/postgres.sql', 'postgres')
     const older = new pg.Client(url)
     await older.connect()
     onTestFinished(() => older.end())
@@ -204,7 +205,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     const url = await storedPostgres('transactions/stock.sql')
     const end = await hold(url, 'select pg_advisory_xact_lock(4712061871090716)')
     const stock = closedAtEnd(await postgres('stock', { url, statementTimeoutMs: 1_000 }).connect())
-    const raise = () => stock.raiseEpochs([{ deployment: `r${release}`, partition: 0, epoch: 8 }])
+    const raise = () => stock.raiseEpochs([{ deployment: deploymentOf(release), partition: 0, epoch: 8 }])
     await expect(raise()).rejects.toMatchObject({ retryable: true, message: expect.stringMatching(/upgrade.*migration/) })
     expect(await waiting(url)).toBe(0)
     await end()

@@ -21,8 +21,8 @@ import { shapeInFile, shapeOnServer } from './shapes.ts'
 import { type Engine, stored, type Subjects } from './subjects.ts'
 
 /**
- * Lines in which the upgraded tables of 81a1c7f differ from new ones, for good. Its own tables on servers stay, since
- * prepared branches lock them, and nodes of 65c8e7d use them by their names. Headrace never uses the default of
+ * Lines in which the upgraded tables of 0.1.0 differ from new ones, for good. Its own tables on servers stay, since
+ * prepared branches lock them, and nodes of 0.2.0 use them by their names. Headrace never uses the default of
  * `at` in SQLite. An upgraded queue has a column that tells which topics place their keys as before.
  */
 const ofFirstRelease: Readonly<Record<Engine, RegExp>> = {
@@ -38,11 +38,11 @@ const namesIn = ({ steps }: Tables): string[] =>
 
 function compared(shape: readonly string[], subjects: Subjects, engine: Engine, release: Release): string[] {
   const names = Object.values(subjects).flatMap(namesIn).map(bare)
-  return shape.filter((line) => names.includes(line.split(' ')[0] ?? '') && !(release === '81a1c7f' && ofFirstRelease[engine].test(line)))
+  return shape.filter((line) => names.includes(line.split(' ')[0] ?? '') && !(release === '0.1.0' && ofFirstRelease[engine].test(line)))
 }
 
 const further = 1_000
-/** In the tables of 81a1c7f, headrace_epoch is a view or has another name. */
+/** In the tables of 0.1.0, headrace_epoch is a view or has another name. */
 const lastTable = (tables: Tables): string => namesIn(tables).findLast((name) => name !== 'headrace_epoch') as string
 
 /** It fails when it runs a second time. */
@@ -91,7 +91,7 @@ for (const engine of ['postgres', 'mysql'] as const) {
         expect(compared(await shapeOnServer(url), subjects, engine, release)).toEqual(compared(fresh, subjects, engine, release))
 
         // Each subject is cut off in the tables of one release, and has two starts at one moment in both.
-        for (const tables of release === '81a1c7f' ? all : []) {
+        for (const tables of release === '0.1.0' ? all : []) {
           await expect(runSql(url, cutOff(tables))).rejects.toThrow(/terminat|killed|lost|interrupted/i)
           expect(await versionOf(tables)).toBe(tables.steps.at(-1)?.version)
         }
@@ -133,10 +133,10 @@ function addStep(tables: Tables): void {
 }
 
 describe('the tables in sqlite', () => {
-  // 81a1c7f has a journal in the place of home: `apps/journal.test.ts`.
+  // 0.1.0 has a journal in the place of home: `apps/journal.test.ts`.
   const files = releases.flatMap((release) =>
     Object.entries(stored.sqlite).flatMap(([file, subjects]) =>
-      release === '81a1c7f' && file.startsWith('apps') ? [] : [[release, file, subjects] as const],
+      release === '0.1.0' && file.startsWith('apps') ? [] : [[release, file, subjects] as const],
     ),
   )
 
@@ -171,7 +171,7 @@ describe('the tables in sqlite', () => {
   })
 
   it('of an outbox get a further step when their database is opened, with the same schema as before', async () => {
-    const [file = ''] = copyOf('65c8e7d', ['parts/queues/shop.sqlite'])
+    const [file = ''] = copyOf('0.2.0', ['parts/queues/shop.sqlite'])
     const open = async () => (await sqlite('shop', { file, schema: [sqliteScript(outboxTables.sqlite)] }).connect()).close()
     await open()
     addStep(outboxTables.sqlite)
@@ -180,7 +180,7 @@ describe('the tables in sqlite', () => {
   })
 
   it('of home and of the file beside it get a further step at the start', async () => {
-    const paths = copyOf('65c8e7d', ['apps/files/orders.sqlite', 'apps/files/stock.sqlite'])
+    const paths = copyOf('0.2.0', ['apps/files/orders.sqlite', 'apps/files/stock.sqlite'])
     const fileOf = (path = '') => ({ name: basename(path, '.sqlite'), path, schema: null })
     const options = { home: fileOf(paths[0]), others: [fileOf(paths[1])], servers: [], outcomeRetentionMs: 60_000, queue: null }
     for (const tables of [homeTables, sideTables]) addStep(tables)

@@ -12,7 +12,7 @@ import { newDatabase } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile } from '../parts/stored.ts'
 
-const release = '65c8e7d'
+const release = '0.2.0'
 const lacks = (column: string) => ({ code: 'tables-outdated', message: expect.stringContaining(column) })
 const newer = (code = 'tables-outdated') => ({ code, message: expect.stringMatching(/newer version .* 99/) })
 
@@ -93,7 +93,7 @@ describeOn(['postgres'], 'newer tables in PostgreSQL are refused', () => {
 
 describeOn(['postgres'], 'tables in PostgreSQL are made', () => {
   it('or upgraded by a queue under a publication of all tables', async () => {
-    for (const url of [await newDatabase('postgres'), await storedDatabase('81a1c7f', 'queues/postgres.sql', 'postgres')]) {
+    for (const url of [await newDatabase('postgres'), await storedDatabase('0.1.0', 'queues/postgres.sql', 'postgres')]) {
       await runSql(url, 'create publication everything for all tables')
       await closedAtEnd(postgresQueue({ url })).topics()
       expect(await runSql(url, 'select version from headrace_queue_meta')).toEqual([{ version: 3 }])

@@ -4,7 +4,7 @@ import { complaints, exceptionsIn } from './exceptions.ts'
 import { factBreaks, type Facts, factsIn, factsText } from './facts.ts'
 import { recorded } from './recorded.ts'
 
-const { facts: withoutServers, servers } = recorded('65c8e7d')
+const { facts: withoutServers, servers } = recorded('0.2.0')
 const facts = { ...withoutServers, ...servers.facts }
 
 function planted(subject: string, change: Facts[string] | null): string[] {

@@ -14,7 +14,7 @@ export async function store({ release, folder, start }) {
   const { hostname: host, port } = new URL(urls.memcached)
   for (const each of [
     redisCache({ url: urls.redis }),
-    memcachedCache(release === '81a1c7f' ? { server: `${host}:${port}` } : { url: urls.memcached }),
+    memcachedCache(release === '0.1.0' ? { server: `${host}:${port}` } : { url: urls.memcached }),
   ]) {
     const cache = createCache({ store: each, ttlMs: 30 * 86_400_000 })
     await cache.ready()

@@ -42,7 +42,7 @@ export async function store({ release, folder, start, dumpOf }) {
   await channel.prefetch(1_000)
   const declarations = recordDeclarations(channel)
   const more =
-    release === '81a1c7f' ? { locks: createLocks(memoryLocks()), companion: sqliteQueue({ file: join(scratch, 'companion.sqlite') }) } : {}
+    release === '0.1.0' ? { locks: createLocks(memoryLocks()), companion: sqliteQueue({ file: join(scratch, 'companion.sqlite') }) } : {}
   close = await fill(
     release,
     { engine: rabbitmqQueue({ url: broker }), ...more },
@@ -111,7 +111,7 @@ async function fill(release, options, database) {
     await sleep(500)
   }
 
-  if (release === '81a1c7f') await leaveOpen(queue)
+  if (release === '0.1.0') await leaveOpen(queue)
   await publish('dead', 'x')
   await publish('redriven', 'y')
   const first = await queue.consumer.run('orders', handle, { group: 'billing', retries: 0 })
@@ -135,7 +135,7 @@ async function fill(release, options, database) {
     const far = { key: 'z', id: 'far', headers: {}, body: '1', publishedAt: Date.now(), availableAt: Date.UTC(2200, 0) }
     await (await queue.engine.open('orders')).append([{ ...far, partition: partitionOf('z', 3) }])
   }
-  if (release !== '81a1c7f') await queue.schedule('yearly', { topic: 'orders', message: 1, key: 's', cron: '0 0 1 1 *' })
+  if (release !== '0.1.0') await queue.schedule('yearly', { topic: 'orders', message: 1, key: 's', cron: '0 0 1 1 *' })
   await sleep(500)
   await transact((each) => addToOutbox(each, [{ topic: 'orders', message: { id: 'outbox' }, id: 'outbox', key: 'a' }]))
   await publish('delayed', 'd', { delay: 5_000 })

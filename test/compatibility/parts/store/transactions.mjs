@@ -11,7 +11,7 @@ import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'
 import { createCoordinator } from 'headrace/transaction'
 
-export async function store({ release, folder, start, dumpOf, runSql }) {
+export async function store({ deployment, folder, start, dumpOf, runSql }) {
   const schema = 'create table if not exists sale (gid varchar(60) primary key)'
   const urls = { stock: await start('postgres'), wallet: await start('mariadb') }
   const databases = [
@@ -19,7 +19,6 @@ export async function store({ release, folder, start, dumpOf, runSql }) {
     mysql('wallet', { url: urls.wallet, schema }),
     sqlite('shop', { file: join(folder, 'shop.sqlite'), schema }),
   ]
-  const deployment = `r${release}`
   const epochs = [{ deployment, partition: 0, epoch: 7 }]
   const all = {}
   for (const handle of databases) {

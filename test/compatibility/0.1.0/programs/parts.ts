@@ -1,4 +1,4 @@
-/** Cache, queue, transactions, sagas and the tools for tests of 81a1c7f, without servers. */
+/** Cache, queue, transactions, sagas and the tools for tests of 0.1.0, without servers. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type CachePlan, createCache, type Load, predictCache, predictCacheRun, type Versioned, versioned } from 'headrace/cache'

@@ -1,4 +1,4 @@
-/** Requests as clients and dashboards of 81a1c7f send them. */
+/** Requests as clients and dashboards of 0.1.0 send them. */
 import { expect, test } from 'vitest'
 import { blockEcho, call, post, startShop } from '../../http/fixture.ts'
 

@@ -1,4 +1,4 @@
-/** Command lines as the pages and the help of 81a1c7f show them. */
+/** Command lines as the pages and the help of 0.1.0 show them. */
 import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'

@@ -1,5 +1,5 @@
 // needs: postgres, mariadb, redis, rabbitmq, memcached
-/** What the pages of 81a1c7f show of caches, locks, queues and transactions on servers. */
+/** What the pages of 0.1.0 show of caches, locks, queues and transactions on servers. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createCache, versioned } from 'headrace/cache'

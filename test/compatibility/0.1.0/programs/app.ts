@@ -1,4 +1,4 @@
-/** An app in the process of its user, with the options of 81a1c7f: alone, behind a queue, in Fastify, and in a server of its own. */
+/** An app in the process of its user, with the options of 0.1.0: alone, behind a queue, in Fastify, and in a server of its own. */
 import assert from 'node:assert/strict'
 import Fastify from 'fastify'
 import { accept, command, defineApp, errorTable, HeadraceError, query, reject } from 'headrace'
