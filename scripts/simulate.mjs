@@ -17,4 +17,8 @@ if (Math.max(...changedAt) > (fs.statSync(record, { throwIfNoEntry: false })?.mt
   const { status } = spawnSync(process.execPath, [compiler, '-p', source], { stdio: ['ignore', 2, 2] })
   if (status !== 0) process.exit(2)
 }
-await import(path.join(root, '.cache/simulation', process.argv[2] === 'planted' ? 'run-planted.js' : 'run.js'))
+// The search for planted faults only starts simulations. It shares code with other tests, so it runs from its source.
+if (process.argv[2] === 'planted') {
+  const { createJiti } = await import('jiti')
+  await createJiti(import.meta.url).import(path.join(source, 'run-planted.ts'))
+} else await import(path.join(root, '.cache/simulation/run.js'))

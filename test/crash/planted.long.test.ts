@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { because, Disk, whyNoPowerCut } from './disk.ts'
 import type { LoadShape } from './load.ts'
-import { planted, type Replacement, sampledFaults } from './planted.ts'
+import { sampled } from '../support/sample.ts'
+import { type FaultName, planted } from './planted.ts'
 import { powerCuts } from './power-cuts.ts'
 import { AppProcess, type CrashPlace, type Submission } from './process.ts'
 import { tell } from './story.ts'
@@ -14,8 +15,7 @@ import { temporaryFolder } from './world.ts'
 const direct: LoadShape = { senders: 8, commandsPerSender: 8, enqueued: 0, poisoned: 0 }
 
 interface Fault {
-  readonly fault: string
-  readonly replacements: readonly Replacement[]
+  readonly fault: FaultName
   readonly shape: LoadShape
   readonly limits?: Readonly<Record<string, number>>
   readonly crashAt: CrashPlace
@@ -23,36 +23,15 @@ interface Fault {
   readonly finding: RegExp
 }
 
-/** An acknowledgement that comes so many milliseconds before what it tells of. */
-const earlyMs = 30
-
-/** Where a batch finds that a command was decided before. */
-const decidedIsKnown =
-  'if (outcome !== undefined)\n            found.outcomes.set(command, outcome);\n        else if (known !== undefined)'
-
 const faults: readonly Fault[] = [
   {
     fault: 'an outcome is told before home has committed',
-    replacements: [
-      {
-        file: 'owner/batch.js',
-        from: 'const committed = await batch.commit(read === null ? record : { ...record, ...read.record });',
-        to: `const committed = { version: 1, shown: null }; setTimeout(() => batch.commit(record), ${earlyMs});`,
-      },
-    ],
     shape: direct,
     crashAt: { name: 'commit.before-decision', visit: 3 },
     finding: /^1 acknowledged is durable: .* was answered, and the process left nothing of it/,
   },
   {
     fault: 'a command is said to be safe before home keeps it',
-    replacements: [
-      {
-        file: 'owner/loop.js',
-        from: 'const known = await this.#append(commands);',
-        to: `for (const command of commands) command.tell('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await this.#append(commands);`,
-      },
-    ],
     // More than fits in memory, so that nothing but the append brings it to disk.
     shape: { senders: 40, commandsPerSender: 3, enqueued: 1, poisoned: 0 },
     limits: { HEADRACE_MEMORY_COMMANDS_MAX: 16, HEADRACE_BATCH_COMMANDS_MAX: 4 },
@@ -61,46 +40,24 @@ const faults: readonly Fault[] = [
   },
   {
     fault: 'a command that has an outcome is applied again',
-    replacements: [{ file: 'owner/batch.js', from: decidedIsKnown, to: 'if (known !== undefined)' }],
     shape: direct,
     crashAt: { name: 'acknowledge.before', visit: 2 },
     finding: /^2 once, all or none: .* took effect \d+ times/,
   },
   {
     fault: 'the other files are committed before home has decided',
-    replacements: [
-      {
-        file: 'home/sqlite/commits.js',
-        from: "crashPoint('commit.before-decision');",
-        to: "sides.commit(); crashPoint('commit.before-decision');",
-      },
-      { file: 'home/sqlite/side-files.js', from: 'side.file.commit();', to: 'if (side.file.inTransaction) side.file.commit();' },
-    ],
     shape: direct,
     crashAt: { name: 'commit.before-decision', visit: 3 },
     finding: /^2 once, all or none: the node does not start again: data-diverged/,
   },
   {
     fault: 'the redo is not applied at the start',
-    replacements: [{ file: 'home/sqlite/start.js', from: 'await side.redo(each.changes, each.batch);', to: ';' }],
     shape: direct,
     crashAt: { name: 'commit.after-decision', visit: 3 },
     finding: /^2 once, all or none: /,
   },
   {
     fault: 'outcomes are stored in a commit of their own',
-    replacements: [
-      {
-        file: 'home/sqlite/commits.js',
-        from: 'this.#records.commit(record, this.openMs);',
-        to: 'this.#records.commit({ ...record, outcomes: [] }, this.openMs);',
-      },
-      {
-        file: 'home/sqlite/commits.js',
-        from: "crashPoint('commit.after-files');",
-        to: "crashPoint('commit.after-files'); setTimeout(() => this.write(() => this.#records.outcomes.insert(record.outcomes, this.openMs)), 0);",
-      },
-    ],
     shape: direct,
     crashAt: { name: 'commit.after-files', visit: 2 },
     finding: /^2 once, all or none: .* took effect (\d+ times|and has no outcome)/,
@@ -108,10 +65,10 @@ const faults: readonly Fault[] = [
 ]
 
 describe('the verdict names the fault when', () => {
-  test.for(sampledFaults(faults, 3, 'test/crash/planted.long'))(
+  test.for(sampled(faults, 3, 'test/crash/planted.long'))(
     '$fault',
-    async ({ replacements, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
-      const dist = planted(replacements, onTestFinished)
+    async ({ fault, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
+      const dist = planted(fault, onTestFinished)
       const { broken } = await tell({
         dataDir: temporaryFolder(onTestFinished),
         dist,
@@ -125,7 +82,7 @@ describe('the verdict names the fault when', () => {
   )
 
   test('nothing is planted, of nothing', async ({ onTestFinished }) => {
-    const dist = planted([], onTestFinished)
+    const dist = planted(null, onTestFinished)
     for (const { shape, limits = {}, crashAt } of faults.slice(0, 2)) {
       const { broken } = await tell({
         dataDir: temporaryFolder(onTestFinished),
@@ -138,10 +95,6 @@ describe('the verdict names the fault when', () => {
       expect(broken).toEqual([])
     }
   })
-
-  test('a replacement is out of date, by refusing to plant it', ({ onTestFinished }) => {
-    expect(() => planted([{ file: 'index.js', from: 'no such text', to: '' }], onTestFinished)).toThrow(/out of date/)
-  })
 })
 
 function buy(id: string): Submission {
@@ -150,10 +103,7 @@ function buy(id: string): Submission {
 
 describe('two owners are seen when', () => {
   test('the lock of the owner is ignored', async () => {
-    const dist = planted(
-      [{ file: 'connections/sqlite/lock.js', from: "database.exec('begin exclusive');", to: "database.exec('begin');" }],
-      onTestFinished,
-    )
+    const dist = planted('the lock of the owner is ignored', onTestFinished)
     const dataDir = temporaryFolder(onTestFinished)
     const first = await AppProcess.ready({ dataDir, dist })
     onTestFinished(async () => void (await first.kill()))
@@ -161,10 +111,7 @@ describe('two owners are seen when', () => {
   })
 
   test('the epoch is not checked: the older one commits beside the newer', async () => {
-    const unchecked = [
-      { file: 'home/sqlite/mark.js', from: 'where one = 1 and epoch = ? and batch = ?', to: 'where one = 1 and ? + ? > 0' },
-    ]
-    const [dist, dataDir] = [planted(unchecked, onTestFinished), temporaryFolder(onTestFinished)]
+    const [dist, dataDir] = [planted('the epoch is not checked', onTestFinished), temporaryFolder(onTestFinished)]
     const older = await AppProcess.ready({ dataDir, dist })
     onTestFinished(async () => void (await older.kill()))
     await older.submit(buy('before'))
@@ -180,7 +127,7 @@ describe('two owners are seen when', () => {
 const why = whyNoPowerCut()
 describe.skipIf(why !== null)(`a power cut shows${because(why)}`, () => {
   test('a home that commits without fsync', async ({ onTestFinished }) => {
-    const dist = planted([{ file: 'home/sqlite/file.js', from: "synchronous: 'full'", to: "synchronous: 'off'" }], onTestFinished)
+    const dist = planted('home commits without fsync', onTestFinished)
     const shape = { senders: 16, commandsPerSender: 60, enqueued: 0.5, poisoned: 0 }
     const { broken } = await tell({ ...powerCuts(1, new Disk(onTestFinished), [{ killAtAcknowledged: 150 }]), shape, dist })
     expect(broken).toContainEqual(expect.stringMatching(/^1 acknowledged is durable: .* the process left nothing of it/))

@@ -1,51 +1,104 @@
-/**
- * Faults planted into a copy of the build, to see that the crash suite finds
- * them. Each is a few exact replacements of text: one that does not fit exactly
- * once is out of date, and says so, since it would plant nothing.
- */
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
-import { sampled } from '../support/sample.ts'
+/** The faults that tests with real processes must find. Tests plant a fault by its name, so this list is complete. */
+import { type Edit, plantedBuild } from '../support/planted-build.ts'
 import { builtDist, temporaryFolder } from './world.ts'
 
-export interface Replacement {
-  /** In dist. */
-  readonly file: string
-  readonly from: string
-  readonly to: string
-}
+/** How long a premature acknowledgement precedes the commit. */
+const earlyMs = 30
 
-const root = fileURLToPath(new URL('../..', import.meta.url))
+export const crashFaults = {
+  // One node with SQLite files: test/crash/planted.long.test.ts
+  'an outcome is told before home has committed': [
+    [
+      'owner/batch.js',
+      'const committed = await batch.commit(read === null ? record : { ...record, ...read.record });',
+      `const committed = { version: 1, shown: null }; setTimeout(() => batch.commit(record), ${earlyMs});`,
+    ],
+  ],
+  'a command is said to be safe before home keeps it': [
+    [
+      'owner/loop.js',
+      'const known = await this.#append(commands);',
+      `for (const command of commands) command.tell('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await this.#append(commands);`,
+    ],
+  ],
+  'a command that has an outcome is applied again': [
+    [
+      'owner/batch.js',
+      'if (outcome !== undefined)\n            found.outcomes.set(command, outcome);\n        else if (known !== undefined)',
+      'if (known !== undefined)',
+    ],
+  ],
+  'the other files are committed before home has decided': [
+    ['home/sqlite/commits.js', "crashPoint('commit.before-decision');", "sides.commit(); crashPoint('commit.before-decision');"],
+    ['home/sqlite/side-files.js', 'side.file.commit();', 'if (side.file.inTransaction) side.file.commit();'],
+  ],
+  'the redo is not applied at the start': [['home/sqlite/start.js', 'await side.redo(each.changes, each.batch);', ';']],
+  'outcomes are stored in a commit of their own': [
+    [
+      'home/sqlite/commits.js',
+      'this.#records.commit(record, this.openMs);',
+      'this.#records.commit({ ...record, outcomes: [] }, this.openMs);',
+    ],
+    [
+      'home/sqlite/commits.js',
+      "crashPoint('commit.after-files');",
+      "crashPoint('commit.after-files'); setTimeout(() => this.write(() => this.#records.outcomes.insert(record.outcomes, this.openMs)), 0);",
+    ],
+  ],
+  'the lock of the owner is ignored': [['connections/sqlite/lock.js', "database.exec('begin exclusive');", "database.exec('begin');"]],
+  'the epoch is not checked': [['home/sqlite/mark.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0']],
+  'home commits without fsync': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'off'"]],
 
-/** The folder of a build with the fault in it. */
-export function planted(replacements: readonly Replacement[], atEnd: (clean: () => void) => void): string {
-  const folder = temporaryFolder(atEnd)
-  const dist = join(folder, 'dist')
-  mkdirSync(dist)
-  cpSync(builtDist, dist, { recursive: true, filter: (path) => !path.endsWith('.map') && !path.endsWith('.d.ts') })
-  cpSync(join(root, 'package.json'), join(folder, 'package.json'))
-  symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
-  for (const replacement of replacements) writeFileSync(join(dist, replacement.file), replaced(dist, replacement))
-  return dist
-}
+  // Databases on servers: test/crash/servers-planted.long.test.ts
+  'a branch is prepared without its marker': [
+    [
+      'databases/postgres/branch.js',
+      "'prepared', [\n            markerPart(this.gid, this.participant),",
+      "'prepared', [plain('savepoint unmarked'),",
+    ],
+  ],
+  'home commits without the decision': [['home/with-servers.js', '[decision, ...this.#ends', '[...this.#ends']],
+  'branches are committed before it is decided': [
+    [
+      'transaction/global-transaction.js',
+      'const decided = await this.#decide(plan, deciding);',
+      'const early = await this.#finish(plan); const decided = await this.#decide(plan, deciding);',
+    ],
+  ],
+  'recovery takes what is not decided for committed': [
+    [
+      'transaction/recovery.js',
+      'return this.#asked(log.name, pass, () => log.decideAbort(gid, names));',
+      "return { gid, verdict: 'commit', participants: names, decidedAt: 0 };",
+    ],
+  ],
+  'markers are never dropped': [
+    ['transaction/forgetter.js', 'this.#dropAt(undecided, othersOf, away)', 'this.#dropAt(undecided, () => [], away)'],
+  ],
+  'a start does not raise the epochs': [['home/take-over.js', 'patient(() => participant.raiseEpochs([epoch], true))', 'epoch']],
 
-/** A sample of the faults. One that is out of date fails every run, whether it is drawn or not. */
-export function sampledFaults<Fault extends { readonly replacements: readonly Replacement[] }>(
-  faults: readonly Fault[],
-  count: number,
-  file: string,
-): readonly Fault[] {
-  for (const { replacements } of faults) for (const replacement of replacements) replaced(builtDist, replacement)
-  return sampled(faults, count, file)
-}
+  // Commands that come through a queue: test/crash/queue.long.test.ts
+  'a message is acknowledged before its commit': [
+    [
+      'owner/queue/partition.js',
+      'const admitting = this.#context.admit(message, delivery);',
+      // The acknowledgement is waited for: one that is only asked for may come after the commit, and then nothing is wrong.
+      'const admitting = turn.lease.acknowledge(message.position).then(() => this.#context.admit(message, delivery));',
+    ],
+  ],
 
-function replaced(dist: string, { file, from, to }: Replacement): string {
-  const text = readFileSync(join(dist, file), 'utf8')
-  const times = text.split(from).length - 1
-  if (times !== 1)
-    throw new Error(
-      `The planted fault is out of date: dist/${file} has ${times} times ${JSON.stringify(from)}, where once is wanted. Write it anew.`,
-    )
-  return text.replace(from, () => to)
+  // Several nodes: test/nodes/planted.long.test.ts
+  'a node answers from its cache without asking what is old': [
+    ['nodes/freshness.js', 'return this.isSure && isSameServer ?', 'return this !== null ?'],
+  ],
+  'a batch does not tell other nodes what it made old': [
+    ['home/postgres/home.js', 'if (record.stale.length > 0)', 'if (record.stale.length < 0)'],
+  ],
+} satisfies Record<string, readonly Edit[]>
+
+export type FaultName = keyof typeof crashFaults
+
+/** Returns the `dist` of a temporary copy of the build that has the fault. With null, the copy is unchanged. */
+export function planted(fault: FaultName | null, atEnd: (clean: () => void) => void): string {
+  return plantedBuild(temporaryFolder(atEnd), fault === null ? [] : crashFaults[fault], builtDist)
 }

@@ -10,7 +10,7 @@ import { serverMissing } from '../../src/testing/servers/index.ts'
 import { sampled } from '../support/sample.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import type { LoadShape } from './load.ts'
-import { planted, type Replacement } from './planted.ts'
+import { type FaultName, planted } from './planted.ts'
 import type { CrashPlace } from './process.ts'
 import { mustHold, tell } from './story.ts'
 import { temporaryFolder } from './world.ts'
@@ -94,42 +94,26 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
 })
 
 const faults: readonly {
-  readonly fault: string
-  readonly replacements: readonly Replacement[]
+  readonly fault: FaultName
   readonly crashAt: CrashPlace
   readonly finding: RegExp
 }[] = [
   {
     fault: 'a message is acknowledged before its commit',
-    replacements: [
-      {
-        file: 'owner/queue/partition.js',
-        from: 'const admitting = this.#context.admit(message, delivery);',
-        // The acknowledgement is waited for: one that is only asked for may come after the commit, and then nothing is wrong.
-        to: 'const admitting = turn.lease.acknowledge(message.position).then(() => this.#context.admit(message, delivery));',
-      },
-    ],
     crashAt: { name: 'commit.inside-decision', visit: 6 },
     finding: /^1 acknowledged is durable: /,
   },
   {
-    fault: 'ids that come again are not recognised',
-    replacements: [
-      {
-        file: 'owner/batch.js',
-        from: 'if (outcome !== undefined)\n            found.outcomes.set(command, outcome);\n        else if (known !== undefined)',
-        to: 'if (known !== undefined)',
-      },
-    ],
+    fault: 'a command that has an outcome is applied again',
     crashAt: { name: 'queue.before-acknowledge', visit: 2 },
     finding: /^2 once, all or none: .* took effect \d+ times/,
   },
 ]
 
 describe.concurrent('the verdict names the fault when', () => {
-  test.for(faults)('$fault', async ({ replacements, crashAt, finding }, { onTestFinished }) => {
+  test.for(faults)('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
-    const dist = planted(replacements, onTestFinished)
+    const dist = planted(fault, onTestFinished)
     const queue = { url: join(dataDir, 'queue.sqlite'), app: 'crash' }
     const { broken } = await tell({ dataDir, dist, queue, ...story('enqueued', [crashAt]), lives: [{ crashAt, mayLive: true }] })
     expect(broken).toContainEqual(expect.stringMatching(finding))

@@ -3,33 +3,31 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because } from '../crash/disk.ts'
-import { planted, type Replacement, sampledFaults } from '../crash/planted.ts'
+import { sampled } from '../support/sample.ts'
+import { type FaultName, planted } from '../crash/planted.ts'
 import { Group } from './group.ts'
 
 const missing = serverMissing('postgres')
 
 interface Fault {
-  readonly fault: string
-  readonly replacements: readonly Replacement[]
+  readonly fault: FaultName
   readonly finding: RegExp
 }
 
 const faults: readonly Fault[] = [
   {
     fault: 'a node answers from its cache without asking what is old',
-    replacements: [{ file: 'nodes/freshness.js', from: 'return this.isSure && isSameServer ?', to: 'return this !== null ?' }],
     finding: /^key-\d: \d+ after \d+$/,
   },
   {
     fault: 'a batch does not tell other nodes what it made old',
-    replacements: [{ file: 'home/postgres/home.js', from: 'if (record.stale.length > 0)', to: 'if (record.stale.length < 0)' }],
     finding: /^key-\d: \d+ after \d+$/,
   },
 ]
 
 describe.skipIf(missing !== null)(`what is wrong with nodes on one home is seen when${because(missing)}`, { timeout: 120_000 }, () => {
-  it.each(sampledFaults(faults, 1, 'test/nodes/planted.long'))('$fault', async ({ replacements, finding }) => {
-    const nodes = await Group.start({ main: join(planted(replacements, onTestFinished), 'cli/main.js') })
+  it.each(sampled(faults, 1, 'test/nodes/planted.long'))('$fault', async ({ fault, finding }) => {
+    const nodes = await Group.start({ main: join(planted(fault, onTestFinished), 'cli/main.js') })
     onTestFinished(() => nodes.stop())
     const found = await nodes.faults(await nodes.write(async () => {}))
     expect(found).toContainEqual(expect.stringMatching(finding))

@@ -4,18 +4,16 @@
  * rule that it violates, and after a slash what is broken, where a rule has several.
  */
 import { spawn } from 'node:child_process'
-import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-
-/** A file of `dist`, what stands there once, and what is put in its place. */
-type Edit = readonly [file: string, from: string, to: string]
+import { type Edit, plantedBuild } from '../support/planted-build.ts'
 
 /**
  * By the rule that it breaks. Behind an @ stands where the app has its databases,
  * and behind a + what is beside it: there, several rules may find it.
  */
-export const planted: Readonly<Record<string, readonly Edit[]>> = {
+export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // A commit whose answer was lost counts as done.
   'durable': [['home/postgres/hold.js', 'return committed;', 'return true;']],
   // Ids are not looked up before a batch is applied.
@@ -144,20 +142,12 @@ export interface Found {
 
 /** Runs the simulation on a copy with the fault of this rule, until a violation. */
 export async function findPlanted(root: string, name: string, options: readonly string[]): Promise<Found> {
+  const edits = simulationFaults[name]
+  if (edits === undefined) throw new Error(`There is no planted fault '${name}'.`)
   const folder = mkdtempSync(path.join(tmpdir(), 'headrace-planted-'))
   try {
-    for (const part of ['package.json', 'dist', '.cache/simulation'])
-      cpSync(path.join(root, part), path.join(folder, part), { recursive: true })
-    symlinkSync(path.join(root, 'node_modules'), path.join(folder, 'node_modules'))
-    for (const [file, from, to] of planted[name] ?? []) {
-      const edited = path.join(folder, 'dist', file)
-      const text = readFileSync(edited, 'utf8')
-      if (text.split(from).length !== 2) throw new Error(`The fault for '${name}' is outdated: dist/${file} has not once: ${from}`)
-      writeFileSync(
-        edited,
-        text.replace(from, () => to),
-      )
-    }
+    plantedBuild(folder, edits)
+    cpSync(path.join(root, '.cache/simulation'), path.join(folder, '.cache/simulation'), { recursive: true })
     const [, databases = 'one-server'] = /@([\w-]+)/.exec(name) ?? []
     const [, beside = 'none'] = /\+(\w+)/.exec(name) ?? []
     const args = ['--first', '--tries', '0', '--databases', databases, '--beside', beside, ...(troubleFor[name] ?? []), ...options]

@@ -1,0 +1,27 @@
+/** Each planted fault still applies to the code. The long tests plant only a sample, so they may not notice an outdated fault. */
+import { expect, onTestFinished, test } from 'vitest'
+import { crashFaults } from '../crash/planted.ts'
+import { simulationFaults } from '../simulation/planted.ts'
+import { type Edit, editedFiles } from '../support/planted-build.ts'
+import { tableFaults } from '../tables/planted.ts'
+
+test.each<[string, readonly Edit[]]>([...Object.entries(crashFaults), ...Object.entries(simulationFaults)])(
+  'the fault %j applies to the build',
+  (_, edits) => {
+    expect(editedFiles(edits).size).toBeGreaterThan(0)
+  },
+)
+
+test.each(tableFaults)('the fault %j replaces a method that exists', (_, __, plant) => {
+  expect(() => {
+    const fault = plant()
+    onTestFinished(() => fault.mockRestore())
+  }).not.toThrow()
+})
+
+test.each([
+  ['is missing', 'no such text'],
+  ['occurs more than once', 'export'],
+])('an edit is refused if its text %s', (_, from) => {
+  expect(() => editedFiles([['index.js', from, '']])).toThrow('out of date')
+})

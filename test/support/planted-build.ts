@@ -1,0 +1,34 @@
+/**
+ * Plants a fault in a copy of the build, to check that a test finds the fault. A fault is a list of exact replacements
+ * of text. test/structure/planted.test.ts checks on every run that each replacement still applies.
+ */
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+
+/** A file in `dist`, a text that occurs in that file exactly once, and the replacement of that text. */
+export type Edit = readonly [file: string, from: string, to: string]
+
+const root = fileURLToPath(new URL('../..', import.meta.url))
+
+/** Returns the new text of each edited file, and writes nothing. Throws if an edit no longer applies. */
+export function editedFiles(edits: readonly Edit[], dist = join(root, 'dist')): Map<string, string> {
+  const files = new Map<string, string>()
+  for (const [file, from, to] of edits) {
+    const parts = (files.get(file) ?? readFileSync(join(dist, file), 'utf8')).split(from)
+    if (parts.length !== 2)
+      throw new Error(`The planted fault is out of date: dist/${file} contains this text ${parts.length - 1} times, not once: ${from}`)
+    files.set(file, parts.join(to))
+  }
+  return files
+}
+
+/** Copies the package into an empty folder, applies the edits to the copy, and returns the path of the copy's `dist`. */
+export function plantedBuild(folder: string, edits: readonly Edit[], dist = join(root, 'dist')): string {
+  const copy = join(folder, 'dist')
+  cpSync(dist, copy, { recursive: true, filter: (path) => !path.endsWith('.map') && !path.endsWith('.d.ts') })
+  cpSync(join(root, 'package.json'), join(folder, 'package.json'))
+  symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
+  for (const [file, text] of editedFiles(edits, dist)) writeFileSync(join(copy, file), text)
+  return copy
+}

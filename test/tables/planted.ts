@@ -1,0 +1,48 @@
+/** The faults that the differential test must find. It runs the source in its own process, so each fault replaces a method. */
+import { type MockInstance, vi } from 'vitest'
+import { tableCatalog } from '../../src/databases/sqlite/table-catalog.ts'
+import { Run } from '../../src/owner/tables/run.ts'
+import { WriteLog } from '../../src/owner/tables/write-log.ts'
+import type { Write } from '../../src/owner/tables/writes.ts'
+import type { SchemaName } from './schemas.ts'
+
+/** Unlike with `Object.assign`, the compiler reports a field that has been renamed. */
+function overwrite<T extends object>(target: T, fields: NoInfer<Partial<T>>): void {
+  Object.assign(target, fields)
+}
+
+/** Changes each write before the log takes it. */
+function beforePush(change: (write: Write) => unknown) {
+  const { push } = WriteLog.prototype
+  return vi.spyOn(WriteLog.prototype, 'push').mockImplementation(function (this: WriteLog, write) {
+    change(write)
+    push.call(this, write)
+  })
+}
+
+function giveEachWriteItsOwnRow() {
+  let count = 0
+  return beforePush((write) => overwrite(write, { id: String(count++) }))
+}
+
+function compareKeysExactly() {
+  const { describe } = tableCatalog
+  return vi.spyOn(tableCatalog, 'describe').mockImplementation(async (database, name) => {
+    const schema = await describe(database, name)
+    for (const column of schema?.columns.values() ?? []) overwrite(column, { type: { ...column.type, fold: String } })
+    return schema
+  })
+}
+
+/** The name of each fault, a schema that reveals the fault, and the function that plants it. */
+export const tableFaults: readonly (readonly [name: string, schema: SchemaName, plant: () => MockInstance])[] = [
+  ['validation that accepts outdated reads', 'checks and ranges', () => vi.spyOn(Run.prototype, 'isCurrent', 'get').mockReturnValue(true)],
+  ['a write order that ignores foreign keys', 'foreign keys', () => beforePush(({ shape }) => shape.table.links.splice(0))],
+  ['a write order that ignores earlier writes to the row', 'checks and ranges', giveEachWriteItsOwnRow],
+  [
+    'merging that hides a value from a check',
+    'checks and ranges',
+    () => beforePush(({ shape }) => overwrite(shape, { isMergeable: shape.verb !== 'insert' && !shape.isRelated })),
+  ],
+  ['key matching that ignores the collation', 'case-insensitive keys', compareKeysExactly],
+]
