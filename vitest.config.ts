@@ -11,7 +11,7 @@ import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { configDefaults, defineConfig } from 'vitest/config'
 import { BaseSequencer, parseCLI, type TestSpecification } from 'vitest/node'
-import { filesLeftOut } from './test/support/sampled-files.ts'
+import { seedOfRun } from './scripts/commit-seed.ts'
 
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 
@@ -34,8 +34,15 @@ const alias = Object.entries(entries).flatMap(([subpath, target]) =>
 const { filter, options } = parseCLI(['vitest', ...process.argv.slice(2)], { allowUnknownOptions: true })
 const namesTests = filter.length > 0 || options.testNamePattern !== undefined
 
-/** A file that is named always runs. */
-const leftOut = filter.join() === '.long.test.ts' ? filesLeftOut() : []
+const seed = seedOfRun(here('.'))
+process.env['HEADRACE_SEED'] = String(seed)
+
+/** Each of these files installs a project for minutes. They form one matrix, of which a commit runs one file. */
+const installs = ['beside', 'dockerfile', 'from-git', 'nestjs', 'new-project'].map((name) => `test/docs/${name}.long.test.ts`)
+
+/** The files that `npm run test:long` leaves out. The Kafka tests need a newer Node.js, which `npm run test:kafka` provides. */
+const leftOut =
+  filter.join() === '.long.test.ts' ? ['test/kafka/**', ...installs.filter((_, index) => index !== seed % installs.length)] : []
 
 /** Without times of an earlier run, small files come last. This one is small and takes minutes, while the other workers would idle. */
 class InstallFirst extends BaseSequencer {
@@ -51,7 +58,7 @@ export default defineConfig({
     include: ['{src,examples,bench,scripts,test}/**/*.test.ts'],
     exclude: [...configDefaults.exclude, ...leftOut, ...(namesTests ? [] : ['**/*.long.test.ts'])],
     globalSetup: ['./test/support/authorities.ts', './test/support/shared-servers-setup.ts', './test/support/state-folder-setup.ts'],
-    setupFiles: ['./test/support/no-defects.ts'],
+    setupFiles: ['./test/support/no-defects.ts', './test/support/seeded-properties.ts'],
     reporters: ['default', './scripts/summary-reporter.mjs'],
     // Modules are loaded once for all files of a worker: half of the time of short tests is loading.
     isolate: false,

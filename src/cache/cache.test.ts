@@ -1,6 +1,8 @@
 import { runInNewContext } from 'node:vm'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { deferred } from '../std/deferred.ts'
+import { createRandom } from '../std/random.ts'
+import { testSeed } from '../testing/seed.ts'
 import { keepsNothingOld } from './coherence.ts'
 import { type Cache, type CacheOptions, createCache, type Load, cached } from './index.ts'
 
@@ -980,7 +982,7 @@ describe('warm', () => {
 
 describe('hot keys', () => {
   it('are found among many, with their share', async () => {
-    const cache = cacheOf({ hotKeysMax: 16, random: Math.random })
+    const cache = cacheOf({ hotKeysMax: 16, random: createRandom(testSeed).next })
     for (let i = 0; i < 1_000; i++) await cache.get(`cold-${i}`, () => 1)
     for (let i = 0; i < 20_000; i++) await cache.get(i % 4 === 0 ? 'hot' : `cold-${i % 1_000}`, () => 1)
     const [first] = cache.hotKeys()

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
 import { createRandom } from '../std/random.ts'
+import { testSeed } from '../testing/seed.ts'
 import { createCache } from './cache.ts'
 import { keepsNothingOld } from './coherence.ts'
 import { type CacheHarness, floorKeepMs, longMs, newKey, pairOf, type StoreClient, type TestRunner, textOf } from './conformance-client.ts'
@@ -92,7 +93,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
     it(
       'never holds a value below its floor, whoever loads, raises and cuts at the same time',
       withTwo(async (one, other) => {
-        const random = createRandom(Date.now() % 2 ** 32)
+        const random = createRandom(testSeed)
         const key = newKey()
         const context = `seed ${random.seed}`
         let truth = 0

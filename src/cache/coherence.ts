@@ -9,6 +9,7 @@
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../std/errors.ts'
 import { createRandom, type Random } from '../std/random.ts'
+import { testSeed } from '../testing/seed.ts'
 import type { Cache } from './cache.ts'
 import { type Cached, cached } from './load.ts'
 
@@ -25,7 +26,7 @@ async function yields(random: Random): Promise<void> {
 }
 
 /** The caches are those of several processes; they are closed at the end. `clears`: without a bus a `clear()` takes its time to reach the others. */
-export async function keepsNothingOld(caches: readonly Cache[], clears: boolean, seed = Date.now() % 2 ** 32): Promise<void> {
+export async function keepsNothingOld(caches: readonly Cache[], clears: boolean, seed = testSeed): Promise<void> {
   // A node that is not in touch with the others yet may serve what it has.
   await Promise.all(caches.map((cache) => cache.ready()))
   const random = createRandom(seed)

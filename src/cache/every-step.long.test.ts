@@ -91,7 +91,7 @@ for (const [name, engine] of Object.entries(engines)) {
     })
     afterAll(() => server?.stop())
 
-    for (const { what, call, strike } of sampled(cases, engine.server === undefined ? 3 : 1, 'src/cache/every-step'))
+    for (const { what, call, strike } of sampled(cases, engine.server === undefined ? 3 : 1))
       it(`${what}, with '${strike}' at every step`, { timeout: 900_000 }, async () => {
         await atEveryStep(strike, scene(engine, server, call, strike))
       })

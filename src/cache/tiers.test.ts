@@ -5,6 +5,7 @@ import { redisCacheBus } from './redis/bus.ts'
 import type { CacheStore } from './contract.ts'
 import { deferred } from '../std/deferred.ts'
 import { createRandom } from '../std/random.ts'
+import { testSeed } from '../testing/seed.ts'
 import { type Server, serverMissing, startRedis } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { type Cache, type CacheOptions, createCache, type Serializer, cached } from './index.ts'
@@ -718,9 +719,10 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       } finally {
         server.resume()
       }
+      let lookups = 0
       const missed = async (): Promise<number> => {
         const before = cache.stats().storeErrors + cache.stats().storeSkipped
-        await cache.get(`back-${Math.random()}`, () => 1)
+        await cache.get(`back-${lookups++}`, () => 1)
         return cache.stats().storeErrors + cache.stats().storeSkipped - before
       }
       await expect.poll(missed).toBe(0)
@@ -837,7 +839,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
 
   describe('under everything at once', () => {
     it('two writers and 32 readers with a replica that lags up to 100 ms: no read older than an acknowledged write', async () => {
-      const random = createRandom(Number(process.env['HEADRACE_SEED'] ?? Date.now() % 2 ** 32))
+      const random = createRandom(testSeed)
       const context = `HEADRACE_SEED=${random.seed} npx vitest run src/cache/tiers.test.ts`
       const keys = ['a', 'b', 'c', 'd']
       const primary = new Map(keys.map((key) => [key, 0]))

@@ -62,6 +62,6 @@ const cases = (['command', 'query'] as const).flatMap((kind) =>
   (['abort', 'cut', 'silence'] as const).map((strike) => [kind, strike] as const),
 )
 
-test.each(sampled(cases, 3, 'src/client/every-step'))('a %s bears %s at every step', async (kind, strike) => {
+test.each(sampled(cases, 3))('a %s bears %s at every step', async (kind, strike) => {
   expect(await atEveryStep(strike, sceneOf(await startShop(), kind, strike === 'silence'))).toBeGreaterThan(0)
 })

@@ -26,7 +26,6 @@ interface Play {
   stage(stage: Stage): Promise<Omit<Subject, 'close'>>
 }
 
-const file = 'src/databases/every-step.long.test.ts'
 const ofServer: readonly Strike[] = ['cut', 'silence', 'silence-and-close']
 const patiently = <T>(call: () => Promise<T>): Promise<T> =>
   insist(call, { passes: isPassing, signal: AbortSignal.timeout(30_000), baseMs: 10, maxMs: 200 })
@@ -147,7 +146,7 @@ async function strikeAt(engine: Engine, play: Play, strike: Strike): Promise<voi
 const isSlow = ({ strike }: (typeof cases)[number]): boolean => strike === 'silence'
 const quick = cases.filter((each) => !isSlow(each))
 
-for (const { engine, play, strike } of [...sampled(quick, 4, file), ...sampled(cases.filter(isSlow), 1, file)])
+for (const { engine, play, strike } of [...sampled(quick, 4), ...sampled(cases.filter(isSlow), 1)])
   it.skipIf(engine.missing !== null)(
     titleOf(engine, `${play.name} bears '${strike}' at every step`),
     () => strikeAt(engine, play, strike),

@@ -8,6 +8,7 @@
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { rounds } from '../../test/support/sample.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 import type { Database, Row, SqlValue } from './contract.ts'
 import type { Participant } from './participant-contract.ts'
 
@@ -40,7 +41,6 @@ export interface KeysUnderTest {
   readonly nullKeys?: boolean
 }
 
-const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
 const again = `The same again: HEADRACE_SEED=${seed}`
 
 export function keyConformance(engine: string, { columns, open, nullKeys = true }: KeysUnderTest): void {

@@ -84,13 +84,9 @@ function sceneOf(open: (app: App) => Promise<Door>, call: (url: string) => Promi
 
 const cases = Object.entries(doors).flatMap(([door, open]) => Object.entries(calls).map(([name, call]) => ({ door, name, open, call })))
 
-test.for(sampled(cases, 2, 'src/edge/every-step'))(
-  '$door is closed at every step of $name',
-  { timeout: 600_000 },
-  async ({ open, call }) => {
-    expect(await atEveryStep('close', sceneOf(open, call))).toBeGreaterThan(0)
-  },
-)
+test.for(sampled(cases, 2))('$door is closed at every step of $name', { timeout: 600_000 }, async ({ open, call }) => {
+  expect(await atEveryStep('close', sceneOf(open, call))).toBeGreaterThan(0)
+})
 
 test('close() ends beside a hook that never does', async () => {
   const app = shop({ dataDir: temporaryFolder(), stopTimeoutMs: 200 })

@@ -191,7 +191,6 @@ async function signOfLife(place: Place, port: number, strike: Strike): Promise<S
   }
 }
 
-const file = 'src/home/every-step.long.test.ts'
 const long = { timeout: 1_800_000 }
 
 function sceneOf({ port }: Place, strike: Strike, open: (port: number) => Promise<Subject>): Scene {
@@ -205,7 +204,7 @@ describe.each([
   ['one SQLite file', () => inFiles('left')],
   ['two SQLite files', () => inFiles('left', 'right')],
 ])('home in %s', (_engine, create) => {
-  test.each(sampled(casesOf(Object.keys(scenes), 'close'), 2, file))('%s bears %s at every step', long, async (name, strike) => {
+  test.each(sampled(casesOf(Object.keys(scenes), 'close'), 2))('%s bears %s at every step', long, async (name, strike) => {
     const place = await create()
     await atEveryStep(
       strike,
@@ -219,7 +218,7 @@ const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () => {
   const names = [...Object.keys(scenes), 'a sign of life']
   // Silence takes seconds at each step.
-  const cases = [...sampled(casesOf(names, 'close', 'cut'), 2, file), ...sampled(casesOf(names, 'silence', 'silence-and-close'), 0, file)]
+  const cases = [...sampled(casesOf(names, 'close', 'cut'), 2), ...sampled(casesOf(names, 'silence', 'silence-and-close'), 0)]
   test.each(cases)('%s bears %s at every step', long, async (name, strike) => {
     const place = await inPostgres()
     await atEveryStep(

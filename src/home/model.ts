@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import type { TestRunner } from '../lock/conformance.ts'
 import { createRandom, type Random } from '../std/random.ts'
 import { errorMessage } from '../std/thrown.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 import type { Entry, Home, Redriven, StoredOutcome } from './contract.ts'
 import { allOf, commitOf, deadOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
 
@@ -188,7 +189,6 @@ async function agree(home: Home, model: Model): Promise<void> {
 export function homeModel({ describe }: Pick<TestRunner, 'describe'>, engine: string, onStore: OnStore): void {
   describe(`home (${engine})`, () => {
     onStore('does what a simple model does, whatever is asked in whatever order, over restarts', async (open) => {
-      const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
       const random = createRandom(seed)
       const model = new Model()
       try {

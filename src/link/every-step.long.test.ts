@@ -68,7 +68,7 @@ async function sceneOf(isFirst: boolean): Promise<Scene> {
 const calls = ['the first call', 'a later call'] as const
 const cases = (...strikes: Strike[]) => strikes.flatMap((strike) => calls.map((call) => [call, strike] as const))
 // An edge bears silence for five seconds at each step.
-const slow = sampled(cases('silence'), 0, 'src/link/every-step.long.test.ts')
+const slow = sampled(cases('silence'), 0)
 
 test.each([...cases('close', 'abort', 'cut', 'silence-and-close'), ...slow])(
   '%s of an edge bears %s at every step',

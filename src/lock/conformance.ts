@@ -11,6 +11,7 @@ import { type LockAnswer, type LockEngine, type LockRequest, wholeLimit } from '
 import { createLocks, type Locks } from './locks.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { createRandom } from '../std/random.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 
 export interface LockHarness {
   /** Opens one more client, as another process would, on the same locks. The suite closes it. */
@@ -303,7 +304,6 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
     })
 
     it('never has more permits of a semaphore out than its limit', 3, async (...all) => {
-      const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
       const random = createRandom(seed)
       const [key, limit] = [newKey(), 5]
       const parts = await Promise.all([2, 3].map((permits, place) => (all[place] as Client).hold(key, { permits, limit })))

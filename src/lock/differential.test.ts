@@ -14,6 +14,7 @@ import { redisLocks } from './redis/engine.ts'
 import { sqliteLocks } from './sqlite/engine.ts'
 import { createRandom, type Random } from '../std/random.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 import { type Server, serverMissing, startEtcd, startRedis } from '../testing/servers/index.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')
@@ -124,7 +125,6 @@ describe.skipIf(missing !== null)(`every engine answers as the one in memory${mi
     rmSync(directory, { recursive: true })
   })
 
-  const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
   const engines: Record<string, () => Promise<LockEngine>> = {
     redis: async () => redisLocks({ url: redis.url, timeoutMs: 20_000 }),
     postgres: async () => postgresLocks({ url: database, timeoutMs: 20_000 }),

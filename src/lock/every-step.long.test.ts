@@ -123,7 +123,7 @@ for (const [name, { server, start }] of Object.entries(engines)) {
       await place.stop?.()
     })
 
-    for (const { what, call, strike } of sampled(cases, server === undefined ? 2 : 1, 'src/lock/every-step'))
+    for (const { what, call, strike } of sampled(cases, server === undefined ? 2 : 1))
       it(`${what}, with '${strike}' at every step`, { timeout: 900_000 }, async () => {
         await atEveryStep(strike, scene(place, other, call, strike))
       })

@@ -9,6 +9,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { FencedError, type Fenceable } from './contract.ts'
 import { deferred } from '../std/deferred.ts'
 import { createRandom } from '../std/random.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 import type { TestRunner } from './conformance.ts'
 
 /** A transaction that has passed the fence: one register per name. */
@@ -284,7 +285,6 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       })
 
       it('takes many first writers of a key at once without a deadlock, and ends with the highest', async () => {
-        const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
         const random = createRandom(seed)
         const key = newName()
         const tokens = random.shuffle(Array.from({ length: 24 }, (_, index) => index + 1))

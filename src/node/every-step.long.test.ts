@@ -11,7 +11,6 @@ import { accept, command, defineApp, query } from '../index.ts'
 import { atEveryStep, type Ending, impatient, type Scene, type Strike } from '../testing/every-step.ts'
 import { serverMissing } from '../testing/servers/index.ts'
 
-const file = 'src/node/every-step.long.test.ts'
 const schema = 'create table if not exists tally (id text primary key not null, n integer not null)'
 
 /** Where an app keeps its data. `database` reaches the server by a port, or directly. */
@@ -114,7 +113,7 @@ for (const [where, cases, count] of [
 ] as const) {
   const skipped = where === 'PostgreSQL' ? missing : null
   describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout: 1_800_000 }, () => {
-    test.each(sampled(cases, count, file))('bears at every step of %s: %s', async (name, strike) => {
+    test.each(sampled(cases, count))('bears at every step of %s: %s', async (name, strike) => {
       const place = await (places[where] as () => Promise<Place>)()
       const scene = sceneOf(place, name)
       await atEveryStep(strike, strike === 'silence' ? { ...scene, open: async (port) => impatient(await scene.open(port)) } : scene)

@@ -54,11 +54,7 @@ describe.skipIf(missing !== null)(`a node${because(missing)}`, () => {
   const cases = (['owns home', 'stands by'] as const).flatMap((role) =>
     (['close', 'cut'] as const).map((strike) => [role, strike] as const),
   )
-  test.each(sampled(cases, 1, 'src/nodes/every-step.long.test.ts'))(
-    'that %s bears %s at every step',
-    { timeout: 1_800_000 },
-    async (role, strike) => {
-      await atEveryStep(strike, await sceneOf(role))
-    },
-  )
+  test.each(sampled(cases, 1))('that %s bears %s at every step', { timeout: 1_800_000 }, async (role, strike) => {
+    await atEveryStep(strike, await sceneOf(role))
+  })
 })

@@ -17,7 +17,6 @@ import { serverMissing, startPostgres } from '../testing/servers/index.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { connected, countingApp, database, nodes, resets, started } from './nodes-harness.ts'
 
-const file = 'src/nodes/readiness.long.test.ts'
 const missing = serverMissing('postgres')
 const noDisk = whyNoSmallDisk() ?? missing
 
@@ -45,7 +44,6 @@ const outages = sampled(
     ['gone', 'cut'],
   ] as const,
   1,
-  file,
 )
 
 describe.skipIf(missing !== null)('owner and standby', () => {

@@ -366,7 +366,7 @@ describe('a suspect, whose owner died with it,', () => {
 })
 
 describe('a retry never overtakes', () => {
-  const seeds = process.env['HEADRACE_SEED'] === undefined ? [1, 2, 3, 4, 5] : [Number(process.env['HEADRACE_SEED'])]
+  const seeds = [1, 2, 3, 4, 5]
   it.each(seeds)('with seed %i: whatever fails how often, each key takes effect in the order it was sent', async (seed) => {
     const random = createRandom(seed)
     const times: Record<number, number> = {}

@@ -14,6 +14,7 @@ import { listen } from '../std/diagnostics.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, type App, command, defineApp, HeadraceError, reject } from '../index.ts'
 import { createRandom, type Random } from '../std/random.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 
 const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? rounds({ some: 8_000, all: 20_000 }))
 const inFlightAtMost = 800
@@ -312,7 +313,6 @@ class World {
 
 describe('the whole app', () => {
   it('ends as a loop over its commands would, whatever repeats, fails, waits, spills or restarts on the way', async () => {
-    const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     try {
       await new World(seed).run()
     } catch (error) {

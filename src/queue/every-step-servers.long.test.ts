@@ -212,7 +212,7 @@ for (const engine of engines) {
     })
     afterAll(() => direct.close())
 
-    for (const { name, scene, strike, topic } of sampled(cases, engine.cases, 'src/queue/every-step-servers.long.test.ts'))
+    for (const { name, scene, strike, topic } of sampled(cases, engine.cases))
       it(`bears ${strike} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
         const admin = await direct.declare(topic, shape)
         // Only silence needs a limit that runs out.

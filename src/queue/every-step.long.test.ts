@@ -197,6 +197,6 @@ const cases: readonly (readonly [string, Strike, Scene])[] = [
   ['the relay of an outbox', 'close', relaying],
 ]
 
-test.each(sampled(cases, 6, 'src/queue/every-step'))('%s bears %s at every step', async (_, strike, scene) => {
+test.each(sampled(cases, 6))('%s bears %s at every step', async (_, strike, scene) => {
   expect(await atEveryStep(strike, scene)).toBeGreaterThan(0)
 })

@@ -10,6 +10,7 @@ import { type QueueTopic, sharedPartition, type TopicOptions } from './contract.
 import { sqliteQueue } from './sqlite/engine.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { createRandom } from '../std/random.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 import { createQueue, type Delivery, type Queue, type QueueOptions, Unprocessable } from './index.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-queue-'))
@@ -723,9 +724,8 @@ describe('bad input', () => {
 
 describe('order, under failures at random', () => {
   it('keeps the order of every key, loses nothing and buries only what always fails', async () => {
-    const seed = Number(process.env['QUEUE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
-    const again = `QUEUE_SEED=${seed} npx vitest run src/queue/queue.test.ts`
+    const again = `HEADRACE_SEED=${seed} npx vitest run src/queue/queue.test.ts`
     const topic = topicName()
     const producer = queueOf({ onFull: 'wait' })
     await producer.declare(topic, { partitions: 3, messagesMax: 200 })

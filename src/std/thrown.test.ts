@@ -2,6 +2,7 @@ import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { oddThrows } from '../../test/support/odd-throws.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 import { HeadraceError } from './errors.ts'
 import { isStorable } from './text.ts'
 import { errorMessage, fieldOf, isError, logThrown } from './thrown.ts'
@@ -90,7 +91,6 @@ describe('the reason', () => {
           }),
       ),
     }))
-    const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 2 ** 31)
     const holds = fc.property(thing, fc.integer({ min: 1, max: 60 }), (make, charactersMax) => {
       const thrown = make()
       const reason = errorMessage(thrown, charactersMax)

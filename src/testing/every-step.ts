@@ -19,6 +19,7 @@ import { defectCode } from '../std/detach.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { errorMessage, fieldOf } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
+import { testSeed } from './seed.ts'
 import { TcpProxy } from './tcp-proxy.ts'
 
 /** 'silence' passes when the call has ended; 'silence-and-close' never does. */
@@ -57,7 +58,7 @@ export async function atEveryStep(strike: Strike, scene: Scene): Promise<number>
   if (steps === 0) throw new Error(`The call has no step at which '${strike}' could be injected.`)
   const stride = process.env['HEADRACE_CASES'] === 'all' ? 1 : Math.ceil(steps / stepsMax[strike])
   let struck = 0
-  for (let step = Math.floor(Math.random() * stride); step < steps; step += stride, struck += 1) await run(strike, scene, step)
+  for (let step = testSeed % stride; step < steps; step += stride, struck += 1) await run(strike, scene, step)
   return struck
 }
 

@@ -64,7 +64,7 @@ async function sceneOf(engine: Engine, role: Role): Promise<Scene> {
   }
 }
 
-const cases = sampledCases('src/transaction/every-step', (struck) =>
+const cases = sampledCases((struck) =>
   (Object.keys(roles) as Role[])
     .filter((role) => !(struck.engine === 'sqlite' && role === 'prepared'))
     .map((role) => ({ ...struck, role })),

@@ -11,6 +11,7 @@ import { VirtualClock } from '../../test/support/virtual-clock.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { type MemoryCall, type MemoryFault, MemoryParticipant, MemoryStore } from '../entries/memory.ts'
 import { createRandom, type Random } from '../std/random.ts'
+import { testSeed as seed } from '../testing/seed.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from './coordinator-contract.ts'
 
@@ -217,7 +218,6 @@ class History {
 
 const seen = new Map<Answer, number>()
 const histories = Number(process.env['HEADRACE_HISTORIES'] ?? 300)
-const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
 
 describe('hundreds of histories', () => {
   it(`commit all or none, tell the truth, and end without a doubt (HEADRACE_SEED=${seed} HEADRACE_HISTORIES=${histories} npx vitest run src/transaction/simulation)`, {

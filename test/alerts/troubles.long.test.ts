@@ -269,7 +269,7 @@ const missing = serverMissing('prometheus') ?? serverMissing('postgres')
 const patiently = { timeout: 90_000, interval: 250 }
 
 describe.skipIf(missing !== null)(`Prometheus${because(missing)}`, () => {
-  for (const { name, rings, setting, whyNot, begin } of sampled(troubles, 1, 'test/alerts/troubles')) {
+  for (const { name, rings, setting, whyNot, begin } of sampled(troubles, 1)) {
     const why = whyNot?.() ?? null
     const promise = rings === null ? `rings nothing for ${name}` : `rings once for ${name}, and stops when that is over`
     test.skipIf(why !== null)(promise + because(why), { timeout: 600_000 }, async () => {

@@ -11,7 +11,7 @@ const balancers = [
   { program: 'nginx', restarts: rounds({ some: 2, all: 5 }) },
 ] as const
 
-describe.each(sampled(balancers, 1, 'test/balance/faults.long'))('behind $program', ({ program, restarts }) => {
+describe.each(sampled(balancers, 1))('behind $program', ({ program, restarts }) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
   /** Every request had its outcome, and every command was applied once. */

@@ -75,7 +75,7 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
     return copy
   }
 
-  test.for(sampled([1, 2, 3, 5, 9], 2, 'test/crash/fsync.long'))(
+  test.for(sampled([1, 2, 3, 5, 9], 2))(
     'at work, the %i-th, stops the node at once; what was acknowledged is there afterwards, once',
     async (after) => {
       const folder = temporaryFolder(onTestFinished)
@@ -110,7 +110,7 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
     await goesOn(dataDir, load)
   })
 
-  test.for(sampled([1, 2, 8], 1, 'test/crash/fsync.long'))('at a gentle stop, the %i-th, takes nothing either', async (after) => {
+  test.for(sampled([1, 2, 8], 1))('at a gentle stop, the %i-th, takes nothing either', async (after) => {
     const folder = temporaryFolder(onTestFinished)
     const [dataDir, record] = [copied(folder), join(folder, 'record')]
     const load = oneByOne()

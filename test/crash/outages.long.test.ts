@@ -2,12 +2,11 @@
  * Databases on servers that die, stop, hang, or throw everybody out while the
  * node works: the node goes on by itself, nothing is lost, doubled or half
  * written, and whatever was in doubt has ended within seconds after they are back.
- *
- *   HEADRACE_CRASH_SEED=n   tells one random story again
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { pause } from '../../src/std/backoff.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
+import { testSeed } from '../../src/testing/seed.ts'
 import { sampled } from '../support/sample.ts'
 import type { Load, LoadShape } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'
@@ -119,7 +118,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       }
     }
 
-  for (const trouble of sampled(troubleNames, 1, 'test/crash/outages.long')) {
+  for (const trouble of sampled(troubleNames, 1)) {
     test(`${trouble}: nothing is lost, doubled or half written, and nothing stays in doubt`, async ({ onTestFinished }) => {
       const seed = troubleNames.indexOf(trouble) + 1
       const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
@@ -134,7 +133,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
   }
 
-  for (const trouble of sampled(troubleNames, 1, 'test/crash/outages.long')) {
+  for (const trouble of sampled(troubleNames, 1)) {
     test(`which is home, ${trouble}: nothing is lost, doubled or half written`, async ({ onTestFinished }) => {
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
       const blows: Blow[] = [20, 60].map((after) => ({ after, engine: 'postgres', trouble }))
@@ -256,13 +255,9 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
   })
 
-  const givenSeed = process.env['HEADRACE_CRASH_SEED']
-  const firstSeed = givenSeed === undefined ? Date.now() % 1_000_000_000 : Number(givenSeed)
-  for (const [nth, [title, set]] of sampled(Object.entries(sets), 1, 'test/crash/outages.long').entries()) {
-    const seed = firstSeed + (givenSeed === undefined ? nth : 0)
+  for (const [nth, [title, set]] of sampled(Object.entries(sets), 1).entries()) {
+    const seed = testSeed + nth
     test(`in trouble at random times: ${title}`, async ({ onTestFinished }) => {
-      const again = `HEADRACE_CASES=all HEADRACE_CRASH_SEED=${seed} npm test -- test/crash/outages.long.test.ts -t '${title}'`
-      console.info(`seed ${seed}; to tell this story again: ${again}`)
       const random = createRandom(seed)
       const places = await newPlaces(servers, set)
       const engines = [...new Set(Object.values(set.of))]
@@ -278,7 +273,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
         const lives = random.chance(0.5) ? [life] : [{ ...life, killAtAcknowledged: random.between(20, 200) }, life]
         mustHold(await tell({ dataDir: temporaryFolder(onTestFinished), places, seed, shape, limits, lives, refusals: makingWay }))
       } catch (error) {
-        throw new Error(`${error instanceof Error ? error.message : String(error)}\n${told}\nTell the story again with: ${again}`, {
+        throw new Error(`${error instanceof Error ? error.message : String(error)}\n${told}`, {
           cause: error,
         })
       }

@@ -65,21 +65,18 @@ const faults: readonly Fault[] = [
 ]
 
 describe('the verdict names the fault when', () => {
-  test.for(sampled(faults, 3, 'test/crash/planted.long'))(
-    '$fault',
-    async ({ fault, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
-      const dist = planted(fault, onTestFinished)
-      const { broken } = await tell({
-        dataDir: temporaryFolder(onTestFinished),
-        dist,
-        seed: 1,
-        shape,
-        limits,
-        lives: [{ crashAt }],
-      })
-      expect(broken).toContainEqual(expect.stringMatching(finding))
-    },
-  )
+  test.for(sampled(faults, 3))('$fault', async ({ fault, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
+    const dist = planted(fault, onTestFinished)
+    const { broken } = await tell({
+      dataDir: temporaryFolder(onTestFinished),
+      dist,
+      seed: 1,
+      shape,
+      limits,
+      lives: [{ crashAt }],
+    })
+    expect(broken).toContainEqual(expect.stringMatching(finding))
+  })
 
   test('nothing is planted, of nothing', async ({ onTestFinished }) => {
     const dist = planted(null, onTestFinished)

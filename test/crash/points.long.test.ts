@@ -69,7 +69,6 @@ const tried = crashPointNames.flatMap((point) =>
   sampled(
     cases.filter(({ name }) => name === point),
     1,
-    'test/crash/points.long',
   ),
 )
 

@@ -2,11 +2,10 @@
  * Cuts the power of the disk under a running node: what was synced is there
  * afterwards, and of the rest perhaps something. A killed process proves none
  * of that, since the kernel keeps what it wrote.
- *
- *   HEADRACE_CRASH_SEED=n   cuts at the moments of this seed
  */
 import { describe, expect, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
+import { testSeed } from '../../src/testing/seed.ts'
 import { rounds } from '../support/sample.ts'
 import { because, Disk, whyNoPowerCut } from './disk.ts'
 import { powerCuts } from './power-cuts.ts'
@@ -16,13 +15,11 @@ const cutsPerStory = 3
 /** The first cut may come while the node starts, in milliseconds; the others come at work. */
 const firstCutMsMax = 700
 const acknowledgedMax = 120
-const storiesByDefault = rounds({ some: 1, all: 2 })
-const givenSeed = process.env['HEADRACE_CRASH_SEED']
+const stories = rounds({ some: 1, all: 2 })
 
 const why = whyNoPowerCut()
 describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
-  const first = givenSeed === undefined ? Date.now() % 1_000_000_000 : Number(givenSeed)
-  const seeds = Array.from({ length: givenSeed === undefined ? storiesByDefault : 1 }, (_, told) => first + told)
+  const seeds = Array.from({ length: stories }, (_, index) => testSeed + index)
 
   test.for(seeds)(
     'takes nothing that was acknowledged, and leaves no file ahead of another (seed %i)',

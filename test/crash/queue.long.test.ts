@@ -55,7 +55,6 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
     sampled(
       modeNames.filter((_, at) => at !== index % modeNames.length),
       1,
-      'test/crash/queue.long',
     )
   test.for(points.flatMap((name, index) => modesAt(index).map((mode) => ({ name, mode }))))(
     'in a file, killed at $name, $mode',
@@ -77,7 +76,7 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
         url = await newUrl()
       })
 
-      test.for(sampled(['queue.delivered', 'queue.before-acknowledge', 'commit.after-decision'] as const, 1, 'test/crash/queue.long'))(
+      test.for(sampled(['queue.delivered', 'queue.before-acknowledge', 'commit.after-decision'] as const, 1))(
         '%s',
         async (name, { onTestFinished }) => {
           stories += 1

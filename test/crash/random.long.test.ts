@@ -4,36 +4,31 @@
  * process is to die; how far it comes by then is up to the machine, so a seed
  * gives the same story again, though not the same instant.
  *
- *   HEADRACE_CRASH_SEED=n   tells one story again
- *   HEADRACE_SOAK_SECONDS=n tells new ones for so long
+ * HEADRACE_SOAK_SECONDS=n continues with further seeds for that long.
  */
 import { expect, onTestFinished, test } from 'vitest'
 import { crashPointNames } from '../../src/std/crash-point.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
+import { testSeed } from '../../src/testing/seed.ts'
 import { rounds } from '../support/sample.ts'
 import { type Life, mustHold, type Story, tell } from './story.ts'
 import { temporaryFolder } from './world.ts'
 
-const storiesByDefault = rounds({ some: 2, all: 4 })
+const stories = rounds({ some: 2, all: 4 })
 const livesPerStory = 7
 /** Past the start of the process, so that some die on the way up and most at work. */
 const killMsMax = 700
 const visitsMax = 60
 
-const givenSeed = process.env['HEADRACE_CRASH_SEED']
 const soakSeconds = Number(process.env['HEADRACE_SOAK_SECONDS'] ?? 0)
 const marginMs = 120_000
 
 test('killed at random times, a node loses, doubles and halves nothing', { timeout: soakSeconds * 1000 + marginMs }, async () => {
-  const firstSeed = givenSeed === undefined ? Date.now() % 1_000_000_000 : Number(givenSeed)
-  expect(Number.isSafeInteger(firstSeed), 'HEADRACE_CRASH_SEED must be a whole number').toBe(true)
   const until = performance.now() + soakSeconds * 1000
-  const stories = givenSeed === undefined ? storiesByDefault : 1
   let deaths = 0
   for (let told = 0; told < stories || performance.now() < until; told++) {
-    const seed = firstSeed + told
-    const again = `HEADRACE_CRASH_SEED=${seed} npm test -- test/crash/random.long.test.ts`
-    console.info(`seed ${seed}; to tell this story again: ${again}`)
+    const seed = testSeed + told
+    const again = `HEADRACE_SEED=${seed} npm test -- test/crash/random.long.test.ts`
     try {
       const ended = await tell({ ...storyOf(createRandom(seed)), dataDir: temporaryFolder(onTestFinished), seed })
       mustHold(ended)

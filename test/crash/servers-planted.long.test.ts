@@ -66,7 +66,7 @@ describe.skipIf(serversMissing !== null)(`the verdict names the fault when${serv
       .broken
   }
 
-  test.for(sampled(faults, 2, 'test/crash/servers-planted.long'))('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
+  test.for(sampled(faults, 2))('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
     expect(await told(planted(fault, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
   })
 

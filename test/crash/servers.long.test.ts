@@ -106,7 +106,7 @@ const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set,
   ]
 })
 
-const cases = sampled(allCases, 6, 'test/crash/servers.long')
+const cases = sampled(allCases, 6)
 
 function caseOf(set: SetName, mode: ModeName, deaths: readonly CrashPlace[]): Case {
   return { title: `${set}: ${deaths.map(({ name, visit }) => `${name}:${visit}`).join(', ')} (${mode})`, set, mode, deaths }

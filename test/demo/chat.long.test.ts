@@ -5,6 +5,7 @@ import { postgresQueue } from '../../src/entries/postgres.ts'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { createQueue } from '../../src/queue/index.ts'
 import { createRandom } from '../../src/std/random.ts'
+import { testSeed as seed } from '../../src/testing/seed.ts'
 import { places, startExample } from './nodes.ts'
 
 const rooms = ['kitchen', 'garden', 'roof']
@@ -20,7 +21,6 @@ interface Message {
 
 describe.each(places)('the chat on $engine, with $nodes node(s)$because', (place) => {
   it.skipIf(place.because !== '')('keeps all messages in order, and counts what nobody has read', async () => {
-    const seed = Math.floor(Math.random() * 2 ** 32)
     const chat = await startExample('chat', 'chat', place)
     expect(await chat.send('ann', 'message.post', 'early', { room: 'roof', text: 'hi' })).toMatchObject({ code: 'not-a-member' })
     for (const room of rooms)

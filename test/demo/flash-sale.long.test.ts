@@ -69,7 +69,6 @@ describe('headrace demo flash-sale', () => {
         ['sells what it has not', 'if (item.remaining < quantity) return', 'if (item.remaining < quantity - 1) return', 'oversold'],
       ],
       1,
-      'test/demo/flash-sale.long',
     ),
   )('says no, with exit code 1, of an app that %s', async (_name, from, to, figure) => {
     const ended = await sell('--kill', '0', '--data', join(folder.path, figure), '--app', brokenApp(figure, from, to))

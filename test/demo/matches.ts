@@ -1,6 +1,7 @@
 /** The game, with the ten players of each match reporting at once; then its database is compared with what was played. */
 import { describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
+import { testSeed as seed } from '../../src/testing/seed.ts'
 import { type Place, startExample } from './nodes.ts'
 
 const players = Array.from({ length: 25 }, (_, n) => `player-${n}`)
@@ -9,7 +10,6 @@ const matches = 12
 export function playOn(...places: readonly Place[]): void {
   describe.each(places)('the game on $engine, with $nodes node(s)$because', (place) => {
     it.skipIf(place.because !== '')('rewards the ten players of each match once, though all of them report it at once', async () => {
-      const seed = Math.floor(Math.random() * 2 ** 32)
       const random = createRandom(seed)
       const game = await startExample('match', 'game', place)
       // Answered now, so that an answer that is kept too long shows at the end.

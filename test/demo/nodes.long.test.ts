@@ -34,16 +34,13 @@ describe.skipIf(missing !== null)(
 
     const balancers = ['haproxy', 'nginx'].filter((program) => serverMissing(program as 'haproxy') === null)
     // Balancers by themselves: test/balance/faults.long.test.ts
-    it.each(sampled(['', ...balancers], 1, 'test/demo/nodes.long'))(
-      'fails no request while each node is restarted (balancer: %s)',
-      async (balancer) => {
-        const ended = await sell('--kill', '0', '--rolling-restart', ...(balancer === '' ? [] : ['--balancer', balancer]))
-        const sale = onlyDocument<Sale>(ended)
-        expect(sale.checks.filter((check) => !check.ok)).toEqual([])
-        expect(sale.checks.map(({ name }) => name)).toContain('no request failed in a restart')
-        expect(sale).toMatchObject({ ok: true, restarted: 3 })
-      },
-    )
+    it.each(sampled(['', ...balancers], 1))('fails no request while each node is restarted (balancer: %s)', async (balancer) => {
+      const ended = await sell('--kill', '0', '--rolling-restart', ...(balancer === '' ? [] : ['--balancer', balancer]))
+      const sale = onlyDocument<Sale>(ended)
+      expect(sale.checks.filter((check) => !check.ok)).toEqual([])
+      expect(sale.checks.map(({ name }) => name)).toContain('no request failed in a restart')
+      expect(sale).toMatchObject({ ok: true, restarted: 3 })
+    })
   },
 )
 

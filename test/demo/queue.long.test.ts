@@ -21,7 +21,7 @@ describe('headrace demo flash-sale --queue', () => {
     ['postgres', '1', '2', serverMissing('postgres')],
     ['rabbitmq', '1', '2', serverMissing('rabbitmq')],
   ] as const
-  for (const [queue, kills, queueKills, missing] of sampled(cases, 1, 'test/demo/queue.long')) {
+  for (const [queue, kills, queueKills, missing] of sampled(cases, 1)) {
     it.skipIf(missing !== null)(
       `adds up through ${queue} while the node is killed ${kills} times and the queue ${queueKills} times${missing === null ? '' : ` (${missing})`}`,
       // A broker that is killed takes its time to start, beside those of other tests.

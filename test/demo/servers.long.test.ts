@@ -24,7 +24,7 @@ describe.skipIf(missing !== null)(`headrace demo flash-sale --databases${missing
     ['mariadb', '1', '1'],
     ['sqlite,postgres,mariadb', '1', '2'],
   ] as const
-  it.each(sampled(cases, 1, 'test/demo/servers.long'))(
+  it.each(sampled(cases, 1))(
     'adds up over %s while the node is killed %s times and the databases %s times',
     async (databases, kills, databaseKills) => {
       const ended = await sell('--databases', databases, '--kill', kills, '--kill-databases', databaseKills)

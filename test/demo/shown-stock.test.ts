@@ -9,6 +9,7 @@ import { type App, defineApp } from '../../src/index.ts'
 import { afterEach, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { buy, putStock, putWallet, stockLeft } from '../../examples/flash-sale/app.ts'
+import { testSeed as seed } from '../../src/testing/seed.ts'
 
 const skus = ['hot', 'warm', 'cold']
 const initial = 2_000
@@ -87,8 +88,7 @@ async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
 }
 
 describe('the stock that the sale shows', () => {
-  const seed = Number(process.env['SEED'] ?? Date.now() % 2 ** 32)
-  const again = `again: SEED=${seed} npx vitest run test/demo/shown-stock.test.ts`
+  const again = `again: HEADRACE_SEED=${seed} npx vitest run test/demo/shown-stock.test.ts`
 
   it('is never more than was left at the last acknowledged order', async () => {
     const { reads, tooMuch, ends } = await sell(await openSale(buy), buy, seed)

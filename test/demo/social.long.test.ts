@@ -1,6 +1,7 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
+import { testSeed as seed } from '../../src/testing/seed.ts'
 import { get, type Node, post, social, startNode, temporaryFolder } from '../cli/headrace.ts'
 
 const folder = temporaryFolder()
@@ -50,7 +51,6 @@ describe('likes and comments', () => {
   })
 
   it('keep the counters equal to what was said, when many do all of it at once on a post that goes viral', async () => {
-    const seed = Math.floor(Math.random() * 2 ** 32)
     const random = createRandom(seed)
     const users = Array.from({ length: 20 }, (_, n) => `user-${n}`)
     // Each user waits for an answer before the next move: what they last did is known.

@@ -11,6 +11,7 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
+import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
@@ -65,7 +66,7 @@ function folderOf(user: number): string {
 async function waiting(file: string): Promise<void> {
   const locks = createLocks(sqliteLocks({ file }))
   afterTest(() => locks.close())
-  await locks.acquire(`key-${Math.random()}`, { waitMs: 1_000 })
+  await locks.acquire(randomUUID(), { waitMs: 1_000 })
 }
 
 describe('a start on what an earlier version left open', () => {

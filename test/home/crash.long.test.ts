@@ -9,6 +9,7 @@ import { sqlite } from '../../src/entries/sqlite.ts'
 import { openHome, openReaders } from '../../src/home/open.ts'
 import type { CrashPointName } from '../../src/std/crash-point.ts'
 import { createRandom } from '../../src/std/random.ts'
+import { testSeed as seed } from '../../src/testing/seed.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because, Disk, whyNoPowerCut } from '../crash/disk.ts'
 import { rounds } from '../support/sample.ts'
@@ -150,7 +151,6 @@ describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () =>
 
   test('keeps its word through kills at any time', async () => {
     const url = await newPostgres()
-    const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
     const said = nothingSaid()
     for (let kill = 0; kill < kills; kill++) await run(url, names, said, { afterLines: random.between(1, 200) })
@@ -182,7 +182,6 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
 
   test('keeps its word through kills at any time', async ({ onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
-    const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
     const said = nothingSaid()
     for (let kill = 0; kill < kills; kill++) await run(dataDir, names, said, { afterLines: random.between(1, 200) })
@@ -207,7 +206,6 @@ const why = whyNoPowerCut()
 describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
   test.for(sets.map((names) => ({ names })))('takes nothing that home has said is safe: $names', async ({ names }, { onTestFinished }) => {
     const disk = new Disk(onTestFinished)
-    const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
     const said = nothingSaid()
     for (let cut = 0; cut < cuts; cut++) {

@@ -5,7 +5,9 @@ import { describe, expect, it } from 'vitest'
 import { describe as partitionsOf, partitionsIn } from '../../src/log/kafka/topics.ts'
 import { pause } from '../../src/std/backoff.ts'
 import { logCrashPointNames } from '../../src/std/crash-point.ts'
+import { createRandom } from '../../src/std/random.ts'
 import { PlainProducer } from '../../src/testing/kafka-producer.ts'
+import { testSeed } from '../../src/testing/seed.ts'
 import { type Server, serverMissing, startKafkaCluster } from '../../src/testing/servers/index.ts'
 import { get, headrace, type Node, onlyDocument, startNode } from '../cli/headrace.ts'
 import { afterTest } from '../support/apps.ts'
@@ -46,7 +48,7 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
   const cases = (noPostgres === null ? ['sqlite', 'postgres'] : ['sqlite']).flatMap((home) => points.map((point) => ({ home, point })))
   const always = cases.filter(({ home, point }) => home === 'sqlite' && point.endsWith('-page'))
   const others = cases.filter((each) => !always.includes(each))
-  it.each([...always, ...sampled(others, 2, 'test/kafka/kills')])(
+  it.each([...always, ...sampled(others, 2)])(
     'applies and publishes once when its owner is killed at $point: home in $home',
     async ({ home, point }) => {
       const scene = await Scene.open(kafka, { home })
@@ -97,10 +99,11 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
     // Without ids of their own: the position alone tells them apart.
     await scene.send(steps(0, count, 101).map((each) => ({ ...each, headers: { type: 'step' } })))
     let running = await node(scene)
+    const random = createRandom(testSeed)
     for (const share of [0.1, 0.4, 0.7]) {
       await scene.reaches(count * share)
       await kafka.server.kill()
-      await pause(Math.random() * 100)
+      await pause(random.int(100))
       signal(running, 'SIGKILL')
       await running.ended
       expect(await scene.count()).toBeLessThan(count)

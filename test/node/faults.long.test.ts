@@ -56,7 +56,6 @@ describe('a command that ends the process of the owner', () => {
         ['aborts', 'abort', 'load'],
       ],
       2,
-      'test/node/faults.long',
     ),
   )('because it %s becomes a dead letter, and everybody else is answered', async (_what, fault, at) => {
     const node = await start()

@@ -80,7 +80,7 @@ describe.skipIf(missing !== null)(
   `three nodes lose and double nothing, and show nothing old, when${because(missing)}`,
   { timeout: 300_000 },
   () => {
-    for (const [what, wrong] of sampled(Object.entries(wrongs), 1, 'test/nodes/faults.long')) {
+    for (const [what, wrong] of sampled(Object.entries(wrongs), 1)) {
       it(what, async () => {
         const nodes = await group()
         const written = await nodes.write(() => wrong(nodes))
@@ -90,7 +90,7 @@ describe.skipIf(missing !== null)(
 
     const noBroker = serverMissing('rabbitmq')
     describe.skipIf(noBroker !== null)(`their commands come through RabbitMQ, and${because(noBroker)}`, () => {
-      for (const [what, wrong] of sampled(Object.entries(wrongs), 1, 'test/nodes/faults.long')) {
+      for (const [what, wrong] of sampled(Object.entries(wrongs), 1)) {
         it(what, async () => {
           const nodes = await group({ queue: await newVirtualHost() })
           const written = await nodes.write(() => wrong(nodes))

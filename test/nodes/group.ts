@@ -9,6 +9,8 @@ import { fileURLToPath } from 'node:url'
 import pg from 'pg'
 import { askAdmin } from '../../src/admin/ask.ts'
 import type { NodeStatus } from '../../src/link/contract.ts'
+import { createRandom } from '../../src/std/random.ts'
+import { testSeed } from '../../src/testing/seed.ts'
 import { startPostgres, type Server } from '../../src/testing/servers/index.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 import { headrace, type Node, startNode } from '../cli/headrace.ts'
@@ -133,11 +135,12 @@ export class Group {
     const known = new Map<string, number>()
     const old: string[] = []
     const failures: string[] = []
+    const random = createRandom(testSeed)
     let worstMs = 0
     let going = true
     const ask = async (path: string, options: RequestInit = {}): Promise<unknown> => {
       for (;;) {
-        const { node, name } = this.members[Math.floor(Math.random() * this.members.length)] as GroupNode
+        const { node, name } = random.pick(this.members)
         try {
           const answer = await fetch(`${node.url}${path}`, { ...options, signal: AbortSignal.timeout(20_000) })
           if (answer.status === 200) return await answer.json()
@@ -153,7 +156,7 @@ export class Group {
         const name = `key-${(place + turn) % keys}`
         const id = `${place}-${turn}`
         // Half of the time all callers use tables, because only then do the writes of a batch go with its commit.
-        const usesTables = Math.floor(answers.size / phaseAnswers) % 2 === 0 || Math.random() < 0.25
+        const usesTables = Math.floor(answers.size / phaseAnswers) % 2 === 0 || random.chance(0.25)
         const startedAt = performance.now()
         const { result } = (await ask(`/commands/counter.${usesTables ? 'bump' : 'add'}`, {
           method: 'POST',

@@ -26,7 +26,7 @@ const faults: readonly Fault[] = [
 ]
 
 describe.skipIf(missing !== null)(`what is wrong with nodes on one home is seen when${because(missing)}`, { timeout: 120_000 }, () => {
-  it.each(sampled(faults, 1, 'test/nodes/planted.long'))('$fault', async ({ fault, finding }) => {
+  it.each(sampled(faults, 1))('$fault', async ({ fault, finding }) => {
     const nodes = await Group.start({ main: join(planted(fault, onTestFinished), 'cli/main.js') })
     onTestFinished(() => nodes.stop())
     const found = await nodes.faults(await nodes.write(async () => {}))

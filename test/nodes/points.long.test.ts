@@ -13,7 +13,7 @@ const batchPoints = ['apply.before-load', 'apply.before-commit', 'commit.before-
 const points = [...batchPoints.map((name) => `${name}:20`), ...ownerCrashPointNames.map((name) => `${name}:2`)]
 const pairs = points.flatMap((first) => points.map((second) => [first, second] as const))
 
-it.skipIf(missing !== null).each(sampled(pairs, 1, 'test/nodes/points.long'))(
+it.skipIf(missing !== null).each(sampled(pairs, 1))(
   `two nodes that die at %s and %s lose and double nothing${because(missing)}`,
   { timeout: 180_000 },
   async (...deaths) => {

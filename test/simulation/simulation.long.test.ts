@@ -38,12 +38,12 @@ test(`every promise holds in each of ${histories} histories`, { timeout: 600_000
 const rules = ['once', 'all-or-none', 'all-or-none/validation', 'no-surprise']
 const beyondOneDatabase = ['redo@two-files', 'vote@two-servers', 'told+events', 'undo+sagas']
 
-test.each(sampled(rules, 1, 'test/simulation/simulation.long'))("a fault that breaks the rule '%s' is found", async (rule) => {
+test.each(sampled(rules, 1))("a fault that breaks the rule '%s' is found", async (rule) => {
   const { violation, output } = await findPlanted(root, rule, ['--seeds', '60', '--seconds', '20'])
   expect(violation, output).toContain(`violates '${rule.split('/')[0]}'`)
 })
 
-test.each(sampled(beyondOneDatabase, 1, 'test/simulation/simulation.long'))("a fault beyond one database is found: '%s'", async (name) => {
+test.each(sampled(beyondOneDatabase, 1))("a fault beyond one database is found: '%s'", async (name) => {
   const { violation, output } = await findPlanted(root, name, ['--seeds', '60', '--seconds', '20'])
   expect(violation, output).not.toBeNull()
 })

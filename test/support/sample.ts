@@ -1,20 +1,23 @@
-/** A part of the cases, or of the rounds, of a test that would take too long whole. HEADRACE_CASES=all takes the whole. */
+/**
+ * Chooses how much of a large test runs. The choice depends only on the seed, and so on the commit.
+ *
+ * HEADRACE_CASES=all runs every case and every round. HEADRACE_CASES=fixed runs no sampled case, which leaves
+ * the cases that run on every commit.
+ */
 import { createRandom } from '../../src/std/random.ts'
+import { testSeed } from '../../src/testing/seed.ts'
 
-const given = process.env['HEADRACE_CASES']
-/** One for all samples of a file, so that one command takes them all again. */
-const seed = given === undefined ? Date.now() % 1_000_000 : Number(given)
+const given = process.env['HEADRACE_CASES'] || undefined
+if (given !== undefined && given !== 'all' && given !== 'fixed')
+  throw new Error(`HEADRACE_CASES must be "all" or "fixed", but is "${given}". To repeat a sample, set HEADRACE_SEED.`)
 
-/** So many of the cases, chosen by a seed, which is printed with the command that takes the same ones again. */
-export function sampled<T>(cases: readonly T[], count: number, file: string): readonly T[] {
+/** Returns `count` of the cases. Keep a case that must run on every commit outside of the list. */
+export function sampled<T>(cases: readonly T[], count: number): readonly T[] {
   if (given === 'all' || cases.length <= count) return cases
-  console.info(
-    `${count} of ${cases.length} cases. The same again: HEADRACE_CASES=${seed} npm test -- ${file}; every case: HEADRACE_CASES=all`,
-  )
-  return createRandom(seed).shuffle(cases).slice(0, count)
+  return given === 'fixed' ? [] : createRandom(testSeed).shuffle(cases).slice(0, count)
 }
 
-/** How often a test repeats something: `some` times, or `all` times with HEADRACE_CASES=all. */
+/** Returns how often a test repeats something: `some` times, or `all` times with HEADRACE_CASES=all. */
 export function rounds({ some, all }: { readonly some: number; readonly all: number }): number {
   return given === 'all' ? all : some
 }

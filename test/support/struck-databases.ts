@@ -26,13 +26,13 @@ export interface Struck {
  * A sample of the cases that `casesOf` makes of each engine and strike. Close and abort
  * have hundreds of steps, so they meet servers only with HEADRACE_CASES=all.
  */
-export function sampledCases<Case>(file: string, casesOf: (struck: Struck) => Case[]): Case[] {
+export function sampledCases<Case>(casesOf: (struck: Struck) => Case[]): Case[] {
   const on = (engines: readonly Engine[], strikes: readonly Strike[]): Case[] =>
     engines.flatMap((engine) => strikes.flatMap((strike) => casesOf({ engine, strike })))
   return [
-    ...sampled(on(['memory', 'sqlite'], ['close', 'abort']), 3, file),
-    ...sampled(on(servers, ['cut', 'silence', 'silence-and-close']), 1, file),
-    ...sampled(on(servers, ['close', 'abort']), 0, file),
+    ...sampled(on(['memory', 'sqlite'], ['close', 'abort']), 3),
+    ...sampled(on(servers, ['cut', 'silence', 'silence-and-close']), 1),
+    ...sampled(on(servers, ['close', 'abort']), 0),
   ]
 }
 

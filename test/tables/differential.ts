@@ -17,6 +17,7 @@ import type { Row } from '../../src/databases/contract.ts'
 import { ask } from '../../src/databases/sql/table-schema.ts'
 import { accept, command, defineApp, type Outcome, table } from '../../src/index.ts'
 import { Violations } from '../../src/owner/violations.ts'
+import { testSeed } from '../../src/testing/seed.ts'
 import { afterTest, heard, started, temporaryFolder } from '../support/apps.ts'
 import { type Engine, openDatabase } from '../support/tables.ts'
 import {
@@ -186,21 +187,24 @@ export async function startDifferential(engine: Engine, schemaName: SchemaName) 
   return { differenceAt, counts }
 }
 
-/** Runs `seedsByDefault` seeds on each schema. HEADRACE_SEEDS sets another number of seeds, and HEADRACE_SEED the first seed. */
+/**
+ * Runs `seedsByDefault` fixed seeds on each schema. With HEADRACE_SEEDS=n, runs n seeds that start at the seed of the run.
+ */
 export function differentialOn(engine: Engine, seedsByDefault: number, file: string): void {
-  const { HEADRACE_SEED: givenSeed, HEADRACE_SEEDS: givenCount } = process.env
-  const count = Number(givenCount ?? (givenSeed === undefined ? seedsByDefault : 1))
+  const givenCount = process.env['HEADRACE_SEEDS']
+  const count = Number(givenCount ?? seedsByDefault)
   const names = Object.keys(schemas) as SchemaName[]
   it.each(names)('with %s', { timeout: 200_000 + count * 10_000 }, async (name) => {
     const { differenceAt, counts } = await startDifferential(engine, name)
     // A seed also selects the actions, so each schema starts at another seed.
-    const first = Number(givenSeed ?? 1 + 1000 * names.indexOf(name))
-    const isOnlyRepeated = givenSeed !== undefined
+    const first = givenCount === undefined ? 1 + 1000 * names.indexOf(name) : testSeed
+    const isOnlyRepeated = givenCount === '1'
     // Some seeds have no command that the database refuses, so a few more may be needed.
     const needsRefusal = (seed: number): boolean => !isOnlyRepeated && counts.refused === 0 && seed < first + count + extraSeedsMax
     for (let seed = first; seed < first + count || needsRefusal(seed); seed++) {
       const difference = await differenceAt(seed)
-      if (difference !== null) expect.fail(`${difference}\nTo repeat: HEADRACE_SEED=${seed} npm test -- ${file} -t '${engine} .*${name}'`)
+      if (difference !== null)
+        expect.fail(`${difference}\nTo repeat: HEADRACE_SEED=${seed} HEADRACE_SEEDS=1 npm test -- ${file} -t '${engine} .*${name}'`)
     }
     if (isOnlyRepeated) return
     // Some failures make Headrace commit a batch in parts.

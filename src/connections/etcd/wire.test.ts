@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest'
 import { HeadraceError } from '../../std/errors.ts'
 import { createRandom, type Random } from '../../std/random.ts'
+import { testSeed as seed } from '../../testing/seed.ts'
 import { ageOfLease, grantLease, logIn, renewLease, transaction, watchKey } from './requests.ts'
 import { encode, type Field, Frames, frame, Message, messageBytesMax } from './wire.ts'
 
-const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
 const requests = [transaction([], []), grantLease(1), renewLease(1n), ageOfLease(1n), logIn('', ''), watchKey('', 0n)]
 
 const bytesOf = (random: Random, length: number): Buffer => Buffer.from(Array.from({ length }, () => random.int(256)))

@@ -10,6 +10,7 @@ import { postgresFenceSql } from '../postgres/fence.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
 import { createRandom } from '../../std/random.ts'
+import { testSeed } from '../../testing/seed.ts'
 import { LockWorker } from './process.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres')
@@ -53,13 +54,16 @@ describe.skipIf(missing !== null)(`a register under a lock${missing === null ? '
       drop table if exists register, history;
       create table register (value bigint not null); insert into register values (0);
       create table history (n bigint generated always as identity, token bigint, based_on bigint, value bigint, writer text)`)
-    const random = createRandom(Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000))
+    const random = createRandom(testSeed)
     const players = await Promise.all(
       Array.from({ length: workers }, () =>
         LockWorker.start({ engine: 'redis', options: { url: redis.url, timeoutMs: 20_000 }, databaseUrl }),
       ),
     )
-    const ends = players.map((player) => player.call({ do: 'register', key: `register:${fault}`, ttlMs, fault, thinkMs: pauseMs }).answer)
+    const ends = players.map(
+      (player) =>
+        player.call({ do: 'register', key: `register:${fault}`, ttlMs, fault, thinkMs: pauseMs, seed: random.int(2 ** 31) }).answer,
+    )
     const deadline = performance.now() + longestMs
     for (;;) {
       const victim = random.pick(players)

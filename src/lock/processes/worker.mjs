@@ -4,7 +4,7 @@
  *
  *   in   { n, do: 'acquire', key, ttlMs, waitMs, extend }
  *        { n, do: 'write', lease, value }                   under the fence of the lease
- *        { n, do: 'register', key, ttlMs, fault }           until { do: 'end' }
+ *        { n, do: 'register', key, ttlMs, fault, seed }     until { do: 'end' }
  *   out  { n, token } or { n, error }                       the answer
  *        { n, lost: true, held }                            the lease was lost
  *        { n, rounds, fenced, leasesLost, stale }           what the register saw
@@ -21,6 +21,7 @@ import { postgresFenced, postgresLocks } from 'headrace/postgres'
 import { redisLocks } from 'headrace/redis'
 import { sqliteLocks } from 'headrace/sqlite'
 import { createLocks } from 'headrace/lock'
+import { createRandom } from '../../../dist/std/random.js'
 
 const { engine, options, databaseUrl } = JSON.parse(process.argv[2])
 const factories = { redis: redisLocks, postgres: postgresLocks, sqlite: sqliteLocks }
@@ -47,7 +48,8 @@ const write =
  * its own, as long as the parent lets it. Faults leave the fence out, or give it
  * the same token each time.
  */
-async function register({ key, ttlMs, fault, thinkMs }) {
+async function register({ key, ttlMs, fault, thinkMs, seed }) {
+  const random = createRandom(seed)
   const seen = { rounds: 0, fenced: 0, leasesLost: 0, stale: 0 }
   while (!ending) {
     const lease = await locks.acquire(key, { ttlMs, waitMs: 60_000 })
@@ -60,7 +62,7 @@ async function register({ key, ttlMs, fault, thinkMs }) {
       const read = await transaction((client) => client.query('select value from register'))
       const basedOn = Number(read.rows[0].value)
       // Now and then it thinks past its lease, and knows nothing of that: nothing else of this process runs.
-      if (Math.random() < 0.01) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, thinkMs)
+      if (random.chance(0.01)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, thinkMs)
       await transaction(async (client) => {
         const now = await client.query('select value from register')
         if (Number(now.rows[0].value) !== basedOn) seen.stale += 1

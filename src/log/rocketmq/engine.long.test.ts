@@ -24,8 +24,6 @@ import { byCounter, eventsReaderOf, idOf, logAt, newApp, publish, readerOf, skip
 import { messageFor } from './message.ts'
 import { Source } from './source.ts'
 
-const thisFile = 'src/log/rocketmq/engine.long.test.ts'
-
 describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
   let broker: RocketmqServer
   let folder = ''
@@ -295,7 +293,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     })
   })
 
-  const strikes: Strike[] = ['close', 'silence-and-close', ...sampled<Strike>(['cut', 'silence'], 1, thisFile)]
+  const strikes: Strike[] = ['close', 'silence-and-close', ...sampled<Strike>(['cut', 'silence'], 1)]
   test.each(strikes)("ends each call, and leaves nothing behind, at '%s' at every step", async (strike) => {
     const app = await newApp(broker)
     await atEveryStep(strike, {

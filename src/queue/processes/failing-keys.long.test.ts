@@ -3,7 +3,7 @@
  * of such a key fails a few tries, and some fail for good. The consumer is
  * replaced in the middle.
  *
- *   QUEUE_MESSAGES=1000000 QUEUE_SEED=7 npx vitest run src/queue/processes/failing-keys.long.test.ts
+ *   QUEUE_MESSAGES=1000000 HEADRACE_SEED=7 npx vitest run src/queue/processes/failing-keys.long.test.ts
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -15,10 +15,10 @@ import { sqliteQueue } from '../sqlite/engine.ts'
 import { createQueue, type Delivery, type Queue } from '../index.ts'
 import { createRandom } from '../../std/random.ts'
 import { newDatabase, newVirtualHost } from '../../../test/support/shared-servers.ts'
+import { testSeed as seed } from '../../testing/seed.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 
-const seed = Number(process.env['QUEUE_SEED'] ?? Date.now() % 1_000_000)
-const again = `QUEUE_SEED=${seed} npx vitest run src/queue/processes/failing-keys.long.test.ts`
+const again = `HEADRACE_SEED=${seed} npx vitest run src/queue/processes/failing-keys.long.test.ts`
 const keys = 1_000
 /** Every key of this many fails. */
 const failingEvery = 100

@@ -9,6 +9,7 @@ import { createRandom } from '../../std/random.ts'
 import { type Server, serverMissing, startPostgres } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { because, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
+import { testSeed } from '../../testing/seed.ts'
 
 const missing = serverMissing('postgres')
 const noDisk = whyNoSmallDisk()
@@ -95,7 +96,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
 
   it('loses and reorders nothing when its connections are cut again and again', () =>
     survives(async (reached) => {
-      const random = createRandom(Date.now() % 1_000)
+      const random = createRandom(testSeed)
       for (let count = 20; count < total - 40; count += random.between(20, 50)) {
         await reached(count)
         proxy.drop()

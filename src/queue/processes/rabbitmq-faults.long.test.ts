@@ -192,7 +192,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     { what: 'memory', raise: ['set_vm_memory_high_watermark', '0.0000001'], clear: ['set_vm_memory_high_watermark', 'absolute', '1GB'] },
     { what: 'disk', raise: ['set_disk_free_limit', '1000000GB'], clear: ['set_disk_free_limit', '50MB'] },
   ]
-  it.for(sampled(alarms, 1, 'src/queue/processes/rabbitmq-faults.long'))(
+  it.for(sampled(alarms, 1))(
     'shows a $what alarm, bounds publishing while it lasts, lets consumers go on, and then goes on by itself',
     async ({ what, raise, clear }) => {
       const { engine } = await newClient(server, { timeoutMs: 100_000 })
@@ -271,7 +271,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     ['stopped gently', false],
     ['killed with SIGKILL', true],
   ] as const
-  for (const [how, hard] of sampled(ends, 1, 'src/queue/processes/rabbitmq-faults.long')) {
+  for (const [how, hard] of sampled(ends, 1)) {
     it(`keeps what was confirmed, in order, when the broker is ${how} under load`, async () => {
       const { engine } = await newClient(server, { timeoutMs: 5_000 })
       const topic = await declare(engine, newTopic())

@@ -66,7 +66,7 @@ const start: Record<ServerKind, () => Promise<Server>> = {
   rabbitmq: startRabbitmq,
 }
 
-for (const kind of sampled(['redis', 'postgres', 'mariadb', 'memcached', 'rabbitmq'] as const, 2, 'src/testing/servers/servers.long')) {
+for (const kind of sampled(['redis', 'postgres', 'mariadb', 'memcached', 'rabbitmq'] as const, 2)) {
   const missing = serverMissing(kind)
   describe.skipIf(missing !== null)(`the test server ${kind}${missing === null ? '' : ` (${missing})`}`, () => {
     it('answers, survives a pause, a kill and a restart, and leaves nothing behind', { timeout: 600_000 }, async () => {

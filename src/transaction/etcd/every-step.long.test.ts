@@ -56,7 +56,7 @@ describe.skipIf(missing !== null)(`a coordinator with its decisions on etcd${mis
   })
   afterAll(() => server.stop())
 
-  for (const strike of sampled(strikes, 1, 'src/transaction/etcd/every-step'))
+  for (const strike of sampled(strikes, 1))
     it(`bears '${strike}' at every step`, { timeout: 900_000 }, async () => {
       await atEveryStep(strike, sceneOf(server, strike))
     })

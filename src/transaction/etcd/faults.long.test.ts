@@ -23,7 +23,6 @@ import type { Doubt } from '../doubts.ts'
 import { etcdDecisions } from './decisions.ts'
 
 const missing = serverMissing('etcd') ?? serverMissing('postgres') ?? serverMissing('mariadb')
-const file = 'src/transaction/etcd/faults'
 const schema = `create table if not exists account (name varchar(40) primary key, balance bigint not null);
   create table if not exists entry (id varchar(40) primary key, amount bigint not null)`
 const names = ['p', 'm']
@@ -94,7 +93,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
   const points = [
     ['before-decision', false],
     ['after-decision', true],
-    ...sampled([['between-prepares', false] as const, ['between-commits', true] as const, ['before-forget', true] as const], 1, file),
+    ...sampled([['between-prepares', false] as const, ['between-commits', true] as const, ['before-forget', true] as const], 1),
   ] as const
   it.each(points)('are ended by recovery when the coordinator is killed at %s', async (point, isCommitted) => {
     const id = await killedAt(point)
@@ -186,7 +185,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     expect(onlyDocument(shown)).toMatchObject({ verdict: 'commit', branches: [{ state: 'prepared' }, { state: 'prepared' }] })
   })
 
-  for (const [name, fault] of sampled(Object.entries(leaderFaults), 1, file))
+  for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
     it(`are whole, and their callers are told the truth, while the leader is ${name}`, async () => {
       // Short, so that each undoes transactions of the others while those wait for etcd.
       const limits = { graceMs: 300, recoveryIntervalMs: 200, transactionsMax: 3 }

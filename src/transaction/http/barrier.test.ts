@@ -13,6 +13,7 @@ import { writeHandle } from '../../databases/sqlite/handle.ts'
 import { Verbs } from '../../databases/sqlite/verbs.ts'
 import { createRandom } from '../../std/random.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
+import { testSeed as seed } from '../../testing/seed.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import {
   type BranchCall,
@@ -251,7 +252,6 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
     })
 
     it('ends right whatever the order in which calls and their copies come', async () => {
-      const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
       const random = createRandom(seed)
       for (let round = 0; round < 25; round += 1) {
         const told = `HEADRACE_SEED=${seed}, round ${round}`

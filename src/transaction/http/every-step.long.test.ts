@@ -10,7 +10,7 @@ import { createHttpClient } from './client.ts'
 
 const strikes: Strike[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
 
-test.each(sampled(strikes, 2, 'src/transaction/http/every-step'))("the HTTP client bears '%s' at every step", async (strike) => {
+test.each(sampled(strikes, 2))("the HTTP client bears '%s' at every step", async (strike) => {
   const server = createServer((_, response) => response.setHeader('content-type', 'application/json').end('{}')).listen(0, '127.0.0.1')
   await once(server, 'listening')
   onTestFinished(() => void server.close())

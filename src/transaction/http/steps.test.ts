@@ -14,6 +14,7 @@ import { writeHandle } from '../../databases/sqlite/handle.ts'
 import { sqliteSagaLog, sqliteSagaSql } from '../../entries/sqlite.ts'
 import { Verbs } from '../../databases/sqlite/verbs.ts'
 import { createRandom } from '../../std/random.ts'
+import { testSeed as seed } from '../../testing/seed.ts'
 import { type CallHandlers, receiveCall, sqliteBarrierSql } from './barrier.ts'
 import { enqueueSaga } from '../orchestrator/new-run.ts'
 import { createOrchestrator } from '../orchestrator/orchestrator.ts'
@@ -177,7 +178,6 @@ describe('services over HTTP', () => {
   })
 
   it('change once what is called twice, lost on the way, or refused for a while', async () => {
-    const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
     const [saga, tcc] = [pay(), order()]
     for (const wallet of wallets) wallet.trouble = () => (random.chance(0.4) ? random.pick(['lost', 'refused', 'twice'] as const) : null)

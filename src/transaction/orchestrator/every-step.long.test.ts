@@ -101,7 +101,7 @@ const scenes: Record<'orchestrator' | 'log', (logs: Logs, strike: Strike) => Sce
   },
 }
 
-const cases = sampledCases('src/transaction/orchestrator/every-step', (struck) =>
+const cases = sampledCases((struck) =>
   (['orchestrator', 'log'] as const)
     .filter((subject) => !(subject === 'log' && struck.strike === 'abort'))
     .map((subject) => ({ ...struck, subject })),

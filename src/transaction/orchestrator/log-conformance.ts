@@ -10,6 +10,7 @@ import assert from 'node:assert/strict'
 import type { NewRun, SagaLog, StoredRun } from './log-contract.ts'
 import { createRandom } from '../../std/random.ts'
 import { codeOf } from '../../home/harness.ts'
+import { testSeed as seed } from '../../testing/seed.ts'
 
 export interface SagaLogHarness {
   /** One more client of the log. The suite closes it. */
@@ -287,7 +288,6 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
     })
 
     promise('answers random calls of many clients as one list of runs would', async (open) => {
-      const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
       const random = createRandom(seed)
       const logs = await Promise.all(Array.from({ length: 3 }, open))
       const name = aName()

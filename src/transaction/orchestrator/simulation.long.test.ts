@@ -11,6 +11,7 @@ import { z } from 'zod'
 import { VirtualClock } from '../../../test/support/virtual-clock.ts'
 import { memorySagaLog, type MemorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { createRandom, type Random } from '../../std/random.ts'
+import { testSeed as seed } from '../../testing/seed.ts'
 import { defineTcc } from '../tcc/tcc.ts'
 import { defineThreePhase } from '../three-phase/three-phase.ts'
 import type { RunDefinition } from './definition.ts'
@@ -228,7 +229,6 @@ class History {
 
 const seen = new Map<string, number>()
 const histories = Number(process.env['HEADRACE_HISTORIES'] ?? 150)
-const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
 
 describe('hundreds of histories', () => {
   it(`end everywhere or nowhere, and call nothing that is not written down (HEADRACE_SEED=${seed} HEADRACE_HISTORIES=${histories} npx vitest run src/transaction/orchestrator/simulation)`, {

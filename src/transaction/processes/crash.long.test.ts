@@ -86,7 +86,7 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
   const visited = new Set<TransactionCrashPointName>()
 
   const all = Object.entries(sets)
-  const tried = sampled(all, 1, 'src/transaction/processes/crash.long')
+  const tried = sampled(all, 1)
   for (const [title, { names, home, visits = [1, 2] }] of tried) {
     test(`changes ${title} all or none, wherever it is killed, and its recoverer with it`, async () => {
       const databases = names.map((name) => places[name] as DatabasePlace)

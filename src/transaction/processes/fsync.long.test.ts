@@ -70,7 +70,7 @@ describe.skipIf(why !== null)(`an fsync that fails in the commit of home${becaus
   afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
   let from = 0
-  for (const names of sampled([['s'], ['p', 's']], 1, 'src/transaction/processes/fsync.long')) {
+  for (const names of sampled([['s'], ['p', 's']], 1)) {
     test(`tells nobody how it ended, retries nothing, and is found out by the next process: ${names.join(' and ')}`, async () => {
       const databases = names.map((name) => places()[name])
       const met = new Set<string>()

@@ -2,6 +2,7 @@ import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { z } from 'zod'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { createRandom, type Random } from '../../std/random.ts'
+import { testSeed as seed } from '../../testing/seed.ts'
 import { createOrchestrator } from '../orchestrator/orchestrator.ts'
 import type { Orchestrator } from '../orchestrator/orchestrator-contract.ts'
 import { StepRefused } from '../orchestrator/records.ts'
@@ -126,8 +127,6 @@ describe('the rules of termination', () => {
       null,
     ])
   })
-
-  const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
 
   it(`let those who are left end alike, wherever the coordinator stops for good (HEADRACE_SEED=${seed})`, () => {
     const met = new Set<string>()

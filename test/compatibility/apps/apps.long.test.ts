@@ -70,14 +70,11 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     expect(signal, stderr).toBe('SIGKILL')
   }
 
-  test.for(sampled(cases, 3, 'test/compatibility/apps/apps.long'))(
-    'of a journal, in the layout %s with %o, is there once after a kill at %s',
-    async ([layout, more, point]) => {
-      const data = await stored('0.1.0', layout)
-      await killAt(point, data, more)
-      await mustBeWhole(data, more)
-    },
-  )
+  test.for(sampled(cases, 3))('of a journal, in the layout %s with %o, is there once after a kill at %s', async ([layout, more, point]) => {
+    const data = await stored('0.1.0', layout)
+    await killAt(point, data, more)
+    await mustBeWhole(data, more)
+  })
 
   test('of a journal on one PostgreSQL database stays in a file, beside the home of another app, and may get a further database', async () => {
     const data = await stored('0.1.0', 'postgres')

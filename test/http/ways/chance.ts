@@ -5,7 +5,7 @@ import { visitOf } from './requests.ts'
 import { openSides, tight } from './sides.ts'
 
 /** Visits from the seed `first` on, while `goesOn`. Fails at the first that differs, with its seed. */
-export async function compareByChance(first: number, goesOn: (visits: number) => boolean): Promise<string> {
+export async function compareByChance(first: number, goesOn: (visits: number) => boolean): Promise<void> {
   const pairs = [await openSides(), await openSides({}, true), await openSides(tight), await openSides(tight, true)]
   let visits = 0
   for (; goesOn(visits); visits++) {
@@ -23,5 +23,4 @@ export async function compareByChance(first: number, goesOn: (visits: number) =>
   const count = (side: 'long' | 'short'): number => pairs.reduce((sum, pair) => sum + pair[side].readByNode, 0)
   const share = 1 - count('short') / count('long')
   expect(share, 'the share of requests that went the short way').toBeGreaterThan(0.3)
-  return `${visits} visits from seed ${first} with ${count('long')} requests, ${Math.round(share * 100)}% of them the short way`
 }

@@ -1,11 +1,11 @@
-/** Random visits of both ways, for a short while. HEADRACE_MINUTES says how long, and HEADRACE_SEED begins elsewhere. */
+/** Sends the same random visits to the fast path and to Fastify. HEADRACE_VISITS sets the number of visits. */
 import { test } from 'vitest'
+import { testSeed } from '../../../src/testing/seed.ts'
 import { rounds } from '../../support/sample.ts'
 import { compareByChance } from './chance.ts'
 
-const ms = Number(process.env['HEADRACE_MINUTES'] ?? rounds({ some: 0.25, all: 1 })) * 60_000
+const count = Number(process.env['HEADRACE_VISITS'] ?? rounds({ some: 1_000, all: 6_000 }))
 
-test('random visits see the same on both ways', { timeout: ms + 200_000 }, async () => {
-  const until = performance.now() + ms
-  console.info(await compareByChance(Number(process.env['HEADRACE_SEED'] ?? 1_000), () => performance.now() < until))
+test('random visits see the same on both ways', { timeout: 200_000 + count * 100 }, async () => {
+  await compareByChance(testSeed, (visits) => visits < count)
 })

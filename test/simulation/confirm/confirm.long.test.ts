@@ -54,7 +54,7 @@ const histories = [
   ['one-server', 'events', 32],
 ] as const
 
-test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1, 'test/simulation/confirm'))(
+test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1))(
   'a real PostgreSQL answers as the simulated one: %s, beside it %s, seed %i',
   async (layout, beside, seed) => {
     const { heard, violations } = await recorded(String(seed), layout, beside)

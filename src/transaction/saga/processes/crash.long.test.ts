@@ -16,6 +16,7 @@ import { afterAll, describe, expect, test } from 'vitest'
 import { sqliteSagaLog } from '../../../entries/sqlite.ts'
 import { type SagaCrashPointName, sagaCrashPointNames } from '../../../std/crash-point.ts'
 import { createRandom } from '../../../std/random.ts'
+import { testSeed as seed } from '../../../testing/seed.ts'
 
 interface Said {
   readonly started: string[]
@@ -66,7 +67,6 @@ describe('an orchestrator that is killed', { timeout }, () => {
   })
 
   test('at a random moment leaves the rest to another one that works beside it', async () => {
-    const seed = Number(process.env['HEADRACE_SEED'] ?? Date.now() % 1_000_000)
     const random = createRandom(seed)
     const place = { file: join(folder, 'two.sqlite'), world: join(folder, 'two-world.sqlite') }
     for (let round = 0; round < 4; round += 1) {

@@ -1,0 +1,24 @@
+/** One commit always runs the same tests, so tests take their randomness from `testSeed`. Unique names may use `randomUUID`. */
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { testSeed } from '../../src/testing/seed.ts'
+import { filesOf } from './tree.ts'
+
+const isTestCode = (name: string): boolean =>
+  /\.(ts|mjs|cjs)$/.test(name) &&
+  (name.startsWith('test/') || /\.test\.ts$|conformance|harness|coherence|\/processes\/|^src\/testing\/|^src\/home\/model\.ts$/.test(name))
+
+/** The simulation replaces `Math.random` with its seeded generator. */
+const isExempt = (name: string): boolean => name.startsWith('test/simulation/') || name === 'test/structure/randomness.test.ts'
+
+test('no test takes random numbers from Math.random, from randomInt or from the clock', () => {
+  const files = ['src', 'test', 'bench', 'examples', 'scripts'].flatMap(filesOf).filter(({ name }) => isTestCode(name) && !isExempt(name))
+  expect(files.length).toBeGreaterThan(500)
+  const unseeded =
+    /Math\.random|import \{[^}]*\brandomInt\b[^}]*\} from 'node:crypto'|\.now\(\) *%|(seed\w* *[=:]|createRandom\().*\.now\(\)/i
+  expect(files.filter(({ text }) => unseeded.test(text)).map(({ name }) => name)).toEqual([])
+})
+
+test('a property test without a seed of its own takes the seed of the run', () => {
+  expect(fc.sample(fc.integer(), 20)).toEqual(fc.sample(fc.integer(), { seed: testSeed, numRuns: 20 }))
+})
