@@ -1,6 +1,6 @@
 /**
- * A file `*.long.test.ts` holds tests that take minutes: crash matrices, power
- * cuts, random kills. A run that names no test leaves these files out.
+ * A file `*.long.test.ts` holds slow tests, such as crash matrices and power cuts.
+ * A run that names no test leaves these files out.
  *
  * `headrace` and its subpaths mean src in here, as package.json names them: one
  * copy of the package in the test process, and it is the source. Processes that
@@ -10,7 +10,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { configDefaults, defineConfig } from 'vitest/config'
-import { BaseSequencer, parseCLI, type TestSpecification } from 'vitest/node'
+import { BaseSequencer, DefaultReporter, parseCLI, type TestModule, type TestSpecification } from 'vitest/node'
 import { seedOfRun } from './scripts/commit-seed.ts'
 
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
@@ -44,11 +44,18 @@ const installs = ['beside', 'dockerfile', 'from-git', 'nestjs', 'new-project'].m
 const leftOut =
   filter.join() === '.long.test.ts' ? ['test/kafka/**', ...installs.filter((_, index) => index !== seed % installs.length)] : []
 
-/** Without times of an earlier run, small files come last. This one is small and takes minutes, while the other workers would idle. */
+/** Without times of an earlier run, small files come last. An installation is a small file that takes minutes, so it starts first. */
 class InstallFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const rank = ({ moduleId }: TestSpecification): number => (moduleId.endsWith('/from-git.long.test.ts') ? 0 : 1)
+    const rank = ({ moduleId }: TestSpecification): number => (installs.some((file) => moduleId.endsWith(file)) ? 0 : 1)
     return (await super.sort(files)).toSorted((a, b) => rank(a) - rank(b))
+  }
+}
+
+/** Shows the progress in a terminal, but prints only the files that failed. */
+class FailuresOnly extends DefaultReporter {
+  protected override printTestModule(module: TestModule): void {
+    if (module.state() === 'failed') super.printTestModule(module)
   }
 }
 
@@ -59,7 +66,7 @@ export default defineConfig({
     exclude: [...configDefaults.exclude, ...leftOut, ...(namesTests ? [] : ['**/*.long.test.ts'])],
     globalSetup: ['./test/support/authorities.ts', './test/support/shared-servers-setup.ts', './test/support/state-folder-setup.ts'],
     setupFiles: ['./test/support/no-defects.ts', './test/support/seeded-properties.ts'],
-    reporters: ['default', './scripts/summary-reporter.mjs'],
+    reporters: [namesTests ? 'default' : new FailuresOnly(), './scripts/summary-reporter.mjs'],
     // Modules are loaded once for all files of a worker: half of the time of short tests is loading.
     isolate: false,
     // More than a small machine has cores: many tests wait for a server or a time limit.

@@ -37,7 +37,11 @@ function closing(files: Readonly<Record<string, string>>, ...more: readonly stri
     path.join(root, 'scripts/summary-reporter.mjs'),
     ...more,
   ]
-  const { status, stdout } = spawnSync(process.execPath, args, { cwd: root, encoding: 'utf8', env: { ...process.env, VITEST: '', CI: '' } })
+  const { status, stdout } = spawnSync(process.execPath, args, {
+    cwd: root,
+    encoding: 'utf8',
+    env: { ...process.env, VITEST: '', CI: '', HEADRACE_SEED: '7', HEADRACE_CASES: '' },
+  })
   const above = stdout.trimEnd().split('\n')
   return { line: above.pop(), failed: status !== 0, above }
 }
@@ -46,12 +50,18 @@ const pass = "test('passes', () => {})"
 const fail = "test('fails', () => { throw new Error('as told') })"
 const late = "test('passes', () => { setTimeout(() => { throw new Error('late') }, 0); return new Promise((r) => setTimeout(r, 20)) })"
 
-test('a run that passes says so, and what was skipped and why', () => {
+test('a run that passes says so, with one line for each reason of a skip', () => {
   const group = "describe.skip('disks (skipped: no right (root))', () => { test('one', () => {}); test('two', () => {}) })"
-  expect(closing({ a: `${group}; ${pass}; test.skip('waits', () => {})`, b: pass })).toEqual({
-    line: '2 passed, 0 failed, 3 skipped',
+  const lacking = "test.skip('x (not applicable: no SQL)', () => {}); test.skip('y (not applicable: no keys)', () => {})"
+  expect(closing({ a: `${group}; ${pass}; test.skip('waits', () => {})`, b: `${group}; ${lacking}; ${pass}` })).toEqual({
+    line: '2 passed, 0 failed, 7 skipped',
     failed: false,
-    above: ['Skipped:', '    2  a.test.js: no right (root)', '    1  a.test.js: waits (no reason given)'],
+    above: [
+      'Skipped:',
+      '    1  a.test.js: waits (no reason given)',
+      '    4  no right (root)',
+      '    2  not applicable to their engine (--reporter=verbose lists them)',
+    ],
   })
 })
 
@@ -64,6 +74,7 @@ test('a failed test, a file that cannot be loaded and an error that belongs to n
   expect(closing({ a: `${pass}; ${fail}; ${fail}`, b: "import './absent.js'", c: late })).toMatchObject({
     line: '2 passed, 4 failed, 0 skipped',
     failed: true,
+    above: ['To repeat: HEADRACE_SEED=7 npm test -- a.test.js b.test.js'],
   })
 })
 

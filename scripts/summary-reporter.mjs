@@ -1,11 +1,10 @@
 /**
- * Ends a run with one plain line, `N passed, N failed, N skipped`, for readers
- * that know no test runner. A file that could not be loaded, and an error that
- * belongs to no test, count as failed: a broken run never reads as a clean one.
+ * Ends a run with one plain line, `N passed, N failed, N skipped`, for programs that read the output. A file that
+ * could not be loaded, and an error that belongs to no test, count as failed, so a broken run never looks clean.
  *
- * Above it stands what was skipped, and why: what follows `skipped: ` in the name
- * of the test, or of a group that it is in. Tests of a file that were skipped for
- * one reason share a line.
+ * Above that line, each reason for a skip gets one line. The reason is the text after `skipped: ` in the name of the
+ * test or of its group. Tests whose name has `not applicable: ` instead, such as those of a feature that an engine
+ * lacks, share one line. After a failure, the reporter prints the command that repeats it.
  */
 export default class SummaryReporter {
   /** The tests that the run was asked for; undefined: all. */
@@ -18,6 +17,7 @@ export default class SummaryReporter {
   onTestRunEnd(modules, unhandledErrors, reason) {
     const counts = { passed: 0, failed: unhandledErrors.length, skipped: 0 }
     const skipped = new Map()
+    const failedFiles = []
     for (const module of modules) {
       let failures = 0
       for (const test of module.children.allTests()) {
@@ -26,17 +26,20 @@ export default class SummaryReporter {
         else if (state === 'failed') failures++
         else {
           counts.skipped++
-          if (!this.#isAskedFor(test)) continue
-          const line = `${module.relativeModuleId}: ${whySkipped(test)}`
-          skipped.set(line, (skipped.get(line) ?? 0) + 1)
+          // The tests of a group whose set-up failed are skipped too, and need no reason.
+          if (!this.#isAskedFor(test) || module.state() === 'failed') continue
+          const why = whySkipped(test)
+          skipped.set(why, (skipped.get(why) ?? 0) + 1)
         }
       }
       if (failures === 0 && module.state() === 'failed') failures = 1
+      if (failures > 0) failedFiles.push(module.relativeModuleId)
       counts.failed += failures
     }
     if (reason !== 'passed' && counts.failed === 0) counts.failed = 1
-    const lines = [...skipped].sort().map(([line, count]) => `  ${String(count).padStart(3)}  ${line}\n`)
+    const lines = [...skipped].sort().map(([why, count]) => `${String(count).padStart(5)}  ${why}\n`)
     if (lines.length > 0) process.stdout.write(`Skipped:\n${lines.join('')}`)
+    if (failedFiles.length > 0) process.stdout.write(`To repeat: ${commandFor(failedFiles.sort())}\n`)
     process.stdout.write(`${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped\n`)
   }
 
@@ -55,6 +58,13 @@ function lineage(test) {
 
 function whySkipped(test) {
   const names = lineage(test)
+  if (names.some((name) => name.includes('not applicable: '))) return 'not applicable to their engine (--reporter=verbose lists them)'
   const [reason] = names.flatMap((name) => /skipped: (.+?)\)?$/.exec(name)?.[1] ?? [])
-  return reason ?? `${names.join(' > ')} (no reason given)`
+  return reason ?? `${test.module.relativeModuleId}: ${names.join(' > ')} (no reason given)`
+}
+
+function commandFor(files) {
+  const variables = ['HEADRACE_SEED', 'HEADRACE_CASES'].flatMap((name) => (process.env[name] ? [`${name}=${process.env[name]}`] : []))
+  const script = files.every((file) => file.startsWith('test/kafka/')) ? 'npm run test:kafka' : 'npm test'
+  return [...variables, script, '--', ...files].join(' ')
 }

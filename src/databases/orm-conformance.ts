@@ -49,7 +49,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       }
     }
     const test = (name: string, run: (database: Database) => Promise<void>, needs?: (typeof lacks)[number]): void => {
-      if (needs !== undefined && lacks.includes(needs)) it.skip(`${name} (skipped: it has no ${needs})`, () => {})
+      if (needs !== undefined && lacks.includes(needs)) it.skip(`${name} (not applicable: it has no ${needs})`, () => {})
       else it(name, () => undone(run))
     }
 

@@ -96,7 +96,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     }
     if (lacking.length === 0) runner.it(name, body)
-    else runner.it.skip?.(`${name} (skipped: ${engine} has no ${lacking.join(', ')})`, body)
+    else runner.it.skip?.(`${name} (not applicable: ${engine} has no ${lacking.join(', ')})`, body)
   }
 
   describe(`the participant ${engine}: a branch`, () => {

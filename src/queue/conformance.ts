@@ -179,7 +179,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
   const itIf = (can: boolean, promise: string, run: (stage: Stage) => Promise<void>, messagesMax?: number): void =>
     can
       ? it(promise, run, messagesMax)
-      : runner.it.skip(`${promise} (skipped: not among the capabilities of ${name})`, staged(['g'], run, messagesMax))
+      : runner.it.skip(`${promise} (not applicable: not among the capabilities of ${name})`, staged(['g'], run, messagesMax))
 
   describe(`the queue engine ${name}`, () => {
     it('gives messages of a partition in the order of their append, with growing positions', async ({ topic, lease }) => {

@@ -21,7 +21,7 @@ const notPromised = new Set([
 ])
 const runner = Object.assign(
   (name: string, run: () => Promise<void>): void => {
-    if (notPromised.has(name)) it.skip(`${name} (skipped: memory has no SQL, and no tables of Headrace)`, run)
+    if (notPromised.has(name)) it.skip(`${name} (not applicable: memory has no SQL, and no tables of Headrace)`, run)
     else it(name, run)
   },
   { skip: it.skip },

@@ -55,7 +55,7 @@ export function programMissing(kind: keyof typeof table): string | null {
   const { programs, debianPackage } = table[kind]
   const absent = programs.filter((program) => findProgram(program) === null)
   if (absent.length === 0) return null
-  return `${absent.join(' and ')} not found; on Debian: apt-get install ${debianPackage}`
+  return `${absent[0]} not found; on Debian: apt-get install ${debianPackage}`
 }
 
 /** The full path of a program, from PATH or from where Debian keeps it; null when there is none. */

@@ -61,7 +61,7 @@ const engines: Readonly<Record<string, { readonly missing: string | null; readon
 for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
   describe.skipIf(missing !== null)(`the barrier in ${engine}${missing === null ? '' : ` (${missing})`}`, () => {
     const itAtOnce = (name: string, run: () => Promise<void>): void =>
-      concurrent ? it(name, run) : it.skip(`${name} (skipped: ${engine} runs one transaction at a time)`, run)
+      concurrent ? it(name, run) : it.skip(`${name} (not applicable: ${engine} runs one transaction at a time)`, run)
     let place: Place
     let number = 0
     beforeAll(async () => {
