@@ -23,6 +23,10 @@ jobs:
     needs: version
     uses: ./.github/workflows/ci.yml
 
+  test-all:
+    needs: version
+    uses: ./.github/workflows/test-all.yml
+
   # Code of development packages runs here, so this job has no right to publish.
   pack:
     needs: version
@@ -53,7 +57,7 @@ jobs:
 
   # No code of the repository or of a package runs here.
   publish:
-    needs: [test, pack]
+    needs: [test, test-all, pack]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:

@@ -12,6 +12,8 @@ interface Job {
   readonly needs?: string | readonly string[]
   readonly permissions?: unknown
   readonly steps?: readonly Step[]
+  readonly uses?: string
+  readonly strategy?: { readonly matrix: { readonly shard?: readonly number[] } }
 }
 
 const workflows = filesOf('.github/workflows').map(({ name, text }) => ({
@@ -36,13 +38,21 @@ describe.each(workflows)('$name', ({ text, permissions, jobs: own }) => {
   })
 })
 
+test('every shard of test:all runs each night, and before publishing', () => {
+  const { text, jobs: own } = workflows.find(({ name }) => name === 'test-all') ?? expect.unreachable()
+  expect(Object.keys(parse(text).on)).toEqual(expect.arrayContaining(['schedule', 'workflow_call']))
+  expect(jobs.find(({ name }) => name === 'test-all')?.uses).toBe('./.github/workflows/test-all.yml')
+  const count = Number(/\.ci\/run --all --shard \$\{\{ matrix\.shard \}\}\/(\d+)/.exec(text)?.[1] ?? expect.unreachable())
+  expect(own['shard']?.strategy?.matrix.shard).toEqual(Array.from({ length: count }, (_, index) => index + 1))
+})
+
 describe('the job that publishes', () => {
   const { steps = [], needs } = jobs.find(({ name }) => name === 'publish') ?? {}
 
   test('is the only one with a right of its own, and comes after the tests', () => {
     const entitled = jobs.flatMap(({ name, permissions }) => (permissions === undefined ? [] : [[name, permissions]]))
     expect(entitled).toEqual([['publish', { 'id-token': 'write' }]])
-    expect(needs).toEqual(['test', 'pack'])
+    expect(needs).toEqual(['test', 'test-all', 'pack'])
   })
 
   test('checks nothing out, installs nothing, and runs no script', () => {

@@ -1,4 +1,7 @@
-/** Tests of Kafka and RocketMQ are skipped where their brokers cannot be had, also in CI: few machines reach every registry. */
+/**
+ * Tests of Kafka and RocketMQ are skipped if their brokers are not available, even in CI, because few machines reach
+ * every registry. With HEADRACE_CASES=all, they fail instead.
+ */
 import { classPath } from '../../src/testing/servers/maven.ts'
 
 /** For the name of a test: empty when the broker can start, else why it is skipped. Fetches its jars. */
@@ -9,5 +12,6 @@ export async function brokerSkipped(missing: string | null, artifacts: readonly 
       () => null,
       (error: Error) => error.message,
     ))
+  if (why !== null && process.env['HEADRACE_CASES'] === 'all') throw new Error(why)
   return why === null ? '' : ` (skipped: ${why})`
 }

@@ -1,0 +1,30 @@
+/** The engines that `npm run test:newer` installs, and the tests that run on each. */
+import path from 'node:path'
+
+const firstOnPath = (bin: string) => ({ PATH: [bin, process.env['PATH']].join(path.delimiter) })
+
+const onRedis = ['src/connections/redis', 'src/cache/redis', 'src/cache/tiers', 'src/lock/redis', 'src/lock/differential']
+
+/** `tests` are parts of paths, as `npm test` takes them; `environment` makes them start the engine whose programs are in `bin`. */
+export const newerEngines = {
+  mysql: {
+    spec: 'mysql-server=8.4',
+    environment: (bin: string) => ({ HEADRACE_MYSQLD: path.join(bin, 'mysqld'), XDG_CACHE_HOME: path.join(bin, '../cache') }),
+    tests: [
+      'src/connections/mysql',
+      'src/databases/mysql',
+      'src/lock/mysql',
+      'src/owner/blame',
+      'src/queue/inbox.test',
+      'test/compatibility/steps/versions',
+    ],
+  },
+  postgres: {
+    spec: 'postgresql=18',
+    environment: firstOnPath,
+    tests: ['src/connections/postgres', 'src/databases/postgres', 'src/queue/postgres', 'src/lock/postgres'],
+  },
+  rabbitmq: { spec: 'rabbitmq-server=4', environment: firstOnPath, tests: ['src/queue/rabbitmq'] },
+  redis: { spec: 'redis-server=8', environment: firstOnPath, tests: onRedis },
+  valkey: { spec: 'valkey-server=9', environment: firstOnPath, tests: onRedis },
+}

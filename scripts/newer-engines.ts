@@ -1,0 +1,68 @@
+/**
+ * `npm run test:newer`: the suites of databases, queue, lock and cache on newer
+ * engines than Debian has. micromamba installs each from conda-forge into a
+ * temporary folder. An engine that cannot be installed is skipped, and the last lines say so.
+ * With HEADRACE_CASES=all, it fails the run.
+ *
+ *   npm run test:newer                   all of them
+ *   npm run test:newer -- mysql valkey   those named
+ *   npm run test:newer -- --in-turn      one, which the commit's hash selects
+ */
+import { spawnSync } from 'node:child_process'
+import fs from 'node:fs'
+import os from 'node:os'
+import path from 'node:path'
+import { seedOfRun } from './commit-seed.ts'
+import { newerEngines as engines } from './newer-engine-table.ts'
+
+process.chdir(path.join(import.meta.dirname, '..'))
+
+const installMsMax = 300_000
+
+type Name = keyof typeof engines
+
+const names = Object.keys(engines) as Name[]
+const outcomes = chosen(process.argv.slice(2)).map((name) => ({ spec: engines[name].spec, outcome: test(name) }))
+console.log('Newer engines:')
+for (const { spec, outcome } of outcomes) console.log(`  ${spec.padEnd(18)} ${outcome}`)
+const maySkip = process.env['HEADRACE_CASES'] !== 'all'
+process.exitCode = outcomes.every(({ outcome }) => outcome === 'passed' || (maySkip && outcome !== 'failed')) ? 0 : 1
+
+function chosen(given: readonly string[]): Name[] {
+  if (given.join() === '--in-turn') return names.filter((_, index) => index === seedOfRun('.') % names.length)
+  const unknown = given.filter((name) => !Object.hasOwn(engines, name))
+  if (unknown.length > 0) {
+    console.error(`No such engine: ${unknown.join(', ')}. Engines: ${names.join(', ')}; or --in-turn alone.`)
+    process.exit(2)
+  }
+  return names.filter((name) => given.length === 0 || given.includes(name))
+}
+
+function test(name: Name): string {
+  const { spec, environment, tests } = engines[name]
+  const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'headrace-engine-'))
+  try {
+    // PostgreSQL runs as another user.
+    fs.chmodSync(folder, 0o755)
+    const prefix = path.join(folder, name)
+    const failure = install(spec, prefix)
+    if (failure !== null) return `skipped: ${failure}`
+    const env = { ...process.env, ...environment(path.join(prefix, 'bin')) }
+    const { status } = spawnSync(process.execPath, ['node_modules/vitest/vitest.mjs', 'run', ...tests], { stdio: 'inherit', env })
+    return status === 0 ? 'passed' : 'failed'
+  } finally {
+    fs.rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+/** Returns null if the engine was installed, and otherwise the reason. */
+function install(spec: string, prefix: string): string | null {
+  console.log(`Installing ${spec} …`)
+  const { status, error } = spawnSync(
+    'micromamba',
+    ['create', '--quiet', '--yes', '--prefix', prefix, '--override-channels', '--channel', 'conda-forge', spec],
+    { stdio: ['ignore', 'ignore', 'inherit'], timeout: installMsMax },
+  )
+  if (status === 0) return null
+  return error !== undefined && 'code' in error && error.code === 'ENOENT' ? 'micromamba is not on PATH' : 'micromamba could not install it'
+}
