@@ -4,7 +4,8 @@ import { linkTo } from '../node/node.ts'
 import { obey } from '../node/obey.ts'
 import type { NodePaths } from '../node/paths.ts'
 import { lastSign } from '../node/signs.ts'
-import { logOf, serveEdge, type ServerFlags } from './edge-server.ts'
+import { serveEdge } from './edge-server.ts'
+import { logOf, type ServerFlags } from './server-flags.ts'
 
 export interface EdgeOrder {
   readonly paths: NodePaths

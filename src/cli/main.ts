@@ -2,26 +2,8 @@
 /** `headrace`: the command line. Each command has a file of its own in `commands/`. */
 import { Command, CommanderError } from 'commander'
 import { leave, report } from './action.ts'
-import { addBackup } from './commands/backup.ts'
-import { addBalance } from './commands/balance.ts'
-import { addDemo } from './commands/demo.ts'
-import { addDlq } from './commands/dlq.ts'
-import { addDoctor } from './commands/doctor.ts'
-import { addLoad } from './commands/load.ts'
-import { addLock } from './commands/lock.ts'
-import { addMigrate } from './commands/migrate.ts'
-import { addNew } from './commands/new.ts'
-import { addNodes } from './commands/nodes.ts'
-import { addOutcomes } from './commands/outcomes.ts'
-import { addPlan } from './commands/plan.ts'
-import { addRestore } from './commands/restore.ts'
-import { addRun, withProgramArguments } from './commands/run.ts'
-import { addSaga } from './commands/saga.ts'
-import { addQueue } from './commands/queue.ts'
-import { addStart } from './commands/start.ts'
-import { addTx } from './commands/tx.ts'
-import { addVersion } from './commands/version.ts'
 import { CliError, exitCodes, exitCodesHelp } from './exit.ts'
+import { withProgramArguments } from './program-arguments.ts'
 import { version } from '../node/package.ts'
 import { createTerminal, outliveReaders, withTimes } from './terminal.ts'
 
@@ -46,9 +28,33 @@ Examples:
 Run headrace <command> --help for the details of a command.
 ${exitCodesHelp}`
 
+/** The commands, in the order of the help. */
+const commands: Readonly<Record<string, () => Promise<(program: Command) => void>>> = {
+  new: async () => (await import('./commands/new.ts')).addNew,
+  start: async () => (await import('./commands/start.ts')).addStart,
+  run: async () => (await import('./commands/run.ts')).addRun,
+  demo: async () => (await import('./commands/demo.ts')).addDemo,
+  load: async () => (await import('./commands/load.ts')).addLoad,
+  balance: async () => (await import('./commands/balance.ts')).addBalance,
+  plan: async () => (await import('./commands/plan.ts')).addPlan,
+  dlq: async () => (await import('./commands/dlq.ts')).addDlq,
+  outcomes: async () => (await import('./commands/outcomes.ts')).addOutcomes,
+  backup: async () => (await import('./commands/backup.ts')).addBackup,
+  restore: async () => (await import('./commands/restore.ts')).addRestore,
+  migrate: async () => (await import('./commands/migrate.ts')).addMigrate,
+  nodes: async () => (await import('./commands/nodes.ts')).addNodes,
+  tx: async () => (await import('./commands/tx.ts')).addTx,
+  saga: async () => (await import('./commands/saga.ts')).addSaga,
+  lock: async () => (await import('./commands/lock.ts')).addLock,
+  queue: async () => (await import('./commands/queue.ts')).addQueue,
+  doctor: async () => (await import('./commands/doctor.ts')).addDoctor,
+  version: async () => (await import('./commands/version.ts')).addVersion,
+}
+
 outliveReaders()
 
 const asJson = process.argv.includes('--json')
+const called = process.argv.slice(2).find((word) => word !== '--json') ?? ''
 const program = new Command()
   .name('headrace')
   .description(
@@ -63,25 +69,9 @@ const program = new Command()
   .exitOverride()
   .configureOutput({ outputError: () => {} })
 
-addNew(program)
-addStart(program)
-addRun(program)
-addDemo(program)
-addLoad(program)
-addBalance(program)
-addPlan(program)
-addDlq(program)
-addOutcomes(program)
-addBackup(program)
-addRestore(program)
-addMigrate(program)
-addNodes(program)
-addTx(program)
-addSaga(program)
-addLock(program)
-addQueue(program)
-addDoctor(program)
-addVersion(program)
+// Only the command that is called is loaded. The help and the suggestion for a mistyped name need all commands.
+const needed = Object.entries(commands).filter(([name]) => name === called || !Object.hasOwn(commands, called))
+for (const add of await Promise.all(needed.map(([, load]) => load()))) add(program)
 
 try {
   await program.parseAsync(withProgramArguments(process.argv.slice(2)), { from: 'user' })
@@ -95,7 +85,7 @@ try {
   const proposal = suggestion.join(' ').replace(/^\((.*)\)$/, '$1 ')
   const hint = `${proposal}See ${commandPath()} --help.`
   const terminal = createTerminal(asJson)
-  const logs = ['start', 'run', 'balance'].includes(process.argv.slice(2).find((word) => word !== '--json') ?? '')
+  const logs = ['start', 'run', 'balance'].includes(called)
   await leave(report(logs ? withTimes(terminal) : terminal, new CliError(exitCodes.usage, 'usage', message, hint)))
 }
 

@@ -14,12 +14,12 @@ import { deferred } from '../std/deferred.ts'
 import type { HeadraceError } from '../std/errors.ts'
 import { aborted, unless } from '../std/within.ts'
 import type { EdgeOrder } from './edge-main.ts'
-import { checkServerFlags, logOf, serveEdge, type ServerFlags } from './edge-server.ts'
 import { endOfLife } from './end-of-life.ts'
 import { exitCodes } from './exit.ts'
 import { givenLimits } from './flags.ts'
 import { type InputSchemas, invitation } from './invitation.ts'
 import { version } from '../node/package.ts'
+import { checkServerFlags, logOf, type ServerFlags } from './server-flags.ts'
 import { counted, duration, noteTrouble, table, type Terminal } from './terminal.ts'
 import { watched } from './watch/watched.ts'
 
@@ -58,7 +58,7 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
   const failure = deferred<HeadraceError>()
   node.failure.then(failure.resolve, failure.reject)
   // A start may wait for long, for its file or its database: it is ended by a signal, too.
-  const opening: Promise<Door> = edges === 1 ? serveEdge(node, options, log) : openEdges(node, options, edges, log, failure.resolve)
+  const opening: Promise<Door> = edges === 1 ? openEdge(node, options, log) : openEdges(node, options, edges, log, failure.resolve)
   const opened = await unless(opening, end.first)
   const door = opened === aborted ? { close: () => node.stop() } : opened
   if (opened !== aborted)
@@ -73,6 +73,12 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
   terminal.document({ event: 'stopped', graceful: stopped })
   if (typeof reason !== 'string') return exitCodes.failed
   return stopped ? exitCodes.ok : exitCodes.interrupted
+}
+
+/** The only edge, in this process. The server is loaded here so that the owner starts in the meantime. */
+async function openEdge(node: Node, flags: ServerFlags, log: FastifyBaseLogger): Promise<Door> {
+  const { serveEdge } = await import('./edge-server.ts')
+  return serveEdge(node, flags, log)
 }
 
 /**

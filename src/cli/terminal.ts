@@ -144,10 +144,12 @@ export function table(rows: readonly (readonly string[])[], align: readonly Alig
   })
 }
 
-const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 })
+/** Created on first use, because the first formatter of a process takes about 20 ms. */
+let whole: Intl.NumberFormat | undefined
 
 /** 12,345 */
 export function count(value: number): string {
+  whole ??= new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 })
   return whole.format(value)
 }
 
@@ -176,5 +178,5 @@ export const bytes = byteText
 
 /** Cents as an amount: 123456 → 1,234.56 */
 export function amount(cents: number): string {
-  return `${cents < 0 ? '-' : ''}${whole.format(Math.floor(Math.abs(cents) / 100))}.${String(Math.abs(cents) % 100).padStart(2, '0')}`
+  return `${cents < 0 ? '-' : ''}${count(Math.floor(Math.abs(cents) / 100))}.${String(Math.abs(cents) % 100).padStart(2, '0')}`
 }

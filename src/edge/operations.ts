@@ -9,6 +9,7 @@ import { urlOf } from './address.ts'
 import { type AdminOptions, adminRoutes } from './admin.ts'
 import type { Edge } from './edge.ts'
 import { listen } from './listen.ts'
+import { withoutSchemas } from './no-schemas.ts'
 import { serverTable } from './options.ts'
 import { withoutRequestLog } from './request-log.ts'
 import { answerAllErrors, refuseUnknownRoutes, registerOperatorRoutes } from './routes.ts'
@@ -51,6 +52,7 @@ export async function openOperations(
   const server = createFastify({
     loggerInstance: edge.log,
     ...withoutRequestLog(),
+    ...withoutSchemas,
     http: { headersTimeout: timeoutMs, requestTimeout: requestMsMax, connectionsCheckingInterval: Math.max(50, timeoutMs / 5) },
     requestTimeout: requestMsMax,
     forceCloseConnections: true,

@@ -1,15 +1,12 @@
-/** Opens home, wherever the app has it, and the readers of its databases. */
+/** Opens home, wherever the app has it. */
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
-import type { ReadDatabase } from '../databases/contract.ts'
 import { tell } from '../std/diagnostics.ts'
-import { HeadraceError } from '../std/errors.ts'
 import { homeOfData } from './choice.ts'
-import type { DecidingHome, Home, HomeOptions, OpenHome, OpenReaders } from './contract.ts'
-import { appFilesOf, fileOf, filesOf, homeFileOf, homeServerOf, isOnServer, serverNamesOf } from './files.ts'
+import type { DecidingHome, Home, HomeOptions, OpenHome } from './contract.ts'
+import { appFilesOf, filesOf, homeFileOf, homeServerOf, isOnServer, serverNamesOf } from './files.ts'
 import type { BatchMemory, Life, SharedHome } from './nodes-contract.ts'
 import { glanceAt } from './sqlite/look.ts'
-import { openFileReader } from './sqlite/reader.ts'
 import { openSqliteHome } from './sqlite/start.ts'
 import { withServers } from './with-servers.ts'
 
@@ -73,37 +70,4 @@ async function reported<T extends Home>(home: T, app: string, startedAt: number)
 /** Home and the SQLite files of an app, without its databases on servers. */
 export function openHomeAlone(options: Omit<HomeOptions, 'databaseWaitMs' | 'statementTimeoutMs'>): Promise<DecidingHome> {
   return openSqliteHome({ ...options, ...appFilesOf(options), servers: serverNamesOf(options) })
-}
-
-export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
-  const readers = new Map<string, { readonly database: ReadDatabase; doubt?(): unknown; close(): void | Promise<void> }>()
-  let known = 0
-  const closeAll = async (): Promise<void> => {
-    await Promise.all([...readers.values()].map(async (reader) => reader.close()))
-  }
-  try {
-    for (const handle of databases) {
-      if (!isOnServer(handle)) readers.set(handle.name, openFileReader(fileOf(handle, dataDir)))
-      else {
-        // It connects with the first query: a database that is away keeps nobody from reading the others.
-        const participant = await handle.connect()
-        readers.set(handle.name, { database: participant.reader, doubt: () => participant.doubt?.(), close: () => participant.close() })
-      }
-    }
-  } catch (error) {
-    await closeAll()
-    throw error
-  }
-  return {
-    database(name) {
-      const reader = readers.get(name)
-      if (reader === undefined) throw new HeadraceError('internal', `There is no database '${name}' in this app.`)
-      return reader.database
-    },
-    hear(silences) {
-      if (silences !== known) for (const reader of readers.values()) reader.doubt?.()
-      known = silences
-    },
-    close: closeAll,
-  }
 }

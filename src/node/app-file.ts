@@ -1,5 +1,6 @@
 /** Loads the file of an app, TypeScript or JavaScript, and finds the app in it. */
 import { existsSync } from 'node:fs'
+import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import type { JitiOptions } from 'jiti'
@@ -18,8 +19,8 @@ export function existing(file: string): string {
 
 /** `headrace` and its subpaths are those of the running code, whatever is installed beside the file: one copy in the process. */
 async function imported(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
-  // A third of the time of a command that loads no file, if it were imported above.
-  const { createJiti } = await import('jiti')
+  // With `import`, Node would first scan jiti's bundle for its exports, which takes four times as long as running it.
+  const { createJiti } = createRequire(import.meta.url)('jiti') as typeof import('jiti')
   const jiti = createJiti(import.meta.url, { alias: entryFiles(), fsCache: cacheFolder(), interopDefault: false, ...options })
   return jiti.import<Record<string, unknown>>(path)
 }

@@ -9,7 +9,7 @@ import type { Query } from '../app/query.ts'
 import type { AppStatus, Gateway, Receipt } from '../deprecated/app/contract.ts'
 import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/node/app.ts'
 import { noCounts, type OpenHome, type Readers } from '../home/contract.ts'
-import { openReaders } from '../home/open.ts'
+import { openReaders } from '../home/readers.ts'
 import { keepDataPrivate } from '../home/privacy.ts'
 import type { CommandMessage, Link, NodeAddress, Sender, Settled, Taken } from '../link/contract.ts'
 import { passOn } from '../link/pass-on.ts'
@@ -17,7 +17,7 @@ import { traced } from '../link/traced.ts'
 import { abortable } from '../owner/abortable.ts'
 import { loaderIn } from '../owner/loader.ts'
 import { newLife } from '../nodes/life.ts'
-import { openApp, type RunningApp } from '../nodes/open.ts'
+import type { RunningApp } from '../nodes/open.ts'
 import { warnDeprecated } from '../std/deprecation.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
@@ -117,6 +117,8 @@ export class HeadraceApp implements App {
     const { now, seen } = this.#parts
     this.#dataDir = dataDir
     keepDataPrivate({ ...definition, dataDir }, named === undefined && options.isDataDirDefault)
+    // The owner is most of the package. A process that only defines the app, such as the reader, does not load it.
+    const { openApp } = await import('../nodes/open.ts')
     let readers: Readers | null = null
     try {
       const owner = await openApp({

@@ -19,12 +19,14 @@ export interface AppOrder {
   readonly limits?: { readonly [Name in keyof Limits]?: number }
 }
 
-/** Loads the app of an order. Throws 'option-invalid' for a limit that the file itself sets to something else. */
-export async function loadOrdered({ file, dataDir, queue, limits = {} }: AppOrder): Promise<{
+export interface OrderedApp {
   readonly definition: Definition
   readonly dataDir: string
   readonly leaveQueue: boolean
-}> {
+}
+
+/** Loads the app of an order. Throws 'option-invalid' for a limit that the file itself sets to something else. */
+export async function loadOrdered({ file, dataDir, queue, limits = {} }: AppOrder): Promise<OrderedApp> {
   const { definition } = await loadApp(file)
   for (const [name, value] of Object.entries(limits)) {
     const actual = definition.options[name as keyof Limits]

@@ -2,7 +2,7 @@
 import { identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
 import type { Definition } from '../app/definition.ts'
 import type { Readers } from '../home/contract.ts'
-import { openReaders } from '../home/open.ts'
+import { openReaders } from '../home/readers.ts'
 import type { Link } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
 import { loaderIn } from '../owner/loader.ts'

@@ -8,7 +8,8 @@ import type { PostgresOptions } from '../../databases/postgres/options.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { Home, HomeOptions } from '../contract.ts'
 import type { HomeStore } from '../harness.ts'
-import { openHome, openReaders } from '../open.ts'
+import { openHome } from '../open.ts'
+import { openReaders } from '../readers.ts'
 
 const schema = `
   create table if not exists item (id text primary key not null, n bigint not null, note text);

@@ -5,7 +5,8 @@ import { describe, it } from 'vitest'
 import { sqlite } from '../../databases/sqlite/database.ts'
 import { homeConformance } from '../conformance.ts'
 import type { HomeHarness } from '../harness.ts'
-import { openHome, openReaders } from '../open.ts'
+import { openHome } from '../open.ts'
+import { openReaders } from '../readers.ts'
 
 const schema = `
   create table if not exists item (id text primary key not null, n bigint not null, note text);
