@@ -92,9 +92,12 @@ describe('headrace dlq ls', () => {
       dlq('ls', '--json'),
     ])
     expect(piped.stdout.match(/^ +\d+ +note\./gm)).toHaveLength(100)
-    expect(piped.stdout).not.toContain('×')
-    expect(piped.stderr).toMatch(/^100× handler-failed in note\.run, note\.batch\n {2}> note # is poisoned\n.*dlq ls --by-error/ms)
-    expect(piped.stderr).not.toContain('not whole')
+    // The summary covers only the 100 listed letters, so it has no group for the last letter.
+    expect([piped.stdout, piped.stderr].map((text) => text.match(/^\d+×.*\n.*/gm))).toEqual([
+      null,
+      ['100× handler-failed in note.run, note.batch\n  > note # is poisoned'],
+    ])
+    expect(piped.stderr).toContain('dlq ls --by-error')
     expect([each.stdout.match(/^ +\d+ +note\./gm)?.length, each.stderr]).toEqual([1, ''])
     expect(JSON.parse(groups.stdout.split('\n')[0] ?? '')).toMatchObject({ count: 120, commands: { 'note.run': 60, 'note.batch': 60 } })
     expect(json.stdout.match(/^\{.*"position".*\}$/gm)).toHaveLength(100)
@@ -106,7 +109,7 @@ describe('headrace dlq ls', () => {
       [['--limit', '1'], ['--limit', '2'], ['--by-error']].map((words) => dlq('ls', '--command', 'note.run', ...words)),
     )
     expect(cut?.stdout).toContain('Continue with --command note.run --after 1.')
-    expect(whole?.stdout).not.toContain('Continue with')
+    expect(whole?.stdout).toMatch(/\n\n2 dead letters\. headrace dlq show <position> shows the details\.\n$/)
     expect(groups?.stdout).toContain('redrive --all --command note.run\n')
   })
 

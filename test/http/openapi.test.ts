@@ -102,7 +102,9 @@ describe('/openapi.json', () => {
     const { url } = await startShop()
     const { components } = (await call(`${url}/openapi.json`)).json as unknown as Description
     const problem = (await call(`${url}/nowhere`)).json
-    for (const name of (components.schemas['Problem']?.['required'] ?? []) as string[]) expect(problem).toHaveProperty(name)
+    const required = components.schemas['Problem']?.['required'] as string[]
+    expect(required).toContain('code')
+    for (const name of required) expect(problem).toHaveProperty(name)
     for (const name of Object.keys(problem)) expect(components.schemas['Problem']?.['properties']).toHaveProperty(name)
     const outcome = (await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k' })).json
     const [committed] = (components.schemas['Outcome']?.['oneOf'] ?? []) as { properties: object }[]

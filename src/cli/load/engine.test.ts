@@ -114,7 +114,7 @@ describe('a load run', () => {
       else json(response, 200, committed(id))
     })
     const { answers, tally } = await run(opened, { commandsMax: 10 })
-    expect(answers.every(({ answer }) => answer.kind === 'committed')).toBe(true)
+    expect(answers.map(({ answer }) => answer.kind)).toEqual(Array(10).fill('committed'))
     expect(tally.retries).toBe(30)
   })
 
@@ -147,7 +147,7 @@ describe('a load run', () => {
     })
     const { answers } = await run(opened, { commandsMax: 5 })
     expect(requests).toBe(5)
-    expect(answers.every(({ answer }) => answer.kind === 'problem' && answer.code === 'id-reused')).toBe(true)
+    expect(answers).toMatchObject(Array(5).fill({ answer: { kind: 'problem', code: 'id-reused' } }))
   })
 
   it('tells apart what was answered', async () => {
@@ -288,6 +288,7 @@ describe('bulk requests', () => {
     })
     const { answers } = await run(opened, { commandsMax: 95, bulk: 10, connections: 1 })
     expect(sizes).toEqual([10, 10, 10, 10, 10, 10, 10, 10, 10, 5])
+    expect(answers).toHaveLength(95)
     expect(
       answers.every(({ job, answer }) => answer.position === job.index && answer.kind === (job.index % 2 === 0 ? 'committed' : 'rejected')),
     ).toBe(true)
