@@ -1,6 +1,6 @@
 /**
  * Makes a clone ready to run: installs the packages when package-lock.json has
- * changed, and compiles what has changed. `npm start`, `npm test`, `npm run
+ * changed, and compiles and bundles what has changed. `npm start`, `npm test`, `npm run
  * check` and `npm run bench` begin with it, so it uses nothing but Node, and
  * leaves standard output to what comes after it. As `prepare`, it builds the
  * package for an installation from a git URL.
@@ -14,6 +14,7 @@ import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 const compiler = 'node_modules/typescript-7/bin/tsc'
+const bundler = 'scripts/bundle.mjs'
 
 const [major, minor] = process.versions.node.split('.').map(Number)
 if (major < 20 || (major === 20 && minor < 20)) {
@@ -43,6 +44,9 @@ function build() {
   for (const file of ['node/here.cjs', 'home/sqlite/page-check.cjs'])
     if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
   if (changedAt('dist/.tsbuildinfo') > changedAt('dist/commonjs/package.json')) copyTypesForCommonJs()
+  // The bundler writes this file last.
+  if (Math.max(...['dist/.tsbuildinfo', 'package.json', bundler].map(changedAt)) > changedAt('dist/bundle/node/here.cjs'))
+    run(process.execPath, bundler)
 }
 
 /**
@@ -55,7 +59,7 @@ function buildElsewhere() {
     process.chdir(root)
     fs.rmSync(folder, { recursive: true, force: true })
   })
-  for (const name of ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src'])
+  for (const name of ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src', bundler])
     fs.cpSync(name, path.join(folder, name), { recursive: true })
   process.chdir(folder)
   build()

@@ -43,7 +43,7 @@ obey<EdgeOrder>(async ({ paths, flags, edges }) => {
       },
     },
     { ...flags, ...Object.fromEntries(shares) },
-    logOf(flags),
+    await logOf(flags),
   )
   return { url: server.url, operationsUrl: server.operationsUrl, stop: () => server.close() }
 })

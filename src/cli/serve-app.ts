@@ -47,7 +47,7 @@ export async function start(terminal: Terminal, flags: StartOptions, file: strin
   const limits = givenLimits(options, limitTable)
   // The processes of the node read them when the app is defined there.
   for (const [name, value] of Object.entries(limits)) process.env[environmentName(name)] = String(value)
-  const log = logOf(options)
+  const log = await logOf(options)
   const node = new Node({
     file,
     limits,

@@ -1,6 +1,5 @@
 /** The flags of the server of `headrace start`, and the log that they select. This file does not load the server. */
 import type { FastifyBaseLogger } from 'fastify'
-import { pino } from 'pino'
 import { shownLogHooks } from '../std/shown.ts'
 import { CliError, exitCodes } from './exit.ts'
 import { createLog, type LogLevel, logLevels } from './log.ts'
@@ -18,9 +17,11 @@ export interface ServerFlags extends Readonly<Record<string, unknown>> {
   readonly shortWay?: boolean
 }
 
-export function logOf({ json = false, logLevel }: ServerFlags): FastifyBaseLogger {
+export async function logOf({ json = false, logLevel }: ServerFlags): Promise<FastifyBaseLogger> {
   const level = logLevel ?? logLevels.find((known) => known === process.env['HEADRACE_LOG_LEVEL']) ?? (json ? 'info' : 'warn')
-  return json ? pino({ level, hooks: shownLogHooks }) : createLog(createTerminal(json), level)
+  if (!json) return createLog(createTerminal(json), level)
+  const { pino } = await import('pino')
+  return pino({ level, hooks: shownLogHooks }) as FastifyBaseLogger
 }
 
 /** Throws 'usage'. */

@@ -9,7 +9,7 @@
  * do ('start', 'stop'), and tells that it is ready, why it cannot start, that it
  * has failed, and what the log should hold. A child whose parent has gone ends.
  */
-import type { ChildProcess } from 'node:child_process'
+import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
 import { errorOf } from '../link/protocol.ts'
 import type { Logger } from '../observe/log.ts'
@@ -188,10 +188,13 @@ export class Child<Order> {
       endLimit?.()
       this.#readMs ??= performance.now() - startedAt
     }
+    const sendOrder = (): void => void child.send({ kind: 'start', order } satisfies ToChild<Order>)
+    // This process may be busy loading the server when the child begins to listen. If the order is lost, 'here' repeats it.
+    if (child.connected) sendOrder()
     child.on('message', (message: ToParent) => {
       if (message.kind === 'here') {
         if (this.#lifetime.isOver) child.kill('SIGKILL')
-        else child.send({ kind: 'start', order } satisfies ToChild<Order>)
+        else sendOrder()
       } else if (message.kind === 'loaded') {
         hasRead()
         this.#loaded.resolve(message.reads)
@@ -244,7 +247,11 @@ export class Child<Order> {
   }
 }
 
-/** The file of a main module in the folder of this file. It runs as it was built, also when this file runs as source. */
-export function mainModule(name: string): string {
-  return join(packageRoot, 'dist/node', `${name}.js`)
+/**
+ * Starts the process of the owner or of the reader. It runs the bundle (`scripts/bundle.mjs`), also when this file runs as
+ * source. The export condition makes Node.js resolve the app's imports of `headrace` to the same bundle.
+ */
+export function forkBundled(name: 'owner-main' | 'reader-main'): ChildProcess {
+  // The flag takes the place of the module, because `fork` removes an inherited `--eval` only from its default `execArgv`.
+  return fork('--conditions=headrace-bundle', [join(packageRoot, 'dist/bundle/node', `${name}.js`)])
 }

@@ -1,10 +1,8 @@
 import { spawnSync } from 'node:child_process'
-import { pathToFileURL } from 'node:url'
 import { expect, test } from 'vitest'
-import { mainModule } from './child.ts'
 
 function ended(code: string): unknown {
-  const program = `import { showCrashes } from '${pathToFileURL(mainModule('crash'))}'; showCrashes(); ${code}`
+  const program = `import { showCrashes } from '${new URL('../../dist/node/crash.js', import.meta.url)}'; showCrashes(); ${code}`
   return spawnSync(process.execPath, ['--input-type=module', '-e', program], { encoding: 'utf8', timeout: 30_000 })
 }
 

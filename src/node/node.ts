@@ -6,7 +6,6 @@
  * This process loads no code of the app. Owner and reader do; when one of them
  * hangs or ends, it is started anew, and callers only wait a little longer.
  */
-import { fork } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { limitTable } from '../app/options.ts'
@@ -19,7 +18,7 @@ import { type Deferred, deferred } from '../std/deferred.ts'
 import { detach } from '../std/detach.ts'
 import type { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
-import { Child, type Ended, mainModule } from './child.ts'
+import { Child, type Ended, forkBundled } from './child.ts'
 import type { AppOrder } from './order.ts'
 import type { OwnerOrder } from './owner.ts'
 import { pastOwner } from './owner-watch.ts'
@@ -71,7 +70,7 @@ export class Node implements Served {
     this.link = linkTo(paths)
     this.#owner = new Child<OwnerOrder>({
       name: 'owner',
-      fork: () => fork(mainModule('owner-main')),
+      fork: () => forkBundled('owner-main'),
       signs: [paths.batchSigns, paths.checkSigns],
       readsApp: true,
       log,
@@ -121,7 +120,7 @@ export class Node implements Served {
     const { paths } = this
     return new Child<ReaderOrder>({
       name: 'reader',
-      fork: () => fork(mainModule('reader-main')),
+      fork: () => forkBundled('reader-main'),
       signs: [paths.querySigns],
       readsApp: true,
       log,

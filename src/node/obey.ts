@@ -52,6 +52,8 @@ export function obey<Order extends { readonly paths: NodePaths }>(start: (order:
   let started: Promise<Started> | undefined
   process.on('message', (message: ToChild<Order>) => {
     if (message.kind === 'start') {
+      // The parent sends the order twice.
+      if (started !== undefined) return
       process.once('disconnect', () => {
         rmSync(message.order.paths.folder, { recursive: true, force: true })
         process.exit(1)

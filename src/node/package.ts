@@ -13,8 +13,10 @@ export const packageRoot = findRoot(here)
 const packageDocument = JSON.parse(readFileSync(join(packageRoot, 'package.json'), 'utf8')) as PackageDocument
 export const version = packageDocument.version
 
+const extension = existsSync(join(here, '../index.js')) ? '.js' : '.ts'
+
 /** The file that runs this command line, to start it again as another process. */
-export const mainFile = join(here, '../cli', existsSync(join(here, '../cli/main.js')) ? 'main.js' : 'main.ts')
+export const mainFile = join(here, `../cli/main${extension}`)
 
 /**
  * The files behind 'headrace', 'headrace/sqlite' and so on, next to the running
@@ -22,7 +24,6 @@ export const mainFile = join(here, '../cli', existsSync(join(here, '../cli/main.
  */
 export function entryFiles(): Record<string, string> {
   const code = join(here, '..')
-  const extension = mainFile.endsWith('.ts') ? '.ts' : '.js'
   const files: Record<string, string> = {}
   for (const [subpath, target] of Object.entries(packageDocument.exports)) {
     const file = typeof target === 'string' ? target : target.default

@@ -76,7 +76,7 @@ describe('headrace start', () => {
   })
 
   it('gives an app the very modules that it runs on itself, wherever the file lies', async () => {
-    const own = fileURLToPath(new URL('../../dist/index.js', import.meta.url))
+    const own = fileURLToPath(new URL('../../dist/bundle/index.js', import.meta.url))
     const file = app(`
       import * as imported from 'headrace'
       import { createRequire } from 'node:module'

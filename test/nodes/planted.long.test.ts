@@ -1,10 +1,10 @@
 /** The checks of these tests find the faults that they are for: each is planted into a copy of the build. */
-import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from '../crash/planted.ts'
+import { bundledMain } from '../support/planted-build.ts'
 import { Group } from './group.ts'
 
 const missing = serverMissing('postgres')
@@ -27,7 +27,7 @@ const faults: readonly Fault[] = [
 
 describe.skipIf(missing !== null)(`what is wrong with nodes on one home is seen when${because(missing)}`, { timeout: 120_000 }, () => {
   it.each(sampled(faults, 1))('$fault', async ({ fault, finding }) => {
-    const nodes = await Group.start({ main: join(planted(fault, onTestFinished), 'cli/main.js') })
+    const nodes = await Group.start({ main: bundledMain(planted(fault, onTestFinished)) })
     onTestFinished(() => nodes.stop())
     const found = await nodes.faults(await nodes.write(async () => {}))
     expect(found).toContainEqual(expect.stringMatching(finding))

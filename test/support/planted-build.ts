@@ -2,6 +2,7 @@
  * Plants a fault in a copy of the build, to check that a test finds the fault. A fault is a list of exact replacements
  * of text. test/structure/planted.test.ts checks on every run that each replacement still applies.
  */
+import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -23,12 +24,21 @@ export function editedFiles(edits: readonly Edit[], dist = join(root, 'dist')): 
   return files
 }
 
-/** Copies the package into an empty folder, applies the edits to the copy, and returns the path of the copy's `dist`. */
+/** Copies the package into an empty folder, applies the edits to the copy, and returns the path of the copy's `dist`. The copy has no bundle. */
 export function plantedBuild(folder: string, edits: readonly Edit[], dist = join(root, 'dist')): string {
   const copy = join(folder, 'dist')
-  cpSync(dist, copy, { recursive: true, filter: (path) => !path.endsWith('.map') && !path.endsWith('.d.ts') })
+  cpSync(dist, copy, {
+    recursive: true,
+    filter: (path) => path !== join(dist, 'bundle') && !path.endsWith('.map') && !path.endsWith('.d.ts'),
+  })
   cpSync(join(root, 'package.json'), join(folder, 'package.json'))
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
   for (const [file, text] of editedFiles(edits, dist)) writeFileSync(join(copy, file), text)
   return copy
+}
+
+/** Bundles a planted build, so that it can run a node. Returns the path of its command line. */
+export function bundledMain(dist: string): string {
+  execFileSync(process.execPath, [join(root, 'scripts/bundle.mjs'), join(dist, '..')])
+  return join(dist, 'cli/main.js')
 }

@@ -1,7 +1,7 @@
 /** Whether a machine carries the rate that the default options are made for, for the start and the doctor alike. */
 import type { Limits } from '../../app/options.ts'
 import type { HomeSpace } from '../../home/contract.ts'
-import { type Finding, finding, some, span } from '../../link/finding-contract.ts'
+import { type Finding, finding, span } from '../../link/finding-contract.ts'
 import { defaultPerSecond, type HomeKind, idsIn, outcomeCosts, roomFor } from '../../models/room.ts'
 import { byteText } from '../../std/byte-text.ts'
 import { memoryBytes } from '../../std/machine.ts'
@@ -47,5 +47,7 @@ export const carriedByStandby = (limits: Limits): Finding =>
 function rateText(perSecond: number): string {
   if (perSecond < 1) return 'less than 1 command a second'
   const step = 10 ** Math.max(0, Math.floor(Math.log10(perSecond)) - 1)
-  return `${some(Math.floor(perSecond / step) * step, 'command')} a second`
+  const rate = Math.floor(perSecond / step) * step
+  // Every start needs this text, and the first `toLocaleString` of a process takes about 25 ms.
+  return `${String(rate).replace(/\B(?=(?:\d{3})+$)/g, ',')} command${rate === 1 ? '' : 's'} a second`
 }

@@ -1,0 +1,51 @@
+/**
+ * Bundles the compiled files into `dist/bundle`, which the owner and the reader of a node run. Node.js needs
+ * about a millisecond to find, read and link a file, and the owner consists of 400 files.
+ *
+ * The app runs in those processes too, and must share their modules. So the bundle also has every entry point, at the
+ * same relative path as in `dist`. The export condition `headrace-bundle` in package.json selects these entry points.
+ * Dependencies are not bundled.
+ *
+ *   node scripts/bundle.mjs [FOLDER]    FOLDER is a copy of the package, with package.json and dist
+ */
+import fs from 'node:fs'
+import path from 'node:path'
+import { build } from 'rolldown'
+
+process.chdir(process.argv[2] ?? '.')
+const { exports } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
+const entries = Object.values(exports).flatMap((target) => target.default ?? [])
+const files = ['./dist/node/owner-main.js', './dist/node/reader-main.js', ...entries]
+
+/**
+ * Each chunk has these files and what they import, except for what an earlier chunk has. Both processes load `app`
+ * first, and then `reader`. Only the owner needs `owner`. Without this list, there would be about 100 chunks.
+ */
+const chunks = {
+  app: ['node/obey.js', 'node/order.js', 'owner/strays.js', 'index.js', 'entries/sqlite.js'],
+  reader: ['node/reader.js', 'observe/process-metrics.js'],
+  owner: ['node/owner.js'],
+}
+const groups = Object.entries(chunks).map(([name, roots]) => ({
+  name,
+  test: (id) => roots.some((root) => id === path.resolve('dist', root)),
+}))
+
+await build({
+  input: Object.fromEntries(files.map((file) => [file.slice('./dist/'.length, -'.js'.length), file])),
+  platform: 'node',
+  preserveEntrySignatures: 'strict',
+  external: (id) => id.endsWith('/here.cjs') || !(id.startsWith('.') || path.isAbsolute(id)),
+  makeAbsoluteExternalsRelative: true,
+  output: {
+    dir: 'dist/bundle',
+    cleanDir: true,
+    chunkFileNames: 'chunks/[name]-[hash].js',
+    codeSplitting: { groups },
+    comments: false,
+    keepNames: true,
+    minifyInternalExports: false,
+  },
+})
+// This file reports its own location, from which `package.ts` finds the entry points.
+fs.copyFileSync('dist/node/here.cjs', 'dist/bundle/node/here.cjs')

@@ -1,0 +1,74 @@
+/** A node spends most of its start on loading modules, so these tests count them. `npm run bench -- start` measures the time. */
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath, pathToFileURL } from 'node:url'
+import { expect, test } from 'vitest'
+import { headrace, social, startNode } from '../cli/headrace.ts'
+import { root } from '../structure/tree.ts'
+import { temporaryFolder } from '../support/apps.ts'
+
+const dist = pathToFileURL(join(root, 'dist/')).href
+
+interface Loaded {
+  /** Relative to `dist`. */
+  readonly files: readonly string[]
+  readonly packages: readonly string[]
+}
+
+/** The environment in which each process lists its modules in a file of this folder. */
+const listingIn = (lists: string) => ({ NODE_OPTIONS: `--import ${new URL('list-modules.mjs', import.meta.url)}`, MODULE_LISTS: lists })
+
+/** The modules of the process that has loaded the file `main`. */
+function loadedWith(main: string, lists: string): Loaded {
+  const urls = readdirSync(lists)
+    .map((name) => readFileSync(join(lists, name), 'utf8').split('\n'))
+    .find((each) => each.includes(dist + main))
+  if (urls === undefined) throw new Error(`No process has loaded dist/${main}.`)
+  return {
+    files: urls.filter((url) => url.startsWith(dist)).map((url) => url.slice(dist.length)),
+    packages: [...new Set(urls.flatMap((url) => /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(url)?.[1] ?? []))],
+  }
+}
+
+// jiti resolves the imports of a TypeScript app, and Node.js those of a JavaScript app.
+test.each([
+  ['TypeScript', social],
+  ['JavaScript', fileURLToPath(new URL('../node/app.mjs', import.meta.url))],
+])('each process of a node loads only what it needs, and a %s app shares the bundle', async (_language, app) => {
+  const lists = temporaryFolder()
+  const node = await startNode(app, temporaryFolder(), [], { environment: listingIn(lists) })
+  expect((await node.stop()).code).toBe(0)
+
+  const edge = loadedWith('cli/main.js', lists)
+  expect(edge.files.length).toBeLessThan(170)
+  expect(edge.files.filter((file) => file.startsWith('cli/commands/'))).toEqual(['cli/commands/start.js'])
+  expect(edge.packages).toContain('fastify')
+  for (const name of ['ajv', 'jiti', 'undici', '@photostructure/sqlite']) expect(edge.packages).not.toContain(name)
+
+  const owner = loadedWith('bundle/node/owner-main.js', lists)
+  const reader = loadedWith('bundle/node/reader-main.js', lists)
+  for (const { files, packages } of [owner, reader]) {
+    expect(files.filter((file) => !file.startsWith('bundle/'))).toEqual([])
+    expect(files.length).toBeLessThan(20)
+    for (const name of ['fastify', 'pino', 'commander', 'undici', 'pg']) expect(packages).not.toContain(name)
+  }
+  const isOwnerChunk = (file: string): boolean => file.startsWith('bundle/chunks/owner-')
+  expect([owner.files.some(isOwnerChunk), reader.files.some(isOwnerChunk)]).toEqual([true, false])
+})
+
+test('the help loads no package but the parser of the command line', async () => {
+  const lists = temporaryFolder()
+  await headrace(['--help'], { environment: listingIn(lists) })
+  expect(loadedWith('cli/main.js', lists).packages).toEqual(['commander'])
+})
+
+test('each entry point names its file in the bundle before its default', () => {
+  const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
+    exports: Record<string, string | { default: string }>
+  }
+  for (const target of Object.values(exports).filter((each) => typeof each !== 'string'))
+    expect(Object.entries(target).slice(-2)).toEqual([
+      ['headrace-bundle', target.default.replace('./dist/', './dist/bundle/')],
+      ['default', target.default],
+    ])
+})
