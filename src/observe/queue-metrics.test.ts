@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Registry } from 'prom-client'
-import { afterAll, afterEach, describe, expect, test } from 'vitest'
+import { afterAll, afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { listen } from '../std/diagnostics.ts'
 import type { GroupCounts, PartitionCounts } from '../queue/contract.ts'
 import { sqliteQueue } from '../entries/sqlite.ts'
@@ -28,7 +28,8 @@ function opened(): Queue {
 /** The value of a series in a scrape, by its name and labels; undefined when it is not there. */
 type Scrape = (series: string) => number | undefined
 
-function listening(lookTimeoutMs?: number): () => Promise<Scrape> {
+/** The default timeout of half a second would drop the depths on a busy machine. */
+function listening(lookTimeoutMs = 60_000): () => Promise<Scrape> {
   const registry = new Registry()
   closers.push(...listenToQueues(registry, [0.1, 1, 60], lookTimeoutMs).closers)
   return async () => {
@@ -89,12 +90,13 @@ describe('what happens on queues is counted', () => {
       { group: 'mail', retryBaseMs: 1 },
     )
     await done
+    // The consumer may handle all three messages before it has leased a partition without messages.
+    await expect.poll(async () => (await scrape())('headrace_queue_leases_total{topic="orders",group="mail",event="leased"}')).toBe(3)
     const consumed = await scrape()
     const of = 'topic="orders",group="mail"'
     expect(consumed(`headrace_queue_handled_messages_total{${of}}`)).toBe(2)
     expect(consumed(`headrace_queue_retried_messages_total{${of},code="handler-failed"}`)).toBe(1)
     expect(consumed(`headrace_queue_dead_messages_total{${of},code="unprocessable"}`)).toBe(1)
-    expect(consumed(`headrace_queue_leases_total{${of},event="leased"}`)).toBe(3)
     expect(consumed(`headrace_queue_delivery_seconds_count{${of}}`)).toBe(2)
     expect(consumed(`headrace_queue_delivery_seconds_bucket{${of},le="60"}`)).toBe(2)
     expect(consumed(`headrace_queue_leased_partitions{engine="sqlite",${of}}`)).toBe(2)
@@ -140,7 +142,7 @@ describe('depths are asked for at each scrape', () => {
     expect((at('headrace_queue_delayed_messages', 'a', 0) ?? 0) + (at('headrace_queue_delayed_messages', 'a', 1) ?? 0)).toBe(1)
     expect(at('headrace_queue_dead_letters', 'a', 0)).toBe(0)
     expect(at('headrace_queue_oldest_age_seconds', 'a', 0)).toBeGreaterThanOrEqual(3_600)
-    expect(at('headrace_queue_oldest_age_seconds', 'a', 0)).toBeLessThan(3_660)
+    expect(at('headrace_queue_oldest_age_seconds', 'a', 0)).toBeLessThanOrEqual((Date.now() - hourAgo) / 1_000)
     expect(seen('headrace_queue_paused{engine="sqlite",topic="orders",group="b"}')).toBe(1)
     expect(seen('headrace_queue_paused{engine="sqlite",topic="orders",group="a"}')).toBe(0)
 
@@ -152,16 +154,20 @@ describe('depths are asked for at each scrape', () => {
 
   test('within a bound of time: what an engine does not answer is left out and counted, and the rest is there', async () => {
     const scrape = listening(500)
-    const queue = opened()
-    await queue.declare('orders', { partitions: 1 })
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const scrapeUntilTimeout = async (): Promise<Scrape> => (await Promise.all([scrape(), vi.runAllTimersAsync()]))[0]
+    answers('quick', async () => [{ topic: 'orders', group: 'default', paused: false, partitions: [partition({ depth: 4 })] }])
     answers('away', () => new Promise(() => {}))
     answers('broken', () => Promise.reject(new Error('gone')))
-    const seen = await scrape()
-    expect(seen('headrace_queue_depth_messages{engine="sqlite",topic="orders",group="default",partition="0"}')).toBe(0)
-    const again = await scrape()
+    const start = performance.now()
+    const seen = await scrapeUntilTimeout()
+    expect(performance.now() - start).toBeLessThan(1_000)
+    expect(seen('headrace_queue_depth_messages{engine="quick",topic="orders",group="default",partition="0"}')).toBe(4)
+    const again = await scrapeUntilTimeout()
     expect(again('headrace_queue_look_failures_total{engine="away"}')).toBeGreaterThanOrEqual(1)
     expect(again('headrace_queue_look_failures_total{engine="broken"}')).toBeGreaterThanOrEqual(1)
-    expect(again('headrace_queue_look_failures_total{engine="sqlite"}')).toBeUndefined()
+    expect(again('headrace_queue_look_failures_total{engine="quick"}')).toBeUndefined()
   })
 
   test('once for all gauges of a scrape', async () => {

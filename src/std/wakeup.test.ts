@@ -1,16 +1,22 @@
 import { getEventListeners } from 'node:events'
 import { afterEach, expect, test, vi } from 'vitest'
 import { Wakeup } from './wakeup.ts'
-import { late, within } from './within.ts'
 
 afterEach(() => vi.useRealTimers())
+
+/** Whether the wait ends without any further event. */
+const endsAtOnce = (wait: Promise<unknown>): Promise<boolean> =>
+  new Promise((resolve, reject) => {
+    wait.then(() => resolve(true), reject)
+    setImmediate(resolve, false)
+  })
 
 test('remembers one wake-up that comes while nobody waits', async () => {
   const wakeup = new Wakeup()
   wakeup.wake()
   wakeup.wake()
-  await wakeup.wait()
-  expect(await within(wakeup.wait(), 10)).toBe(late)
+  expect(await endsAtOnce(wakeup.wait())).toBe(true)
+  expect(await endsAtOnce(wakeup.wait())).toBe(false)
 })
 
 test('remembers a wake-up that comes between the end of a wait and the next one', async () => {
@@ -18,18 +24,18 @@ test('remembers a wake-up that comes between the end of a wait and the next one'
   const first = wakeup.wait()
   wakeup.wake()
   wakeup.wake()
-  await first
-  await wakeup.wait()
+  expect(await endsAtOnce(first)).toBe(true)
+  expect(await endsAtOnce(wakeup.wait())).toBe(true)
 })
 
 test.each(['wake', 'signal', 'time'])('leaves no timer and no listener when the %s ends a wait', async (by) => {
-  vi.useFakeTimers()
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   const wakeup = new Wakeup()
   const stop = new AbortController()
   const waiting = wakeup.wait({ signal: stop.signal, ms: 1000 })
   if (by === 'wake') wakeup.wake()
   else if (by === 'signal') stop.abort()
   else vi.advanceTimersByTime(1000)
-  await waiting
+  expect(await endsAtOnce(waiting)).toBe(true)
   expect([vi.getTimerCount(), getEventListeners(stop.signal, 'abort')]).toEqual([0, []])
 })

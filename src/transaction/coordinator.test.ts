@@ -1,4 +1,4 @@
-import { afterEach, describe, expect, expectTypeOf, it } from 'vitest'
+import { afterEach, describe, expect, expectTypeOf, it, onTestFinished, vi } from 'vitest'
 import type { Database } from '../databases/contract.ts'
 import { listen } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -262,8 +262,10 @@ describe('a transaction', () => {
     await Promise.all([first, second])
     expect(values(here)).toEqual([9, 9, 9])
     // Waiting counts as time of the transaction.
-    const held = here.coordinator.transaction({}, () => new Promise((resolve) => setTimeout(resolve, 100)))
+    const release = deferred<void>()
+    const held = here.coordinator.transaction({}, () => release.promise)
     await expect(here.coordinator.transaction({ timeoutMs: 20 }, all)).rejects.toEqual(code('transaction-timeout'))
+    release.resolve()
     await held
   })
 })
@@ -511,8 +513,12 @@ describe('a transaction by hand', () => {
 
   it('gives its place and its locks back at the deadline, whoever forgot it', async () => {
     const here = await world({ transactionsMax: 1 })
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance', 'Date'] })
+    onTestFinished(() => void vi.useRealTimers())
     const left = await here.coordinator.begin({ timeoutMs: 20 })
     await all(left)
+    await vi.advanceTimersByTimeAsync(25)
+    vi.useRealTimers()
     await here.coordinator.transaction({}, all)
     await expect(left.commit()).rejects.toEqual(code('transaction-timeout'))
     expect(values(here)).toEqual([9, 9, 9])

@@ -7,7 +7,6 @@ import { type PostgresPool, postgresLocks } from '../../lock/postgres/engine.ts'
 import { postgresFenced, postgresFenceSql } from '../../lock/postgres/fence.ts'
 import { postgresQueue } from '../../queue/postgres/engine.ts'
 import { meddled } from '../../queue/processes/meddler.ts'
-import { pause } from '../../std/backoff.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { serverMissing } from '../../testing/servers/index.ts'
 import { PostgresListener } from './listener.ts'
@@ -76,6 +75,16 @@ const users: Readonly<Record<string, (url: string) => User | Promise<User>>> = {
   'locks': (url) => locks({ url }),
   'locks on a pool of the app': (url) => locks({ pool: poolOfApp(url) }),
   'locks on what looks like a pool': (url) => locks({ pool: lookAlike(poolOfApp(url)) }),
+}
+
+/** Stops the monotonic clock for this test, so that the trust in a connection lasts until the returned function advances the clock. */
+function stopClock(): (ms: number) => void {
+  let now = performance.now()
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
+  onTestFinished(() => clock.mockRestore())
+  return (ms) => {
+    now += ms
+  }
 }
 
 function errorResponse(severity: string, code: string): Buffer {
@@ -150,6 +159,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     })
 
     it('are away when they answer read-only, and not used again', async () => {
+      stopClock()
       const { way, write } = await opened()
       await whileReadOnly(() => expect(write()).rejects.toMatchObject({ code: 'engine-unavailable', details: { readOnly: true } }))
       await write()
@@ -158,6 +168,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
   })
 
   it('that only read for a queue or for locks are replaced when their server has turned read-only', async () => {
+    const advance = stopClock()
     const asked = 'pg_is_in_recovery() or'
     const way = { connections: 0, isOld: false }
     const through = await meddled(url, (piece, direction) => {
@@ -169,7 +180,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     onTestFinished(() => Promise.all([queue.close(), engine.close()]).then(() => {}))
     const reads = [() => queue.topics(), () => engine.list(0)]
     const answers = [await queue.topics(), await engine.list(0)]
-    await pause(trustedMs + 5)
+    advance(trustedMs + 5)
     for (const [index, read] of reads.entries()) {
       Object.assign(way, { connections: 0, isOld: true })
       expect(await read()).toEqual(answers[index])

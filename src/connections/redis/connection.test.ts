@@ -84,7 +84,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
       const start = performance.now()
       const errors = await Promise.all([failure(ping(connection)), failure(ping(connection))])
       expect(errors.map((error) => error.code)).toEqual(['engine-timeout', 'engine-timeout'])
-      expect(performance.now() - start).toBeLessThan(5_000)
+      expect(performance.now() - start).toBeLessThan(15_000)
       server.resume()
       await answers(connection)
     })

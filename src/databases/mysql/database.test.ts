@@ -288,7 +288,7 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
     const holder = await begun(one)
     const error = await refusal(one.begin({ gid: newGid(), statementTimeoutMs: 100 }))
     expect([error.code, error.message]).toEqual(['engine-timeout', expect.stringContaining('poolMax')])
-    const waiting = begin(one)
+    const waiting = begun(one)
     await holder.commit()
     await (await waiting).commit()
   })
