@@ -1,5 +1,6 @@
 import { runInNewContext } from 'node:vm'
 import { afterEach, describe, expect, it, vi } from 'vitest'
+import { rounds } from '../../test/support/sample.ts'
 import { deferred } from '../std/deferred.ts'
 import { createRandom } from '../std/random.ts'
 import { testSeed } from '../testing/seed.ts'
@@ -225,9 +226,9 @@ describe('get', () => {
 })
 
 describe('versions and floors', () => {
-  it('never stores what was loaded before an invalidation came: 200 of 200', async () => {
+  it('never stores what was loaded before an invalidation came', async () => {
     const cache = cacheOf()
-    for (let round = 0; round < 200; round++) {
+    for (let round = 0; round < rounds({ some: 20, all: 200 }); round++) {
       const key = `key-${round}`
       const { load, begun, end } = gate<string>()
       const before = cache.get(key, load)
@@ -240,9 +241,9 @@ describe('versions and floors', () => {
     }
   })
 
-  it('never stores what was loaded before a command raised the floor: 200 of 200', async () => {
+  it('never stores what was loaded before a command raised the floor', async () => {
     const cache = cacheOf()
-    for (let round = 0; round < 200; round++) {
+    for (let round = 0; round < rounds({ some: 20, all: 200 }); round++) {
       const key = `key-${round}`
       const { load, begun, end, floors } = gate<string>()
       const before = cache.get(key, load)

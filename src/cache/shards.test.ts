@@ -41,7 +41,10 @@ describe('the ring', () => {
       const ring = new Ring(stores(count), String)
       const counts = new Map<string, number>()
       const keys = 40_000
-      for (let i = 0; i < keys; i++) counts.set(ring.of(`key-${i}`), (counts.get(ring.of(`key-${i}`)) ?? 0) + 1)
+      for (let i = 0; i < keys; i++) {
+        const store = ring.of(`key-${i}`)
+        counts.set(store, (counts.get(store) ?? 0) + 1)
+      }
       for (const [, number] of counts) expect(number / (keys / count)).toBeLessThan(1.1)
     }
   })

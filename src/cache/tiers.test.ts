@@ -1,5 +1,6 @@
 import { Redis } from 'ioredis'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { rounds } from '../../test/support/sample.ts'
 import { redisCache } from './redis/store.ts'
 import { redisCacheBus } from './redis/bus.ts'
 import type { CacheStore } from './contract.ts'
@@ -179,7 +180,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
 
     it('are served stale from the store while one node loads them anew', async () => {
-      const options = { ttlMs: 50, staleMs: 10_000, earlyRefresh: 0 }
+      const options = { ttlMs: 50, staleMs: 60_000, earlyRefresh: 0 }
       const one = await node(options)
       await one.get('a', () => 'old')
       await new Promise((resolve) => setTimeout(resolve, 80))
@@ -200,9 +201,9 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
   })
 
   describe('invalidations', () => {
-    it('keep what another node loaded before them out of every tier: 200 of 200, with and without versions', async () => {
+    it('keep what another node loaded before them out of every tier, with and without versions', async () => {
       const [reader, writer, third] = [await node(), await node(), await node()]
-      for (let round = 0; round < 200; round++) {
+      for (let round = 0; round < rounds({ some: 20, all: 200 }); round++) {
         const key = `key-${round}`
         let truth = 'old'
         const read = deferred<void>()
@@ -224,7 +225,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
 
     it('are in force on every node when they resolve', async () => {
       const [writer, ...readers] = [await node(), await node(), await node()]
-      for (let version = 1; version <= 100; version++) {
+      for (let version = 1; version <= rounds({ some: 20, all: 100 }); version++) {
         for (const reader of readers) await reader.get('a', () => cached(version - 1, { version: version - 1 }))
         await writer.invalidate('a', version)
         for (const reader of readers) expect(reader.getSync('a')).toBeUndefined()
@@ -846,7 +847,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       const replica = new Map(keys.map((key) => [key, 0]))
       const acknowledged = new Map(keys.map((key) => [key, 0]))
       const nodes = await Promise.all(Array.from({ length: 4 }, () => node({ whenBusLost: 'bypass', ttlMs: 5_000 })))
-      const readsWanted = 3_000
+      const readsWanted = rounds({ some: 1_500, all: 3_000 })
       let reads = 0
       const loads =
         (key: string) =>

@@ -6,6 +6,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { rounds } from '../../test/support/sample.ts'
 import { type LockEngine, wholeLimit } from './contract.ts'
 import { etcdLocks } from './etcd/engine.ts'
 import { MemoryLockStore, memoryLocks } from './memory/engine.ts'
@@ -18,7 +19,7 @@ import { testSeed as seed } from '../testing/seed.ts'
 import { type Server, serverMissing, startEtcd, startRedis } from '../testing/servers/index.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')
-const steps = 400
+const steps = rounds({ some: 150, all: 400 })
 const clients = 3
 const keys = ['a', 'b']
 

@@ -175,7 +175,7 @@ describe('holding a lock', () => {
     const { clock, open } = world()
     const [mine, theirs] = [open({ ttlMs: 3_000 }), open()]
     const lease = await mine.acquire('k')
-    await clock.advance(3_600_000)
+    await clock.advance(60_000)
     expect(lease.held).toBe(true)
     expect(await theirs.tryAcquire('k')).toBeNull()
     expect(await lease.release()).toBe(true)

@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { rounds } from '../../test/support/sample.ts'
 import { Utf8Stream, utf8Fault } from './encoding.ts'
 import { isStorable } from './text.ts'
 
@@ -12,7 +13,7 @@ test('the first byte that is not UTF-8 is found, in exactly the bytes that Node.
       const fault = utf8Fault(bytes)
       return fault === null ? isUtf8(bytes) : !isUtf8(bytes) && isUtf8(bytes.subarray(0, fault.at))
     }),
-    { numRuns: 5_000 },
+    { numRuns: rounds({ some: 1_000, all: 5_000 }) },
   )
 })
 

@@ -1,5 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { rounds } from '../../test/support/sample.ts'
 import { utf8Of } from './encoding.ts'
 import { HeadraceError } from './errors.ts'
 import { jsonDepth, jsonText } from './json.ts'
@@ -56,7 +57,7 @@ describe('the text of a body', () => {
           expect(endOf(() => bodyText(bytes, 32))).toEqual(endOf(() => jsonText(parseBody(utf8Of(bytes), 32))))
         },
       ),
-      { numRuns: 5_000 },
+      { numRuns: rounds({ some: 1_000, all: 5_000 }) },
     )
   })
 

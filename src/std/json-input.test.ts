@@ -1,6 +1,7 @@
 import { gzipSync } from 'node:zlib'
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
+import { rounds } from '../../test/support/sample.ts'
 import { utf8Of } from './encoding.ts'
 import { errorMessage } from './thrown.ts'
 import { jsonFault } from './json-fault.ts'
@@ -106,7 +107,7 @@ describe('the scanner', () => {
         const fault = jsonFault(text)
         return fault === null ? isJson(text) : !isJson(text) && fault.at >= 0 && fault.at <= text.length
       }),
-      { numRuns: 5_000 },
+      { numRuns: rounds({ some: 1_000, all: 5_000 }) },
     )
   })
 

@@ -1,5 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
 import { hash32 } from '../../std/hash.ts'
 import { frequencyMax, QueueNode, S3Fifo } from './s3-fifo.ts'
 import { shifting, zipf, zipfWithScans } from '../../testing/traces.ts'
@@ -34,10 +35,12 @@ function s3FifoHits(trace: Uint32Array, capacity: number): number {
 /** The same with the policy that most caches have: the least recently used goes. */
 function lruHits(trace: Uint32Array, capacity: number): number {
   const kept = new Map<number, true>()
+  // One iterator serves all evictions, because a new iterator must first skip every deleted entry.
+  const oldest = kept.keys()
   let hits = 0
   for (const key of trace) {
     if (kept.delete(key)) hits++
-    else if (kept.size >= capacity) kept.delete(kept.keys().next().value as number)
+    else if (kept.size >= capacity) kept.delete(oldest.next().value as number)
     kept.set(key, true)
   }
   return hits
@@ -151,7 +154,7 @@ describe('S3-FIFO', () => {
           }
         },
       ),
-      { numRuns: 300 },
+      { numRuns: rounds({ some: 100, all: 300 }) },
     )
   })
 

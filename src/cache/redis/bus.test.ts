@@ -1,5 +1,6 @@
 import { Redis } from 'ioredis'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
 import type { BusListener, BusMessage, CacheBus } from '../contract.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
@@ -68,6 +69,8 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     server = await startRedis()
     proxy = await TcpProxy.to(server.port)
     admin = new Redis(server.url)
+    // It reconnects while a test restarts the server.
+    admin.on('error', () => {})
   })
   afterEach(async () => {
     proxy.heal()
@@ -111,7 +114,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
 
   it('lets a publisher go on only when every other node has applied the message', async () => {
     const [writer, ...readers] = [await node(), await node(), await node(), await node()]
-    for (let round = 0; round < 200; round++) {
+    for (let round = 0; round < rounds({ some: 40, all: 200 }); round++) {
       await writer.bus.publish(message(`k${round}`))
       for (const reader of readers) expect(reader.names.at(-1)).toBe(`k${round}`)
     }
@@ -133,7 +136,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     const { url } = server
     const open = (shared: boolean): Cache =>
       createCache({
-        ...(shared && { store: redisCache({ url }) }),
+        ...(shared && { store: redisCache({ url, timeoutMs: 20_000 }) }),
         bus: redisCacheBus({ url, prefix: `caches${shared}:`, trustMs: longTrustMs, timeoutMs: 20_000 }),
         storeTimeoutMs: 20_000,
       })

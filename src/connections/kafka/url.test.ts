@@ -1,5 +1,6 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
 import { kafkaLog } from '../../entries/kafka.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { nodeUnfit } from './client.ts'
@@ -55,7 +56,7 @@ it('reads or refuses any text, and never shows a password or takes it for a host
       expect(error.message).not.toContain('secret')
     }
   }
-  fc.assert(fc.property(password, check), { seed: 34, numRuns: 3_000 })
+  fc.assert(fc.property(password, check), { seed: 34, numRuns: rounds({ some: 500, all: 3_000 }) })
 })
 
 it('says which Node.js the client needs', () => {

@@ -1,5 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
 import pg from 'pg'
 import type { LockEngine } from '../contract.ts'
 import { lockConformance } from '../conformance.ts'
@@ -184,16 +185,17 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await pool.end()
   })
 
-  it('takes, extends and gives back 3,000 leases of one process at once in few calls, and loses none', async () => {
+  it('takes, extends and gives back many leases of one process at once in few calls, and loses none', async () => {
+    const count = rounds({ some: 1_000, all: 3_000 })
     const pool = new pg.Pool({ connectionString: url })
     const calls = vi.spyOn(pool, 'connect')
     const locks = createLocks(postgresLocks({ pool, timeoutMs: 60_000 }), { ttlMs: 300_000, waitMs: 60_000 })
-    const leases = await Promise.all(Array.from({ length: 3_000 }, (_, index) => locks.acquire(`many:${index}`)))
+    const leases = await Promise.all(Array.from({ length: count }, (_, index) => locks.acquire(`many:${index}`)))
     // As when the same third of all leases is over.
     await Promise.all(leases.map((lease) => lease.extend()))
     expect(leases.filter((lease) => !lease.held)).toEqual([])
     expect(await Promise.all(leases.map((lease) => lease.release()))).not.toContain(false)
-    expect(calls.mock.calls.length).toBeLessThan(150)
+    expect(calls.mock.calls.length).toBeLessThan(count / 20)
     expect((await locks.list()).filter(({ key }) => key.startsWith('many:'))).toEqual([])
     await locks.close()
     await pool.end()

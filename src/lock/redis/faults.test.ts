@@ -2,6 +2,7 @@
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
 import type { HeadraceError } from '../../std/errors.ts'
 import { createLocks, type Locks } from '../index.ts'
 import { type Server, serverMissing, startRedis } from '../../testing/servers/index.ts'
@@ -168,7 +169,8 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await Promise.all([a.close(), b.close()])
   })
 
-  it('need two scripts for a hand-off, with 500 waiters of five clients, and serve each client in order', async () => {
+  it('need two scripts for a hand-off, with many waiters of five clients, and serve each client in order', async () => {
+    const waiters = rounds({ some: 150, all: 500 })
     const clients = Array.from({ length: 5 }, () =>
       createLocks(redisLocks({ url: server.url, timeoutMs: 60_000 }), { ttlMs: 300_000, waitMs: 100_000 }),
     )
@@ -176,7 +178,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     const served: number[][] = clients.map(() => [])
     const tokens: number[] = []
     const waiting = Promise.all(
-      Array.from({ length: 500 }, async (_, caller) => {
+      Array.from({ length: waiters }, async (_, caller) => {
         const client = caller % 5
         const lease = await (clients[client] as Locks).acquire('crowd')
         served[client]?.push(caller)
@@ -184,7 +186,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
         await lease.release()
       }),
     )
-    await expect.poll(() => clients.reduce((sum, client) => sum + client.counts.waiting, 0), { interval: 5 }).toBe(500)
+    await expect.poll(() => clients.reduce((sum, client) => sum + client.counts.waiting, 0), { interval: 5 }).toBe(waiters)
     await admin.config('RESETSTAT')
     await first.release()
     await waiting
@@ -192,8 +194,8 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     // Each script of a lock reads it once. The writes of the index go by time, not by hand-offs.
     const scripts = Number(/cmdstat_get:calls=(\d+)/.exec(stats)?.[1])
     // All were in the queue already: what is left is one release each.
-    expect(scripts).toBeGreaterThanOrEqual(501)
-    expect(scripts).toBeLessThanOrEqual(510)
+    expect(scripts).toBeGreaterThanOrEqual(waiters + 1)
+    expect(scripts).toBeLessThanOrEqual(waiters + 10)
     for (const order of served) expect(order).toEqual([...order].sort((a, b) => a - b))
     expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b))
     expect(await admin.keys('headrace:lock:{crowd}:*')).toEqual([])

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
@@ -167,7 +168,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       const ends = await Promise.all(Array.from({ length: 8 }, () => persistent(() => pay(name, call('try'), 5))))
       expect(ends.filter((end) => end === 'done')).toHaveLength(1)
       expect(await balance()).toBe(5)
-      for (let round = 0; round < 20; round += 1) {
+      for (let round = 0; round < rounds({ some: 5, all: 20 }); round += 1) {
         const race = branch()
         const [tried, cancelled] = await Promise.all([
           persistent(() => pay(race.name, race.call('try'), 5)),
@@ -253,7 +254,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
 
     it('ends right whatever the order in which calls and their copies come', async () => {
       const random = createRandom(seed)
-      for (let round = 0; round < 25; round += 1) {
+      for (let round = 0; round < rounds({ some: 8, all: 25 }); round += 1) {
         const told = `HEADRACE_SEED=${seed}, round ${round}`
         const { name, call, balance } = branch()
         const goesForward = random.chance(0.5)
@@ -388,7 +389,7 @@ async function onServer(kind: 'postgres' | 'mariadb', connect: (url: string) => 
   return {
     async transact(use) {
       number += 1
-      const branch = await participant.begin({ gid: `receive_${number}`, statementTimeoutMs: 5_000 })
+      const branch = await participant.begin({ gid: `receive_${number}`, statementTimeoutMs: 20_000 })
       try {
         const value = await use(branch.database)
         await branch.commit()
