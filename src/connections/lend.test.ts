@@ -1,6 +1,6 @@
-import { once } from 'node:events'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
+import { captureWarnings } from '../../test/support/warnings.ts'
 import { lend, mysqlMethods, postgresMethods } from './lend.ts'
 
 const closed = expect.objectContaining({ code: 'transaction-closed' })
@@ -71,23 +71,17 @@ describe('a client that is lent', () => {
   })
 
   it('tells once of refusals that nobody hears, and the process goes on', async () => {
-    const warnings: unknown[] = []
-    const hear = (warning: unknown): unknown => warnings.push(warning)
-    process.on('warning', hear)
-    try {
-      const late = (): Promise<Client> => lend(new Client(), methods, async (lent) => lent)
-      const [heard, unheard] = [await late(), await late()]
-      await expect(heard.query('awaited')).rejects.toEqual(closed)
-      await Promise.allSettled([heard.query('one'), heard.query('of several')])
-      heard.query('caught').catch(() => {})
-      const told = once(process, 'warning')
-      void unheard.query('forgotten')
-      void unheard.query('forgotten, too')
-      await told
-      await new Promise(setImmediate)
-      expect(warnings).toEqual([closed])
-    } finally {
-      process.off('warning', hear)
-    }
+    const warnings = captureWarnings(/its transaction has ended/)
+    const late = (): Promise<Client> => lend(new Client(), methods, async (lent) => lent)
+    const [heard, unheard] = [await late(), await late()]
+    await expect(heard.query('awaited')).rejects.toEqual(closed)
+    await Promise.allSettled([heard.query('one'), heard.query('of several')])
+    heard.query('caught').catch(() => {})
+    void unheard.query('forgotten')
+    void unheard.query('forgotten, too')
+    await expect.poll(() => warnings, { interval: 1 }).not.toEqual([])
+    await new Promise(setImmediate)
+    expect(warnings).toHaveLength(1)
+    expect(process.emitWarning).toHaveBeenCalledWith(closed)
   })
 })

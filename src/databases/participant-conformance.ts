@@ -196,10 +196,13 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         // Code that goes on may await the first of several calls: what is refused must not end the process, and is told once.
         const told: unknown[] = []
         const hear = (error: unknown): unknown => told.push(HeadraceError.is(error) ? error.code : error)
-        for (const event of ['unhandledRejection', 'warning']) process.on(event, hear)
+        const { emitWarning } = process
+        process.emitWarning = hear
+        process.on('unhandledRejection', hear)
         const sent = [sendUnheard(client), sendUnheard(client)].filter(Boolean)
         await turns(3)
-        for (const event of ['unhandledRejection', 'warning']) process.off(event, hear)
+        process.off('unhandledRejection', hear)
+        process.emitWarning = emitWarning
         assert.deepEqual(told, sent.length > 0 ? ['transaction-closed'] : [])
         assert.deepEqual([await amountOf(one, first), await amountOf(one, late)], [end === 'commit' ? 1 : null, null])
       }

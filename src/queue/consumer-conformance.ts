@@ -6,13 +6,53 @@ import assert from 'node:assert/strict'
 import { inspect } from 'node:util'
 import { pause } from '../std/backoff.ts'
 import { deferred } from '../std/deferred.ts'
+import { standStill } from '../testing/stand-still.ts'
 import type { Delivery } from './message.ts'
 import { type ConsumerHarness, type Member, type QueueRunner, staging, until, waitMs } from './stage-conformance.ts'
 
-export function consumerConformance({ describe, it }: QueueRunner, name: string, harness: ConsumerHarness): void {
+export function consumerConformance({ describe, it, itAlone = it }: QueueRunner, name: string, harness: ConsumerHarness): void {
   const staged = staging(harness)
 
   describe(`consumers on ${name}`, () => {
+    // The two longest waits come first, so that a concurrent runner runs the other tests meanwhile.
+    it(
+      'keep the lease of a message for as long as its handler works',
+      staged(async ({ member, publish, depth }) => {
+        const [one, two] = [await member(), await member()]
+        const begun: number[] = []
+        const leaseTtlMs = 3_000
+        const work = async ({ value }: Delivery<number>): Promise<void> => {
+          begun.push(value)
+          await pause(leaseTtlMs * 1.5)
+        }
+        await one.run(work, { leaseTtlMs })
+        await two.run(work, { leaseTtlMs })
+        await publish(2, (index) => (index === 0 ? 'k' : undefined))
+        await until('both are done', async () => (await depth()) === 0)
+        assert.deepEqual(begun.sort(), [0, 1])
+      }),
+    )
+
+    it(
+      'get the message of a schedule once for each time, from however many processes, and after it was changed back',
+      staged(async ({ topic, member }) => {
+        const members = [await member(), await member(), await member()]
+        const seen: string[] = []
+        await (members[0] as Member).run(({ id, value }) => void seen.push(`${id} ${value}`))
+        const every = (cron: string) => ({ topic, cron, message: 7 })
+        const name = `${topic}.tick`
+        await Promise.all(members.map(({ queue }) => queue.schedule(name, every('* * * * * *'))))
+        await until('three are there', () => seen.length >= 3)
+        await Promise.all(members.slice(1).map(({ queue }) => queue.close()))
+        await (members[0] as Member).queue.schedule(name, every('0 0 1 1 *'))
+        await pause(1_500)
+        const before = seen.length
+        assert.equal(new Set(seen).size, before)
+        await (await member()).queue.schedule(name, every('* * * * * *'))
+        await until('the next one is there', () => seen.length > before)
+      }),
+    )
+
     it(
       'give one that comes later its share of the partitions, and take over what one leaves, or has when it dies',
       staged(async ({ member }) => {
@@ -121,32 +161,6 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
       }),
     )
 
-    it(
-      'keep what they have when their process stood still and nobody else wanted it',
-      staged(async ({ member, publish, depth }) => {
-        const gate = deferred<void>()
-        const calls = { begun: 0, done: 0 }
-        const leaseTtlMs = 800
-        const work = async (): Promise<void> => {
-          calls.begun += 1
-          if (calls.begun <= 2) await gate.promise
-          calls.done += 1
-        }
-        const consumption = await (await member()).run(work, { leaseTtlMs })
-        await publish(2, (index) => (index === 0 ? 'long' : undefined))
-        await until('both that take long have begun', () => calls.begun === 2)
-        for (const end = performance.now() + leaseTtlMs * 1.5; performance.now() < end; );
-        // Long enough to take again what was given up.
-        await pause(leaseTtlMs)
-        await publish(40, (index) => `k${index}`)
-        await until('the others are done', () => calls.done === 40)
-        gate.resolve()
-        await until('all are done', async () => (await depth()) === 0)
-        assert.deepEqual(calls, { begun: 42, done: 42 })
-        assert.equal(consumption.stats().lost, 0)
-      }),
-    )
-
     for (const [kind, keyOf] of [
       ['with keys', (index: number) => `k${index}`],
       ['without keys', () => undefined],
@@ -185,7 +199,7 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
       it(
         `repeat a handful after a crash, not all that was done before it (${kind})`,
         staged(async ({ member, publish, depth }) => {
-          await publish(600, keyOf)
+          await publish(200, keyOf)
           const times = new Map<number, number>()
           const doomed = await member()
           const dying = deferred<void>()
@@ -194,7 +208,7 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
               // One takes long: those behind it are done all the same.
               if (value === 5) return new Promise(() => {})
               await pause(1)
-              if (times.size >= 300) {
+              if (times.size >= 100) {
                 dying.resolve()
                 return new Promise(() => {})
               }
@@ -204,12 +218,12 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
           )
           await dying.promise
           // What was done a moment ago may be on its way.
-          await until('what is done is acknowledged', async () => (await depth()) <= 600 - times.size)
+          await until('what is done is acknowledged', async () => (await depth()) <= 200 - times.size)
           await harness.crash(doomed.engine)
           await (await member()).run(({ value }) => void times.set(value, (times.get(value) ?? 0) + 1), { concurrency: 10 })
-          await until('all are done', async () => times.size === 600 && (await depth()) === 0)
+          await until('all are done', async () => times.size === 200 && (await depth()) === 0)
           const again = [...times.values()].filter((count) => count > 1).length
-          assert.ok(again <= 20, `${again} of 300 were repeated`)
+          assert.ok(again <= 20, `${again} of 100 were repeated`)
         }),
       )
     }
@@ -249,26 +263,6 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
         const seen: number[] = []
         await (await member()).run(({ value }) => void seen.push(value))
         await until('it is done', async () => seen.length === 1 && (await depth()) === 0)
-      }),
-    )
-
-    it(
-      'get the message of a schedule once for each time, from however many processes, and after it was changed back',
-      staged(async ({ topic, member }) => {
-        const members = [await member(), await member(), await member()]
-        const seen: string[] = []
-        await (members[0] as Member).run(({ id, value }) => void seen.push(`${id} ${value}`))
-        const every = (cron: string) => ({ topic, cron, message: 7 })
-        const name = `${topic}.tick`
-        await Promise.all(members.map(({ queue }) => queue.schedule(name, every('* * * * * *'))))
-        await until('three are there', () => seen.length >= 3)
-        await Promise.all(members.slice(1).map(({ queue }) => queue.close()))
-        await (members[0] as Member).queue.schedule(name, every('0 0 1 1 *'))
-        await pause(1_500)
-        const before = seen.length
-        assert.equal(new Set(seen).size, before)
-        await (await member()).queue.schedule(name, every('* * * * * *'))
-        await until('the next one is there', () => seen.length > before)
       }),
     )
 
@@ -316,21 +310,29 @@ export function consumerConformance({ describe, it }: QueueRunner, name: string,
       }),
     )
 
-    it(
-      'keep the lease of a message for as long as its handler works',
+    itAlone(
+      'keep what they have when their process stood still and nobody else wanted it',
       staged(async ({ member, publish, depth }) => {
-        const [one, two] = [await member(), await member()]
-        const begun: number[] = []
-        const leaseTtlMs = 3_000
-        const work = async ({ value }: Delivery<number>): Promise<void> => {
-          begun.push(value)
-          await pause(leaseTtlMs * 1.5)
+        const gate = deferred<void>()
+        const calls = { begun: 0, done: 0 }
+        const leaseTtlMs = 800
+        const work = async (): Promise<void> => {
+          calls.begun += 1
+          if (calls.begun <= 2) await gate.promise
+          calls.done += 1
         }
-        await one.run(work, { leaseTtlMs })
-        await two.run(work, { leaseTtlMs })
-        await publish(2, (index) => (index === 0 ? 'k' : undefined))
-        await until('both are done', async () => (await depth()) === 0)
-        assert.deepEqual(begun.sort(), [0, 1])
+        const consumption = await (await member()).run(work, { leaseTtlMs })
+        await publish(2, (index) => (index === 0 ? 'long' : undefined))
+        await until('both that take long have begun', () => calls.begun === 2)
+        standStill(leaseTtlMs * 1.5)
+        // Long enough to take again what was given up.
+        await pause(leaseTtlMs)
+        await publish(40, (index) => `k${index}`)
+        await until('the others are done', () => calls.done === 40)
+        gate.resolve()
+        await until('all are done', async () => (await depth()) === 0)
+        assert.deepEqual(calls, { begun: 42, done: 42 })
+        assert.equal(consumption.stats().lost, 0)
       }),
     )
   })

@@ -1,5 +1,5 @@
-import { once } from 'node:events'
 import { expect, test } from 'vitest'
+import { captureWarnings } from '../../test/support/warnings.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { tellError } from './failure.ts'
 
@@ -12,7 +12,7 @@ test.each([
     },
   ],
 ])('the warning of a queue begins no line with a text that it quotes, %s', async (_when, onError) => {
-  const warned = once(process, 'warning')
+  const warnings = captureWarnings(/\[2J/)
   tellError(onError, new HeadraceError('handler-failed', 'a\nb\u001b[2J'))
-  expect(await warned).toMatchObject([{ message: expect.stringContaining('a\\nb\\u001b[2J') }])
+  await expect.poll(() => warnings, { interval: 1 }).toEqual([expect.stringContaining('a\\nb\\u001b[2J')])
 })

@@ -12,6 +12,8 @@ import type { Delivery } from './message.ts'
 import { addToOutbox, startOutboxRelay } from './outbox.ts'
 import { createQueue } from './queue.ts'
 import { deferred } from '../std/deferred.ts'
+import { late, within } from '../std/within.ts'
+import { until, waitMs } from './stage-conformance.ts'
 import type { TestRunner } from '../lock/conformance.ts'
 
 export interface InboxHarness {
@@ -220,19 +222,24 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
           if (++running === 2) both.resolve()
           await both.promise
         })
-        await Promise.all(['a', 'b'].map((id) => handle(delivery({ topic, id, epoch: 3 }))))
+        const handled = Promise.all(['a', 'b'].map((id) => handle(delivery({ topic, id, epoch: 3 }))))
+        const ended = await within(handled, waitMs)
+        both.resolve()
+        assert.notEqual(ended, late, 'the second handler waits for the first')
       })
     }
 
     it('goes on when the database has lost the epoch of the consumer, as a standby may that was behind', async () => {
-      const [transact, queue, topic] = [harness.transact(), createQueue({ engine: await harness.queue() }), newName()]
+      const errors: string[] = []
+      const queue = createQueue({ engine: await harness.queue(), onError: ({ code }) => errors.push(code) })
+      const [transact, topic] = [harness.transact(), newName()]
       try {
         await queue.declare(topic, { partitions: 1 })
         const handled: unknown[] = []
         const once = createInbox({ engine: harness.engine, transact }).once(({ value }) => void handled.push(value))
         await queue.consumer.run(topic, once, { shareEveryMs: 50, retryBaseMs: 5 })
         await queue.producer.publish(topic, 'before', { key: 'k' })
-        while (handled.length < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('a message is handled', () => handled.length >= 1)
         await transact(async (database) => {
           const owners = await database.sql<{ scope: string; epoch: number }>`select scope, epoch from message_inbox_owner`
           const own = owners.filter(({ scope }) => scope.includes(topic))
@@ -241,8 +248,9 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
           await database.updateMany('message_inbox_owner', 'scope', older)
         })
         await queue.producer.publish(topic, 'after', { key: 'k' })
-        while (handled.length < 2) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('both messages are handled', () => handled.length >= 2)
         assert.deepEqual(handled, ['before', 'after'])
+        assert.ok(errors.includes('fenced'), `onError received [${errors.join(', ')}]`)
       } finally {
         await queue.close()
       }
@@ -327,7 +335,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         const told = deferred<string>()
         await using relay = startOutboxRelay({ engine: queueEngine, transact, onError: (error) => told.resolve(error.code) })
         assert.equal(await told.promise, 'topic-unknown')
-        while (relay.published < 2) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('both messages are published', () => relay.published >= 2)
         assert.ok(Date.now() - start >= 150, 'too early')
         assert.equal(await depth(queueEngine, topic), 2)
         assert.equal(await rows(transact, missing), 1)
@@ -355,7 +363,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         const [wanted = 0, unwanted = 0] = dead.map(({ position }) => position)
         await transact((database) => database.updateMany('message_outbox', 'n', [{ n: wanted, topic }]))
         assert.deepEqual([await relay.drop(unwanted), await relay.drop(unwanted), await relay.redrive(wanted)], [true, false, true])
-        while (relay.published < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('a message is published', () => relay.published >= 1)
         assert.deepEqual([await depth(queueEngine, topic), await relay.deadLetters()], [1, []])
       }))
 
@@ -365,13 +373,13 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         const row = await transact((database) => database.selectIn('message_outbox', 'topic', [topic]))
         {
           await using relay = startOutboxRelay({ engine: queueEngine, transact })
-          while (relay.published < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+          await until('a message is published', () => relay.published >= 1)
         }
         // As a crash between the append and the drop leaves it.
         const [{ n: _, ...again } = {}] = row
         await transact((database) => database.insertMany('message_outbox', [again]))
         await using relay = startOutboxRelay({ engine: queueEngine, transact })
-        while (relay.published < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('a message is published', () => relay.published >= 1)
         const queueTopic = await queueEngine.open(topic)
         const both = (await Promise.all([0, 1].map((partition) => queueTopic.peek('default', partition, 10)))).flat()
         assert.ok(both.length >= 1 && both.every((one) => one.id === id))
@@ -384,25 +392,25 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
           await addToOutbox(database, [{ topic, message: 1 }])
         })
         await using relay = startOutboxRelay({ engine: queueEngine, transact, leaseTtlMs: 3_600_000 })
-        while (relay.published < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('a message is published', () => relay.published >= 1)
       }))
 
     it('lets one relay work at a time, and the next one go on when it ends', () =>
       stage(async (topic, queueEngine, transact) => {
         const first = startOutboxRelay({ engine: queueEngine, transact })
         await transact((database) => addToOutbox(database, [{ topic, message: 1 }]))
-        while (first.published < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('a message is published', () => first.published >= 1)
         await using second = startOutboxRelay({ engine: queueEngine, transact: harness.transact() })
         // Over several rounds of both.
         for (let value = 2; value <= 20; value++) {
           await transact((database) => addToOutbox(database, [{ topic, message: value }]))
           await new Promise((resolve) => setTimeout(resolve, 10))
         }
-        while (first.published + second.published < 20) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('all messages are published', () => first.published + second.published >= 20)
         assert.equal(second.published, 0)
         await first.close()
         await transact((database) => addToOutbox(database, [{ topic, message: 21 }]))
-        while (second.published < 1) await new Promise((resolve) => setTimeout(resolve, 5))
+        await until('a message is published', () => second.published >= 1)
         assert.equal(await depth(queueEngine, topic), 21)
       }))
   })

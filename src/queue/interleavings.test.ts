@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest'
+import { memoryFolder } from '../../test/support/memory-folder.ts'
 import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
 import { Companion } from '../deprecated/queue/companion.ts'
 import { FencedError } from '../lock/contract.ts'
@@ -16,7 +17,7 @@ import { createInbox, createQueue, type Delivery, inboxSchema, type Queue, type 
 import { partitionOf } from './partition.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'headrace-test-interleavings-'))
+const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-interleavings-'))
 const file = join(directory, 'queue.sqlite')
 const open: Queue[] = []
 let names = 0
@@ -128,16 +129,21 @@ describe('a handler whose try is over', () => {
 
 describe('a handler that goes on although its partition is lost', () => {
   it('holds up its own key, and no other', async () => {
-    const first = deferred<QueueLease>()
-    const { queue, name } = await staged(eachLease((lease) => lease.partition === 0 && first.resolve(lease)))
+    // The lease must be short, because the partition waits that long for the old handler. A busy machine may lose more leases.
+    const leases: QueueLease[] = []
+    const { queue, name } = await staged(eachLease((lease) => leases.push(lease)))
     const gate = deferred<void>()
     const begun: unknown[] = []
-    const handler = ({ value }: Delivery): unknown => (begun.push(value) === 1 ? gate.promise : null)
-    const consumption = await queue.consumer.run(name, handler, { ...fast, leaseTtlMs: 150, drainTimeoutMs: 0 })
+    let firstSignal: AbortSignal | undefined
+    const handler = ({ value, signal }: Delivery): unknown => {
+      firstSignal ??= signal
+      return begun.push(value) === 1 ? gate.promise : null
+    }
+    await queue.consumer.run(name, handler, { ...fast, leaseTtlMs: 150, drainTimeoutMs: 0, retries: 100 })
     await queue.producer.publish(name, 'long', { key: 'a' })
     await expect.poll(() => begun, soon).toEqual(['long'])
-    ;(await first.promise).extend = async () => false
-    await expect.poll(() => consumption.stats().lost, soon).toBeGreaterThan(0)
+    for (const lease of leases) if (lease.partition === 0) lease.extend = async () => false
+    await expect.poll(() => firstSignal?.reason, soon).toMatchObject({ code: 'lease-lost' })
     await queue.producer.publish(name, 'other', { key: 'b' })
     await expect.poll(() => [...new Set(begun.slice(1))], soon).toEqual(['other'])
     gate.resolve()

@@ -3,6 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, afterEach, describe, expect, it } from 'vitest'
+import { captureWarnings } from '../../test/support/warnings.ts'
+import { memoryFolder } from '../../test/support/memory-folder.ts'
 import { listen } from '../std/diagnostics.ts'
 import { pause } from '../std/backoff.ts'
 import { HeadraceError } from '../std/errors.ts'
@@ -11,11 +13,14 @@ import { sqliteQueue } from './sqlite/engine.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { createRandom } from '../std/random.ts'
 import { testSeed as seed } from '../testing/seed.ts'
+import { late, within } from '../std/within.ts'
 import { createQueue, type Delivery, type Queue, type QueueOptions, Unprocessable } from './index.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'headrace-test-queue-'))
+const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-queue-'))
 const file = join(directory, 'queue.sqlite')
 const open = new Set<Queue>()
+/** How long a test waits for something that must happen. */
+const deadlineMs = 30_000
 let names = 0
 const topicName = (): string => `topic-${names++}`
 
@@ -41,7 +46,7 @@ class Seen<T = Delivery> {
     const reached = deferred<void>()
     this.#waiting.push({ count, reached })
     if (this.#count >= count) reached.resolve()
-    await reached.promise
+    expect(await within(reached.promise, deadlineMs), `only ${this.#count} of ${count} messages arrived`).not.toBe(late)
     return this.all
   }
 }
@@ -347,6 +352,7 @@ describe('failures', () => {
     ],
     ['rejects', (): unknown => Promise.reject(new Error('the disk is full'))],
   ])('goes on when the engine fails, and the log of its user %s', async (_, fail) => {
+    const warnings = captureWarnings(/onError/)
     const engine = sqliteQueue({ file })
     const { declare } = engine
     let isAway = true
@@ -375,6 +381,7 @@ describe('failures', () => {
     await told.promise
     await queue.producer.publish(topic, 1)
     await expect.poll(() => seen.all).toEqual([1])
+    expect(new Set(warnings)).toEqual(new Set(['onError of a queue failed: the disk is full']))
   })
 
   it('goes on with messages without a key when it has lost its lease, also while a handler still runs', async () => {
@@ -594,8 +601,8 @@ describe('life of a consumer', () => {
     )
     await queue.producer.publish(topic, 1)
     await begun.promise
-    await consumption.close()
-    await aborted.promise
+    expect(await within(consumption.close(), deadlineMs), 'close() still waits for the handler').not.toBe(late)
+    expect(await within(aborted.promise, deadlineMs), 'the signal of the handler was not aborted').not.toBe(late)
   })
 
   it('stops its handlers when its lease was taken over, and acknowledges nothing', async () => {
@@ -614,7 +621,8 @@ describe('life of a consumer', () => {
             resolve()
           })
         }),
-      { ...fast, leaseTtlMs: 300 },
+      // The next extension finds the takeover. A shorter lease could be lost to a busy machine first.
+      { ...fast, leaseTtlMs: 4_500 },
     )
     await queue.producer.publish(topic, 1, { key: 'k' })
     await begun.promise

@@ -14,6 +14,8 @@ const fast = { retryBaseMs: 1, retryMaxMs: 20, leaseTtlMs: 4_000, shareEveryMs: 
 export interface QueueRunner {
   readonly describe: (name: string, define: () => void) => void
   readonly it: { (name: string, run: () => Promise<void>): void; skip(name: string, run: () => Promise<void>): void }
+  /** If `it` runs tests concurrently, this runs a test alone, such as a test that changes the clock or freezes the process. Default: `it`. */
+  readonly itAlone?: ((name: string, run: () => Promise<void>) => void) | undefined
 }
 
 export interface ConsumerHarness {

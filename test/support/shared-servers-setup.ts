@@ -6,7 +6,7 @@
  * It runs in the process of the test runner; tests ask by `shared-servers.ts`.
  */
 import { once } from 'node:events'
-import { existsSync, readFileSync, statfsSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -15,6 +15,7 @@ import pg from 'pg'
 import type { TestProject } from 'vitest/node'
 import { testCache } from '../../src/testing/servers/cache.ts'
 import { type Server, startMariadb, startPostgres, startRabbitmq } from '../../src/testing/servers/index.ts'
+import { memoryFolder } from './memory-folder.ts'
 
 declare module 'vitest' {
   interface ProvidedContext {
@@ -26,18 +27,6 @@ declare module 'vitest' {
 const connectionsMax = 500
 const preparedMax = 500
 const virtualHostsMax = 40
-const memoryFolder = '/dev/shm'
-const memoryFreeBytesMin = 6 * 1024 ** 3
-
-/**
- * No test crashes a shared server, so its data can be in memory, where an fsync costs nothing. Turning fsync off in the
- * server's settings is no alternative, because Headrace checks these settings and warns.
- */
-function folderInMemory(): string | undefined {
-  if (!existsSync(memoryFolder)) return undefined
-  const { bavail, bsize } = statfsSync(memoryFolder)
-  return bavail * bsize >= memoryFreeBytesMin ? memoryFolder : undefined
-}
 
 const nameOf = (number: number): string => `test${number}`
 const virtualHosts = Array.from({ length: virtualHostsMax }, (_, number) => nameOf(number))
@@ -53,7 +42,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
       const server = await startPostgres({
         maxConnections: connectionsMax,
         maxPreparedTransactions: preparedMax,
-        parentFolder: folderInMemory(),
+        parentFolder: memoryFolder(),
         args: ['-c', 'max_wal_size=256MB', '-c', 'full_page_writes=off'],
       })
       // It trusts everybody but the members of this role: see `roleWithPassword`.
@@ -74,7 +63,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
     },
   },
   mariadb: {
-    start: () => startMariadb({ settings: { max_connections: connectionsMax }, parentFolder: folderInMemory() }),
+    start: () => startMariadb({ settings: { max_connections: connectionsMax }, parentFolder: memoryFolder() }),
     async create({ url }, name) {
       const connection = await createConnection(url)
       await connection.query(`create database ${name} character set utf8mb4`)
@@ -82,7 +71,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
     },
   },
   rabbitmq: {
-    start: () => startRabbitmq({ virtualHosts, parentFolder: folderInMemory() }),
+    start: () => startRabbitmq({ virtualHosts, parentFolder: memoryFolder() }),
     async create(_server, name) {
       if (!virtualHosts.includes(name)) throw new Error(`All ${virtualHostsMax} virtual hosts are taken: raise virtualHostsMax.`)
     },

@@ -1,5 +1,6 @@
 import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, it } from 'vitest'
+import { memoryFolder } from '../../../test/support/memory-folder.ts'
 import type { Participant } from '../participant-contract.ts'
 import { participantConformance } from '../participant-conformance.ts'
 import { type Server, serverMissing, startMariadb } from '../../testing/servers/index.ts'
@@ -36,7 +37,7 @@ for (const pool of ['its own pool', 'a pool of the user', 'a pool that takes one
     }
 
     beforeAll(async () => {
-      server = await startMariadb()
+      server = await startMariadb({ parentFolder: memoryFolder(), settings: { innodb_log_file_size: '4M' } })
       proxy = await TcpProxy.to(server.port)
       await admin('test', 'create database shop character set utf8mb4; create database bare character set utf8mb4')
       await admin('bare', schema)

@@ -1,5 +1,6 @@
 import pg from 'pg'
 import { afterAll, beforeAll, describe, it } from 'vitest'
+import { memoryFolder } from '../../../test/support/memory-folder.ts'
 import type { Participant } from '../participant-contract.ts'
 import { participantConformance } from '../participant-conformance.ts'
 import { type Server, serverMissing, startPostgres } from '../../testing/servers/index.ts'
@@ -38,7 +39,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
     }
 
     beforeAll(async () => {
-      server = await startPostgres()
+      server = await startPostgres({ parentFolder: memoryFolder() })
       proxy = await TcpProxy.to(server.port)
       await admin('postgres', 'create database shop')
       await admin('postgres', 'create database bare')

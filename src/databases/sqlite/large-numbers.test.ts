@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { DatabaseSync } from '@photostructure/sqlite'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { captureWarnings } from '../../../test/support/warnings.ts'
 import { writeHandle } from './handle.ts'
 import { Verbs } from './verbs.ts'
 
@@ -17,7 +18,7 @@ function open() {
   file.prepare('insert into call values (?, 1, 0)').run(phone)
   const name = `shop${names++}`
   const verbs = new Verbs(name, file)
-  return { name, file, db: writeHandle(async (verb) => verbs.run(verb)) }
+  return { file, db: writeHandle(async (verb) => verbs.run(verb)) }
 }
 
 describe("a large number in the app's own statement", () => {
@@ -38,12 +39,13 @@ describe("a large number in the app's own statement", () => {
 })
 
 describe("a key that a release has stored with '.0'", () => {
+  let warnings: string[]
+  beforeEach(() => {
+    warnings = captureWarnings(/HEADRACE_OLD_KEYS/)
+  })
+
   it('is found by every verb, with one warning', async () => {
-    const { db, name } = open()
-    const heard: string[] = []
-    const hear = ({ message }: Error): void => void (message.includes(`'${name}'`) && heard.push(message))
-    process.on('warning', hear)
-    onTestFinished(() => void process.off('warning', hear))
+    const { db } = open()
     const both = [phone, phone + 1].map((each) => ({ phone: each, n: 5 }))
     expect(await db.updateMany('account', 'phone', both)).toBe(1)
     expect(await db.addMany('account', 'phone', both)).toBe(1)
@@ -55,8 +57,7 @@ describe("a key that a release has stored with '.0'", () => {
       { phone: '4915112345679', n: 5 },
     ])
     expect(await db.deleteIn('account', 'phone', [phone])).toBe(1)
-    await new Promise(setImmediate)
-    expect(heard).toEqual([expect.stringMatching(/account\.phone.*docs\/upgrading\.md/)])
+    expect(warnings).toEqual([expect.stringMatching(/account\.phone.*docs\/upgrading\.md/)])
   })
 
   it('is looked for by the whole key, which an index has', async () => {
@@ -68,6 +69,7 @@ describe("a key that a release has stored with '.0'", () => {
     const plans = reads.flatMap((text) => file.prepare(`explain query plan ${text}`).all()).map(({ detail }) => detail)
     expect(plans.filter((detail) => detail.includes('seat'))).toEqual([expect.stringMatching(/^SEARCH .*chat=\? AND member=\?/)])
     expect(await db.sql`select n from seat`).toEqual([{ n: 1 }])
+    expect(warnings).toEqual([expect.stringContaining('seat.member')])
   })
 
   it('gives way to the right spelling in a unique key', async () => {
@@ -75,6 +77,7 @@ describe("a key that a release has stored with '.0'", () => {
     await db.insertMany('account', [{ phone: String(phone), n: 1 }])
     expect(await db.addMany('account', 'phone', [{ phone, n: 1 }])).toBe(1)
     expect(await db.selectIn('account', 'phone', [phone])).toEqual([{ phone: String(phone), n: 2 }])
+    expect(warnings).toEqual([expect.stringContaining('account.phone')])
   })
 
   it('is found as a part of a key, beside rows of the right spelling', async () => {
@@ -99,6 +102,7 @@ describe("a key that a release has stored with '.0'", () => {
     ])
     expect(await db.selectIn('call', 'phone', [phone])).toHaveLength(2)
     expect(await db.deleteIn('call', 'phone', [phone])).toBe(2)
+    expect(warnings).toEqual([expect.stringContaining('call.phone')])
   })
 
   it('is corrected by the statement in docs/upgrading.md, which leaves other texts alone', async () => {

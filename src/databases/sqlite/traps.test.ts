@@ -2,8 +2,10 @@
 import { chmodSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { openToWrite } from '../../connections/sqlite/file.ts'
+import { captureWarnings } from '../../../test/support/warnings.ts'
 import { deferred } from '../../std/deferred.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Database } from '../contract.ts'
@@ -41,7 +43,7 @@ async function open(name = 'shop', options: { readonly file?: string; readonly s
 
 /** Another program on the file. */
 function other(file = path()): DatabaseSyncInstance {
-  const database = new DatabaseSync(file)
+  const database = openToWrite(file)
   others.push(database)
   return database
 }
@@ -395,14 +397,15 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
   })
 
   it('is none of SQLite, or a folder', async () => {
-    writeFileSync(path(), 'a text that is longer than the header of a database would be. '.repeat(20))
+    writeFileSync(path(), 'a text that is longer than the header of a database would be. '.repeat(20), { mode: 0o600 })
     expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('data-corrupt')
-    mkdirSync(join(folder, 'folder.sqlite'))
+    mkdirSync(join(folder, 'folder.sqlite'), { mode: 0o700 })
     expect(await codeOf(sqlite('shop', { file: join(folder, 'folder.sqlite') }).connect())).toBe('data-unreadable')
   })
 
   it('may not be written', async () => {
     await (await open()).close()
+    const warnings = captureWarnings(/HEADRACE_OPEN_FILES/)
     chmodSync(path(), 0o444)
     chmodSync(folder, 0o777)
     // Nothing is forbidden to root.
@@ -410,6 +413,7 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
     if (isRoot) process.seteuid?.(65_534)
     try {
       expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('data-unreadable')
+      expect(warnings).toEqual([expect.stringContaining(path())])
     } finally {
       if (isRoot) process.seteuid?.(0)
     }

@@ -4,10 +4,11 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { memoryFolder } from '../../../test/support/memory-folder.ts'
 import { lockConformance } from '../conformance.ts'
 import { sqliteLocks } from './engine.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'headrace-test-lock-'))
+const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-lock-'))
 const file = join(directory, 'locks.sqlite')
 afterAll(() => rmSync(directory, { recursive: true }))
 

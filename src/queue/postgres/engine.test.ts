@@ -30,7 +30,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
     await client.end()
   }
 
-  queueConformance({ describe, it }, 'postgres', {
+  queueConformance({ describe, it: it.concurrent, itAlone: it }, 'postgres', {
     capabilities: postgresQueueCapabilities,
     ...mortalClients(() => postgresQueue({ url }), runOut),
   })

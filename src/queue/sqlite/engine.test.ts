@@ -3,12 +3,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it, vi } from 'vitest'
+import { memoryFolder } from '../../../test/support/memory-folder.ts'
 import { queueConformance } from '../conformance.ts'
 import { sharedPartition } from '../contract.ts'
 import { type DeadLease, mortalClients } from '../crash-harness.ts'
 import { sqliteQueue, sqliteQueueCapabilities } from './engine.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'headrace-test-queue-'))
+const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-queue-'))
 const file = join(directory, 'queue.sqlite')
 afterAll(() => rmSync(directory, { recursive: true }))
 
@@ -23,7 +24,7 @@ async function runOut(leases: readonly DeadLease[]): Promise<void> {
   store.close()
 }
 
-queueConformance({ describe, it }, 'sqlite', {
+queueConformance({ describe, it: it.concurrent, itAlone: it }, 'sqlite', {
   capabilities: sqliteQueueCapabilities,
   ...mortalClients(() => sqliteQueue({ file }), runOut),
 })

@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { captureWarnings } from '../../../test/support/warnings.ts'
 import { addToOutbox, inboxSchema, outboxSchema, startOutboxRelay } from '../index.ts'
 import { inboxConformance } from '../inbox-conformance.ts'
 import { sqliteQueue } from './engine.ts'
@@ -67,6 +68,7 @@ describe('an outbox whose errors are told to a function that throws', () => {
     const { transact } = open()
     const engine = sqliteQueue({ file: join(directory, 'told.sqlite') })
     await transact((database) => addToOutbox(database, [{ topic: 'later', message: 1, key: 'k' }]))
+    const warnings = captureWarnings(/onError/)
     let told = 0
     const onError = (): never => {
       told += 1
@@ -76,6 +78,7 @@ describe('an outbox whose errors are told to a function that throws', () => {
     await expect.poll(() => told, { interval: 1 }).toBe(1)
     await engine.declare({ name: 'later', partitions: 1, groups: ['g'], messagesMax: 10 })
     await expect.poll(() => relay.published, { interval: 1 }).toBe(1)
+    expect(warnings).toEqual(['onError of a queue failed: the log is full'])
     await relay.close()
     await engine.close()
   })

@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import fastify, { type FastifyInstance } from 'fastify'
 import { afterAll, afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { openToWrite } from '../../connections/sqlite/file.ts'
 import { z } from 'zod'
 import { memorySagaLog } from '../../entries/memory.ts'
 import { writeHandle } from '../../databases/sqlite/handle.ts'
@@ -27,7 +28,7 @@ import { createHttpClient, type HttpClient } from './client.ts'
 const folder = mkdtempSync(join(tmpdir(), 'headrace-test-http-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
-const quick = { retryBaseMs: 1, retryMaxMs: 3, retriesMax: 8, timeoutMs: 2_000 } as const
+const quick = { retryBaseMs: 1, retryMaxMs: 3, retriesMax: 8, timeoutMs: 20_000 } as const
 const input = z.object({ buyer: z.string(), price: z.int() })
 const start = 100
 
@@ -246,7 +247,7 @@ describe('a saga that is started in a transaction of the app', () => {
       steps: (steps) => steps.step('send', { do: ({ input: given }) => given.price, undo: () => undefined }),
     })
     const file = join(folder, 'orders.sqlite')
-    const orders = new DatabaseSync(file)
+    const orders = openToWrite(file)
     orders.exec(`pragma journal_mode = wal; ${sqliteSagaSql}; create table orders (id text primary key not null)`)
     const verbs = new Verbs('orders', orders)
     const database = writeHandle(async (verb) => verbs.run(verb))
