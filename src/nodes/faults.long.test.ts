@@ -3,10 +3,12 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import type { Client } from 'pg'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
+import { onFinished, poll, trackConcurrentTests } from '../../test/support/concurrent.ts'
 import { because } from '../../test/crash/disk.ts'
 import { codeOf, next, temporaryFolder } from '../../test/support/apps.ts'
+import { nowhere } from '../../test/support/nowhere.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import type { NodeRow } from '../home/nodes-contract.ts'
@@ -51,12 +53,12 @@ it.skipIf(missing !== null)('a start with a queue waits while home has no connec
   await client.query('alter role few connection limit 1')
   const starting = codeOf(started(countingApp(few, { nodeName: 'a', ...inFront() })))
   const more = setTimeout(() => void client.query('alter role few connection limit -1'), 1_000)
-  onTestFinished(() => clearTimeout(more))
+  onFinished(() => clearTimeout(more))
   expect(await starting).toBe('nothing')
 })
 
 it('a start waits no longer for a database that is away when the app is to stop', { timeout: 10_000 }, async () => {
-  const { app } = countingApp('postgres://nobody@127.0.0.1:1/none', { databaseWaitMs: 60_000 })
+  const { app } = countingApp(`postgres://nobody@${nowhere}/none`, { databaseWaitMs: 60_000 })
   const start = codeOf(app.start())
   await app.stop()
   expect(await start).toBe('engine-unavailable')
@@ -64,7 +66,7 @@ it('a start waits no longer for a database that is away when the app is to stop'
 
 it('nor for one that takes connections, and says nothing', { timeout: 8_000 }, async () => {
   const silent = createServer().listen(0, '127.0.0.1')
-  onTestFinished(() => void silent.close())
+  onFinished(() => void silent.close())
   await once(silent, 'listening')
   const { app } = countingApp(`postgres://nobody@127.0.0.1:${(silent.address() as AddressInfo).port}/none`)
   const start = codeOf(app.start())
@@ -79,19 +81,21 @@ it.skipIf(missing !== null)(
   async () => {
     const direct = new URL(await newDatabase('postgres'))
     const proxy = await TcpProxy.to(Number(direct.port))
-    onTestFinished(() => proxy.close())
+    onFinished(() => proxy.close())
     proxy.hold()
     direct.port = String(proxy.port)
     const silent = { queue: postgresQueue({ url: direct.href, timeoutMs: 120_000 }), queuePartitions: 1 }
     const { app } = countingApp(await database(), silent)
     const start = app.start().catch((error: unknown) => error)
-    await expect.poll(() => proxy.connections).toBeGreaterThan(0)
+    await poll(() => proxy.connections).toBeGreaterThan(0)
     await app.stop()
     expect(await start).toMatchObject({ code: 'engine-unavailable', message: expect.stringContaining('was asked to stop') })
   },
 )
 
 describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { timeout: 30_000 }, () => {
+  trackConcurrentTests()
+
   /** An owner 'a' that the others reach through a proxy. `extra`: of a newer app. */
   async function behindProxy(options: AppOptions = {}, extra = false) {
     const url = await database()
@@ -100,12 +104,12 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
       JSON.parse((await client.query('select about from headrace.headrace_node where name = $1', [name])).rows[0].about)
     const owner = await started(countingApp(url, { ...options, nodeName: 'a' }, extra))
     const proxy = await TcpProxy.to((await aboutOf('a')).port)
-    onTestFinished(() => proxy.close())
+    onFinished(() => proxy.close())
     await client.query(`
       create function through() returns trigger language plpgsql as $$
       begin new.about := regexp_replace(new.about, '"port":\\d+', '"port":${proxy.port}'); return new; end $$;
       create trigger through before update on headrace.headrace_node for each row when (new.name = 'a') execute function through()`)
-    await expect.poll(() => aboutOf('a')).toMatchObject({ port: proxy.port })
+    await poll(() => aboutOf('a')).toMatchObject({ port: proxy.port })
     return { url, client, owner, proxy, aboutOf }
   }
 
@@ -115,10 +119,10 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await app.submit(add, { id: 'one' })
     proxy.hold()
     const next = await started(countingApp(url, { nodeName: 'c' }))
-    await expect.poll(async () => (await nodes(next.app)).length).toBe(3)
+    await poll(async () => (await nodes(next.app)).length).toBe(3)
     await next.app.link.operations.drain('a', true)
     // It may have found meanwhile that it is cut off.
-    await expect.poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ status: 'committed', result: { n: 2 } })
+    await poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ status: 'committed', result: { n: 2 } })
   })
 
   it('connects again when the way to an owner that lives has forgotten its connection', async () => {
@@ -134,7 +138,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     expect((await signs()) - before).toBeLessThan(18)
   })
 
-  it('tells its callers, and is not ready, while it is cut off from an owner that lives', { timeout: 20_000 }, async () => {
+  it.concurrent('tells its callers, and is not ready, while it is cut off from an owner that lives', async () => {
     const { url, owner, proxy, aboutOf } = await behindProxy()
     const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
@@ -146,15 +150,15 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await pause(500)
     expect(await aboutOf('b')).toMatchObject({ sends: true })
     proxy.heal()
-    await expect.poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ result: { n: 2 } })
-    await expect.poll(async () => (await app.status()).reason).toBeNull()
-    await expect.poll(() => owner.app.link.outcome({ command: 'counter.add', tenant: 'default', id: 'y' })).toEqual({ state: 'unknown' })
+    await poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ result: { n: 2 } })
+    await poll(async () => (await app.status()).reason).toBeNull()
+    await poll(() => owner.app.link.outcome({ command: 'counter.add', tenant: 'default', id: 'y' })).toEqual({ state: 'unknown' })
   })
 
-  it('waits on no connection to home that has fallen silent, once a new one is answered', { timeout: 25_000 }, async () => {
+  it.concurrent('waits on no connection to home that has fallen silent, once a new one is answered', { timeout: 45_000 }, async () => {
     const url = new URL(await database())
     const address = await TcpProxy.to(Number(url.port))
-    onTestFinished(() => address.close())
+    onFinished(() => address.close())
     url.port = String(address.port)
     const { app, add, count } = await started(countingApp(url.href, { statementTimeoutMs: 60_000, queryTimeoutMs: 60_000 }))
     await Promise.all([app.submit(add, { id: 'one' }), ...['a', 'b', 'c'].map((id) => app.query(count, { id }))])
@@ -163,38 +167,38 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     expect(await app.query(count, { id: 'one' })).toBe(2)
   })
 
-  it('is not ready while it is cut off from the owner, though nobody sends it anything', async () => {
+  it.concurrent('is not ready while it is cut off from the owner, though nobody sends it anything', async () => {
     const { url, proxy } = await behindProxy()
     const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
     proxy.hold()
-    await expect.poll(async () => (await app.status()).reason).toContain("cannot reach the node 'a'")
+    await poll(async () => (await app.status()).reason).toContain("cannot reach the node 'a'")
   })
 
-  it('denies no id whose command another one still sends', async () => {
+  it.concurrent('denies no id whose command another one still sends', async () => {
     const { url, owner, proxy, aboutOf } = await behindProxy()
     const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
     const address = { command: 'counter.add', tenant: 'default', id: 'x' }
     const state = (): Promise<unknown> => owner.app.link.outcome(address)
-    await expect.poll(state).toEqual({ state: 'unknown' })
+    await poll(state).toEqual({ state: 'unknown' })
     proxy.hold()
     const waiting = app.submit(add, { id: 'one' }, { id: 'x' }).catch(() => null)
-    await expect.poll(() => aboutOf('b')).toMatchObject({ sends: true })
-    await expect.poll(state).toEqual({ state: 'pending' })
+    await poll(() => aboutOf('b')).toMatchObject({ sends: true })
+    await poll(state).toEqual({ state: 'pending' })
     const awaited = owner.app.link.awaitOutcome(address, AbortSignal.timeout(20_000))
     proxy.heal()
     await waiting
-    await expect.poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ status: 'committed' })
+    await poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ status: 'committed' })
     expect(await awaited).toMatchObject({ status: 'committed' })
-    await expect.poll(() => owner.app.link.outcome({ ...address, id: 'y' })).toEqual({ state: 'unknown' })
+    await poll(() => owner.app.link.outcome({ ...address, id: 'y' })).toEqual({ state: 'unknown' })
   })
 
-  it.each(['a', 'b'])("says at '%s' when it is not known whether a dead letter was redriven", async (asked) => {
+  it.concurrent.each(['a', 'b'])("says at '%s' when it is not known whether a dead letter was redriven", async (asked) => {
     const url = await database()
     const client = await connected(url)
     const home = await TcpProxy.to(Number(new URL(url).port))
-    onTestFinished(() => home.close())
+    onFinished(() => home.close())
     const way = new URL(url)
     way.port = String(home.port)
     const paying = (nodeName: string, at: string) => {
@@ -212,16 +216,14 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const { position } = await app.submit(pay, {})
     await client.query('begin; lock table headrace.headrace_dead_letter in share row exclusive mode')
     const redriven = codeOf((asked === 'a' ? app : next.app).deadLetters.redrive(position))
-    await expect
-      .poll(
-        async () =>
-          (await client.query(`select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`)).rowCount,
-      )
-      .toBe(1)
+    await poll(
+      async () =>
+        (await client.query(`select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`)).rowCount,
+    ).toBe(1)
     // The owner redrives it, and does not hear so.
     home.hold('down')
     await client.query('commit')
-    await expect.poll(() => homeIn(client), { timeout: 10_000 }).toMatchObject({ node: 'b' })
+    await poll(() => homeIn(client), { timeout: 10_000 }).toMatchObject({ node: 'b' })
     home.heal()
     home.drop()
     expect(await redriven).toBe('not-ready')
@@ -229,17 +231,17 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
 
   it('tells its callers what became of commands that it left in home', async () => {
     resets.may = false
-    onTestFinished(() => {
+    onFinished(() => {
       resets.may = true
     })
     const url = await database()
     const { app, reset } = await started(countingApp(url, { nodeName: 'a', retryBaseMs: 50, retryMaxMs: 50 }, true))
     const next = await started(countingApp(url, { nodeName: 'b', retryBaseMs: 50, retryMaxMs: 50 }, true))
     const answer = app.submit(reset, {})
-    await expect.poll(async () => (await next.app.deadLetters.blockedKeys()).length).toBe(1)
-    await expect.poll(() => nodes(app)).toHaveLength(2)
+    await poll(async () => (await next.app.deadLetters.blockedKeys()).length).toBe(1)
+    await poll(() => nodes(app)).toHaveLength(2)
     await app.link.operations.drain('a', true)
-    await expect.poll(() => nodes(app)).toMatchObject([{ owner: false }, { owner: true }])
+    await poll(() => nodes(app)).toMatchObject([{ owner: false }, { owner: true }])
     resets.may = true
     expect(await answer).toMatchObject({ status: 'committed' })
   })
@@ -249,7 +251,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const client = await connected(url)
     const port = await freePort()
     const { app } = countingApp(url, { linkPort: port })
-    onTestFinished(() => app.stop())
+    onFinished(() => app.stop())
     // A start waits here for its row in the table of the nodes.
     await client.query('begin; lock table headrace.headrace_node in exclusive mode')
     const starting = app.start()
@@ -272,7 +274,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const shared = () => ({ queue: postgresQueue({ url: queue.href }), queuePartitions: 1 })
     const old = await started(countingApp(url, { nodeName: 'a', ...shared() }))
     const proxy = await TcpProxy.to(Number(queue.port))
-    onTestFinished(() => proxy.close())
+    onFinished(() => proxy.close())
     queue.port = String(proxy.port)
     proxy.cut()
     const unfit = next('headrace:notice', ({ message }) => message.includes('cannot become the owner'))
@@ -290,7 +292,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
   it('lets who asks for an id that it does not know wait while home is away for a moment', async () => {
     const url = new URL(await database())
     const proxy = await TcpProxy.to(Number(url.port))
-    onTestFinished(() => proxy.close())
+    onFinished(() => proxy.close())
     url.port = String(proxy.port)
     const { app, add } = await started(countingApp(url.href, { nodeName: 'a' }))
     proxy.cut()
@@ -307,7 +309,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const client = await connected(url)
     const queue = new URL(await newDatabase('postgres'))
     const proxy = await TcpProxy.to(Number(queue.port))
-    onTestFinished(() => proxy.close())
+    onFinished(() => proxy.close())
     queue.port = String(proxy.port)
     const events = () => ({ queue: postgresQueue({ url: queue.href }), topics: { counted: {} } })
     const { app, add } = await started(countingApp(url, { nodeName: 'a', events: events() }))
@@ -332,7 +334,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     }
     for (let n = 0; n < 4; n++) send()
     const sending = setInterval(send, 2)
-    onTestFinished(() => clearInterval(sending))
+    onFinished(() => clearInterval(sending))
     // Commands with other keys go on.
     expect(await app.submit(add, { id: 'one' }, { id: '-1' })).toMatchObject({ status: 'committed' })
     await started(countingApp(url, { nodeName: 'c', ...inFront() }, true))
@@ -370,7 +372,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
       n % 2 === 0 ? app.submit(reset, {}, { id: String(n) }) : app.submit(add, { id: 'reset' }, { id: String(n) }),
     )
     await old.app.link.operations.drain('a', true)
-    await expect.poll(() => homeIn(client), { timeout: 10_000 }).toMatchObject({ node: 'b', closed: false })
+    await poll(() => homeIn(client), { timeout: 10_000 }).toMatchObject({ node: 'b', closed: false })
     expect(await app.submit(add, { id: 'one' }, { id: '-2' })).toMatchObject({ status: 'committed' })
     await started(countingApp(url, { nodeName: 'd', ...inFront() }, true))
     await Promise.all(sent)
@@ -382,7 +384,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const url = await database()
     const client = await connected(url)
     const owned = (node: string): Promise<void> =>
-      expect.poll(() => homeIn(client), { timeout: 10_000, interval: 5 }).toMatchObject({ node, closed: false })
+      poll(() => homeIn(client), { timeout: 10_000, interval: 5 }).toMatchObject({ node, closed: false })
     await started(countingApp(url, { nodeName: 'b' }))
     // It stands by first, and then is handed home.
     const { app, reset, add } = await started(countingApp(url, { nodeName: 'a' }, true))
@@ -392,7 +394,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
       for (const id of [sent.length, sent.length + 1].map(String))
         sent.push(Number(id) % 2 === 0 ? app.submit(reset, {}, { id }) : app.submit(add, { id: 'reset' }, { id }))
     }, 1)
-    onTestFinished(() => clearInterval(sending))
+    onFinished(() => clearInterval(sending))
     await client.query(`update headrace.headrace_home set successor = 'b'`)
     await owned('b')
     await owned('a')
@@ -409,9 +411,9 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     const closed = inFront()
     await closed.queue.close()
     await started(countingApp(url, { nodeName: 'b', ...closed }))
-    await expect.poll(async () => (await nodes(app)).length).toBe(2)
+    await poll(async () => (await nodes(app)).length).toBe(2)
     await app.link.operations.drain('a', true)
-    await expect.poll(async () => (await homeIn(client)).epoch).toBeGreaterThan(1)
+    await poll(async () => (await homeIn(client)).epoch).toBeGreaterThan(1)
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
     const { node, epoch } = await homeIn(client)
     expect(node).toBe('a')
@@ -445,10 +447,10 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await slow.query('begin; lock table headrace.headrace_stale in access exclusive mode')
     const made = countingApp(url, { nodeName: 'a' })
     const starting = started(made)
-    await expect.poll(async () => (await homeIn(client)).epoch).toBe(2)
+    await poll(async () => (await homeIn(client)).epoch).toBe(2)
     const beat = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
     const seen = await beat()
-    await expect.poll(beat).toBeGreaterThan(seen + 1)
+    await poll(beat).toBeGreaterThan(seen + 1)
     await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', newer_owner = 'gone', epoch = epoch + 1`)
     await slow.query('commit')
     await starting
@@ -484,7 +486,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
       `insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about) values ('late', 'late', 2, 1, now(), true, $1)`,
       [JSON.stringify({ ...(await own()).about, ...proofs.told })],
     )
-    await expect.poll(async () => proofs.isProven(await own())).toBe(true)
+    await poll(async () => proofs.isProven(await own())).toBe(true)
     const owner = await own()
     proofs.hear({ nodes: [owner], secret: owner.secret })
     const stopping = app.stop()
@@ -494,7 +496,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await client.query(`update headrace.headrace_home set node = 'gone', owner = 'gone', newer_owner = 'gone', epoch = epoch + 1`)
     await lost
     const seen = await beat()
-    await expect.poll(beat).toBeGreaterThan(seen + 2)
+    await poll(beat).toBeGreaterThan(seen + 2)
     end.resolve()
     await stopping
     expect(await answer).toBe('storage-failed')
@@ -517,7 +519,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await old.app.stop()
     const taken = async (): Promise<string[]> =>
       (await client.query<{ about: string }>('select about from taken')).rows.map(({ about }) => about)
-    await expect.poll(async () => (await taken()).length, { timeout: 10_000 }).toBeGreaterThan(1)
+    await poll(async () => (await taken()).length, { timeout: 10_000 }).toBeGreaterThan(1)
     expect((await taken()).filter((about) => !about.includes('"fit":true'))).toEqual([])
   })
 
@@ -539,7 +541,7 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     // It refuses new connections, and keeps those that there are.
     gate.close()
     await client.query(`update headrace.headrace_home set successor = 'b'`)
-    await expect.poll(async () => (await homeIn(client)).closed).toBe(true)
+    await poll(async () => (await homeIn(client)).closed).toBe(true)
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed', result: { n: 2 } })
     expect(await homeIn(client)).toMatchObject({ node: 'a' })
   })
@@ -554,11 +556,11 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
       `begin; update headrace.headrace_home set successor = 'b'; commit; begin; select 1 from headrace.headrace_home for update`,
     )
     const waiting = 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
-    await expect.poll(async () => (await client.query(waiting)).rows).toHaveLength(1)
+    await poll(async () => (await client.query(waiting)).rows).toHaveLength(1)
     await client.query('update headrace.headrace_home set epoch = epoch + 1; commit')
     const about = async (): Promise<string> =>
       (await other.query(`select about from headrace.headrace_node where name = 'b'`)).rows[0].about
-    await expect.poll(about, { interval: 10 }).toContain('"fit":false')
+    await poll(about, { interval: 10 }).toContain('"fit":false')
   })
 
   it('keeps home when it hears late how home was before', async () => {
@@ -569,16 +571,16 @@ describe.skipIf(missing !== null)(`a node among others${because(missing)}`, { ti
     await home.query(`update headrace.headrace_home set successor = 'gone'`)
     const { app, add } = await started(countingApp(url, { nodeName: 'b' }))
     await home.query('begin; select 1 from headrace.headrace_home for update')
-    await expect.poll(async () => (await home.query(waiting)).rows).toHaveLength(1)
+    await poll(async () => (await home.query(waiting)).rows).toHaveLength(1)
     // A sign of life is asked before this node owns home, and answered after that.
     await beats.query('begin; select 1 from headrace.headrace_node for update')
-    await expect.poll(async () => (await beats.query(waiting)).rows).toHaveLength(1)
+    await poll(async () => (await beats.query(waiting)).rows).toHaveLength(1)
     await home.query('commit')
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
     await beats.query('commit')
     const beat = async (): Promise<number> => Number((await beats.query('select beat from headrace.headrace_node')).rows[0].beat)
     const seen = await beat()
-    await expect.poll(beat).toBeGreaterThan(seen + 2)
+    await poll(beat).toBeGreaterThan(seen + 2)
     expect((await home.query('select node, epoch::int from headrace.headrace_home')).rows).toEqual([{ node: 'b', epoch: 2 }])
   })
 })

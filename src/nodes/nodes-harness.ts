@@ -1,7 +1,7 @@
 /** Apps that share a home in PostgreSQL, for the tests of this folder. */
 import pg from 'pg'
-import { onTestFinished } from 'vitest'
 import { z } from 'zod'
+import { onFinished } from '../../test/support/concurrent.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { accept, type App, type AppOptions, command, defineApp, type EventOptions, query, type Rates } from '../index.ts'
@@ -71,7 +71,7 @@ export async function migrated(url: string): Promise<string> {
 
 /** Starts an app, and stops it after the test. */
 export async function started<T extends { readonly app: App }>(made: T): Promise<T> {
-  onTestFinished(() => made.app.stop())
+  onFinished(() => made.app.stop())
   await made.app.start()
   return made
 }
@@ -81,7 +81,7 @@ export const nodes = (app: App): Promise<readonly NodeStatus[]> => app.link.oper
 /** Speaks to home past Headrace. */
 export async function connected(url: string): Promise<pg.Client> {
   const client = new pg.Client(url)
-  onTestFinished(() => client.end())
+  onFinished(() => client.end())
   await client.connect()
   return client
 }

@@ -2,6 +2,7 @@
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
+import { trackConcurrentTests } from '../../test/support/concurrent.ts'
 import { afterTest, codeOf, heard, next, started, temporaryFolder } from '../../test/support/apps.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../entries/postgres.ts'
@@ -77,8 +78,10 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
 
 const committed = { status: 'committed' }
 
+trackConcurrentTests()
+
 describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %s${skipped}`, { timeout: 60_000 }, (home) => {
-  it.each([
+  it.concurrent.each([
     ['is read-only', 'set default_transaction_read_only = on', 'reset all'],
     ['refuses their account', 'nologin', 'login'],
   ])('commands wait while their server %s, hold up no others, and are no dead letters', async (_, change, undo) => {
@@ -94,7 +97,7 @@ describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %
     expect(await app.deadLetters.list()).toEqual([])
   })
 
-  it.each(['locks', 'sort', 'session', 'account', 'readOnly'] as const)(
+  it.concurrent.each(['locks', 'sort', 'session', 'account', 'readOnly'] as const)(
     'a command that its server fails for (%s) is a dead letter, alone',
     async (fault) => {
       const { app, remote } = await shop(home === 'a file')
@@ -117,7 +120,7 @@ describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %
 })
 
 describe.skipIf(missing !== null)(`a database beside home that is away${skipped}`, { timeout: 60_000 }, () => {
-  it.each(['cut', 'hold'] as const)('holds up its own commands and their keys alone (%s)', async (fault) => {
+  it.concurrent.each(['cut', 'hold'] as const)('holds up its own commands and their keys alone (%s)', async (fault) => {
     const { app, remote, local, proxy, order } = await shop(true, { statementTimeoutMs: 1_000 })
     proxy[fault]()
     const kept = await app.enqueue(remote, { key: 'a' })

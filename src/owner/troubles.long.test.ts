@@ -1,6 +1,7 @@
 /** What the doctor finds on PostgreSQL, by the way in which something is held. */
 import { randomUUID } from 'node:crypto'
-import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { onFinished, trackConcurrentTests } from '../../test/support/concurrent.ts'
 import { take } from '../../test/support/apps.ts'
 import type { App } from '../app/contract.ts'
 import { diagnose } from '../link/diagnosis.ts'
@@ -44,7 +45,10 @@ function cause(app: App, found: RegExp): Promise<Finding> {
   return vi.waitFor(look, { timeout: 30_000, interval: 250 })
 }
 
-describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : skipped(missing)}`, () => {
+trackConcurrentTests()
+
+// Each test waits until a problem has lasted long enough to be reported.
+describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? '' : skipped(missing)}`, () => {
   test('a long reader that keeps expired outcomes on the disk is named, and commands go on', async () => {
     const url = await database()
     const reader = await holding(url, "set application_name = 'pg_dump'; select from headrace.headrace_outcome_3")
@@ -93,7 +97,7 @@ describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : skippe
     const app = await running(url)
     const [client, name] = [await connected(url), `left ${randomUUID()}`]
     await client.query(`begin; ${lockRow}; prepare transaction '${name}'`)
-    onTestFinished(async () => void (await client.query(`rollback prepared '${name}'`)))
+    onFinished(async () => void (await client.query(`rollback prepared '${name}'`)))
     expect((await cause(app, new RegExp(`is held by a transaction .*prepared as '${name}'`))).remedy).toContain('prepared transaction')
   })
 

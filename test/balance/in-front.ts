@@ -1,5 +1,6 @@
 /** What each balancer promises in front of nodes, as tests. */
 import { describe, expect, it } from 'vitest'
+import { poll, trackConcurrentTests } from '../support/concurrent.ts'
 import { type Balance, type BalanceOptions, configurationOf, startBalancer } from '../../src/balance/start.ts'
 import { freePort, serverMissing, startBalancerProgram } from '../../src/testing/servers/index.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
@@ -18,7 +19,9 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
   describe(program, () => {
     const missing = serverMissing(program)
 
-    describe.skipIf(missing !== null)(['in front of nodes', ...(missing === null ? [] : [missing])].join('; '), () => {
+    trackConcurrentTests()
+
+    describe.skipIf(missing !== null).concurrent(['in front of nodes', ...(missing === null ? [] : [missing])].join('; '), () => {
       it('sends requests to the nodes that are listed as ready, as the list changes', async () => {
         const nodes = await Answerers.start(3)
         const [first, second, third] = nodes.all as [Answerers['all'][0], Answerers['all'][0], Answerers['all'][0]]
@@ -29,13 +32,13 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
 
         nodes.states.set(third, 'ready')
         nodes.states.set(second, 'draining')
-        await expect.poll(async () => [...(await answersOf(url, 20)).keys()].sort()).toEqual([first.address, third.address].sort())
+        await poll(async () => [...(await answersOf(url, 20)).keys()].sort()).toEqual([first.address, third.address].sort())
 
         // The one that was named is gone for good: the others go on telling.
         nodes.states.delete(first)
         first.stop()
         nodes.states.set(second, 'ready')
-        await expect.poll(async () => [...(await answersOf(url, 20)).keys()].sort()).toEqual([second.address, third.address].sort())
+        await poll(async () => [...(await answersOf(url, 20)).keys()].sort()).toEqual([second.address, third.address].sort())
       })
 
       it('leaves a node out that dies or is not ready, before the list says so', async () => {
@@ -45,12 +48,12 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
         first.stop()
         expect((await answersOf(url, 20)).has('status 502')).toBe(false)
         second.ready = false
-        await expect.poll(async () => [...(await answersOf(url, 20)).keys()]).toEqual([third.address])
+        await poll(async () => [...(await answersOf(url, 20)).keys()]).toEqual([third.address])
         second.ready = true
-        await expect.poll(async () => (await answersOf(url, 20)).size).toBe(2)
+        await poll(async () => (await answersOf(url, 20)).size).toBe(2)
       })
 
-      it('gives nodes their weights', async () => {
+      it.sequential('gives nodes their weights', async () => {
         const nodes = await Answerers.start(2)
         const [first, second] = nodes.all as [Answerers['all'][0], Answerers['all'][0]]
         const { url } = await balanced({ program, nodes: urls(nodes), algorithm: 'round-robin', weights: { [first.address]: 3 } })
@@ -59,7 +62,7 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
         expect((answers.get(first.address) ?? 0) / (answers.get(second.address) ?? 1)).toBeCloseTo(3, 0)
       })
 
-      it('leads the same value of a header to the same node, and those without it to all', async () => {
+      it.sequential('leads the same value of a header to the same node, and those without it to all', async () => {
         const nodes = await Answerers.start(3)
         const { url } = await balanced({ program, nodes: urls(nodes), algorithm: 'hash:X-Tenant' })
         // HAProxy passes a request on when its node seems to have more than its share, as when the last one is still being closed.
@@ -76,7 +79,7 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
 
         // A node more takes keys from the others, and moves none between them.
         const fourth = await nodes.add()
-        await expect.poll(async () => (await answersOf(url, 60)).has(fourth.address)).toBe(true)
+        await poll(async () => (await answersOf(url, 60)).has(fourth.address)).toBe(true)
         for (const [tenant, before] of found) expect([before, fourth.address]).toContain(await nodeOf(tenant))
       })
 
@@ -132,7 +135,7 @@ export function describeInFront(program: 'haproxy' | 'nginx'): void {
         await running.line(/"event":"ready"/)
         expect((await answersOf(`http://127.0.0.1:${port}`, 1)).size).toBe(1)
         running.child.kill('SIGKILL')
-        await expect.poll(() => answersOf(`http://127.0.0.1:${port}`, 1).catch(() => 'nobody')).toBe('nobody')
+        await poll(() => answersOf(`http://127.0.0.1:${port}`, 1).catch(() => 'nobody')).toBe('nobody')
       })
     })
   })

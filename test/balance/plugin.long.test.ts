@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { fastify as createFastify } from 'fastify'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
+import { poll, trackConcurrentTests } from '../support/concurrent.ts'
 import { Nodes } from '../../src/balance/nodes.ts'
 import { configurationOf } from '../../src/balance/start.ts'
 import { createServer, headrace, serve } from '../../src/edge/index.ts'
@@ -54,7 +55,9 @@ const answering = async (url: string): Promise<string[]> => [...(await answersOf
 const listed = async ({ operations }: Pick<Inside, 'operations'>): Promise<unknown> =>
   (await get(`${operations}/admin/nodes`)).body['nodes']
 
-describe.each(['haproxy', 'nginx'] as const)('%s', (program) => {
+trackConcurrentTests()
+
+describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
   it.skipIf(missing !== null)(`follows nodes inside Fastify, and checks them on their port for operators${because(missing)}`, async () => {
@@ -68,13 +71,13 @@ describe.each(['haproxy', 'nginx'] as const)('%s', (program) => {
     }
     const [first, second] = [await join(), await join()]
     const { url } = await balanced({ program, nodes: [first.operations] })
-    await expect.poll(() => answering(url)).toEqual([first.url, second.url].sort())
+    await poll(() => answering(url)).toEqual([first.url, second.url].sort())
 
     // The one that was named goes: the other one tells of a third.
     await first.close()
     await first.app.stop()
     const third = await join()
-    await expect.poll(() => answering(url)).toEqual([second.url, third.url].sort())
+    await poll(() => answering(url)).toEqual([second.url, third.url].sort())
 
     // Nobody tells this configuration anything: only a check can find that a node is not ready.
     if (program === 'nginx') return
@@ -82,7 +85,7 @@ describe.each(['haproxy', 'nginx'] as const)('%s', (program) => {
     const fixed = await startBalancerProgram(program, (folder, port) => text.replace('54321', String(port)).replace('/run/', `${folder}/`))
     afterTest(() => fixed.stop())
     await third.app.stop()
-    await expect.poll(() => answering(fixed.url)).toEqual([second.url])
+    await poll(() => answering(fixed.url)).toEqual([second.url])
   })
 
   it.skipIf(missing !== null)(`leaves a node out whose port for operators says that it is not ready${because(missing)}`, async () => {
@@ -96,11 +99,11 @@ describe.each(['haproxy', 'nginx'] as const)('%s', (program) => {
     const [first, second] = nodes.all.map(({ address }) => address)
     const { url } = await balanced({ program, nodes: nodes.all.map((node) => node.url) })
     Object.assign(ports.all[0] ?? {}, { ready: false })
-    await expect.poll(() => answering(url)).toEqual([second])
+    await poll(() => answering(url)).toEqual([second])
 
     // It was started anew, with another port for operators.
     Object.assign(nodes.all[0] ?? {}, { operationsUrl: (await ports.add()).url })
-    await expect.poll(() => answering(url)).toEqual([first, second].sort())
+    await poll(() => answering(url)).toEqual([first, second].sort())
   })
 })
 
@@ -113,8 +116,8 @@ it.skipIf(serverMissing('postgres') !== null)(
     const app = newApp(database)
     await app.start()
     const other = await inside(app, undefined, '')
-    await expect.poll(() => listed(other)).toMatchObject([{ url: own.url }, { url: other.url }])
-    await expect.poll(() => listed({ operations: own.url })).toMatchObject([{ url: own.url }, { url: other.url }])
+    await poll(() => listed(other)).toMatchObject([{ url: own.url }, { url: other.url }])
+    await poll(() => listed({ operations: own.url })).toMatchObject([{ url: own.url }, { url: other.url }])
     expect((await new Nodes([own.url], undefined).list()).nodes).toMatchObject([{ url: own.url }])
     expect((await new Nodes([other.operations], undefined).list()).nodes).toMatchObject([{ url: other.url }])
   },
@@ -143,7 +146,7 @@ describe('a node tells where it listens', () => {
       `import { defineApp } from 'headrace'\nexport default defineApp({ name: 'a', commands: [], dataDir: '${file}.data' })`,
     )
     const node = await inside(file)
-    await expect.poll(() => listed(node)).toMatchObject([{ url: `${node.url}/notes`, operationsUrl: node.operations }])
+    await poll(() => listed(node)).toMatchObject([{ url: `${node.url}/notes`, operationsUrl: node.operations }])
   })
 
   it('when its user makes a server of createServer listen', async () => {
@@ -173,7 +176,7 @@ describe('a node tells where it listens', () => {
     afterTest(() => node.stop())
     const { port } = new URL(node.url)
     const operations = `http://127.0.0.1:${port}`
-    await expect.poll(() => listed({ operations })).toMatchObject([{ url: `http://0.0.0.0:${port}` }])
+    await poll(() => listed({ operations })).toMatchObject([{ url: `http://0.0.0.0:${port}` }])
     expect(await new Nodes([operations], undefined).list()).toMatchObject({ nodes: [{ host: '127.0.0.1' }], trouble: null })
   })
 })

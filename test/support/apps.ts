@@ -7,8 +7,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
-import { onTestFinished } from 'vitest'
 import { z } from 'zod'
+import { onFinished } from './concurrent.ts'
 import type { Rates } from '../../src/app/rates.ts'
 import { type DiagnosticEvents, type DiagnosticName, listen } from '../../src/std/diagnostics.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
@@ -19,7 +19,7 @@ import { type Deferred, deferred } from '../../src/std/deferred.ts'
 /** Registers what the test must undo; the newest goes first. */
 export function afterTest(cleanup: () => Promise<unknown> | unknown): void {
   // No hook of this module: it is loaded once for several files, and a hook belongs to the first of them.
-  onTestFinished(async () => void (await cleanup()))
+  onFinished(async () => void (await cleanup()))
 }
 
 export function temporaryFolder(): string {

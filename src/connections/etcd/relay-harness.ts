@@ -1,7 +1,7 @@
 /** Passes connections on to etcd, and can catch one request: to lose its answer, or to deliver it when its sender has given up. It can be slow, too. */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import { onTestFinished } from 'vitest'
+import { onFinished } from '../../../test/support/concurrent.ts'
 import { type Deferred, deferred } from '../../std/deferred.ts'
 
 export interface Caught {
@@ -52,7 +52,7 @@ export async function relayTo(port: number): Promise<Relay> {
     })
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  onTestFinished(() => {
+  onFinished(() => {
     for (const socket of sockets) socket.destroy()
     server.close()
   })

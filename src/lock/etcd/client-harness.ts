@@ -1,6 +1,6 @@
 /** A client of locks on etcd by hand, which notes what is pushed to it. Its acquisitions have numbers. */
 import { type LockAnswer, type LockEnd, type LockEngine, type LockRequest, wholeLimit } from '../contract.ts'
-import { onTestFinished } from 'vitest'
+import { onFinished } from '../../../test/support/concurrent.ts'
 import { type EtcdLocksOptions, etcdLocks } from './engine.ts'
 
 export interface Client {
@@ -15,7 +15,7 @@ export interface Client {
 /** Closed with the test. */
 export function clientAt(url: string, options: EtcdLocksOptions = {}): Client {
   const engine = etcdLocks({ url, timeoutMs: 20_000, clientTtlMs: 60_000, ...options })
-  onTestFinished(() => engine.close())
+  onFinished(() => engine.close())
   const heard: string[] = []
   engine.listen({ granted: (id) => heard.push(id), broken: () => {}, gap: () => heard.push('gap') })
   const id = (number: number): string => `${engine.client}/${number}`

@@ -1,5 +1,6 @@
 /** Locks on etcd when time passes, clients die, connections break and data is lost. */
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { onFinished, poll, trackConcurrentTests } from '../../../test/support/concurrent.ts'
 import { etcdConnection } from '../../connections/etcd/connection.ts'
 import { relayTo } from '../../connections/etcd/relay-harness.ts'
 import { pause } from '../../std/backoff.ts'
@@ -13,7 +14,8 @@ import { KeyLeases } from './key-leases.ts'
 
 const missing = serverMissing('etcd')
 
-describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? '' : ` (${missing})`}`, () => {
+  trackConcurrentTests()
   let server: Server
   beforeAll(async () => {
     server = await startEtcd()
@@ -25,7 +27,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
 
   async function proxied(): Promise<{ readonly proxy: TcpProxy; readonly url: string }> {
     const proxy = await TcpProxy.to(server.port)
-    onTestFinished(() => proxy.close())
+    onFinished(() => proxy.close())
     return { proxy, url: `etcd://127.0.0.1:${proxy.port}` }
   }
 
@@ -38,7 +40,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     await a.take('left', 3, { ttlMs: 1_000 })
     await a.take('left', 4, { waitMs: 1_000 })
     await a.engine.close()
-    await expect.poll(() => keysUnder('idle/'), { interval: 500 }).toEqual(['idle/lock/held'])
+    await poll(() => keysUnder('idle/'), { interval: 500 }).toEqual(['idle/lock/held'])
     const b = clientAt(server.url, options)
     expect(((await b.take('released', 1)) as { token: number }).token).toBeGreaterThan(token)
     expect(await b.take('held', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
@@ -54,7 +56,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     await a.take('cron', 2, { ttlMs })
     await a.engine.close()
     const tryOnce = async (): Promise<string> => (await clientAt(server.url).take('cron', 1, { waitMs: 0 })).state
-    await expect.poll(tryOnce, { interval: 200, timeout: 30_000 }).toBe('granted')
+    await poll(tryOnce, { interval: 200, timeout: 30_000 }).toBe('granted')
     expect(performance.now() - from).toBeGreaterThanOrEqual(ttlMs)
   })
 
@@ -66,15 +68,15 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     await silent.take('skipped', 2)
     await b.take('skipped', 1)
     proxy.hold()
-    await expect.poll(() => keysUnder(`headrace/client/${silent.engine.client}`), { interval: 200 }).toEqual([])
+    await poll(() => keysUnder(`headrace/client/${silent.engine.client}`), { interval: 200 }).toEqual([])
     await a.release('skipped', 1)
-    await expect.poll(() => b.heard).toContain(b.id(1))
+    await poll(() => b.heard).toContain(b.id(1))
     expect(await a.take('kept', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
 
     proxy.heal()
-    await expect.poll(() => silent.heard).toContain('gap')
-    await expect.poll(async () => (await silent.take('skipped', 2)).state).toBe('queued')
-    await expect.poll(() => keysUnder(`headrace/client/${silent.engine.client}`)).toHaveLength(1)
+    await poll(() => silent.heard).toContain('gap')
+    await poll(async () => (await silent.take('skipped', 2)).state).toBe('queued')
+    await poll(() => keysUnder(`headrace/client/${silent.engine.client}`)).toHaveLength(1)
   })
 
   it('keep the place of a waiter for longer than clientTtlMs', async () => {
@@ -83,44 +85,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     await b.take('patient', 1)
     await pause(5_500)
     await a.release('patient', 1)
-    await expect.poll(() => b.heard).toContain(b.id(1))
-  })
-
-  it.each([
-    ['push a grant that came while the watch was broken', false],
-    ['tell a gap when such a grant was compacted meanwhile', true],
-  ])('%s', async (key, isCompacted) => {
-    const { proxy, url } = await proxied()
-    const [a, b] = [clientAt(server.url), clientAt(url)]
-    await a.take(key, 1)
-    await b.take(key, 1)
-    proxy.hold()
-    proxy.drop()
-    await a.release(key, 1)
-    await a.take(key, 2)
-    if (isCompacted)
-      await etcdctl(server, 'compact', String(JSON.parse(await etcdctl(server, 'put', 'x', 'x', '-w', 'json')).header.revision))
-    proxy.heal()
-    await expect.poll(() => b.heard).toContain(isCompacted ? 'gap' : b.id(1))
-    expect(await b.take(key, 1)).toMatchObject({ state: 'granted' })
-    // etcd tells of the compaction only after it has set the watch up. Then the inbox is written a third time, by its opening.
-    const writesToInbox = async (): Promise<number> => {
-      await b.take(key, 2)
-      return JSON.parse(await etcdctl(server, 'get', `headrace/client/${b.engine.client}`, '-w', 'json')).kvs[0].version
-    }
-    await expect.poll(writesToInbox).toBeGreaterThanOrEqual(isCompacted ? 3 : 2)
-    await b.release(key, 1)
-    await a.release(key, 2)
-    await expect.poll(() => b.heard).toContain(b.id(2))
-  })
-
-  it('let in the readers of more processes than one transaction can address', async () => {
-    const writer = clientAt(server.url)
-    await writer.take('crowd', 1)
-    const readers = Array.from({ length: 135 }, () => clientAt(server.url))
-    for (const reader of readers) await reader.take('crowd', 1, { permits: 1 })
-    await writer.release('crowd', 1)
-    await expect.poll(() => readers.filter(({ heard, id }) => !heard.includes(id(1))).length).toBe(0)
+    await poll(() => b.heard).toContain(b.id(1))
   })
 
   it('are granted and extended while every answer takes longer than a second', async () => {
@@ -147,11 +112,63 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
       await engine.close()
       return state
     }
-    await expect.poll(visit, { interval: 700, timeout: 15_000 }).toBe('granted')
+    await poll(visit, { interval: 700, timeout: 15_000 }).toBe('granted')
     expect(performance.now() - from).toBeGreaterThanOrEqual(2_000)
   })
 
-  it('serve distant processes while a near one keeps the key busy', async () => {
+  it('fail the calls of a key together that wait behind one on a silent cluster', async () => {
+    const { proxy, url } = await proxied()
+    const a = clientAt(url, { timeoutMs: 500 })
+    proxy.hold()
+    const from = performance.now()
+    const calls: Promise<unknown>[] = []
+    for (let number = 0; number < 40; number++) {
+      calls.push(a.take('silent', number).catch((error: unknown) => error))
+      await pause(5)
+    }
+    for (const error of await Promise.all(calls)) expect(error).toMatchObject({ code: 'engine-timeout' })
+    expect(performance.now() - from).toBeLessThan(15_000)
+  })
+
+  // The remaining tests keep the server busy, or change all of its data.
+  it.sequential.each([
+    ['push a grant that came while the watch was broken', false],
+    ['tell a gap when such a grant was compacted meanwhile', true],
+  ])('%s', async (key, isCompacted) => {
+    const { proxy, url } = await proxied()
+    const [a, b] = [clientAt(server.url), clientAt(url)]
+    await a.take(key, 1)
+    await b.take(key, 1)
+    proxy.hold()
+    proxy.drop()
+    await a.release(key, 1)
+    await a.take(key, 2)
+    if (isCompacted)
+      await etcdctl(server, 'compact', String(JSON.parse(await etcdctl(server, 'put', 'x', 'x', '-w', 'json')).header.revision))
+    proxy.heal()
+    await poll(() => b.heard).toContain(isCompacted ? 'gap' : b.id(1))
+    expect(await b.take(key, 1)).toMatchObject({ state: 'granted' })
+    // etcd tells of the compaction only after it has set the watch up. Then the inbox is written a third time, by its opening.
+    const writesToInbox = async (): Promise<number> => {
+      await b.take(key, 2)
+      return JSON.parse(await etcdctl(server, 'get', `headrace/client/${b.engine.client}`, '-w', 'json')).kvs[0].version
+    }
+    await poll(writesToInbox).toBeGreaterThanOrEqual(isCompacted ? 3 : 2)
+    await b.release(key, 1)
+    await a.release(key, 2)
+    await poll(() => b.heard).toContain(b.id(2))
+  })
+
+  it.sequential('let in the readers of more processes than one transaction can address', async () => {
+    const writer = clientAt(server.url)
+    await writer.take('crowd', 1)
+    const readers = Array.from({ length: 135 }, () => clientAt(server.url))
+    for (const reader of readers) await reader.take('crowd', 1, { permits: 1 })
+    await writer.release('crowd', 1)
+    await poll(() => readers.filter(({ heard, id }) => !heard.includes(id(1))).length).toBe(0)
+  })
+
+  it.sequential('serve distant processes while a near one keeps the key busy', async () => {
     const relay = await relayTo(server.port)
     const [near, reader, writer] = [
       clientAt(server.url),
@@ -173,16 +190,16 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
       const calls = [reader.engine.extend('busy', reader.id(1), token, 120_000), writer.take('busy', 2)]
       expect(await Promise.all(calls)).toMatchObject([{ held: true }, { state: 'queued' }])
       await reader.release('busy', 1)
-      await expect.poll(() => writer.heard).toContain(writer.id(2))
+      await poll(() => writer.heard).toContain(writer.id(2))
     } finally {
       runs = false
       await busy
     }
   })
 
-  it('pass over a process that has died with a claim to the next write, and leave no claim behind', async () => {
+  it.sequential('pass over a process that has died with a claim to the next write, and leave no claim behind', async () => {
     const connection = etcdConnection({ url: server.url, prefix: 'claimed/', timeoutMs: 20_000 })
-    onTestFinished(() => connection.close())
+    onFinished(() => connection.close())
     await new Claims(connection, new KeyLeases(connection, 600_000), 'dead').wait('claiming', 'key', 'claimed/lock/key', {
       claim: null,
       tripMs: 0,
@@ -194,21 +211,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(await keysUnder('claimed/')).toEqual(['claimed/lock/key'])
   })
 
-  it('fail the calls of a key together that wait behind one on a silent cluster', async () => {
-    const { proxy, url } = await proxied()
-    const a = clientAt(url, { timeoutMs: 500 })
-    proxy.hold()
-    const from = performance.now()
-    const calls: Promise<unknown>[] = []
-    for (let number = 0; number < 40; number++) {
-      calls.push(a.take('silent', number).catch((error: unknown) => error))
-      await pause(5)
-    }
-    for (const error of await Promise.all(calls)) expect(error).toMatchObject({ code: 'engine-timeout' })
-    expect(performance.now() - from).toBeLessThan(15_000)
-  })
-
-  it('take a new lease of etcd at once when theirs is gone', async () => {
+  it.sequential('take a new lease of etcd at once when theirs is gone', async () => {
     const { proxy, url } = await proxied()
     const a = clientAt(url)
     await a.take('revoked', 1)
@@ -220,14 +223,14 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(pieces).toBeLessThan(100)
   })
 
-  it('serve on with higher tokens when etcd has lost all data', async () => {
+  it.sequential('serve on with higher tokens when etcd has lost all data', async () => {
     const [mine, theirs] = [1, 2].map(() => createLocks(etcdLocks({ url: server.url }), { ttlMs: 600_000, waitMs: 60_000 }))
-    onTestFinished(async () => {
+    onFinished(async () => {
       await Promise.all([mine?.close(), theirs?.close()])
     })
     const old = await mine?.acquire('lost')
     const waiting = theirs?.acquire('lost')
-    await expect.poll(() => theirs?.counts.waiting).toBe(1)
+    await poll(() => theirs?.counts.waiting).toBe(1)
     await server.restart({ hard: true, empty: true })
     expect((await waiting)?.token).toBeGreaterThan(old?.token ?? Number.NaN)
     await expect(old?.extend()).rejects.toMatchObject({ code: 'lease-lost' })

@@ -10,6 +10,7 @@ import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, heard, started, temporaryFolder } from '../../../test/support/apps.ts'
+import { trackConcurrentTests } from '../../../test/support/concurrent.ts'
 import { nowhere } from '../../../test/support/nowhere.ts'
 import { rounds, sampled } from '../../../test/support/sample.ts'
 import { check, type Route, Session } from '../../connections/rocketmq/session.ts'
@@ -60,6 +61,8 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
   }
 
   describe('its reader', () => {
+    trackConcurrentTests()
+
     test('gives what a writer has published, in order per message group', async () => {
       const app = await appWith(200, 5)
       const entries = await take(await readerOf(logAt(broker.url), app), 200)
@@ -74,7 +77,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       })
     })
 
-    test('leaves to the next reader what it has not acknowledged, under the same ids, and nothing else', async () => {
+    test.concurrent('leaves to the next reader what it has not acknowledged, under the same ids, and nothing else', async () => {
       const app = await appWith(3, 1)
       const first = await readerOf(logAt(broker.url, { invisibleMs: 5_000 }), app)
       const given = await take(first, 3, { keeps: true })
@@ -85,7 +88,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect(again.map(({ message }) => message)).toEqual(given.slice(1).map(({ message }) => message))
     })
 
-    test('gives a message once while it waits, however often it comes, and acknowledges its last delivery', async () => {
+    test.concurrent('gives a message once while it waits, however often it comes, and acknowledges its last delivery', async () => {
       const app = await appWith(2, 1)
       const reader = await readerOf(logAt(broker.url, { invisibleMs: 4_000 }), app)
       const given = await take(reader, 2, { keeps: true })
@@ -98,7 +101,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect((await take(reader, 1)).map(idOf)).toEqual(['c0-4'])
     })
 
-    test('is not settled before what an earlier reader has left has come again', async () => {
+    test.concurrent('is not settled before what an earlier reader has left has come again', async () => {
       const app = await appWith(1, 1)
       const first = await readerOf(logAt(broker.url, { invisibleMs: 6_000 }), app)
       await take(first, 1, { keeps: true })
@@ -114,7 +117,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect(reader.settledAt).toBeLessThan(performance.now())
     })
 
-    test('reads several topics, and names each as the app does', async () => {
+    test.concurrent('reads several topics, and names each as the app does', async () => {
       const app = await appWith(1, 1)
       const log = logAt(broker.url, { topics: [`${app}.commands`, `${app}_events`] })
       await publish(log, `${app}.events`, [step('other', 1)])

@@ -1,0 +1,17 @@
+/**
+ * Lets tests that mostly wait run concurrently. Vitest's global `onTestFinished` and `expect.poll` refer to the test that started
+ * last, so concurrent tests and their helpers use `onFinished` (or `afterTest`) and `poll` instead.
+ */
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { aroundEach, expect, onTestFinished, type TestContext } from 'vitest'
+
+const running = new AsyncLocalStorage<TestContext>()
+
+/** Call this in a file or group that has concurrent tests. */
+export function trackConcurrentTests(): void {
+  aroundEach((runTest, context) => running.run(context, runTest))
+}
+
+export const onFinished: typeof onTestFinished = (...given) => (running.getStore()?.onTestFinished ?? onTestFinished)(...given)
+
+export const poll: typeof expect.poll = (actual, options) => (running.getStore()?.expect ?? expect).poll(actual, options)
