@@ -1,4 +1,4 @@
-/** The flash sale through several kills, of apps with a fault, and what it leaves to be tried by hand. */
+/** The flash sale of apps with a fault, and what it leaves to be tried by hand. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
 import { flashSale, get, onlyDocument, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
 import { sampled } from '../support/sample.ts'
-import { type Sale, sell, sellWhileKilled } from './sale.ts'
+import { type Sale, sell } from './sale.ts'
 
 const folder = temporaryFolder()
 afterAll(() => folder.drop())
@@ -28,8 +28,6 @@ function brokenApp(name: string, from: string, to: string): string {
 }
 
 describe('headrace demo flash-sale', () => {
-  it('adds up as well while its server is killed three times', () => sellWhileKilled(2_000, 3))
-
   it('keeps the databases of a folder that it is given, and refuses one with something in it', async () => {
     const data = join(folder.path, 'kept')
     expect((await sell('--kill', '0', '--orders', '50', '--data', data)).code).toBe(0)

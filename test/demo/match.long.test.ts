@@ -1,4 +1,4 @@
 import { playOn } from './matches.ts'
-import { places } from './nodes.ts'
+import { placesOf } from './nodes.ts'
 
-playOn(...places)
+playOn(...placesOf('match'))

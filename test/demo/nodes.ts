@@ -10,6 +10,7 @@ import { onPostgres } from '../cli/databases.ts'
 import { headrace, post, startNode } from '../cli/headrace.ts'
 import { because } from '../crash/disk.ts'
 import { rowsOf, temporaryFolder } from '../support/apps.ts'
+import { sampled } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
 export interface Place {
@@ -21,10 +22,14 @@ export interface Place {
 
 const missing = serverMissing('postgres')
 
-export const places: readonly Place[] = [
-  { engine: 'SQLite', nodes: 1, because: '' },
-  { engine: 'PostgreSQL', nodes: 3, because: because(missing) },
-]
+const onThreeNodes = sampled(['chat', 'match'] as const, 1)
+
+/** Each example runs on SQLite on every commit. The examples on three nodes are sampled. */
+export function placesOf(example: 'chat' | 'match'): Place[] {
+  const places: Place[] = [{ engine: 'SQLite', nodes: 1, because: '' }]
+  if (onThreeNodes.includes(example)) places.push({ engine: 'PostgreSQL', nodes: 3, because: because(missing) })
+  return places
+}
 
 export interface Example {
   /** Where its queues are: the url of the database, or the folder of the files. */

@@ -1,0 +1,48 @@
+/** The flags of the flash sale that the demo refuses, and databases that the user provides. */
+import { describe, expect, it } from 'vitest'
+import { serverMissing } from '../../src/testing/servers/index.ts'
+import { onlyDocument } from '../cli/headrace.ts'
+import { because } from '../crash/disk.ts'
+import { nowhere } from '../support/nowhere.ts'
+import { newDatabase } from '../support/shared-servers.ts'
+import { sell } from './sale.ts'
+
+const missing = serverMissing('postgres')
+
+it.each([
+  ['--nodes 3 --databases sqlite', '--databases postgres'],
+  ['--nodes 3 --databases postgres,mariadb', '--databases postgres'],
+  ['--rolling-restart', '--nodes 3'],
+])('the flash sale refuses %s, and suggests %s', async (flags, remedy) => {
+  const ended = await sell(...flags.split(' '))
+  expect(ended.code).toBe(2)
+  expect(JSON.stringify(onlyDocument(ended))).toContain(remedy)
+})
+
+it.each([
+  ['an unknown queue', `--queue kafka://me:secret@${nowhere}`],
+  ['to kill a queue that has no server', '--queue sqlite --kill-queue 1'],
+  ['an unknown database', `--databases oracle://me:secret@${nowhere}/sale`],
+  ['more engines than it has databases', '--databases postgres,mariadb,sqlite,postgres'],
+])('the flash sale refuses %s, and prints no password', async (_, flags) => {
+  const ended = await sell(...flags.split(' '))
+  expect(ended.code).toBe(2)
+  expect(onlyDocument(ended)).toMatchObject({ error: { code: 'usage' } })
+  expect(ended.stdout + ended.stderr).not.toContain('secret')
+})
+
+describe.skipIf(missing !== null)(`the flash sale on the user's database${because(missing)}`, () => {
+  it('sells once, and then refuses the database because it is not empty', async () => {
+    const flags = ['--databases', await newDatabase('postgres'), '--kill', '0', '--orders', '100']
+    expect((await sell(...flags)).code).toBe(0)
+    const again = await sell(...flags)
+    expect(again.code).toBe(2)
+    expect(onlyDocument(again)).toMatchObject({ error: { code: 'data-not-empty' } })
+  })
+
+  it('refuses to kill the server', async () => {
+    const ended = await sell('--databases', await newDatabase('postgres'), '--kill-databases', '1')
+    expect(ended.code).toBe(2)
+    expect(onlyDocument(ended)).toMatchObject({ error: { code: 'usage' } })
+  })
+})

@@ -1,0 +1,84 @@
+/** The flash sale with queues, database servers and several nodes. The app and the verdict are the same, whatever is killed. */
+import { describe, expect, it } from 'vitest'
+import { serverMissing } from '../../src/testing/servers/index.ts'
+import { onlyDocument } from '../cli/headrace.ts'
+import { because } from '../crash/disk.ts'
+import { sampled } from '../support/sample.ts'
+import { type Sale, sell } from './sale.ts'
+
+interface Setup {
+  readonly title: string
+  readonly flags: string
+  readonly needs: readonly Parameters<typeof serverMissing>[0][]
+  /** Figures of the verdict that show that the faults have happened. */
+  readonly figures: Readonly<Record<string, number>>
+  /** A check that the verdict must include. */
+  readonly check?: string
+}
+
+const fixed: Setup = {
+  title: 'through a queue in PostgreSQL, while the node and PostgreSQL are killed',
+  flags: '--queue postgres --kill 1 --kill-queue 1',
+  needs: ['postgres'],
+  figures: { kills: 1, queueKills: 1 },
+}
+
+const onDatabases = (databases: string, kills: number, databaseKills: number): Setup => ({
+  title: `over ${databases}, while the node is killed ${kills} times and the databases ${databaseKills} times`,
+  flags: `--databases ${databases} --kill ${kills} --kill-databases ${databaseKills}`,
+  needs: ['postgres', 'mariadb'],
+  figures: { kills, databaseKills },
+  check: 'nothing left in doubt',
+})
+
+const rollingRestart = (balancer?: 'haproxy' | 'nginx'): Setup => ({
+  title: `on three nodes behind ${balancer ?? 'no balancer'}, while each node is restarted`,
+  flags: `--nodes 3 --orders 3000 --kill 0 --rolling-restart${balancer === undefined ? '' : ` --balancer ${balancer}`}`,
+  needs: balancer === undefined ? ['postgres'] : ['postgres', balancer],
+  figures: { restarted: 3 },
+  check: 'no request failed in a restart',
+})
+
+const others: readonly Setup[] = [
+  {
+    title: 'through a queue in SQLite, while the node is killed',
+    flags: '--queue sqlite --kill 2',
+    needs: [],
+    figures: { kills: 2, queueKills: 0 },
+  },
+  {
+    title: 'through RabbitMQ, while the node and RabbitMQ are killed',
+    flags: '--queue rabbitmq --kill 1 --kill-queue 1',
+    needs: ['rabbitmq'],
+    figures: { kills: 1, queueKills: 1 },
+  },
+  onDatabases('postgres,mariadb', 2, 3),
+  onDatabases('postgres,sqlite', 2, 1),
+  onDatabases('mariadb', 1, 1),
+  onDatabases('sqlite,postgres,mariadb', 1, 2),
+  {
+    title: 'on three nodes, while the owner and other nodes are killed',
+    flags: '--nodes 3 --orders 3000 --databases postgres --kill 3',
+    needs: ['postgres'],
+    figures: { nodes: 3, kills: 3, ownersKilled: 2 },
+  },
+  rollingRestart(),
+  rollingRestart('haproxy'),
+  rollingRestart('nginx'),
+]
+
+// A server that was killed starts slowly on a busy machine.
+describe('the flash sale adds up', { timeout: 300_000 }, () => {
+  for (const { title, flags, needs, figures, check } of [fixed, ...sampled(others, 1)]) {
+    const missing = needs.map(serverMissing).find((why) => why !== null) ?? null
+    it.skipIf(missing !== null)(title + because(missing), async () => {
+      const ended = await sell('--orders', '1500', ...flags.split(' '))
+      const sale = onlyDocument<Sale>(ended)
+      expect(sale.checks.filter(({ ok }) => !ok)).toEqual([])
+      if (check !== undefined) expect(sale.checks.map(({ name }) => name)).toContain(check)
+      expect(sale).toMatchObject({ ok: true, ...figures })
+      expect(sale.accepted).toBeGreaterThan(0)
+      expect(ended.code).toBe(0)
+    })
+  }
+})
