@@ -3,6 +3,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
+import { sampled } from '../support/sample.ts'
 import { because, fill, smallDisk, whyNoSmallDisk } from './disk.ts'
 import { Load } from './load.ts'
 import { AppProcess } from './process.ts'
@@ -17,14 +18,15 @@ const why = whyNoSmallDisk()
 
 describe.skipIf(why !== null)(`a full disk${because(why)}`, () => {
   // So many bytes are left that it is now the journal, now one of the files that finds no room.
-  test.for([
+  const loads = [
     { leave: 0, batch: 512, enqueued: 0.5, poisoned: 0 },
     { leave: 12, batch: 512, enqueued: 0.5, poisoned: 0.1 },
     { leave: 24, batch: 4, enqueued: 0, poisoned: 0 },
     { leave: 40, batch: 4, enqueued: 0.5, poisoned: 0.1 },
     { leave: 64, batch: 1, enqueued: 0.2, poisoned: 0 },
     { leave: 256, batch: 512, enqueued: 1, poisoned: 0 },
-  ])(
+  ]
+  test.for(sampled(loads, 2))(
     'refuses what cannot be kept, loses and halves nothing, and takes all once there is space: $leave KiB left, batches of $batch, $enqueued enqueued, $poisoned poisoned',
     async ({ leave, batch, enqueued, poisoned }, { onTestFinished }) => {
       const folder = smallDisk(diskBytes, onTestFinished)

@@ -13,7 +13,7 @@ import { createRandom } from '../../src/std/random.ts'
 import { testSeed as seed } from '../../src/testing/seed.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because, Disk, whyNoPowerCut } from '../crash/disk.ts'
-import { rounds } from '../support/sample.ts'
+import { rounds, sampled } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { builtDist, temporaryFolder } from '../crash/world.ts'
 
@@ -136,7 +136,7 @@ const cuts = rounds({ some: 3, all: 6 })
 
 describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () => {
   const names = ['left']
-  test.for(['append.before-commit', 'append.after-commit', 'commit.before-decision', 'commit.after-decision'] as const)(
+  test.for(sampled(['append.before-commit', 'append.after-commit', 'commit.before-decision', 'commit.after-decision'] as const, 2))(
     'keeps its word when its process is killed at %s',
     async (place) => {
       const url = await newPostgres()
@@ -169,7 +169,8 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
     ...(names.length === 1 ? [] : (['commit.between-files', 'checkpoint.before-drop'] as const)),
     'commit.after-files',
   ]
-  test.for(ofWork)('keeps its word when its process is killed at %s', async (place, { onTestFinished }) => {
+  // `test/crash/points.long.test.ts` kills a whole app at each of these points on every commit.
+  test.for(sampled(ofWork, 2))('keeps its word when its process is killed at %s', async (place, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const said = nothingSaid()
     // Files are brought to disk once, at the end, unless there is much to redo.
@@ -190,7 +191,7 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
   })
 })
 
-test.for(['redo.before-apply', 'redo.between-files', 'redo.after-apply'] as const)(
+test.for(sampled(['redo.before-apply', 'redo.between-files', 'redo.after-apply'] as const, 1))(
   'a start that is killed at %s is begun again',
   async (place, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)

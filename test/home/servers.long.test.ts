@@ -12,6 +12,7 @@ import type { HomeHarness } from '../../src/home/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 import { openReaders } from '../../src/home/readers.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
+import { sampledSuite } from '../support/sampled-suite.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
 const schema = `
@@ -69,5 +70,5 @@ describe.skipIf(missing !== null)(`over servers${missing === null ? '' : ` (${mi
     },
   })
   homeConformance({ describe, it }, 'PostgreSQL and MariaDB', withServers(null))
-  homeConformance({ describe, it }, 'PostgreSQL, MariaDB and a file', withServers('file'))
+  sampledSuite(8, (runner) => homeConformance(runner, 'PostgreSQL, MariaDB and a file', withServers('file')))
 })

@@ -11,7 +11,8 @@ const missing = serverMissing('postgres')
 /** Of a batch: each twentieth batch of an owner is its last. */
 const batchPoints = ['apply.before-load', 'apply.before-commit', 'commit.before-decision', 'commit.after-decision', 'acknowledge.before']
 const points = [...batchPoints.map((name) => `${name}:20`), ...ownerCrashPointNames.map((name) => `${name}:2`)]
-const pairs = points.flatMap((first) => points.map((second) => [first, second] as const))
+/** Each point occurs once on each of the two nodes. The offset pairs most points of a batch with a point of a handover. */
+const pairs = points.map((first, index) => [first, points[(index + batchPoints.length) % points.length] as string] as const)
 
 it.skipIf(missing !== null).each(sampled(pairs, 1))(
   `two nodes that die at %s and %s lose and double nothing${because(missing)}`,

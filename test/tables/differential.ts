@@ -187,17 +187,18 @@ export async function startDifferential(engine: Engine, schemaName: SchemaName) 
   return { differenceAt, counts }
 }
 
+export const schemaNames = Object.keys(schemas) as SchemaName[]
+
 /**
  * Runs `seedsByDefault` fixed seeds on each schema. With HEADRACE_SEEDS=n, runs n seeds that start at the seed of the run.
  */
-export function differentialOn(engine: Engine, seedsByDefault: number, file: string): void {
+export function differentialOn(engine: Engine, seedsByDefault: number, file: string, tried: readonly SchemaName[] = schemaNames): void {
   const givenCount = process.env['HEADRACE_SEEDS']
   const count = Number(givenCount ?? seedsByDefault)
-  const names = Object.keys(schemas) as SchemaName[]
-  it.each(names)('with %s', { timeout: 200_000 + count * 10_000 }, async (name) => {
+  it.each(tried)('with %s', { timeout: 200_000 + count * 10_000 }, async (name) => {
     const { differenceAt, counts } = await startDifferential(engine, name)
     // A seed also selects the actions, so each schema starts at another seed.
-    const first = givenCount === undefined ? 1 + 1000 * names.indexOf(name) : testSeed
+    const first = givenCount === undefined ? 1 + 1000 * schemaNames.indexOf(name) : testSeed
     const isOnlyRepeated = givenCount === '1'
     // Some seeds have no command that the database refuses, so a few more may be needed.
     const needsRefusal = (seed: number): boolean => !isOnlyRepeated && counts.refused === 0 && seed < first + count + extraSeedsMax

@@ -2,11 +2,15 @@
 import { describe } from 'vitest'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because } from '../crash/disk.ts'
-import { differentialOn } from './differential.ts'
+import { sampled } from '../support/sample.ts'
+import { differentialOn, schemaNames } from './differential.ts'
+
+/** Every schema runs on SQLite on every commit, and so do the known traps on these servers (`traps.long.test.ts`). */
+const tried = process.env['HEADRACE_SEEDS'] === undefined ? sampled(schemaNames, 2) : schemaNames
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
   describe.skipIf(missing !== null)(`a batch gives the same results as single statements${because(missing)}`, () => {
-    differentialOn(engine, 5, 'test/tables/servers.long')
+    differentialOn(engine, 5, 'test/tables/servers.long', tried)
   })
 })

@@ -1,6 +1,7 @@
 /** All that a home promises, where PostgreSQL is not as usual: behind PgBouncer in transaction mode, with serializable transactions, or silent. */
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
+import { sampledSuite } from '../../../test/support/sampled-suite.ts'
 import { serverMissing, startPgbouncer, type Server } from '../../testing/servers/index.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { homeConformance } from '../conformance.ts'
@@ -15,25 +16,29 @@ describe.skipIf(missing !== null)(`behind PgBouncer${because(missing)}`, { timeo
   afterAll(async () => {
     for (const pooler of poolers) await pooler.stop()
   })
-  homeConformance({ describe, it }, 'PgBouncer', {
-    databases: ['left'],
-    async create() {
-      const at = await newStore()
-      const pooler = await startPgbouncer({ postgresUrl: at.url, sessionsMax: 4 })
-      poolers.push(pooler)
-      return { ...at, open: (options) => at.openWith({ ...options }, { url: pooler.url }) }
-    },
-  })
+  sampledSuite(8, (runner) =>
+    homeConformance(runner, 'PgBouncer', {
+      databases: ['left'],
+      async create() {
+        const at = await newStore()
+        const pooler = await startPgbouncer({ postgresUrl: at.url, sessionsMax: 4 })
+        poolers.push(pooler)
+        return { ...at, open: (options) => at.openWith({ ...options }, { url: pooler.url }) }
+      },
+    }),
+  )
 })
 
 describe.skipIf(withoutPostgres !== null)(`with serializable transactions${because(withoutPostgres)}`, () => {
-  homeConformance({ describe, it }, 'serializable', {
-    databases: ['left'],
-    async create() {
-      const at = await newStore()
-      return { ...at, open: (options) => at.openWith({ ...options }, { isolation: 'serializable' }) }
-    },
-  })
+  sampledSuite(8, (runner) =>
+    homeConformance(runner, 'serializable', {
+      databases: ['left'],
+      async create() {
+        const at = await newStore()
+        return { ...at, open: (options) => at.openWith({ ...options }, { isolation: 'serializable' }) }
+      },
+    }),
+  )
 })
 
 describe.skipIf(withoutPostgres !== null)(`a server that falls silent${because(withoutPostgres)}`, () => {

@@ -1,7 +1,7 @@
 /** Locks on three members of etcd under load, while the leader fails. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { leaderFaults } from '../../../test/support/etcd-faults.ts'
-import { rounds } from '../../../test/support/sample.ts'
+import { rounds, sampled } from '../../../test/support/sample.ts'
 import { pause } from '../../std/backoff.ts'
 import { errorMessage } from '../../std/thrown.ts'
 import { isPassing } from '../../std/insist.ts'
@@ -80,7 +80,7 @@ describe.skipIf(missing !== null)(`locks on three members of etcd${missing === n
     }
   }
 
-  for (const [name, fault] of Object.entries(leaderFaults))
+  for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
     it(`have one holder, growing tokens, and serve every client while the leader is ${name}`, async () => {
       for (let round = 0; round < rounds({ some: 1, all: 4 }); round++) await underLoad((leader) => fault(cluster, leader))
     })

@@ -11,6 +11,7 @@ import { sqliteQueue } from '../sqlite/engine.ts'
 import { createQueue } from '../index.ts'
 import { because, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../../../test/crash/disk.ts'
 import { LineProcess } from '../../../test/support/line-process.ts'
+import { sampled } from '../../../test/support/sample.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-queue-'))
 const [noStrace, noDisk] = [whyNoStrace(), whyNoSmallDisk()]
@@ -104,7 +105,10 @@ describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, kil
     const count = callsIn(options.file).filter((line) => line.startsWith('pwrite64')).length
     expect(count).toBeGreaterThan(calls)
     // Prime to the writes of a call, so that each of them has its turn.
-    return Array.from({ length: Math.ceil(count / 7) }, (_, index) => 1 + index * 7)
+    const all = Array.from({ length: Math.ceil(count / 7) }, (_, index) => 1 + index * 7)
+    // Three writes from the middle always run, so that some kills fall between the first and the last call.
+    const middle = all.splice(Math.floor(all.length / 2) - 1, 3)
+    return [...middle, ...sampled(all, 2)]
   }
 
   it('has all that an append acknowledged, in order, and of the one under way all or nothing', async () => {

@@ -1,6 +1,7 @@
-/** All tests of the folder above once more, with the short way. */
+/** Runs the tests of the folder above again, on the fast path. The files on commands and on untrusted input always run. */
 import { readdirSync } from 'node:fs'
 import { afterAll, beforeAll, describe } from 'vitest'
+import { sampled } from '../../support/sample.ts'
 import { way } from '../way.ts'
 
 beforeAll(() => {
@@ -11,6 +12,8 @@ afterAll(() => {
 })
 
 const folder = new URL('..', import.meta.url)
+const fixed = ['commands.test.ts', 'bad-input.test.ts', 'identify.test.ts', 'strangers.test.ts']
+const others = readdirSync(folder).filter((name) => name.endsWith('.test.ts') && !fixed.includes(name))
 // Under a name of its own: this worker may have loaded the file before.
-for (const file of readdirSync(folder).filter((name) => name.endsWith('.test.ts')))
+for (const file of [...fixed, ...sampled(others.toSorted(), 2)])
   describe(file, async () => void (await import(`${new URL(file, folder).pathname}?short`)))

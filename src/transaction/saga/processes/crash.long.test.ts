@@ -13,6 +13,7 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, test } from 'vitest'
+import { sampled } from '../../../../test/support/sample.ts'
 import { sqliteSagaLog } from '../../../entries/sqlite.ts'
 import { type SagaCrashPointName, sagaCrashPointNames } from '../../../std/crash-point.ts'
 import { createRandom } from '../../../std/random.ts'
@@ -39,25 +40,29 @@ const timeout = 900_000
 const folder = mkdtempSync(join(tmpdir(), 'headrace-test-saga-crash-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
+/** A saga is killed at the first visit of every point. Later visits are sampled, and so are the other kinds, which run the same code. */
+function killsOf(kind: Kind) {
+  const at = (visitOf: (index: number) => number) => sagaCrashPointNames.map((point, index) => ({ index, point, visit: visitOf(index) }))
+  const [first, third, alternating] = [at(() => 1), at(() => 3), at((index) => (index % 2 === 0 ? 1 : 3))]
+  return kind === 'saga' ? [...first, ...sampled(third, 2)] : sampled(alternating, 2)
+}
+
 describe('an orchestrator that is killed', { timeout }, () => {
   const visited = new Set<SagaCrashPointName>()
 
   for (const kind of Object.keys(branches) as Kind[]) {
     test(`leaves each ${kind} to be ended, everywhere or nowhere, wherever it is killed, and its successor with it`, async () => {
       const place = { file: join(folder, `${kind}.sqlite`), world: join(folder, `${kind}-world.sqlite`) }
-      for (const [index, point] of sagaCrashPointNames.entries()) {
-        // The first and the third visit of each point for sagas; by turns for the others, whose machinery is the same.
-        for (const visit of kind === 'saga' ? [1, 3] : [index % 2 === 0 ? 1 : 3]) {
-          const where = `${point}:${visit}`
-          const ids = ['good', 'bad'].map((each) => `${each}-${index}-${visit}`)
-          const work = await run({ ...place, mode: 'work', kind, ids, node: 'n1' }, where)
-          if (work.killed) visited.add(point)
-          // A point that the first two runs do not reach so often was not there to be killed at.
-          else expect(visit, `${where} was not visited`).toBe(3)
-          if (visit === 3) await run({ ...place, mode: 'end', node: 'n1' }, `${sagaCrashPointNames[(index % 6) + 2] as string}:1`)
-          await run({ ...place, mode: 'end', node: 'n1' })
-          await check(kind, place, work, where)
-        }
+      for (const { index, point, visit } of killsOf(kind)) {
+        const where = `${point}:${visit}`
+        const ids = ['good', 'bad'].map((each) => `${each}-${index}-${visit}`)
+        const work = await run({ ...place, mode: 'work', kind, ids, node: 'n1' }, where)
+        if (work.killed) visited.add(point)
+        // A point that the first two runs do not reach so often was not there to be killed at.
+        else expect(visit, `${where} was not visited`).toBe(3)
+        if (visit === 3) await run({ ...place, mode: 'end', node: 'n1' }, `${sagaCrashPointNames[(index % 6) + 2] as string}:1`)
+        await run({ ...place, mode: 'end', node: 'n1' })
+        await check(kind, place, work, where)
       }
     })
   }
