@@ -75,7 +75,7 @@ describe.skipIf(why !== null)(`an fsync that fails${because(why)}`, () => {
     return copy
   }
 
-  test.for(sampled([1, 2, 3, 5, 9], 2))(
+  test.for([3, ...sampled([1, 2, 5, 9], 1)])(
     'at work, the %i-th, stops the node at once; what was acknowledged is there afterwards, once',
     async (after) => {
       const folder = temporaryFolder(onTestFinished)

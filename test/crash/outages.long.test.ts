@@ -74,6 +74,17 @@ const troubles = {
 type TroubleName = keyof typeof troubles
 const troubleNames = Object.keys(troubles) as TroubleName[]
 
+const frozen: TroubleName = 'stopped in its tracks for a while'
+const otherFaults = sampled(
+  [
+    ...troubleNames.filter((trouble) => trouble !== frozen).map((trouble) => ({ trouble, isHome: false })),
+    ...troubleNames.map((trouble) => ({ trouble, isHome: true })),
+  ],
+  1,
+)
+const besideHome = [frozen, ...otherFaults.filter(({ isHome }) => !isHome).map(({ trouble }) => trouble)]
+const ofHome = otherFaults.filter(({ isHome }) => isHome).map(({ trouble }) => trouble)
+
 interface Blow {
   /** So many more commands are acknowledged before it falls: it meets the node at work. */
   readonly after: number
@@ -118,7 +129,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       }
     }
 
-  for (const trouble of sampled(troubleNames, 1)) {
+  for (const trouble of besideHome) {
     test(`${trouble}: nothing is lost, doubled or half written, and nothing stays in doubt`, async ({ onTestFinished }) => {
       const seed = troubleNames.indexOf(trouble) + 1
       const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
@@ -133,7 +144,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
   }
 
-  for (const trouble of sampled(troubleNames, 1)) {
+  for (const trouble of ofHome) {
     test(`which is home, ${trouble}: nothing is lost, doubled or half written`, async ({ onTestFinished }) => {
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
       const blows: Blow[] = [20, 60].map((after) => ({ after, engine: 'postgres', trouble }))

@@ -64,13 +64,12 @@ test('every crash point has its place here', () => {
   for (const name of crashPointNames) expect(cases.filter((each) => each.name === name).length, name).toBeGreaterThan(0)
 })
 
+/** At this point, one file has the batch and another file does not. */
+const fixed = cases.filter(({ name, visit, mode }) => name === 'commit.between-files' && visit === 2 && mode === 'direct')
+const othersAt = (point: CrashPointName) => cases.filter((each) => each.name === point && !fixed.includes(each))
+
 /** No point is left out of a run. */
-const tried = crashPointNames.flatMap((point) =>
-  sampled(
-    cases.filter(({ name }) => name === point),
-    1,
-  ),
-)
+const tried = [...fixed, ...crashPointNames.flatMap((point) => sampled(othersAt(point), 1))]
 
 describe.concurrent('a process killed at a crash point loses, doubles and halves nothing', () => {
   test.for(tried)('$name, visit $visit, $mode', async ({ name, visit, mode }, { onTestFinished }) => {

@@ -51,22 +51,17 @@ const story = (mode: ModeName, deaths: readonly CrashPlace[]) => ({
 let stories = 0
 
 describe.concurrent('a process killed at a crash point loses, doubles and halves nothing of what came through a queue', () => {
-  const modesAt = (index: number) =>
-    sampled(
-      modeNames.filter((_, at) => at !== index % modeNames.length),
-      1,
-    )
-  test.for(points.flatMap((name, index) => modesAt(index).map((mode) => ({ name, mode }))))(
-    'in a file, killed at $name, $mode',
-    async ({ name, mode }, { onTestFinished }) => {
-      const dataDir = temporaryFolder(onTestFinished)
-      const deaths = [
-        { name, visit: 1 },
-        { name, visit: 3 },
-      ]
-      mustHold(await tell({ dataDir, queue: { url: join(dataDir, 'queue.sqlite'), app: 'crash' }, ...story(mode, deaths) }))
-    },
+  const inFile = points.flatMap((name, index) =>
+    modeNames.filter((_, at) => at !== index % modeNames.length).map((mode) => ({ name, mode })),
   )
+  test.for(sampled(inFile, 4))('in a file, killed at $name, $mode', async ({ name, mode }, { onTestFinished }) => {
+    const dataDir = temporaryFolder(onTestFinished)
+    const deaths = [
+      { name, visit: 1 },
+      { name, visit: 3 },
+    ]
+    mustHold(await tell({ dataDir, queue: { url: join(dataDir, 'queue.sqlite'), app: 'crash' }, ...story(mode, deaths) }))
+  })
 
   for (const [kind, newUrl] of Object.entries({ postgres: () => newDatabase('postgres'), rabbitmq: newVirtualHost })) {
     const missing = serverMissing(kind as 'postgres' | 'rabbitmq')
@@ -76,7 +71,8 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
         url = await newUrl()
       })
 
-      test.for(sampled(['queue.delivered', 'queue.before-acknowledge', 'commit.after-decision'] as const, 1))(
+      // The first point lies between the commit and the acknowledgement, so the server delivers an applied command again.
+      test.for(['queue.before-acknowledge', ...sampled(['queue.delivered', 'commit.after-decision'] as const, 1)] as const)(
         '%s',
         async (name, { onTestFinished }) => {
           stories += 1

@@ -106,7 +106,11 @@ const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set,
   ]
 })
 
-const cases = sampled(allCases, 6)
+/** At this point, one database has committed the batch and another database has only prepared it. */
+const isFixed = ({ set, deaths }: Case): boolean =>
+  set === 'one in PostgreSQL, one a file, one in MariaDB' && deaths[0]?.name === 'transaction.between-commits'
+const others = allCases.filter((each) => !isFixed(each))
+const cases = [...allCases.filter(isFixed), ...sampled(others, 4)]
 
 function caseOf(set: SetName, mode: ModeName, deaths: readonly CrashPlace[]): Case {
   return { title: `${set}: ${deaths.map(({ name, visit }) => `${name}:${visit}`).join(', ')} (${mode})`, set, mode, deaths }

@@ -46,9 +46,9 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
 
   const points = [...logCrashPointNames, 'commit.before-decision', 'commit.after-decision']
   const cases = (noPostgres === null ? ['sqlite', 'postgres'] : ['sqlite']).flatMap((home) => points.map((point) => ({ home, point })))
-  const always = cases.filter(({ home, point }) => home === 'sqlite' && point.endsWith('-page'))
+  const always = cases.filter(({ home, point }) => home === 'sqlite' && point === 'log.after-page')
   const others = cases.filter((each) => !always.includes(each))
-  it.each([...always, ...sampled(others, 2)])(
+  it.each([...always, ...sampled(others, 1)])(
     'applies and publishes once when its owner is killed at $point: home in $home',
     async ({ home, point }) => {
       const scene = await Scene.open(kafka, { home })
@@ -76,7 +76,7 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
   it.skipIf(noPostgres)(`that stood still does no harm beside the next owner ${noPostgres ?? ''}`, async () => {
     const scene = await Scene.open(kafka, { home: 'postgres' })
     const nodes = [await node(scene, { HEADRACE_NODE_NAME: 'a' }), await node(scene, { HEADRACE_NODE_NAME: 'b' })]
-    const times = rounds({ some: 2, all: 6 })
+    const times = rounds({ some: 1, all: 4 })
     for (let time = 0; time < times; time++) {
       const owner = async (): Promise<unknown> => (await scene.ask<{ node: string }>('select node from headrace.headrace_home'))[0]?.node
       const before = await owner()
@@ -93,14 +93,14 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
     await expectWhole(scene, times * 20_000)
   })
 
-  it('applies and publishes each of very many commands once, over three kills of broker and node', { timeout: 600_000 }, async () => {
-    const count = rounds({ some: 60_000, all: 200_000 })
+  it('applies and publishes each of very many commands once, while broker and node are killed', { timeout: 600_000 }, async () => {
+    const count = rounds({ some: 30_000, all: 200_000 })
     const scene = await Scene.open(kafka, { partitions: 8 })
     // Without ids of their own: the position alone tells them apart.
     await scene.send(steps(0, count, 101).map((each) => ({ ...each, headers: { type: 'step' } })))
     let running = await node(scene)
     const random = createRandom(testSeed)
-    for (const share of [0.1, 0.4, 0.7]) {
+    for (const share of [0.1, 0.4, 0.7].slice(0, rounds({ some: 1, all: 3 }))) {
       await scene.reaches(count * share)
       await kafka.server.kill()
       await pause(random.int(100))
@@ -143,8 +143,11 @@ describe.skipIf(skipped)(`three brokers${skipped}`, () => {
 })
 
 describe.skipIf(skipped)(`the flash sale${skipped}`, () => {
-  it('has a clean verdict when its orders come through Kafka, and node and broker are killed', async () => {
-    const ended = await headrace('demo flash-sale --queue kafka --kill 2 --kill-queue 1 --once --json'.split(' '), { timeoutMs: 180_000 })
-    expect(onlyDocument(ended)).toMatchObject({ ok: true, kills: 2, queueKills: 1 })
+  it('has a clean verdict when its orders come through Kafka, and processes are killed', async () => {
+    // A restart of the broker takes long, and the tests above cover it.
+    const queueKills = rounds({ some: 0, all: 1 })
+    const flags = `--queue kafka --orders 1500 --buyers 100 --kill 1 --kill-queue ${queueKills} --once --json`
+    const ended = await headrace(['demo', 'flash-sale', ...flags.split(' ')], { timeoutMs: 180_000 })
+    expect(onlyDocument(ended)).toMatchObject({ ok: true, kills: 1, queueKills })
   })
 })

@@ -17,12 +17,11 @@ const faults = {
     const all = []
     for (;;) all.push(new Array(1_000_000).fill(all.length))
   },
-  abort: () => process.abort(),
   reject: () => void Promise.reject(new Error('nobody waits for this')),
   never: () => new Promise(() => {}),
 }
 
-const fault = z.enum(['none', 'exit', 'loop', 'memory', 'abort', 'reject', 'never'])
+const fault = z.enum(['none', 'exit', 'loop', 'memory', 'reject', 'never'])
 
 /** Adds a note; `at` says where its fault happens. */
 const add = command('note.add', {

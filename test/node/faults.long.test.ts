@@ -4,7 +4,6 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { get, outsideNpm, type Node, post, spawnHeadrace, startNode, temporaryFolder } from '../cli/headrace.ts'
-import { sampled } from '../support/sample.ts'
 import { nextPart, partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -47,17 +46,12 @@ async function notesOf(node: Node): Promise<number> {
 }
 
 describe('a command that ends the process of the owner', () => {
-  test.each(
-    sampled(
-      [
-        ['exits', 'exit', 'save'],
-        ['never gives the thread back', 'loop', 'load'],
-        ['exhausts the memory', 'memory', 'save'],
-        ['aborts', 'abort', 'load'],
-      ],
-      2,
-    ),
-  )('because it %s becomes a dead letter, and everybody else is answered', async (_what, fault, at) => {
+  test.each([
+    ['exits', 'exit', 'save'],
+    ['never gives the thread back', 'loop', 'load'],
+    // V8 aborts the process, so this case also covers a death by a signal.
+    ['exhausts the memory', 'memory', 'save'],
+  ])('because it %s becomes a dead letter, and everybody else is answered', async (_what, fault, at) => {
     const node = await start()
     const stop = callers(node, 'good')
     const bad = await post(node.url, 'note.add', 'bad', { fault, at })

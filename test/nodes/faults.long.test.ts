@@ -17,8 +17,10 @@ async function group(options: GroupOptions = {}): Promise<Group> {
   return made
 }
 
+type Fault = (of: Group) => Promise<unknown>
+
 /** Each is done to the owner of home. */
-const wrongs: Readonly<Record<string, (of: Group) => Promise<unknown>>> = {
+const wrongs = {
   'the process that applies commands is killed': async (of) => {
     const owner = await of.owner()
     for (const pid of partsOf(owner.node.child.pid as number, 'owner')) process.kill(pid, 'SIGKILL')
@@ -74,29 +76,41 @@ const wrongs: Readonly<Record<string, (of: Group) => Promise<unknown>>> = {
     await once(owner.node.child, 'exit')
     await of.restart(owner)
   },
-}
+} satisfies Record<string, Fault>
+
+const inSequence: readonly (keyof typeof wrongs)[] = [
+  'the whole node is killed',
+  'the node is stopped for longer than others wait, and goes on',
+  'the node is cut off from home',
+]
+
+/** Each fault with and without a queue, except for the faults that the fixed case causes. */
+const otherCases = (Object.keys(wrongs) as (keyof typeof wrongs)[]).flatMap((what) =>
+  (inSequence.includes(what) ? [true] : [false, true]).map((hasQueue) => ({ what, hasQueue })),
+)
 
 describe.skipIf(missing !== null)(
   `three nodes lose and double nothing, and show nothing old, when${because(missing)}`,
   { timeout: 300_000 },
   () => {
-    for (const [what, wrong] of sampled(Object.entries(wrongs), 1)) {
-      it(what, async () => {
-        const nodes = await group()
-        const written = await nodes.write(() => wrong(nodes))
-        expect(await nodes.faults(written)).toEqual([])
+    it('one owner is killed, the next is frozen, and the next is cut off from home', async () => {
+      const nodes = await group()
+      const written = await nodes.write(async () => {
+        for (const what of inSequence) await wrongs[what](nodes)
       })
-    }
-
-    const noBroker = serverMissing('rabbitmq')
-    describe.skipIf(noBroker !== null)(`their commands come through RabbitMQ, and${because(noBroker)}`, () => {
-      for (const [what, wrong] of sampled(Object.entries(wrongs), 1)) {
-        it(what, async () => {
-          const nodes = await group({ queue: await newVirtualHost() })
-          const written = await nodes.write(() => wrong(nodes))
-          expect(await nodes.faults(written)).toEqual([])
-        })
-      }
+      expect(await nodes.faults(written)).toEqual([])
     })
+
+    for (const { what, hasQueue } of sampled(otherCases, 1)) {
+      const noBroker = hasQueue ? serverMissing('rabbitmq') : null
+      it.skipIf(noBroker !== null)(
+        `${hasQueue ? 'their commands come through RabbitMQ, and ' : ''}${what}${because(noBroker)}`,
+        async () => {
+          const nodes = await group(hasQueue ? { queue: await newVirtualHost() } : {})
+          const written = await nodes.write(() => wrongs[what](nodes))
+          expect(await nodes.faults(written)).toEqual([])
+        },
+      )
+    }
   },
 )
