@@ -43,15 +43,6 @@ describe('the files that the documents name', () => {
   })
 })
 
-test('each promise names tests that exist', () => {
-  const [, ...rows] = read('docs/promises.md')
-    .split('\n')
-    .filter((line) => line.startsWith('| '))
-  expect(rows.length).toBeGreaterThan(20)
-  const testsOf = (row: string): string[] => [...(row.split(' | ').at(-1) ?? '').matchAll(/`([^`]+)`/g)].map(([, name = '']) => name)
-  expect(rows.filter((row) => testsOf(row).length === 0 || !testsOf(row).every((name) => existsSync(path.join(root, name))))).toEqual([])
-})
-
 test('each statement of docs/security.md links to the test or the code that holds it', () => {
   const statements = read('docs/security.md')
     .replace(/^\|.*\n\|---.*\n/gm, '')

@@ -1,0 +1,30 @@
+import { existsSync, readFileSync } from 'node:fs'
+import path from 'node:path'
+import { describe, expect, test } from 'vitest'
+import { root } from '../structure/tree.ts'
+import { fixedCases } from './cases.ts'
+
+const rows = readFileSync(path.join(root, 'docs/promises.md'), 'utf8')
+  .split('\n')
+  .filter((line) => line.startsWith('| '))
+  .slice(1)
+  .map((line) => {
+    const cells = line.slice(2).split(' | ')
+    return { failure: cells[0] ?? '', tests: [...(cells.at(-1) ?? '').matchAll(/`([^`]+)`/g)].map(([, name = '']) => name) }
+  })
+
+describe('each row of docs/promises.md', () => {
+  test('has a fixed case', () => {
+    const covered = Object.entries(fixedCases).flatMap(([failure, cases]) => (cases.length > 0 ? [failure] : []))
+    expect(covered).toEqual(rows.map(({ failure }) => failure))
+  })
+
+  test('names the files of its fixed cases', () => {
+    const unnamed = rows.flatMap(({ failure, tests }) => (fixedCases[failure] ?? []).filter(({ file }) => !tests.includes(file)))
+    expect(unnamed).toEqual([])
+  })
+
+  test('names only tests that exist', () => {
+    expect(rows.flatMap(({ tests }) => tests).filter((name) => !existsSync(path.join(root, name)))).toEqual([])
+  })
+})
