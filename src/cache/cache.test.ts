@@ -4,7 +4,7 @@ import { rounds } from '../../test/support/sample.ts'
 import { deferred } from '../std/deferred.ts'
 import { createRandom } from '../std/random.ts'
 import { testSeed } from '../testing/seed.ts'
-import { keepsNothingOld } from './coherence.ts'
+import { keepsNothingOld } from './coherence-harness.ts'
 import { type Cache, type CacheOptions, createCache, type Load, cached } from './index.ts'
 
 const open: Cache[] = []

@@ -4,7 +4,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { createRandom } from '../std/random.ts'
 import { testSeed } from '../testing/seed.ts'
 import { createCache } from './cache.ts'
-import { keepsNothingOld } from './coherence.ts'
+import { keepsNothingOld } from './coherence-harness.ts'
 import { type CacheHarness, floorKeepMs, longMs, newKey, pairOf, type StoreClient, type TestRunner, textOf } from './conformance-client.ts'
 
 export function coherenceConformance({ describe, it }: TestRunner, engine: string, harness: CacheHarness): void {
