@@ -7,6 +7,7 @@ import { text } from 'node:stream/consumers'
 import { fastify as createFastify } from 'fastify'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../test/support/apps.ts'
+import { captureWarnings } from '../../test/support/warnings.ts'
 import { askAdmin } from './ask.ts'
 import { type GuardOptions, guard } from './guard.ts'
 import { writeAdminKey } from './key.ts'
@@ -110,9 +111,9 @@ describe('without a token', () => {
 
   it('starts where the key cannot be written, stays closed, and says what to do', async () => {
     writeFileSync(folder, '')
-    const warning = once(process, 'warning')
+    const warnings = captureWarnings(/^HEADRACE_ADMIN_KEY$/)
     const { ask, port } = await guarded()
-    for (const said of [String(await warning), (await ask()).text]) expect(said).toContain('with XDG_STATE_HOME set')
+    for (const said of [(await ask()).text, warnings[0]]) expect(said).toContain('with XDG_STATE_HOME set')
     expect([(await ask()).status, (await askAdmin(`http://127.0.0.1:${port}/admin/host`)).status]).toEqual([403, 403])
   })
 })

@@ -3,6 +3,7 @@ import { basename, join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { newDatabase } from '../../test/support/shared-servers.ts'
+import { captureWarnings } from '../../test/support/warnings.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
@@ -26,7 +27,7 @@ async function send(dataDir: string, given: readonly (string | DatabaseHandle)[]
       return accept()
     },
   })
-  const app = defineApp({ name, commands: [put], dataDir })
+  const app = defineApp({ name, commands: [put], dataDir, handlerTimeoutMs: 30_000 })
   try {
     await app.start()
     const outcome = await app.submit(put, null, { id })
@@ -130,7 +131,9 @@ describe('an app that names no home', () => {
       const left = await server('left')
       const dataDir = await mustKeep([left, await server('right')], [left], 'home.sqlite')
       expect(await send(dataDir, [left], 'two', 'renamed')).toBe(2)
+      const warnings = captureWarnings(/^HEADRACE_LOST_BATCHES$/)
       expect(await send(dataDir, [await server('left')], 'two')).toBe(2)
+      expect(warnings).toEqual([expect.stringContaining("Database 'left' has lost")])
     })
 
     test('keeps a home in PostgreSQL, which can have no other database', async () => {

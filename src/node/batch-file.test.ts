@@ -20,7 +20,9 @@ it('tells the next process the last batch, and when it was known', () => {
   expect(new BatchFile(path).read()).toEqual(known)
 })
 
-it.skipIf(!existsSync('/dev/full'))('fails no batch when the disk is full', () => {
+const hasFullDevice = existsSync('/dev/full')
+
+it.runIf(hasFullDevice)(`fails no batch when the disk is full${hasFullDevice ? '' : ' (skipped: this system has no /dev/full)'}`, () => {
   expect(() => new BatchFile('/dev/full').write(known)).not.toThrow()
 })
 

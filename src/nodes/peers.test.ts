@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import tls from 'node:tls'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../test/support/apps.ts'
+import { captureWarnings } from '../../test/support/warnings.ts'
 import type { Link } from '../link/contract.ts'
 import { connectToPeer, listenForPeers } from './peers.ts'
 
@@ -30,6 +31,8 @@ const closed = (socket: Socket): Promise<void> => new Promise((resolve) => socke
 it.each(['1', '0'])(
   'a node speaks to nobody without the key, whatever certificate is shown instead (NODE_TLS_REJECT_UNAUTHORIZED=%s)',
   async (rejects) => {
+    // Node warns of the variable once per process, so an earlier test may have had the warning.
+    captureWarnings(/NODE_TLS_REJECT_UNAUTHORIZED/)
     vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', rejects)
     onTestFinished(() => void vi.unstubAllEnvs())
     let heard = ''

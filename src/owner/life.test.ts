@@ -88,7 +88,7 @@ describe('a data directory', () => {
 
   it('that is a file, or cannot be made, is refused by name', async () => {
     const folder = temporaryFolder()
-    writeFileSync(join(folder, 'file'), '')
+    writeFileSync(join(folder, 'file'), '', { mode: 0o600 })
     expect(await codeOf(notes({ dataDir: join(folder, 'file') }).app.start())).toBe('data-unreadable')
     expect(await codeOf(notes({ dataDir: join(folder, 'file', 'below') }).app.start())).toBe('data-unreadable')
   })
@@ -141,7 +141,9 @@ describe('a database', () => {
   it('that is no database is refused by name', async () => {
     const dataDir = temporaryFolder()
     mkdirSync(dataDir, { recursive: true })
-    writeFileSync(join(dataDir, 'store.sqlite'), 'this is a text, and a long one, that no database would begin with'.repeat(100))
+    writeFileSync(join(dataDir, 'store.sqlite'), 'this is a text, and a long one, that no database would begin with'.repeat(100), {
+      mode: 0o600,
+    })
     const refused = await errorOf(defineApp({ name: 'a', commands: [using(sqlite('store'))], home, dataDir }).start())
     expect(refused.code).toBe('data-corrupt')
     expect(refused.message).toContain("'store'")

@@ -1,4 +1,4 @@
-/** Modes of what is on disk, and the umask and the warnings of a test. */
+/** Modes of what is on disk, and the umask and the user of a test. */
 import { lstatSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterTest } from '../support/apps.ts'
@@ -22,15 +22,6 @@ export function notPrivateIn(folder: string): string[] {
 export function useUmask(umask: number): void {
   const before = process.umask(umask)
   afterTest(() => process.umask(before))
-}
-
-/** Answers with the warnings of open files since this call. */
-export function hearWarnings(): () => Promise<string[]> {
-  const heard: string[] = []
-  const hear = ({ code, message }: NodeJS.ErrnoException): void => void (code === 'HEADRACE_OPEN_FILES' && heard.push(message))
-  process.on('warning', hear)
-  afterTest(() => process.off('warning', hear))
-  return () => new Promise((resolve) => setImmediate(() => resolve(heard)))
 }
 
 export const isRoot = process.geteuid?.() === 0

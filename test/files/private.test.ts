@@ -24,7 +24,10 @@ import { accept, type App, command, defineApp } from '../../src/index.ts'
 import { createLocks } from '../../src/lock/index.ts'
 import { claimFolder, publishFile } from '../../src/std/private-files.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { asRoot, asUser, hearWarnings, isRoot, modeOf, modesIn, nobody, notPrivateIn, useUmask } from './modes.ts'
+import { captureWarnings } from '../support/warnings.ts'
+import { asRoot, asUser, isRoot, modeOf, modesIn, nobody, notPrivateIn, useUmask } from './modes.ts'
+
+const openFiles = /^HEADRACE_OPEN_FILES$/
 
 function shop(): App {
   const databases = { stock: sqlite('stock'), orders: sqlite('orders') }
@@ -66,17 +69,17 @@ function folderOf(user: number): string {
 async function waiting(file: string): Promise<void> {
   const locks = createLocks(sqliteLocks({ file }))
   afterTest(() => locks.close())
-  await locks.acquire(randomUUID(), { waitMs: 1_000 })
+  await locks.acquire(randomUUID(), { waitMs: 30_000 })
 }
 
 describe('a start on what an earlier version left open', () => {
   it('closes the default data directory with its files, and says nothing', async () => {
     const folder = inNewFolder()
     await leftOpen(join(folder, 'data'))
-    const warnings = hearWarnings()
+    const warnings = captureWarnings(openFiles)
     await run()
     expect(notPrivateIn(folder)).toEqual([])
-    expect(await warnings()).toEqual([])
+    expect(warnings).toEqual([])
   })
 
   it.each([
@@ -85,20 +88,20 @@ describe('a start on what an earlier version left open', () => {
   ])('leaves the mode of a default data directory that %s', async (_, change) => {
     const data = await leftOpen(join(inNewFolder(), 'data'))
     change(data)
-    const warnings = hearWarnings()
+    const warnings = captureWarnings(openFiles)
     await run()
     expect([modeOf(data), modeOf(join(data, 'home.sqlite'))]).toEqual(['755', '600'])
-    expect(await warnings()).toEqual([expect.stringContaining(`chmod go= ${data} `)])
+    expect(warnings).toEqual([expect.stringContaining(`chmod go= ${data} `)])
   })
 
   it('closes its own files, leaves what the user named, and warns once with a chmod that works', async () => {
     const data = await leftOpen(join(temporaryFolder(), "the shop's data"))
-    const warnings = hearWarnings()
+    const warnings = captureWarnings(openFiles)
     await run(data)
     await run(data)
     expect(modeOf(data)).toBe('755')
     expect(modesIn(data)).toMatchObject({ 'home.sqlite': '600', 'home.sqlite.lock': '600', 'stock.sqlite': '644', 'orders.sqlite': '644' })
-    const [warning = '', ...more] = await warnings()
+    const [warning = '', ...more] = warnings
     expect(more).toEqual([])
     expect(checkPrivacy(data, contentsOf(data))).toMatchObject({ level: 'warn', remedy: expect.stringContaining(`chmod go= '`) })
     execSync(warning.slice(warning.indexOf('chmod')))
@@ -109,21 +112,23 @@ describe('a start on what an earlier version left open', () => {
 
   it('leaves a folder that is named like the default', async () => {
     const data = await leftOpen(join(inNewFolder(), 'data'))
+    const warnings = captureWarnings(openFiles)
     await run('data')
     vi.stubEnv('HEADRACE_DATA_DIR', 'data')
     afterTest(() => void vi.unstubAllEnvs())
     await run()
     expect(modeOf(data)).toBe('755')
+    expect(warnings).toEqual([expect.stringContaining(`chmod go= ${data} `)])
   })
 
   it('keeps the rights of the group on a volume of that group', async () => {
     const data = await leftOpen()
     chmodSync(data, 0o2770)
     for (const name of readdirSync(data)) chmodSync(join(data, name), name.startsWith('home') ? 0o664 : 0o660)
-    const warnings = hearWarnings()
+    const warnings = captureWarnings(openFiles)
     await run(data)
     expect(new Set(Object.values(modesIn(data)))).toEqual(new Set(['660']))
-    expect(await warnings()).toEqual([])
+    expect(warnings).toEqual([])
   })
 
   it('changes nothing behind a symbolic link', async () => {
@@ -134,8 +139,10 @@ describe('a start on what an earlier version left open', () => {
     rmSync(join(data, 'home.sqlite.lock'))
     symlinkSync(other, join(data, 'home.sqlite.lock'))
     symlinkSync(data, 'data')
+    const warnings = captureWarnings(openFiles)
     await run()
     expect([modeOf(data), modeOf(other)]).toEqual(['755', '644'])
+    expect(warnings).toHaveLength(1)
   })
 
   it.runIf(isRoot)(asRoot('starts on files of another owner, whose modes it cannot change'), async () => {
@@ -143,9 +150,9 @@ describe('a start on what an earlier version left open', () => {
     const data = await leftOpen(join(folder, 'data'))
     chmodSync(data, 0o777)
     for (const name of readdirSync(data)) chmodSync(join(data, name), 0o666)
-    const warnings = hearWarnings()
+    const warnings = captureWarnings(openFiles)
     await asUser(nobody, nobody, () => run(data))
-    expect(await warnings()).toEqual([expect.stringContaining(join(data, 'home.sqlite'))])
+    expect(warnings).toEqual([expect.stringContaining(join(data, 'home.sqlite'))])
   })
 })
 
@@ -164,7 +171,7 @@ describe('a file that a part is given', () => {
     const file = join(folder, 'queue')
     writeFileSync(file, '')
     chmodSync(file, 0o644)
-    const warnings = hearWarnings()
+    const warnings = captureWarnings(openFiles)
     const open = (): void => {
       const engine = sqliteQueue({ file })
       afterTest(() => engine.close())
@@ -172,7 +179,7 @@ describe('a file that a part is given', () => {
     open()
     open()
     expect(modesIn(folder)).toEqual({ queue: '644', 'queue-wal': '644', 'queue-shm': '644' })
-    expect(await warnings()).toEqual([expect.stringContaining(`chmod go= ${file}`)])
+    expect(warnings).toEqual([expect.stringContaining(`chmod go= ${file}`)])
     chmodSync(file, 0o600)
     open()
     expect(notPrivateIn(folder)).toEqual([])
@@ -187,7 +194,9 @@ describe('a file that a part is given', () => {
     writeFileSync(file, '')
     chmodSync(file, mode)
     mkdirSync(`${file}-wake`)
+    const warnings = captureWarnings(openFiles)
     await waiting(file)
+    expect(warnings).toHaveLength(mode === '644' ? 1 : 0)
     expect([modeOf(`${file}-wake`), ...Object.values(modesIn(`${file}-wake`))]).toEqual([folderMode, socketMode])
   })
 

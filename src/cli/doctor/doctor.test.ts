@@ -86,14 +86,18 @@ describe('the doctor on the disk', () => {
     expect(checkSpace(folder).found).toMatch(/free$/)
   })
 
-  it.runIf(process.platform === 'linux')('knows file systems that forget, and those whose locks and syncs cannot be trusted', () => {
-    expect([0xef53, 0x01021994, 0x6969, 0x794c7630].map((type) => checkFileSystem(folder, type).level)).toEqual([
-      'ok',
-      'warn',
-      'error',
-      'warn',
-    ])
-  })
+  const isLinux = process.platform === 'linux'
+  it.runIf(isLinux)(
+    `knows file systems that forget, and those whose locks and syncs cannot be trusted${isLinux ? '' : ' (skipped: only Linux has these types of file system)'}`,
+    () => {
+      expect([0xef53, 0x01021994, 0x6969, 0x794c7630].map((type) => checkFileSystem(folder, type).level)).toEqual([
+        'ok',
+        'warn',
+        'error',
+        'warn',
+      ])
+    },
+  )
 
   it('measures real syncs and leaves no file behind', () => {
     const times = measureSync(folder)

@@ -57,6 +57,7 @@ describe('a start after a kill', () => {
   ] as const)('undoes a half-written transaction in %s, from before it had a log', async ([, name, before]) => {
     const dataDir = newFolder()
     const database = new DatabaseSync(join(dataDir, `${name}.sqlite`))
+    chmodSync(join(dataDir, `${name}.sqlite`), 0o600)
     // More than the cache holds, so that pages reach the file before the commit.
     database.exec(`${before}; pragma cache_size = 1; begin; create table half (text); insert into half values (zeroblob(500000))`)
     const copy = killed(dataDir)
@@ -200,7 +201,7 @@ describe('a start is refused, and changes nothing,', () => {
     await refused(dataDir, two, 'data-diverged', /home has lost commits/)
     rmSync(left)
     await refused(dataDir, two, 'data-diverged', /belongs to another home/)
-    writeFileSync(left, good)
+    writeFileSync(left, good, { mode: 0o600 })
     await refused(dataDir, two, 'data-diverged', /is not home: another file/, { home: 'right' })
     await put(await openOn(dataDir, two), two, 3)
   })

@@ -231,8 +231,8 @@ function rowsAfter(frames: number): number {
 function rowsThatSqliteReads(bytes: Buffer): number {
   const path = join(folder, 'recovered.sqlite')
   for (const file of [path, `${path}-wal`, `${path}-shm`]) rmSync(file, { force: true })
-  writeFileSync(path, file)
-  writeFileSync(`${path}-wal`, bytes)
+  writeFileSync(path, file, { mode: 0o600 })
+  writeFileSync(`${path}-wal`, bytes, { mode: 0o600 })
   const database = openDatabase('recovered', path, { synchronous: 'full', cacheKiB: 1024 })
   try {
     if (database.prepare("select 1 from sqlite_master where name = 't'").get() === undefined) return -1
