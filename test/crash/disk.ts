@@ -5,7 +5,20 @@
  * the reason in their name; with `CI` set they fail, and say how to give it.
  */
 import { execFileSync, spawn } from 'node:child_process'
-import { closeSync, fsyncSync, ftruncateSync, mkdirSync, mkdtempSync, openSync, rmSync, statfsSync, truncateSync, writeSync } from 'node:fs'
+import {
+  accessSync,
+  closeSync,
+  constants,
+  fsyncSync,
+  ftruncateSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  rmSync,
+  statfsSync,
+  truncateSync,
+  writeSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -63,7 +76,7 @@ function isThere(program: string): boolean {
   const folders = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
   return folders.some((folder) => {
     try {
-      execFileSync('test', ['-x', join(folder, program)])
+      accessSync(join(folder, program), constants.X_OK)
       return true
     } catch {
       return false
