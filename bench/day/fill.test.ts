@@ -5,6 +5,7 @@ import { newFolder } from '../../src/home/sqlite/files-harness.ts'
 import { serverMissing } from '../../src/testing/servers/index.ts'
 import { because } from '../../test/crash/disk.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
+import { rounds } from '../../test/support/sample.ts'
 import { defineShop, postgresSchema } from '../embedded/shop.ts'
 import { closing, fill, homeAt, orderOf, type Place } from './fill.ts'
 
@@ -34,7 +35,7 @@ async function ordered(place: Place, ids: readonly string[]) {
 describe.for(['sqlite', 'postgres'] as const)('a home in %s', (engine) => {
   const missing = engine === 'postgres' ? serverMissing('postgres') : null
 
-  test.skipIf(missing !== null)(`that was filled is as one that was written to${because(missing)}`, { timeout: 60_000 }, async () => {
+  test.skipIf(missing !== null)(`that was filled is as one that was written to${because(missing)}`, async () => {
     const [written, filled] = [await newShop(engine), await newShop(engine)]
     let runs = 0
     const ids = fc.uniqueArray(fc.stringMatching(/^[!-~]{1,100}$/), { minLength: 1, maxLength: 100, size: 'max' })
@@ -53,6 +54,6 @@ describe.for(['sqlite', 'postgres'] as const)('a home in %s', (engine) => {
       // Sent to the filled home, they are repetitions: applied again, they would have other positions.
       expect(await ordered(filled, fresh)).toEqual(expected)
     })
-    await fc.assert(property, { seed: 32, numRuns: 4, endOnFailure: true })
+    await fc.assert(property, { seed: 32, numRuns: rounds({ some: 2, all: 4 }), endOnFailure: true })
   })
 })

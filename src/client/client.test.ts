@@ -2,6 +2,7 @@
 import { describe, expect, test } from 'vitest'
 import { blockEcho, type Shop, type shop, startShop } from '../../test/http/fixture.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { type Client, ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
 
 type ShopClient = Client<ReturnType<typeof shop>>
@@ -46,6 +47,7 @@ describe('a command', () => {
   })
 
   test('that the node keeps is followed until its outcome is there', async () => {
+    useSteppedClock(20)
     const { shop, client } = await open({ timeoutMs: 4_000 })
     const unblock = await blockEcho(shop)
     let polled = false

@@ -14,8 +14,8 @@ import {
 import { describe, expect, test } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
+import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { deferred } from '../std/deferred.ts'
-import { standStill } from '../testing/stand-still.ts'
 import { sendCommand, sendQuery } from './call.ts'
 import { ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
 import { Requests } from './requests.ts'
@@ -101,6 +101,7 @@ describe('a command is sent again, under the same id', () => {
   })
 
   test('once the seconds of Retry-After are over', async () => {
+    useSteppedClock(10)
     const times: number[] = []
     const url = await serve((request, response, number) => {
       times.push(performance.now())
@@ -131,6 +132,7 @@ describe('a call that cannot be helped says whether something was written', () =
   })
 
   test('nothing was, when there was nobody', async () => {
+    useSteppedClock()
     expect(await errorOf(send(unused, { timeoutMs: 200 }))).toMatchObject({ code: 'node-unreachable', status: 0 })
   })
 
@@ -139,6 +141,7 @@ describe('a call that cannot be helped says whether something was written', () =
     ['breaks the connection', (request) => request.socket.destroy()],
     ['has an error that it does not explain', refuse(500, { code: 'internal' })],
   ])('nobody knows, when the node %s', async (_what, handler) => {
+    useSteppedClock(4)
     const error = await errorOf(send(await serve(handler), { timeoutMs: 400 }))
     expect(error.code).toBe('outcome-unknown')
     expect(error.id).toMatch(/^[\da-v]{36}$/)
@@ -154,11 +157,12 @@ describe('a call that cannot be helped says whether something was written', () =
 })
 
 test('an answer that came while the process stood still is heard', async () => {
+  useSteppedClock()
   let asked = 0
   const url = await serve(({ headers }, response) => {
     asked += 1
     const outcome = { id: headers['idempotency-key'], command: 'do.it', status: 'committed', position: 1, result: null }
-    response.end(JSON.stringify(outcome), () => standStill(600))
+    response.end(JSON.stringify(outcome), () => freezeFor(600))
   })
   expect(await send(url, { timeoutMs: 400 })).toMatchObject({ status: 'committed' })
   expect(asked).toBe(1)
@@ -203,6 +207,7 @@ describe('a query that takes more than half of its time', () => {
     ['hangs', () => undefined],
     ['is refused', refuse(429, { code: 'overloaded' }, { 'retry-after': '60' })],
   ])('is heard while its second try %s', async (_what, second) => {
+    useSteppedClock()
     let first: ServerResponse | undefined
     const url = await serve((request, response, number) => {
       first ??= response
@@ -244,6 +249,7 @@ describe('code of the user that never answers', () => {
     ['headers', 'request-timeout'],
     ['fetch', 'outcome-unknown'],
   ])('as %s is bound by the time and by the signal', async (option, code) => {
+    useSteppedClock()
     expect(await errorOf(send(unused, { [option]: never, timeoutMs: 20 }))).toMatchObject({ code })
     const call = createClient({ urls: unused, [option]: never, timeoutMs: 600_000 }).do.it({}, { id: 'a', signal: AbortSignal.timeout(5) })
     expect(await errorOf(call)).toMatchObject({ code: 'wait-aborted', id: 'a' })
@@ -273,11 +279,11 @@ describe('with a RetryAgent as the global dispatcher', () => {
   })
 
   test('a command whose node died after it was sent is in doubt', async () => {
+    useSteppedClock()
     retrying({ methods: ['POST'] })
     const server = createServer(() => server.close().closeAllConnections())
     const { code } = await errorOf(send(await listen(server), { timeoutMs: 300 }))
-    // On a busy machine the time may be over before it was sent.
-    if (!server.listening) expect(code).toBe('outcome-unknown')
+    expect(code).toBe('outcome-unknown')
   })
 
   test('a command that was lost once and refused later is in doubt', async () => {
@@ -322,6 +328,7 @@ describe('a wrong address is named soon', () => {
 
 describe('an answer without an end', () => {
   test('is given up when the time is over', async () => {
+    useSteppedClock(5)
     const url = await serveRaw((socket) => {
       socket.write('HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n')
       const more = (): void => {
@@ -333,7 +340,8 @@ describe('an answer without an end', () => {
   })
 
   test('is given up when it is too long', async () => {
-    const block = new Uint8Array(16 * 1024 ** 2)
+    // Text needs no decoding, which would take most of the time.
+    const block = 'x'.repeat(16 * 1024 ** 2)
     let blocks = 0
     let cancelled = false
     const endless: Fetch = async () => {

@@ -1,5 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
+import { rounds } from '../../test/support/sample.ts'
 import { createRandom } from '../std/random.ts'
 import type { Reply } from './exchange.ts'
 import { type Node, Nodes } from './nodes.ts'
@@ -35,7 +36,7 @@ describe('requests go', () => {
         expect(slow).toBeGreaterThan(0)
         expect(fast).toBeGreaterThan(2 * slow)
       }),
-      { numRuns: 10 },
+      { numRuns: rounds({ some: 3, all: 10 }) },
     )
   })
 

@@ -7,6 +7,7 @@ import { Agent, getGlobalDispatcher, setGlobalDispatcher } from 'undici'
 import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { createClient } from './client.ts'
 import { exchange, type Reply } from './exchange.ts'
 import { Limit } from './limit.ts'
@@ -122,6 +123,7 @@ test('of several global dispatchers it takes that of fetch, and gives it the nam
 })
 
 test('a request that is late is broken off, and an error is that of fetch', async () => {
+  useSteppedClock()
   let closed = false
   const { url } = await serve((request) => request.socket.on('close', () => (closed = true)))
   expect(await ask(url, {}, platformFetch(), 500)).toMatchObject({ status: 0, late: true })

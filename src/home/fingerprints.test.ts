@@ -1,5 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { rounds } from '../../test/support/sample.ts'
 import { fingerprintEnd, fingerprinter, Fingerprints, partCount } from './fingerprints.ts'
 
 const of = fingerprinter('a home')
@@ -48,7 +49,7 @@ test('finds exactly the places that a fingerprint was added with and that are no
     const known = (each: number): number[] => sorted(new Set(model.get(each))).filter((place) => place >= floor)
     return asked.every((each) => sorted(index.find(each)).join() === known(each).join())
   })
-  fc.assert(property, { seed: 32, numRuns: 60 })
+  fc.assert(property, { seed: 32, numRuns: rounds({ some: 20, all: 60 }) })
 })
 
 test('lists every fingerprint of a place in short steps, those that were added last too', () => {

@@ -3,6 +3,7 @@
  * restarts, done to both, which must agree at every step.
  */
 import assert from 'node:assert/strict'
+import { rounds } from '../../test/support/sample.ts'
 import type { TestRunner } from '../lock/conformance.ts'
 import { createRandom, type Random } from '../std/random.ts'
 import { errorMessage } from '../std/thrown.ts'
@@ -10,7 +11,7 @@ import { testSeed as seed } from '../testing/seed.ts'
 import type { Entry, Home, Redriven, StoredOutcome } from './contract.ts'
 import { allOf, commitOf, deadOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
 
-const stepsPerRun = 300
+const stepsPerRun = rounds({ some: 150, all: 300 })
 const keys = ['a', 'b', 'c']
 const options = { outcomeRetentionMs: 0 }
 

@@ -1,7 +1,8 @@
 /** A server beside home that loses batches: what the log names. The server is in memory; server-losses.long.test.ts has a real failover. */
-import { afterEach, expect, test } from 'vitest'
+import { afterEach, beforeEach, expect, test } from 'vitest'
 import { heard } from '../../test/support/apps.ts'
 import { cleanUp, commit, crash, newFolder, opened, Remote } from '../../test/support/server-homes.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import type { Exchange } from '../databases/sql/own-tables.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { BatchNotes, pageMax } from './batch-notes.ts'
@@ -10,9 +11,10 @@ import { spareNotedMarkers } from './server-losses.ts'
 import { deploymentOf } from './take-over.ts'
 import { recordOf } from './harness.ts'
 
+beforeEach(() => useSteppedClock(20))
 afterEach(cleanUp)
 
-const soon = { timeout: 10_000, interval: 20 }
+const soon = { interval: 5 }
 
 function site() {
   let looks = 0

@@ -1,6 +1,6 @@
 /** The start over databases on servers: what a crash left is ended, and what cannot be worked with is refused. */
 import { cpSync } from 'node:fs'
-import { afterAll, describe, expect, test } from 'vitest'
+import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import {
   cleanUp,
   commit,
@@ -13,6 +13,7 @@ import {
   Remote,
   withCommit,
 } from '../../test/support/server-homes.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { listen } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Committed, DecidingHome } from './contract.ts'
@@ -22,9 +23,10 @@ import { deferred } from '../std/deferred.ts'
 import { codeOf } from './harness.ts'
 import { deploymentOf } from './take-over.ts'
 
-afterAll(cleanUp)
+beforeEach(() => useSteppedClock(20))
+afterEach(cleanUp)
 
-describe.concurrent('a start after a crash', () => {
+describe('a start after a crash', () => {
   test('undoes what was prepared and not decided, and decides so first', async () => {
     const [dataDir, remotes] = [newFolder(), [new Remote('a'), new Remote('b')]]
     const [reached, never] = [deferred<void>(), deferred<Committed>()]
@@ -172,7 +174,7 @@ describe.concurrent('a start after a crash', () => {
   })
 })
 
-describe.concurrent('a database', () => {
+describe('a database', () => {
   test('belongs to one data directory: to another it is refused, by the name of both', async () => {
     const remote = new Remote('a')
     const [first, second] = [newFolder(), newFolder()]

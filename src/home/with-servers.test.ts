@@ -1,5 +1,5 @@
 /** The commit over databases on servers, at its narrow places: databases in memory fail on demand, beside a real home. */
-import { afterAll, describe, expect, test, vi } from 'vitest'
+import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import {
   cleanUp,
   commit,
@@ -14,6 +14,7 @@ import {
   recordFor,
   withCommit,
 } from '../../test/support/server-homes.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import type { Branch, Participant } from '../databases/participant-contract.ts'
 import type { MemoryFault } from '../entries/memory.ts'
 import { deferred } from '../std/deferred.ts'
@@ -25,9 +26,10 @@ import { claimOf } from '../databases/sql/claims.ts'
 /** The ids that the file and each of the servers show. */
 const idsIn = (dataDir: string, remotes: readonly Remote[]): unknown[][] => [idsInFile(dataDir), ...remotes.map((remote) => remote.ids())]
 
-afterAll(cleanUp)
+beforeEach(() => useSteppedClock(20))
+afterEach(cleanUp)
 
-describe.concurrent('a commit over home and servers', () => {
+describe('a commit over home and servers', () => {
   test('is true in all of them, and nothing is kept about it', async () => {
     const [dataDir, remotes] = [newFolder(), [new Remote('a'), new Remote('b')]]
     const home = await opened({ dataDir, remotes })
@@ -98,7 +100,7 @@ test('a savepoint that one of them cannot release stays open in all, and undoes 
   expect(idsIn(dataDir, [remote])).toEqual([[], []])
 })
 
-describe.concurrent('while a database does not show what is decided', () => {
+describe('while a database does not show what is decided', () => {
   async function unshown(): Promise<{
     readonly home: Home
     readonly remotes: readonly [Remote, Remote, Remote]
@@ -133,31 +135,25 @@ describe.concurrent('while a database does not show what is decided', () => {
     void shown?.then(told)
     const heal = { 'a file': file.resolve, 'a server': () => (remote.fault = () => null) }
     heal[last === 'a file' ? 'a server' : 'a file']()
-    if (last === 'a file') await vi.waitFor(() => expect(remote.ids()).toEqual(['id-1']), { timeout: 5_000 })
+    if (last === 'a file') await expect.poll(() => remote.ids()).toEqual(['id-1'])
     await new Promise((resolve) => setTimeout(resolve, 50))
     expect(told).not.toHaveBeenCalled()
     heal[last]()
     await shown
   })
 
-  test.sequential('nobody is told when home closes meanwhile: the next start sees to it', async ({ onTestFinished }) => {
+  test('nobody is told when home closes meanwhile: the next start sees to it', async () => {
     const { home, shown } = await unshown()
     const told = vi.fn()
     void shown?.then(told, told)
-    vi.useFakeTimers({ toFake: ['setTimeout', 'performance'] })
-    onTestFinished(() => void vi.useRealTimers())
-    const closing = home.close()
-    // Longer than the end waits for phase 2.
-    await vi.advanceTimersByTimeAsync(10_000)
-    await closing
+    await home.close()
     await new Promise(setImmediate)
     expect(told).not.toHaveBeenCalled()
   })
 
-  test.sequential('it counts as away after some time, so that others pass', async ({ onTestFinished }) => {
+  test('it counts as away after some time, so that others pass', async () => {
     const { home, remotes } = await unshown()
-    const later = vi.spyOn(performance, 'now').mockReturnValue(performance.now() + 2_000)
-    onTestFinished(() => later.mockRestore())
+    await vi.advanceTimersByTimeAsync(2_000)
     await expect(put(home, [remotes[0]], 2)).rejects.toMatchObject({ details: { away: 'a' } })
     remotes[0].fault = () => null
   })
@@ -167,7 +163,7 @@ describe.concurrent('while a database does not show what is decided', () => {
     expect(await codeOf(put(home, [remotes[0]], 2))).toBe('engine-unavailable')
     await commit(home, remotes.slice(1), 3)
     remotes[0].fault = () => null
-    await vi.waitFor(async () => expect(await codeOf(commit(home, [remotes[0]], 4))).toBe('nothing'), { timeout: 20_000 })
+    await expect.poll(() => codeOf(commit(home, [remotes[0]], 4))).toBe('nothing')
     expect(remotes.map((remote) => remote.ids())).toEqual([['id-1', 'id-4'], ['id-1', 'id-3'], ['id-3']])
   })
 })
@@ -208,7 +204,7 @@ test('a home that cannot say whether it decided leaves everything prepared, for 
   expect(idsIn(copy, remotes)).toEqual([['id-1'], ['id-1'], ['id-1']])
 })
 
-describe.concurrent('a server that has no connection to spare for readers', () => {
+describe('a server that has no connection to spare for readers', () => {
   const full = new HeadraceError('engine-unavailable', 'Too many connections.', { details: { sqlState: '53300' } })
   const crowded = (participant: Participant): Participant =>
     Object.defineProperty(participant, 'reader', { value: { sql: () => Promise.reject(full) } })
@@ -271,7 +267,7 @@ test('a database that has a newer owner has answered, and is not away', async ()
   await expect.poll(write).toBe('epoch-outdated')
 })
 
-describe.concurrent('a slow statement', () => {
+describe('a slow statement', () => {
   test('is its own fault when the database answers others, and nobody’s when it does not', async () => {
     const remote = new Remote('a', (participant) => slowIn('database', participant))
     const home = await opened({ dataDir: newFolder(), remotes: [remote] })

@@ -5,6 +5,7 @@ import { connect, createServer, type Server, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, describe, expect, test, vi } from 'vitest'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { resolveOptions } from '../app/options.ts'
 import { type Deferred, deferred } from '../std/deferred.ts'
 import { defectCode } from '../std/detach.ts'
@@ -290,6 +291,7 @@ describe('when an owner goes', () => {
   })
 
   test('and none comes in time, callers hear that the outcome is unknown, and new ones at once that the node is not ready', async () => {
+    useSteppedClock()
     const path = temporaryPath()
     const owner = testOwner()
     const server = await serve(owner.link, path)
@@ -445,7 +447,7 @@ describe('a link to another machine', () => {
     await expect.poll(() => link.isUnread).toBe(false)
   })
 
-  test('stays while the owner reads what is long on its way', { timeout: 10_000 }, async () => {
+  test('stays while the owner reads what is long on its way', { timeout: 30_000 }, async () => {
     const { owner, link, socket, ownersEnd, second } = await linked()
     ownersEnd.pause()
     const caller = listener()

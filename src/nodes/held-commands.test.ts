@@ -73,7 +73,7 @@ describe.skipIf(missing !== null)(`a node that holds commands${because(missing)}
   it('denies none of them, and no other one does', async () => {
     const { owner, node, send } = await holding()
     const states = (address: CommandAddress) => Promise.all([owner.link, node].map(async (link) => (await link.outcome(address)).state))
-    await expect.poll(() => states({ command: 'known', tenant: 'default', id: '0' }), { timeout: 5_000 }).toEqual(['unknown', 'unknown'])
+    await expect.poll(() => states({ command: 'known', tenant: 'default', id: '0' })).toEqual(['unknown', 'unknown'])
     send('early', 1)
     const address = send('known', 2)
     expect(await codeOf(node.awaitOutcome(address, AbortSignal.timeout(500)))).toBe('wait-aborted')

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { type AddressInfo, connect, type Socket } from 'node:net'
+import { type AddressInfo, connect, Socket } from 'node:net'
 import { join } from 'node:path'
 import tls from 'node:tls'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -75,6 +75,12 @@ describe('a node that listens for others', () => {
 
   it('ends the connection of a stranger who says nothing', { timeout: 30_000 }, async () => {
     const { port, isOpen } = await listening()
+    // Node times the handshake with the socket's own timer, which no fake clock moves.
+    const { setTimeout } = Socket.prototype
+    const shortened = vi.spyOn(Socket.prototype, 'setTimeout').mockImplementation(function (this: Socket, ms, expired) {
+      return setTimeout.call(this, ms === 5_000 ? 10 : ms, expired)
+    })
+    onTestFinished(() => shortened.mockRestore())
     await closed(connect(port, host).resume())
     expect(isOpen).not.toHaveBeenCalled()
   })

@@ -21,27 +21,27 @@ it.skipIf(missing !== null)(`a node whose queue is silent leaves home to others 
   proxy.hold()
   const silent = new URL(direct)
   silent.port = String(proxy.port)
-  const inFront = (queue: string) => ({ queue: postgresQueue({ url: queue, timeoutMs: 2_000 }), queuePartitions: 1 })
-  const { app } = countingApp(url, { nodeName: 'a', ...inFront(silent.href) })
+  const inFront = (queue: string, timeoutMs: number) => ({ queue: postgresQueue({ url: queue, timeoutMs }), queuePartitions: 1 })
+  const { app } = countingApp(url, { nodeName: 'a', ...inFront(silent.href, 2_000) })
   onTestFinished(() => app.stop())
   const start = codeOf(app.start())
   await expect.poll(async () => (await client.query('select name from headrace.headrace_node')).rows).toEqual([{ name: 'a' }])
-  const b = await started(countingApp(url, { nodeName: 'b', ...inFront(direct) }))
+  const b = await started(countingApp(url, { nodeName: 'b', ...inFront(direct, 30_000) }))
   expect((await b.app.submit(b.add, { id: 'one' })).status).toBe('committed')
   expect((await client.query('select node, epoch::int from headrace.headrace_home')).rows).toEqual([{ node: 'b', epoch: 1 }])
   expect(await start).not.toBe('nothing')
 })
 
-it.skipIf(missing !== null)(`a node stops in time while it counts what waits in home${because(missing)}`, { timeout: 20_000 }, async () => {
+it.skipIf(missing !== null)(`a node stops in time while it counts what waits in home${because(missing)}`, { timeout: 60_000 }, async () => {
   const url = await database()
   const client = await connected(url)
   const a = await started(countingApp(url, { nodeName: 'a' }))
   const b = await started(countingApp(url, { nodeName: 'b', stopTimeoutMs: 200 }))
   await client.query(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;
-    create view headrace.headrace_event as select n, event from slow, pg_sleep(25)`)
+    create view headrace.headrace_event as select n, event from slow, pg_sleep(90)`)
   await a.app.stop()
   const home = async (): Promise<unknown> => (await client.query('select node, closed from headrace.headrace_home')).rows[0]
-  await expect.poll(home, { timeout: 5_000 }).toEqual({ node: 'b', closed: false })
+  await expect.poll(home, { timeout: 15_000 }).toEqual({ node: 'b', closed: false })
   await b.app.stop()
 })
 

@@ -55,7 +55,7 @@ test.skipIf(noPostgres !== null)(`charges the round trips of each form to its ow
       },
     }),
   ] as const
-  const app = await started(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands }))
+  const app = await started(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands, handlerTimeoutMs: 30_000 }))
   const submitAll = () =>
     Promise.all(commands.flatMap((each, place) => [0, 1, 2, 3].map((id) => app.submit(each as never, { id: place * 4 + id } as never))))
   await submitAll()
@@ -82,7 +82,7 @@ describe('a slow table command in a segment of fast ones', () => {
     const tables = { stock: table<Stock>(handle, 'stock').key('id') }
     const fast = command('fast', { ...common, tables, run: async ({ tables }) => accept(await tables.stock.get(1)) })
     const slow = command('slow', { ...common, tables, run: async ({ tables }) => accept(void (await step(tables, null))) })
-    const app = await started(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands: [fast, slow] }))
+    const app = await started(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands: [fast, slow], handlerTimeoutMs: 30_000 }))
     const { of, sum } = listenToCosts()
     await Promise.all(Array.from({ length: 50 }, (_, id) => app.submit(id === 25 ? (slow as never) : fast, { id })))
     expect(of('fast')).toMatchObject([{ attempts: 49, outsideMs: 0 }])

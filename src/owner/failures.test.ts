@@ -14,6 +14,8 @@ import {
   temporaryFolder,
   type TestReceipt,
 } from '../../test/support/apps.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
+import { rounds } from '../../test/support/sample.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { listen } from '../std/diagnostics.ts'
@@ -310,6 +312,7 @@ describe('a command that fails for good', () => {
 })
 
 it('a command whose save fails waits longer before each try, whoever stands behind it', async () => {
+  useSteppedClock(10)
   const n = notes({ retries: 3, retryBaseMs: 200, retryMaxMs: 5_000 })
   await started(n.app)
   const startedAt = performance.now()
@@ -370,7 +373,7 @@ describe('a retry never overtakes', () => {
   it.each(seeds)('with seed %i: whatever fails how often, each key takes effect in the order it was sent', async (seed) => {
     const random = createRandom(seed)
     const times: Record<number, number> = {}
-    const total = 300
+    const total = rounds({ some: 100, all: 300 })
     for (let value = 0; value < total; value++) if (random.chance(0.08)) times[value] = random.between(1, 3)
     const n = notes({
       retryBaseMs: 1,

@@ -2,6 +2,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { codeOf, heard, next, rowsOf, started, temporaryFolder } from '../../test/support/apps.ts'
 import { nowhere } from '../../test/support/nowhere.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import type { Database } from '../databases/contract.ts'
 import { redisLocks } from '../entries/redis.ts'
 import { sqlite } from '../entries/sqlite.ts'
@@ -53,6 +54,7 @@ describe('a handler that never settles', () => {
   })
 
   it('is tried as often as its command says; others pass between its tries, and its caller gets an outcome', async () => {
+    useSteppedClock(10)
     let tries = 0
     const hang = command('hang.again', {
       input,

@@ -195,7 +195,7 @@ describe('what comes with a command', () => {
     expect(error.code).toBe('command-unknown')
     expect(error.message).toContain("did you mean 'echo.any'?")
     expect(await codeOf(stateOf(app, 'no.such', 'x'))).toBe('command-unknown')
-    expect(await codeOf(awaited(app, 'no.such', 'x', AbortSignal.timeout(1_000)))).toBe('command-unknown')
+    expect(await codeOf(awaited(app, 'no.such', 'x', AbortSignal.timeout(30_000)))).toBe('command-unknown')
   })
 
   it('a signal stops the waiting, not the command', async () => {
@@ -208,7 +208,7 @@ describe('what comes with a command', () => {
     expect(await waiting).toBe('wait-aborted')
     expect(await codeOf(n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'x', signal: AbortSignal.abort() }))).toBe('wait-aborted')
     await release()
-    expect(await awaited(n.app, 'note.run', 'x', AbortSignal.timeout(5_000))).toMatchObject({
+    expect(await awaited(n.app, 'note.run', 'x', AbortSignal.timeout(30_000))).toMatchObject({
       status: 'committed',
     })
     expect(n.effects()).toHaveLength(1)

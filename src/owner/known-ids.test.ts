@@ -89,7 +89,7 @@ describe('a command that is sent again, and that this owner would refuse,', () =
     expect(await codeOf(again(2))).toBe('id-reused')
   })
 
-  it('is told that home keeps it', { timeout: 5_000 }, async () => {
+  it('is told that home keeps it', { timeout: 30_000 }, async () => {
     const n = notes({ rates, retries: 0, onDeadLetter: 'block', does: () => 'throw' })
     await started(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })

@@ -1,8 +1,9 @@
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
-import { describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { afterTest, codeOf, errorOf, heard, next, notes, started, stateOf, temporaryFolder } from '../../test/support/apps.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { accept, command, defineApp } from '../index.ts'
 
 /** Locks a file of an app as another program would, until the way back is called. */
@@ -19,6 +20,9 @@ function lock(file: string): () => void {
   afterTest(release)
   return release
 }
+
+// Each attempt waits a second for a locked file.
+beforeEach(() => useSteppedClock(25))
 
 const fast = { retryBaseMs: 1, retryMaxMs: 5 }
 

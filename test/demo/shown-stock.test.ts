@@ -10,11 +10,12 @@ import { afterEach, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { buy, putStock, putWallet, stockLeft } from '../../examples/flash-sale/app.ts'
 import { testSeed as seed } from '../../src/testing/seed.ts'
+import { rounds } from '../support/sample.ts'
 
 const skus = ['hot', 'warm', 'cold']
 const initial = 2_000
 const buyers = 3
-const orders = 600
+const orders = rounds({ some: 200, all: 600 })
 const callers = 8
 const readers = 8
 

@@ -3,8 +3,8 @@ import { describe, expect, test, vi } from 'vitest'
 import type { Caller } from '../../src/link/contract.ts'
 import { pause } from '../../src/std/backoff.ts'
 import { deferred } from '../../src/std/deferred.ts'
-import { standStill } from '../../src/testing/stand-still.ts'
 import { afterTest } from '../support/apps.ts'
+import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'
 import { call, post, startShop } from './fixture.ts'
 import { memoryLog } from './memory-log.ts'
@@ -40,11 +40,12 @@ describe('back-pressure', () => {
   })
 
   test('a client that does not read its answers is not read from, and then given up', async () => {
-    const { url, taken } = await countingShop({ server: { bulkIdleMs: 300 } })
+    const { url, taken } = await countingShop({ server: { bulkIdleMs: 300, bulkInFlightBytesMax: 1_048_576 } })
     const client = await rawClient(url)
     client.socket.pause()
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
-    const lines = 4_000
+    // More than the buffers of the system hold.
+    const lines = 1_500
     for (let n = 0; n < lines; n++) client.send(chunk(`{"id":"k${n}","input":"${'x'.repeat(20_000)}"}\n`))
     await client.closed
     expect(taken.length).toBeLessThan(lines)
@@ -142,6 +143,7 @@ describe('limits of size and time', () => {
   })
 
   test('in which nothing arrives ends with the reason', async () => {
+    useSteppedClock()
     const { url } = await startShop({ server: { bulkIdleMs: 100 } })
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
@@ -152,24 +154,26 @@ describe('limits of size and time', () => {
   })
 
   test('that came while the process stood still has arrived', async () => {
+    useSteppedClock()
     const { url } = await startShop({ server: { bulkIdleMs: 400 } })
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
     client.send(chunk('{"id":"a","input":1}\n'))
     await client.until(/"id":"a"/)
-    client.socket.write(chunk('{"id":"b","input":2}\n'), () => standStill(800))
+    client.socket.write(chunk('{"id":"b","input":2}\n'), () => freezeFor(800))
     client.socket.on('end', () => client.socket.end())
     await client.closed
     expect(client.received).toMatch(/"id":"b".*"status":"committed".*"code":"request-timeout".*"line":3/s)
   })
 
   test('goes on when its client stood still together with the server', async () => {
+    useSteppedClock()
     const { url } = await startShop({ server: { bulkIdleMs: 400 } })
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
     client.send(chunk('{"id":"a","input":1}\n'))
     await client.until(/"id":"a"/)
-    standStill(800)
+    freezeFor(800)
     setTimeout(() => client.send(`${chunk('{"id":"b","input":2}\n')}0\r\n\r\n`), 20)
     await client.until(/\r\n0\r\n\r\n$/)
     expect(client.received).toMatch(/"id":"b".*"status":"committed"/)
@@ -217,6 +221,7 @@ describe('limits of size and time', () => {
   })
 
   test('is read no longer than bulkMsMax, even when bytes keep coming', async () => {
+    useSteppedClock()
     const { url } = await startShop({ server: { bulkMsMax: 200 } })
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))

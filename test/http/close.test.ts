@@ -7,6 +7,7 @@ import { deferred } from '../../src/std/deferred.ts'
 import { bulk, countingShop } from './bulk-client.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { serve } from './way.ts'
@@ -53,11 +54,13 @@ describe('closing', () => {
   })
 
   test('with drainDelayMs says so on /readyz first, and still takes commands until then', async () => {
-    const { url, server } = await startShop({ server: { drainDelayMs: 3_000 } })
+    useSteppedClock()
+    const { url, server } = await startShop({ server: { drainDelayMs: 60_000 } })
     const closing = server.close()
     expect((await call(`${url}/readyz`)).json['code']).toBe('stopping')
     expect((await (await fetch(`${url}/metrics`)).text()).match(/^headrace_ready.*/gm)).toEqual(['headrace_ready 0'])
     expect((await post(`${url}/commands/echo.any`, 1, key)).json).toMatchObject({ status: 'committed' })
+    await vi.advanceTimersByTimeAsync(60_000)
     await closing
     await expect(fetch(`${url}/livez`)).rejects.toThrow()
   })
@@ -84,6 +87,7 @@ describe('closing', () => {
   })
 
   test('ends within its bound when a command never ends and a client never does: both get an answer or a close', async () => {
+    useSteppedClock()
     const { url, server, gates } = await startShop({ app: { stopTimeoutMs: 400, handlerTimeoutMs: 100 } })
     const stuck = await rawClient(url)
     stuck.send(postHead('/commands/echo.any', { 'content-type': 'application/json', 'content-length': '100', 'idempotency-key': 'k2' }))

@@ -1,8 +1,8 @@
 /** POST /commands/:name with one document. */
 import { describe, expect, test } from 'vitest'
-import { standStill } from '../../src/testing/stand-still.ts'
 import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
+import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { delayKept } from './wrapped-app.ts'
 import { serve } from './way.ts'
 
@@ -107,6 +107,7 @@ describe('a repeated Idempotency-Key', () => {
 
 describe('Prefer', () => {
   test('wait: answers 202 with the place of the outcome when the time is up, and the outcome is found there', async () => {
+    useSteppedClock(10)
     const served = await startShop({ server: { waitMsDefault: 60_000 } })
     const { url } = served
     const free = await blockEcho(served)
@@ -124,6 +125,7 @@ describe('Prefer', () => {
   })
 
   test('wait: answers a repeated request for a command that waits as it answered the first', async () => {
+    useSteppedClock(10)
     const served = await startShop()
     const free = await blockEcho(served)
     const send = () => post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'wait=1' })
@@ -139,6 +141,7 @@ describe('Prefer', () => {
   })
 
   test('wait: longer than the server allows is cut, and the answer says so', async () => {
+    useSteppedClock(10)
     const served = await startShop({ server: { waitMsMax: 1_000, waitMsDefault: 500 } })
     const free = await blockEcho(served)
     const answer = await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'wait=3600' })
@@ -168,12 +171,13 @@ describe('Prefer', () => {
   })
 
   test('respond-async: a command that was kept while the process stood still is answered with 202', async () => {
+    useSteppedClock()
     const { wrapped, keepAsked, letKept } = delayKept(shop({ dataDir: temporaryFolder(), gates: new Gates() }))
     const server = await serve(wrapped, { port: 0, logLevel: 'silent', keepMsMax: 300 })
     afterTest(() => server.close())
     const answering = post(`${server.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
     await keepAsked
-    standStill(600)
+    freezeFor(600)
     setTimeout(letKept, 20)
     expect((await answering).status).toBe(202)
   })

@@ -115,7 +115,7 @@ export async function startShop({
 } = {}): Promise<Shop> {
   const gates = new Gates()
   const app = shop({ dataDir: temporaryFolder(), gates, ...appOptions })
-  const server = await serve(app, { port: 0, logLevel: 'silent', ...serverOptions })
+  const server = await serve(app, { port: 0, logLevel: 'silent', statusTimeoutMs: 30_000, ...serverOptions })
   afterTest(() => server.close())
   return { app, server, url: server.url, gates }
 }

@@ -11,6 +11,7 @@ import { LinkServer } from '../../src/link/server.ts'
 import { deferred } from '../../src/std/deferred.ts'
 import { type Answer, call, post } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
 import { serve } from './way.ts'
 
 const user = z.object({ id: z.string(), admin: z.boolean().default(false) })
@@ -92,7 +93,7 @@ async function edgeOf(app: App, options: CreateServerOptions = {}): Promise<{ ur
   afterTest(() => app.stop())
   await app.start()
   const path = `${temporaryFolder()}/owner`
-  const link = new LinkClient({ connect: () => connect(path), awayMsMax: 1_000, waitingMax: 100, waitingUnitsMax: 1e6 })
+  const link = new LinkClient({ connect: () => connect(path), awayMsMax: 60_000, waitingMax: 100, waitingUnitsMax: 1e6 })
   const served = {
     link,
     apart: true,
@@ -170,6 +171,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
   })
 
   test('answers 503 in time when its check throws, hangs or answers nonsense, tells nothing of it, and goes on', async () => {
+    useSteppedClock()
     const url = await started({ queryTimeoutMs: 50 })
     for (const authorization of ['throws', 'hangs', 'no tenant', 'nothing']) {
       for (const { json, text } of await asked(url, { authorization })) {

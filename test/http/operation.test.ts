@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { deferred } from '../../src/std/deferred.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { changed } from './wrapped-app.ts'
 import { serve } from './way.ts'
@@ -62,6 +63,7 @@ describe('/readyz and /livez', () => {
   })
 
   test('a node whose state hangs is not ready after statusTimeoutMs, and looks once for all who ask', async () => {
+    useSteppedClock()
     const app = shop({ dataDir: temporaryFolder() })
     let looks = 0
     let hang = false

@@ -12,6 +12,7 @@ import { freePort } from '../../src/testing/servers/index.ts'
 import { call, post, shop } from './fixture.ts'
 import { postHead, rawClient } from './raw.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
 
 const key = { 'idempotency-key': 'k1' }
 
@@ -229,6 +230,7 @@ test.each(['Fastify', 'NestJS'])('closeOnSignals ends %s without the plugin, tho
 })
 
 test('a bulk request is answered under inject, also when it is given up', async () => {
+  useSteppedClock()
   const server = createFastify()
   afterTest(() => server.close())
   await server.register(headrace, { app: await startedShop(), bulkIdleMs: 100 })

@@ -5,6 +5,7 @@ import { describe, expect, test } from 'vitest'
 import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'
 import { call, post, startShop } from './fixture.ts'
 import { chunk, postHead, type RawClient, rawClient } from './raw.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
 
 const utf16 = (text: string): Buffer => Buffer.from(`\ufeff${text}`, 'utf16le')
 const send = (url: string, headers: Record<string, string>, body: string | Buffer) =>
@@ -121,6 +122,7 @@ describe('a bulk file', () => {
     ['too much', { bulkBytesMax: 65_536, lineBytesMax: 4_096 }, 'x'.repeat(65_535)],
     ['nothing more', { bulkIdleMs: 100 }, ''],
   ])('is refused and cut off when its client sends %s', async (_, limits, more) => {
+    useSteppedClock()
     const client = await begun((await startShop({ server: limits })).url)
     const ended = once(client.socket, 'end')
     if (more !== '') client.send(chunk(more))

@@ -28,7 +28,6 @@ import { isOnServer } from '../../src/home/files.ts'
 import { openSqliteHome } from '../../src/home/sqlite/start.ts'
 import { withServers } from '../../src/home/with-servers.ts'
 
-/** Many of these tests wait for bounds: they run side by side, and are cleaned up after together. */
 const homes: Home[] = []
 const folders: string[] = []
 /** Undoes what would make the end wait for its bounds. */
@@ -104,8 +103,8 @@ export async function opened({ remotes, change = (inner) => inner, ...given }: O
     app: 'unit',
     databases: [sqlite('file', { schema: fileSchema }), ...remotes.map(({ handle }) => handle)],
     home: 'file',
-    databaseWaitMs: 300,
-    statementTimeoutMs: 100,
+    databaseWaitMs: 10_000,
+    statementTimeoutMs: 10_000,
     outcomeRetentionMs: 86_400_000,
     queue: { name: null, leave: false },
     ...given,

@@ -16,6 +16,7 @@ import { createQueue } from '../../src/queue/index.ts'
 import { createHttpClient } from '../../src/transaction/index.ts'
 import { afterTest, errorOf } from '../support/apps.ts'
 import { nowhere } from '../support/nowhere.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
 
 const host = nowhere.replace('127.0.0.1', 'localhost')
 
@@ -66,5 +67,6 @@ it.each<[string, () => Promise<unknown>]>([
       }),
   ],
 ])('%s says that the connection was refused', async (_name, call) => {
+  useSteppedClock()
   expect((await errorOf(call())).message).toContain('ECONNREFUSED')
 })

@@ -15,6 +15,7 @@ import { createCoordinator, createOrchestrator, defineSaga, defineTcc, defineThr
 import { afterTest, errorOf, started, temporaryFolder } from '../support/apps.ts'
 import { nowhere } from '../support/nowhere.ts'
 import { oddThrows } from '../support/odd-throws.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
 
 const input = z.object({ at: z.number() })
 const reasons = oddThrows.map(({ reason }) => reason)
@@ -160,6 +161,7 @@ it('a service answers 500 when its transaction throws', async () => {
 })
 
 it('a client fails with an error of its own when its fetch throws', async () => {
+  useSteppedClock()
   const app = defineApp({
     name: 'odd',
     commands: [command('odd.run', { input, key: () => 'k', run: () => accept() })],

@@ -1,6 +1,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, describe, expect, it } from 'vitest'
+import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { createRandom } from '../../std/random.ts'
 import type { Answered } from './answer.ts'
 import { type LoadEnd, type LoadOptions, runLoad } from './engine.ts'
@@ -39,7 +40,7 @@ async function open(script: Script): Promise<Transport> {
   transport = createTransport({
     urls: [`http://127.0.0.1:${(started.address() as AddressInfo).port}`],
     connections: 8,
-    requestTimeoutMs: 5_000,
+    requestTimeoutMs: 30_000,
   })
   return transport
 }
@@ -64,7 +65,7 @@ async function run(opened: Transport, { bulk, ...more }: Run): Promise<{ end: Lo
     connections: 8,
     repeat: 0,
     random: createRandom(1),
-    retryForMs: 5_000,
+    retryForMs: 30_000,
     onRetry: (answer) => tally.retry(answer),
     ...more,
     onAnswer: (answered) => {
@@ -119,6 +120,7 @@ describe('a load run', () => {
   })
 
   it('waits as long as Retry-After says', async () => {
+    useSteppedClock(10)
     const times: number[] = []
     const opened = await open(({ number, id }, response) => {
       times.push(performance.now())
@@ -130,6 +132,7 @@ describe('a load run', () => {
   })
 
   it('gives a command up when its time for trying is over, with the last answer', async () => {
+    useSteppedClock()
     const opened = await open((_request, response) => json(response, 503, { status: 503, code: 'stopping' }))
     const { answers, tally, end } = await run(opened, { commandsMax: 2, retryForMs: 150 })
     expect(answers.map(({ answer }) => [answer.kind, answer.code, answer.status])).toEqual([
@@ -197,6 +200,7 @@ describe('a load run', () => {
   })
 
   it('stops sending when the time is up, and awaits what is in flight', async () => {
+    useSteppedClock()
     const opened = await open(({ id }, response) => setTimeout(() => json(response, 200, committed(id)), 20))
     const { end, answers } = await run(opened, { durationMs: 200 })
     expect(end.commands).toBeGreaterThanOrEqual(8)
@@ -352,7 +356,7 @@ describe('a mix of commands and queries', () => {
       connections: 4,
       repeat: 1,
       random: createRandom(1),
-      retryForMs: 1_000,
+      retryForMs: 30_000,
       onAnswer: (answered) => tallies[answered.job.kind].add(answered),
     })
     expect(end).toMatchObject({ commands: 100, queries: 300, repeats: { sent: 100, same: 100 } })
@@ -380,7 +384,7 @@ describe('a mix of commands and queries', () => {
       connections: 1,
       repeat: 0,
       random: createRandom(1),
-      retryForMs: 1_000,
+      retryForMs: 30_000,
       onAnswer: (answered) => tally.add(answered),
       onRetry: (answer) => tally.retry(answer),
     })

@@ -7,5 +7,6 @@ import { newStore } from './database-harness.ts'
 const missing = serverMissing('postgres')
 
 describe.skipIf(missing !== null)(`home in PostgreSQL${because(missing)}`, () => {
-  homeConformance({ describe, it }, 'one PostgreSQL database', { databases: ['left'], create: () => newStore() })
+  // Each case has its own database, and mostly waits for the server.
+  homeConformance({ describe, it: it.concurrent }, 'one PostgreSQL database', { databases: ['left'], create: () => newStore() })
 })

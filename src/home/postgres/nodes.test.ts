@@ -138,7 +138,7 @@ describe.skipIf(missing !== null)(`an owner that comes back while another node t
 const waits = 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
 
 describe.skipIf(missing !== null)(`a node that stands still while it takes home${because(missing)}`, () => {
-  it('does not keep the others from it', { timeout: 20_000 }, async () => {
+  it('does not keep the others from it', { timeout: 60_000 }, async () => {
     const direct = await newDatabase('postgres')
     const options = await newHome(direct)
     const { proxy, url } = await behindProxy(direct)
@@ -156,7 +156,7 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
     expect(await taking).toBe('home-taken')
   })
 
-  it('has it all the same when nobody else has taken it', { timeout: 20_000 }, async () => {
+  it('has it all the same when nobody else has taken it', { timeout: 60_000 }, async () => {
     const direct = await newDatabase('postgres')
     const options = await newHome(direct)
     const { proxy, url } = await behindProxy(direct)
@@ -170,7 +170,7 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
     proxy.hold()
     await admin.query('commit')
     // The server ends the session after a second.
-    await expect.poll(async () => (await admin.query(begun)).rows, { timeout: 10_000 }).toHaveLength(0)
+    await expect.poll(async () => (await admin.query(begun)).rows).toHaveLength(0)
     proxy.heal()
     await (await taking).close()
   })

@@ -1,6 +1,6 @@
 /** Where a home in PostgreSQL keeps its outcomes, how it finds them, and how it forgets them. */
 import pg from 'pg'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { because } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
@@ -19,6 +19,13 @@ import { textOf, type Turns, turnsIn } from './turns.ts'
 
 const missing = serverMissing('postgres')
 const minute = { outcomeRetentionMs: 60_000 }
+
+// An owner looks for pages to write once a second. Here that second passes when a test says so.
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  return () => void vi.useRealTimers()
+})
+const startPaging = () => vi.advanceTimersByTime(1_000)
 
 const turnsOf = async (at: DatabaseStore): Promise<Turns> =>
   turnsIn(String((await at.sql('select turns from headrace.headrace_home'))[0]?.['turns']))
@@ -43,7 +50,12 @@ const endSegment = (at: DatabaseStore) =>
 
 /** Until so many segments have all their pages of ids. */
 const untilPaged = (at: DatabaseStore, segments: number) =>
-  expect.poll(() => at.sql('select from headrace.headrace_id_page where next = 1024')).toHaveLength(segments)
+  expect
+    .poll(() => {
+      startPaging()
+      return at.sql('select from headrace.headrace_id_page where next = 1024')
+    })
+    .toHaveLength(segments)
 
 /** Has an owner write the pages of so many segments. */
 const paged = (at: DatabaseStore, segments: number) => once(at, () => untilPaged(at, segments))
@@ -109,6 +121,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missi
     expect((await unread(at)).outcomes.withoutPages(await turnsOf(at))).toBeNull()
     await once(at, async (home) => {
       await untilPaged(at, 2)
+      startPaging()
       await pause(200)
       ids.push(...(await fill(home, 1_801, 10)))
     })
@@ -179,7 +192,10 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${because(missi
       await connected(at, `begin; ${holding}`)
       await later(at, 45_000)
       const home = await opened(at.openWith({ ...minute, statementTimeoutMs: 600_000 }))
-      await pause(1_500)
+      for (let look = 0; look < 5; look++) {
+        startPaging()
+        await pause(100)
+      }
       await fill(home, 1_801, 10)
       while ((await home.prune()) > 0);
       expect([await rowsIn(at, 3), (await turnsOf(at)).spent]).toEqual([0, []])

@@ -3,6 +3,8 @@ import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, re
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
+import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { because, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
 import { sqlite } from '../../databases/sqlite/database.ts'
 import type { Home } from '../contract.ts'
@@ -42,7 +44,7 @@ describe('a backup', () => {
         await new Promise(setImmediate)
       }
     })()
-    for (let round = 0; round < 5; round++) {
+    for (let round = 0; round < rounds({ some: 3, all: 5 }); round++) {
       const before = last
       const copy = await backUp(dataDir)
       const found = await restored(copy)
@@ -127,6 +129,7 @@ describe('a backup', () => {
   })
 
   test('goes on when the start that it waits for is killed', async () => {
+    useSteppedClock(10)
     const dataDir = newFolder()
     const home = await openOn(dataDir, three)
     await put(home, three, 1)
@@ -194,7 +197,8 @@ describe.skipIf(why !== null)(`on a disk that gets full${because(why)}`, () => {
     const good = await backUp(dataDir)
     const disk = smallDisk(2 * 1024 ** 2, onTestFinished)
     const ends = new Set<string>()
-    for (let leave = 0; leave <= 640; leave += 32) {
+    const steps = rounds({ some: 5, all: 20 })
+    for (let leave = 0; leave <= 640; leave += 640 / steps) {
       const free = fill(disk, leave * 1024)
       const [copy, restoredTo] = [join(disk, 'backup'), join(disk, 'data')]
       const made = await codeOf(copyApp(join(dataDir, 'left.sqlite'), copy))

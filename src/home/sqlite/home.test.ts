@@ -1,7 +1,8 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { describe, it } from 'vitest'
+import { beforeEach, describe, it } from 'vitest'
+import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { sqlite } from '../../databases/sqlite/database.ts'
 import { homeConformance } from '../conformance.ts'
 import type { HomeHarness } from '../harness.ts'
@@ -41,6 +42,8 @@ function filesOf(...names: string[]): HomeHarness {
     },
   }
 }
+
+beforeEach(() => useSteppedClock(10))
 
 homeConformance({ describe, it }, 'one SQLite file', filesOf('left'))
 homeConformance({ describe, it }, 'two SQLite files', filesOf('left', 'right'))

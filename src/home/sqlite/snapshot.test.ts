@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import fc from 'fast-check'
 import { expect, onTestFinished, test } from 'vitest'
+import { rounds } from '../../../test/support/sample.ts'
 import { newFolder } from './files-harness.ts'
 import { openAsItIs } from './mark.ts'
 import { type Piece, writePieces } from './pieces.ts'
@@ -72,7 +73,7 @@ test('has its moment, while the file grows and shrinks and its log is moved and 
     [4096, ['change', 'hold', 'change', 'move'], ['release', 'change', 'move'], []],
     [4096, ['shrink'], [], ['move']],
   ]
-  await fc.assert(property, { numRuns: 25, examples })
+  await fc.assert(property, { numRuns: rounds({ some: 10, all: 25 }), examples })
 })
 
 test('has what its reader sees, beside a process that commits without a pause', async () => {
@@ -85,7 +86,7 @@ test('has what its reader sees, beside a process that commits without a pause', 
   const child = spawn(process.execPath, ['-e', program, path], { stdio: ['ignore', 'pipe', 'inherit'] })
   onTestFinished(() => void child.kill())
   await once(child.stdout, 'data')
-  for (let round = 0; round < 30; round++) {
+  for (let round = 0; round < rounds({ some: 10, all: 30 }); round++) {
     const snapshot = new Snapshot(path, true)
     expect(await stateOfCopy(snapshot.pieces(), `${path}.copy`)).toEqual(stateOf(snapshot.reader))
     snapshot.moveLog()

@@ -4,6 +4,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { afterTest, heard, started, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { rounds } from '../../../test/support/sample.ts'
 import { Verbs } from '../../databases/sqlite/verbs.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
 import { BatchSigns } from '../batch-signs.ts'
@@ -138,9 +139,13 @@ describe('a run', () => {
 
   it('leaves the event loop its turns while a whole batch loops, even inside try', async () => {
     const shop = await startItems('sqlite')
-    let [calls, callsAtTimer] = [0, 0]
+    let [calls, callsAtTurn] = [0, 0]
+    const startedAt = performance.now()
+    // Each call takes 10 microseconds, on any machine.
+    afterTest(() => Reflect.deleteProperty(performance, 'now'))
+    performance.now = () => startedAt + calls / 100
     const loop: Step = async ({ item }) => {
-      if (calls === 0) setTimeout(() => (callsAtTimer = calls), 0)
+      if (calls === 0) setImmediate(() => (callsAtTurn = calls))
       for (;;) {
         try {
           calls += 1
@@ -148,10 +153,10 @@ describe('a run', () => {
         } catch {}
       }
     }
-    const [last, ...loops] = (await shop.batch(...Array.from({ length: 40 }, () => loop), count)).reverse()
+    const [last, ...loops] = (await shop.batch(...Array.from({ length: rounds({ some: 4, all: 40 }) }, () => loop), count)).reverse()
     expect([last, new Set(loops)]).toEqual([0, new Set([expect.stringMatching(/^table-limit/)])])
-    expect(callsAtTimer).toBeGreaterThan(0)
-    expect(callsAtTimer).toBeLessThan(400_000)
+    expect(callsAtTurn).toBeGreaterThan(0)
+    expect(callsAtTurn).toBeLessThan(10_000)
   })
 
   it('has a heartbeat of its own each time that it computes', async () => {

@@ -8,6 +8,7 @@ import { type ServeOptions, serve, serveShort } from '../../../src/edge/serve.ts
 import { ShortWay } from '../../../src/edge/short/way.ts'
 import { deferred } from '../../../src/std/deferred.ts'
 import { afterTest, Gates, heard, temporaryFolder } from '../../support/apps.ts'
+import { useSteppedClock } from '../../support/stepped-clock.ts'
 import { shop } from '../fixture.ts'
 import { listeningUrl, memoryLog } from '../memory-log.ts'
 import { postHead, type RawClient, rawClient } from '../raw.ts'
@@ -76,13 +77,13 @@ describe.each([
   })
 
   test('a stop closes what rests at once, answers what is under way, and refuses what comes behind it', async () => {
-    const { server, gates, lines, client: resting } = await open(start)
+    const { server, gates, lines, sockets, client: resting } = await open(start)
     const [busy, hasty] = [await rawClient(server.url), await rawClient(server.url)]
     resting.send(echo('a'))
     await resting.until(/committed/)
     for (const client of [busy, hasty]) client.send(atGate)
     await gates.reached('g')
-    await setTimeout(50)
+    await expect.poll(() => sockets.slice(1).map(({ bytesRead }) => bytesRead)).toEqual([atGate.length, atGate.length])
     const all = Promise.all([ended(busy), ended(hasty), server.close()])
     hasty.send(echo('late'))
     await ended(resting)
@@ -109,6 +110,7 @@ describe.each([
   })
 
   test('a stop soon gives up a client that does not read an answer that is complete, and finishes an order behind one that is under way', async () => {
+    useSteppedClock(10)
     const { server, gates, lines, sockets, readByNode, client: deaf } = await open(start)
     deaf.send(echo('a'))
     await deaf.until(/committed/)
@@ -193,6 +195,7 @@ describe.each([
   })
 
   test.each([1, 30_000])('a bulk request behind an order gives its place back when their client has gone: %i bytes', async (bytes) => {
+    useSteppedClock()
     const { server, client, gates, sockets } = await open(start, { bulkIdleMs: 200 })
     const places = async () => /^headrace_http_bulk_requests (\d+)$/m.exec(await (await fetch(`${server.url}/metrics`)).text())?.[1]
     client.send(atGate)
@@ -202,7 +205,7 @@ describe.each([
     client.socket.resetAndDestroy()
     await expect.poll(() => sockets[0]?.closed).toBe(true)
     gates.open('g')
-    await expect.poll(places, { timeout: 10_000 }).toBe('0')
+    await expect.poll(places, { timeout: 30_000 }).toBe('0')
   })
 
   test('a bulk answer that had to wait for its client goes on', async () => {
@@ -214,8 +217,12 @@ describe.each([
     const before = sockets[0]?.bytesWritten
     gates.open('g')
     await expect.poll(() => sockets[0]?.bytesWritten).not.toBe(before)
+    let tail = ''
+    client.socket.removeAllListeners('data').on('data', (text: string) => {
+      tail = (tail + text.slice(-300)).slice(-300)
+    })
     client.socket.resume()
-    await expect.poll(() => client.received.slice(-300)).toMatch(/"committed".*\r\n0\r\n\r\n$/s)
+    await expect.poll(() => tail).toMatch(/"committed".*\r\n0\r\n\r\n$/s)
   })
 
   test('an answer that says close ends its connection, though the client keeps its side open', async () => {

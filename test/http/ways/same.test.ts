@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { compareByChance } from './chance.ts'
 import { ambiguous, post, type Visit } from './requests.ts'
 import { openSides, tight } from './sides.ts'
+import { rounds } from '../../support/sample.ts'
 
 const visit = (...pieces: string[]): Visit => ({ steps: pieces.map((piece) => ({ piece, answered: true })), end: 'stay' })
 
@@ -50,6 +51,6 @@ test.each(['stay', 'half-close', 'reset'] as const)('orders behind one that is u
   if (end === 'stay') expect(short.answers).toMatch(/"id":"a".*"id":"b".*"id":"c"/s)
 })
 
-test('300 random visits', async () => {
-  await compareByChance(1, (visits) => visits < 300)
+test('random visits', async () => {
+  await compareByChance(1, (visits) => visits < rounds({ some: 100, all: 300 }))
 })
