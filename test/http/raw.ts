@@ -1,6 +1,8 @@
 /** A client that writes bytes of its own choice: for what no well-behaved client sends. */
 import { connect, type Socket } from 'node:net'
+import { deferred } from '../../src/std/deferred.ts'
 import { afterTest } from '../support/apps.ts'
+import { withDeadline } from '../support/deadline.ts'
 
 export class RawClient {
   readonly socket: Socket
@@ -32,9 +34,12 @@ export class RawClient {
   async until(pattern: RegExp): Promise<string> {
     while (!pattern.test(this.received)) {
       if (this.socket.destroyed) throw new Error(`The connection ended before ${pattern}; received: ${JSON.stringify(this.received)}`)
-      await new Promise<void>((resolve) => {
-        this.#wake = resolve
-      })
+      const woken = deferred<void>()
+      this.#wake = woken.resolve
+      await withDeadline(
+        woken,
+        () => `the server has sent no more, and ${pattern} does not match ${JSON.stringify(this.received.slice(-500))}`,
+      )
     }
     return this.received
   }

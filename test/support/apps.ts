@@ -15,6 +15,7 @@ import { sqlite } from '../../src/entries/sqlite.ts'
 import { type App, type AppOptions, accept, command, defineApp, HeadraceError, type OnDeadLetter, reject } from '../../src/index.ts'
 import type { OutcomeState, Settled } from '../../src/link/contract.ts'
 import { type Deferred, deferred } from '../../src/std/deferred.ts'
+import { withDeadline } from './deadline.ts'
 
 /** Registers what the test must undo; the newest goes first. */
 export function afterTest(cleanup: () => Promise<unknown> | unknown): void {
@@ -58,7 +59,7 @@ export function next<Name extends DiagnosticName>(
     seen.resolve(event)
   })
   afterTest(stop)
-  return seen.promise
+  return withDeadline(seen, () => `no matching event '${name}' has occurred`)
 }
 
 /** The code that a promise is refused with; 'nothing' when it resolves. */
@@ -166,7 +167,7 @@ export class Gates {
 
   /** Resolves when a handler stands at the gate. */
   reached(name: string): Promise<void> {
-    return this.#of(this.#reached, name).promise
+    return withDeadline(this.#of(this.#reached, name), () => `no handler has reached the gate '${name}'`)
   }
 
   #of(map: Map<string, Deferred<void>>, name: string): Deferred<void> {
