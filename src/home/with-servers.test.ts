@@ -14,7 +14,7 @@ import {
   recordFor,
   withCommit,
 } from '../../test/support/server-homes.ts'
-import { useSteppedClock } from '../../test/support/stepped-clock.ts'
+import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
 import type { Branch, Participant } from '../databases/participant-contract.ts'
 import type { MemoryFault } from '../entries/memory.ts'
 import { deferred } from '../std/deferred.ts'
@@ -153,7 +153,7 @@ describe('while a database does not show what is decided', () => {
 
   test('it counts as away after some time, so that others pass', async () => {
     const { home, remotes } = await unshown()
-    await vi.advanceTimersByTimeAsync(2_000)
+    freezeFor(2_000)
     await expect(put(home, [remotes[0]], 2)).rejects.toMatchObject({ details: { away: 'a' } })
     remotes[0].fault = () => null
   })

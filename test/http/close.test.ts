@@ -7,7 +7,7 @@ import { deferred } from '../../src/std/deferred.ts'
 import { bulk, countingShop } from './bulk-client.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { useSteppedClock } from '../support/stepped-clock.ts'
+import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { serve } from './way.ts'
@@ -60,7 +60,7 @@ describe('closing', () => {
     expect((await call(`${url}/readyz`)).json['code']).toBe('stopping')
     expect((await (await fetch(`${url}/metrics`)).text()).match(/^headrace_ready.*/gm)).toEqual(['headrace_ready 0'])
     expect((await post(`${url}/commands/echo.any`, 1, key)).json).toMatchObject({ status: 'committed' })
-    await vi.advanceTimersByTimeAsync(60_000)
+    freezeFor(60_000)
     await closing
     await expect(fetch(`${url}/livez`)).rejects.toThrow()
   })

@@ -1,14 +1,14 @@
 /** What a stranger can make a node read, and what one tenant can take from another. */
 import { fastify as createFastify, type FastifyInstance, type FastifyRequest } from 'fastify'
 import { setTimeout as pause } from 'node:timers/promises'
-import { describe, expect, test, vi } from 'vitest'
+import { describe, expect, test } from 'vitest'
 import { askAdmin } from '../../src/admin/ask.ts'
 import { headrace, type HeadraceOptions, type ServeOptions } from '../../src/edge/index.ts'
 import type { IdentifyOptions } from '../../src/index.ts'
 import { deferred } from '../../src/std/deferred.ts'
 import { freePort } from '../../src/testing/servers/index.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { useSteppedClock } from '../support/stepped-clock.ts'
+import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { call, post, shop } from './fixture.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { serve } from './way.ts'
@@ -224,7 +224,7 @@ describe('a port for operators', () => {
     const server = await served({ operations: { port: 0, exclusive: true }, drainDelayMs: 60_000 })
     const closed = server.close()
     expect((await call(`${server.operationsUrl}/readyz`)).json['code']).toBe('stopping')
-    await vi.advanceTimersByTimeAsync(60_000)
+    freezeFor(60_000)
     await closed
     await expect(call(`${server.operationsUrl}/livez`)).rejects.toThrow()
   })

@@ -9,7 +9,7 @@
  */
 import { onTestFinished, vi } from 'vitest'
 
-/** Replaces the clock until the test ends. A larger step shortens waits, and `vi.advanceTimersByTimeAsync` skips them. */
+/** Replaces the clock until the test ends. A larger step shortens waits, and `freezeFor` skips them. */
 export function useSteppedClock(stepMs = 1): void {
   const ticker = setInterval(() => vi.advanceTimersByTime(stepMs), 1)
   const { eventLoopUtilization } = performance

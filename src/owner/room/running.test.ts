@@ -2,12 +2,12 @@
 import { expect, test, vi } from 'vitest'
 import { call } from '../../../test/http/fixture.ts'
 import { afterTest, next, notes, started } from '../../../test/support/apps.ts'
-import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { serve } from '../../edge/index.ts'
 import { listen } from '../../std/diagnostics.ts'
 
 test('a limit that is near is in the metrics, the doctor and the log, while commands are still taken', async () => {
-  useSteppedClock()
+  vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+  afterTest(() => vi.useRealTimers())
   const n = notes({ outcomesMax: 1_000 })
   const server = await serve(n.app, { port: 0, logLevel: 'silent', statusTimeoutMs: 30_000 })
   afterTest(() => server.close())
@@ -20,8 +20,8 @@ test('a limit that is near is in the metrics, the doctor and the log, while comm
   expect(text).not.toContain('headrace_limit_reached_in_seconds{')
   for (const limit of ['disk', 'memory']) expect(text).toMatch(new RegExp(`headrace_limit_used_ratio{limit="${limit}"} 0\\.\\d`))
   expect(await n.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room-outcomes', level: 'warn' }))
-  // The log waits until a problem has lasted.
-  await vi.advanceTimersByTimeAsync(10_000)
+  // The log waits until a problem has lasted for five seconds.
+  await vi.advanceTimersByTimeAsync(5_000)
   expect((await logged).message).toMatch(/^Trouble began \(room-outcomes\): 85% of outcomesMax .* Raise outcomesMax/)
   expect(await n.app.submit(n.batch, { key: 'k', value: 1 })).toMatchObject({ status: 'committed' })
 })
