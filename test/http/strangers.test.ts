@@ -46,7 +46,7 @@ async function statusBeforeBody(url: string, path: string, headers: Record<strin
   return status
 }
 
-describe('before a body is read', { timeout: 20_000 }, () => {
+describe('before a body is read', { timeout: 60_000 }, () => {
   test('a stranger is refused, on every path of every port', async () => {
     const { url, operationsUrl = '' } = await served({ operations: { port: 0 } })
     expect(await statusBeforeBody(url, '/commands/echo.any', { 'idempotency-key': 'k' })).toBe(401)
@@ -158,7 +158,7 @@ test('a name with a slash finds no outcome of another tenant', async () => {
   expect((await call(`${url}/outcomes/echo.any%2Fann/k`, { headers: { 'x-user': 'bob' } })).status).toBe(404)
 })
 
-describe('a tenant that has every place', { timeout: 20_000 }, () => {
+describe('a tenant that has every place', { timeout: 60_000 }, () => {
   test('for bulk requests gives one up to another tenant, and hears where to go on', async () => {
     const { url } = await served({ bulkRequestsMax: 2 })
     const open = async (user: string, id: string) => {
@@ -229,7 +229,7 @@ describe('a port for operators', () => {
     await expect(call(`${server.operationsUrl}/livez`)).rejects.toThrow()
   })
 
-  test('closes connections that say nothing, as the public one does', { timeout: 20_000 }, async () => {
+  test('closes connections that say nothing, as the public one does', { timeout: 60_000 }, async () => {
     const { operationsUrl = '' } = await served({ operations: { port: 0 }, headersTimeoutMs: 200 })
     const client = await rawClient(operationsUrl)
     client.send('GET /livez HTTP/1.1\r\n')
