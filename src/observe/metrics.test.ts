@@ -179,6 +179,9 @@ test('the process is observed once, however many apps come and go', async () => 
 test('a queue and a home that are silent leave the figures time to reach a scrape', async () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
+  // A timeout is extended by the real time that has passed beyond it, so the clock must stop too.
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
+  onTestFinished(() => clock.mockRestore())
   onTestFinished(listen('headrace:queue-look', ({ add }) => add('silent', new Promise(() => {}))))
   const told = vi.fn()
   const scraped = metricsOf('a')

@@ -11,6 +11,8 @@ import { createQueue, type Delivery } from '../index.ts'
 import { postgresQueue, postgresQueueCapabilities } from './engine.ts'
 
 const missing = serverMissing('postgres')
+/** A busy machine must not exceed it, even when a hundred calls wait for the pool. */
+const timeoutMs = 60_000
 
 describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   let url: string
@@ -32,11 +34,11 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
 
   queueConformance({ describe, it: it.concurrent, itAlone: it }, 'postgres', {
     capabilities: postgresQueueCapabilities,
-    ...mortalClients(() => postgresQueue({ url }), runOut),
+    ...mortalClients(() => postgresQueue({ url, timeoutMs }), runOut),
   })
 
   it('wakes a consumer in time for what is put back in the moment in which it begins to wait', async () => {
-    const engine = postgresQueue({ url })
+    const engine = postgresQueue({ url, timeoutMs })
     const queue = createQueue({ engine })
     try {
       await queue.declare('again')
@@ -71,8 +73,8 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
 
   it('gives messages without a key again when the answer that brought them was lost, and those that arrived only once', async () => {
     const { proxy, address } = await proxied(url)
-    const near = postgresQueue({ url })
-    const far = postgresQueue({ url: address })
+    const near = postgresQueue({ url, timeoutMs })
+    const far = postgresQueue({ url: address, timeoutMs })
     const admin = new pg.Client(url)
     try {
       await admin.connect()
@@ -108,7 +110,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
 
   it('leaves nothing behind on the signal of a take that cannot begin', async () => {
     const { proxy, address } = await proxied(url)
-    const engine = postgresQueue({ url: address })
+    const engine = postgresQueue({ url: address, timeoutMs })
     try {
       const topic = await engine.declare({ name: 'cut', partitions: 1, groups: ['g'], messagesMax: 100 })
       const lease = await topic.lease({ group: 'g', partition: sharedPartition, ttlMs: 600_000 })
@@ -125,7 +127,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
   })
 
   it('cancels a delayed message that takes its place in the order at that moment', async () => {
-    const engine = postgresQueue({ url })
+    const engine = postgresQueue({ url, timeoutMs })
     const pool = new pg.Pool({ connectionString: url })
     const promoting = await pool.connect()
     try {

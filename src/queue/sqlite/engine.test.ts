@@ -26,7 +26,7 @@ async function runOut(leases: readonly DeadLease[]): Promise<void> {
 
 queueConformance({ describe, it: it.concurrent, itAlone: it }, 'sqlite', {
   capabilities: sqliteQueueCapabilities,
-  ...mortalClients(() => sqliteQueue({ file }), runOut),
+  ...mortalClients(() => sqliteQueue({ file, timeoutMs: 60_000 }), runOut),
 })
 
 it('gives a delayed message in time, whenever it becomes due while a consumer looks and lies down', async () => {
