@@ -169,7 +169,7 @@ export class Comparison {
       return types.some((each) => isParameter(each)) ? [...types, this.#checker.getStringLiteralType(texts.join('…'))] : null
     }
     if (type.isIndexType()) return [type.type]
-    if (type.isIntersection() && type.types.some((each) => isParameter(each) || this.#operands(each) !== null)) return type.types
+    if (type.isIntersection() && type.types.map(plain).some((each) => isParameter(each) || this.#operands(each) !== null)) return type.types
     if (!(objectFlags(type) & ObjectFlags.Mapped) || type.getProperties().length + this.#checker.getIndexInfosOfType(type).length > 0)
       return null
     const node = type.symbol.declarations?.[0] as ts.MappedTypeNode

@@ -113,10 +113,19 @@ export function declarationsOf(folder: string): string {
     return name
   }
 
+  /** Whether the name comes from `import * as` of a file of the package. The record has no files, so it drops this qualifier. */
+  function isOwnModule(name: ts.Node): boolean {
+    const symbol = checker.getSymbolAtLocation(name)
+    const declaration = symbol && resolved(checker, symbol).declarations?.[0]
+    return declaration !== undefined && ts.isSourceFile(declaration) && !isForeign(declaration)
+  }
+
   const printer = ts.createPrinter({ removeComments: true })
   const { factory } = ts
   function visit(node: ts.Node): ts.Node | undefined {
     if (ts.isIdentifier(node)) return factory.createIdentifier(nameAt(node))
+    if (ts.isQualifiedName(node) && isOwnModule(node.left)) return visit(node.right)
+    if (ts.isPropertyAccessExpression(node) && isOwnModule(node.expression)) return visit(node.name)
     if (node.kind === ts.SyntaxKind.ExportKeyword || node.kind === ts.SyntaxKind.DeclareKeyword) return undefined
     // A private constructor stays: without it the class would get a public one.
     if (ts.isClassElement(node) && !ts.isConstructorDeclaration(node) && isPrivate(node)) return undefined
@@ -127,14 +136,32 @@ export function declarationsOf(folder: string): string {
       : factory.createTypeReferenceNode(copy.qualifier, copy.typeArguments)
   }
 
+  /** The other package whose type an entry exports, or undefined for an export of this package. */
+  function packageOf(symbol: ts.Symbol): string | undefined {
+    const from = ts.findAncestor(symbol.declarations?.[0], ts.isExportDeclaration)?.moduleSpecifier as ts.StringLiteral | undefined
+    if (from !== undefined && !from.text.startsWith('.')) return from.text
+    const next = symbol.flags & ts.SymbolFlags.Alias ? checker.getImmediateAliasedSymbol(symbol) : undefined
+    return next && packageOf(next)
+  }
+
   const entries = [...entriesOf(folder)].map(([entry, file]) => {
     const module = moduleOf(program, file)
     if (module === undefined) throw new Error(`${file} is missing: the package is not built.`)
-    const exported = checker.getExportsOfModule(module).map((symbol) => {
-      const name = nameOf(resolved(checker, symbol))
-      return `${isValueOf(checker, module, symbol.name) ? '' : 'type '}${name}${name === symbol.name ? '' : ` as ${symbol.name}`},`
-    })
-    return moduleText(entryPrefix + entry, ['export {', ...exported.sort().map((line) => `  ${line}`), "} from 'released';"])
+    const symbols = checker.getExportsOfModule(module)
+    const foreign = symbols.filter((symbol) => packageOf(symbol) !== undefined)
+    const passedOn = foreign.map((symbol) => `export type { ${symbol.name} } from '${packageOf(symbol)}';`)
+    const exported = symbols
+      .filter((symbol) => !foreign.includes(symbol))
+      .map((symbol) => {
+        const name = nameOf(resolved(checker, symbol))
+        return `${isValueOf(checker, module, symbol.name) ? '' : 'type '}${name}${name === symbol.name ? '' : ` as ${symbol.name}`},`
+      })
+    return moduleText(entryPrefix + entry, [
+      'export {',
+      ...exported.sort().map((line) => `  ${line}`),
+      "} from 'released';",
+      ...passedOn.sort(),
+    ])
   })
   const declarations = new Map<string, string[]>()
   // Printing a declaration adds those that it names to the map, and the loop comes to them.

@@ -174,3 +174,17 @@ test('a record that names what is not there is refused, since everything would f
   build({ index: 'export {}' })
   expect(() => typeBreaks("declare module 'released' { const lock: Gone }", folder)).toThrow("Cannot find name 'Gone'")
 })
+
+test('a record keeps the types that a file imports as a namespace, and the types that an entry exports from another package', () => {
+  mkdirSync(join(folder, 'node_modules/logger'), { recursive: true })
+  writeFileSync(join(folder, 'node_modules/logger/package.json'), JSON.stringify({ name: 'logger', types: 'index.d.ts' }))
+  writeFileSync(join(folder, 'node_modules/logger/index.d.ts'), 'export interface Logger { info(line: string): void }')
+  const index = `
+    import type * as models from './models.js'
+    export interface Forecast extends models.Rate { peak: models.Rate }`
+  build({ index: `${index}\nexport type { Logger } from 'logger'`, models: 'export interface Rate { perSecond: number }' })
+  const record = declarationsOf(folder)
+  expect(typeBreaks(record, folder)).toEqual([])
+  build({ index, models: 'export interface Rate { perMinute: number }' })
+  expect(typeBreaks(record, folder)).toEqual(['export Logger of shop: is missing', 'type Rate.perSecond: is missing'])
+})
