@@ -12,11 +12,13 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import ts from 'typescript'
 import { expect, onTestFinished, test } from 'vitest'
-import { type ServerKind, serverMissing, startMemcached, startRedis } from '../../src/testing/servers/index.ts'
+import { type ServerKind, serverMissing, startEtcd, startMemcached, startRedis } from '../../src/testing/servers/index.ts'
 import { newProjectOptions } from '../docs/run.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import { releases } from './releases.ts'
+
+type Need = ServerKind | 'etcd'
 
 const runMsMax = 120_000
 
@@ -25,15 +27,15 @@ const programs = releases.flatMap((release) => {
   return (existsSync(folder) ? readdirSync(folder) : []).map((name) => {
     const file = path.join(folder, name)
     const needs = /^\/\/ needs: (.+)/.exec(readFileSync(file, 'utf8'))?.[1]?.split(/, */) ?? []
-    return { release, name, file, needs: needs as ServerKind[] }
+    return { release, name, file, needs: needs as Need[] }
   })
 })
 
 /** The address of a server, or of a place on a shared one, that nobody else uses. */
-async function addressOf(kind: ServerKind): Promise<string> {
+async function addressOf(kind: Need): Promise<string> {
   if (kind === 'rabbitmq') return newVirtualHost()
-  if (kind !== 'redis' && kind !== 'memcached') return newDatabase(kind)
-  const server = await (kind === 'redis' ? startRedis() : startMemcached())
+  if (kind === 'postgres' || kind === 'mariadb') return newDatabase(kind)
+  const server = await { redis: startRedis, memcached: startMemcached, etcd: startEtcd }[kind]()
   onTestFinished(() => server.stop())
   return server.url
 }

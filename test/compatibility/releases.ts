@@ -4,10 +4,20 @@ import { existsSync, mkdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const commits = { '0.1.0': '81a1c7f', '0.2.0': '65c8e7d' } as const
+const commits = { '0.1.0': '81a1c7f', '0.2.0': '65c8e7d', '0.3.0': 'a02cf73' } as const
 
 export type Release = keyof typeof commits
 export const releases = Object.keys(commits) as readonly Release[]
+
+/** This release and all later releases. */
+export const releasesSince = (first: Release): readonly Release[] => releases.slice(releases.indexOf(first))
+
+/** The schema in which a release creates Headrace's tables in PostgreSQL. */
+export const schemaOf = (release: Release): string => (releasesSince('0.3.0').includes(release) ? 'headrace' : 'public')
+
+/** The table in PostgreSQL that a prepared branch of a release has locked. */
+export const epochTableOf = (release: Release): string =>
+  `${schemaOf(release)}.${release === '0.1.0' ? 'headrace_partition' : 'headrace_epoch'}`
 
 /** The name of the coordinator in a release's `parts/transactions`. The stored transaction ids begin with this name. */
 export const deploymentOf = (release: Release): string => `r${commits[release]}`

@@ -5,6 +5,7 @@ import { pages } from '../../scripts/reference.ts'
 import { errorTable } from '../../src/std/error-table.ts'
 import { limitTable } from '../../src/app/options.ts'
 import { edgeTable, serverTable } from '../../src/edge/options.ts'
+import { releases } from '../compatibility/releases.ts'
 import { filesOf, packageJson, root, sources } from './tree.ts'
 
 const read = (file: string): string => readFileSync(path.join(root, file), 'utf8')
@@ -52,8 +53,9 @@ test('each statement of docs/security.md links to the test or the code that hold
   expect(statements.filter((line) => !/\]\(\.\.\/(?:src|test)\//.test(line))).toEqual([])
 })
 
-test('CHANGELOG.md says what the version of package.json brings', () => {
-  expect(/^## (.+)$/m.exec(read('CHANGELOG.md'))?.[1]).toBeOneOf(['Unreleased', packageJson.version])
+test('CHANGELOG.md has a heading for each release, and calls the version of package.json unreleased until it is one', () => {
+  const headings = [...read('CHANGELOG.md').matchAll(/^## (.+)$/gm)].map(([, heading]) => heading)
+  expect(headings).toEqual([...(packageJson.version === releases.at(-1) ? [] : ['Unreleased']), ...releases.toReversed()])
 })
 
 test('the metrics that docs/production.md names are there', () => {

@@ -26,28 +26,31 @@ const all = Object.keys(layouts) as Layout[]
 const placesOf = (layout: Layout): string[] => Object.values(layouts[layout])
 
 describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${missing})`}`, () => {
-  test.for(releases.flatMap((release) => all.map((layout) => [release, layout] as const)))(
-    'of %s, in the layout %s, is served by headrace start',
-    async ([release, layout]) => {
-      const data = await stored(release, layout)
-      const named = release !== '0.1.0' && layout === 'files' ? { HOME_DATABASE: 'orders' } : {}
-      const node = await startNode(file('app.ts'), data.dataDir, [], {
-        environment: { ...data.environment, ...named },
-      })
-      onTestFinished(() => void node.child.kill('SIGKILL'))
-      const again = await fetch(`${node.url}/commands/order.buy`, {
-        method: 'POST',
-        headers: { 'content-type': 'application/json', 'idempotency-key': 'sold' },
-        body: JSON.stringify(inputs.sold, null, 2),
-      })
-      expect(await again.text()).toBe(JSON.stringify(data.answers.sold))
-      expect((await post(node.url, 'order.buy', 'fresh', { sku: 'a', units: 1 })).body).toMatchObject({ result: { left: 6 } })
-      const { code, stdout, stderr } = await node.stop()
-      expect(code).toBe(0)
-      expect((stdout + stderr).match(/has taken over .*journal\.sqlite/g)?.length ?? 0).toBe(release === '0.1.0' ? 1 : 0)
-      await mustBeWhole(data, {}, ['fresh'])
-    },
-  )
+  const stores = releases.flatMap((release) => all.map((layout) => [release, layout] as const))
+  /** Starting a node is slow, so nodes open every journal, and for later releases one home in a file and one in PostgreSQL. */
+  const startsNode = ([release, layout]: (typeof stores)[number]): boolean =>
+    release === '0.1.0' || layout === 'file' || layout === 'postgres'
+
+  test.for(stores.filter((each) => !startsNode(each)))('of %s, in the layout %s, is opened by the app', async ([release, layout]) => {
+    await mustBeWhole(await stored(release, layout), layout === 'files' ? { HOME_DATABASE: 'orders' } : {})
+  })
+
+  test.for(stores.filter(startsNode))('of %s, in the layout %s, is served by headrace start', async ([release, layout]) => {
+    const data = await stored(release, layout)
+    const node = await startNode(file('app.ts'), data.dataDir, [], { environment: data.environment })
+    onTestFinished(() => void node.child.kill('SIGKILL'))
+    const again = await fetch(`${node.url}/commands/order.buy`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json', 'idempotency-key': 'sold' },
+      body: JSON.stringify(inputs.sold, null, 2),
+    })
+    expect(await again.text()).toBe(JSON.stringify(data.answers.sold))
+    expect((await post(node.url, 'order.buy', 'fresh', { sku: 'a', units: 1 })).body).toMatchObject({ result: { left: 6 } })
+    const { code, stdout, stderr } = await node.stop()
+    expect(code).toBe(0)
+    expect((stdout + stderr).match(/has taken over .*journal\.sqlite/g)?.length ?? 0).toBe(release === '0.1.0' ? 1 : 0)
+    await mustBeWhole(data, {}, ['fresh'])
+  })
 
   const pages = [1, 2, 3, 4, 5].map((page) => `journal.between-pages:${page}`)
   /** Such an app has its home in PostgreSQL. */

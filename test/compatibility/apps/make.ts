@@ -1,7 +1,7 @@
 /**
  * Makes `<release>/apps`: the data of the shop in each layout, as a killed node of that release leaves it.
  *
- *   npx headrace run test/compatibility/apps/make.ts <release>
+ *   npx headrace run test/compatibility/apps/make.ts <release> [layout …]
  *
  * It is run once for a release. The files of a release are never made anew.
  */
@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { type Server, startMariadb, startPostgres } from '../../../src/testing/servers/index.ts'
 import { dumpOf, runSql } from '../dumps.ts'
-import { checkoutOf, type Release, releases } from '../releases.ts'
+import { checkoutOf, epochTableOf, type Release, releases } from '../releases.ts'
 import { environmentOf, type Layout, layouts, type ServerPlace } from './layouts.ts'
 import { waiting } from './orders.ts'
 
@@ -46,9 +46,8 @@ async function preparedIn(place: ServerPlace, url: string, before: string): Prom
     .match(/^INSERT [^;]*;$/gm)
     ?.filter((insert) => !before.includes(insert))
     .join('\n')
-  const epochs = isFirst ? 'headrace_partition' : 'headrace_epoch'
   return isPostgres
-    ? `begin;\nselect from public.${epochs} for share;\n${rows}\nprepare transaction ${name};\n`
+    ? `begin;\nselect from ${epochTableOf(release)} for share;\n${rows}\nprepare transaction ${name};\n`
     : `xa start ${name};\n${rows}\nxa end ${name};\nxa prepare ${name};\n`
 }
 
@@ -70,10 +69,9 @@ async function make(layout: Layout, dataDir: string, servers: Map<ServerPlace, S
   const story = ['--import', 'jiti/register', join(programs, 'story.ts')]
   run([...story, 'first', join(folder, 'answers.json')], environment, 'killed')
   for (const name of files) shrink(dataDir, name, 'pragma wal_checkpoint(truncate)')
-  // Later releases run the first command alone after a kill, and park those behind it before.
-  const decided = isFirst
-    ? 'commit.after-journal'
-    : `${layout === 'postgres' ? 'acknowledge.before' : 'commit.after-decision'}:${waiting.length + 1}`
+  // After a kill, 0.2.0 parks all waiting commands before it runs 'decided'. 0.3.0 parks only the first one before.
+  const commits = release === '0.2.0' ? waiting.length + 1 : 2
+  const decided = isFirst ? 'commit.after-journal' : `${layout === 'postgres' ? 'acknowledge.before' : 'commit.after-decision'}:${commits}`
   run([...story, 'second'], { ...environment, HEADRACE_CRASH_POINT: decided }, 'killed')
   for (const name of readdirSync(dataDir)) if (/\.sqlite(-wal)?$/.test(name)) copyFileSync(join(dataDir, name), join(folder, name))
   for (const [place, { url }] of servers) {
@@ -84,7 +82,8 @@ async function make(layout: Layout, dataDir: string, servers: Map<ServerPlace, S
   }
 }
 
-for (const layout of Object.keys(layouts) as Layout[]) {
+const chosen = process.argv.slice(3)
+for (const layout of (chosen.length > 0 ? chosen : Object.keys(layouts)) as Layout[]) {
   const dataDir = mkdtempSync(join(tmpdir(), 'headrace-stored-'))
   const servers = new Map<ServerPlace, Server>()
   try {

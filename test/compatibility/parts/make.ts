@@ -7,11 +7,26 @@
  */
 import { cpSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Server, startMariadb, startMemcached, startPostgres, startRabbitmq, startRedis } from '../../../src/testing/servers/index.ts'
+import {
+  type Server,
+  startEtcd,
+  startMariadb,
+  startMemcached,
+  startPostgres,
+  startRabbitmq,
+  startRedis,
+} from '../../../src/testing/servers/index.ts'
 import { dumpOf, runSql } from '../dumps.ts'
 import { checkoutOf, deploymentOf, releases } from '../releases.ts'
 
-const starts = { postgres: startPostgres, mariadb: startMariadb, redis: startRedis, memcached: startMemcached, rabbitmq: startRabbitmq }
+const starts = {
+  postgres: startPostgres,
+  mariadb: startMariadb,
+  redis: startRedis,
+  memcached: startMemcached,
+  rabbitmq: startRabbitmq,
+  etcd: startEtcd,
+}
 
 const [name, ...chosen] = process.argv.slice(2)
 const release = releases.find((each) => each === name)
@@ -34,6 +49,7 @@ for (const program of chosen.length > 0
   try {
     const { store } = await import(join(programs, `${program}.mjs`))
     await store({ release, deployment: deploymentOf(release), folder, start, dumpOf, runSql })
+    for (const file of readdirSync(folder)) if (file.endsWith('-shm')) rmSync(join(folder, file))
   } finally {
     await Promise.all(servers.map((server) => server.stop()))
   }

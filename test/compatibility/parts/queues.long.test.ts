@@ -13,7 +13,7 @@ import { afterTest, temporaryFolder } from '../../support/apps.ts'
 import { partitionOf } from '../../../src/queue/partition.ts'
 import { newDatabase, newVirtualHost } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
-import { type Release, releases } from '../releases.ts'
+import { type Release, releases, releasesSince, schemaOf } from '../releases.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile, storedJson } from './stored.ts'
 
 const keys = ['a', 'b', 'c', 'd', 'e', 'f']
@@ -60,8 +60,9 @@ const servers = { sqlite: [], postgres: ['postgres'], rabbitmq: ['rabbitmq', 'ma
 
 for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
   describeOn(servers[name], `a queue on ${name}`, () => {
-    const states = name === 'rabbitmq' ? ['as it is', 'upgraded'] : ['as it is']
-    const cases = releases.flatMap((release) => states.map((state) => [release, state] as const))
+    const hasOldQueues = (release: Release): boolean => name === 'rabbitmq' && !releasesSince('0.3.0').includes(release)
+    const statesOf = (release: Release): string[] => (hasOldQueues(release) ? ['as it is', 'upgraded'] : ['as it is'])
+    const cases = releases.flatMap((release) => statesOf(release).map((state) => [release, state] as const))
     it.each(cases)('of %s, %s, has every message once, in the order of its key, and goes on', async (release, state) => {
       const { open, shop } = await engines[name](release)
       if (state === 'upgraded') expect((await closedAtEnd(open()).upgrade?.('orders', orders.groups))?.messages).toBeGreaterThan(20)
@@ -196,8 +197,9 @@ describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
 
   // When this fails for a release, a table or function has changed since: add a step.
   it.each(releases)('of %s are those of a new queue once they are opened', async (release) => {
-    const urls = [await storedPostgres(release), await newDatabase('postgres')]
-    for (const url of urls) await closedAtEnd(postgresQueue({ url })).topics()
+    const urls = [await storedPostgres(release), await newDatabase('postgres')] as const
+    await closedAtEnd(postgresQueue({ url: urls[0] })).topics()
+    await closedAtEnd(postgresQueue({ url: urls[1], headraceSchema: schemaOf(release) })).topics()
     const [stored, made] = await Promise.all(urls.map(definitions))
     expect(stored).toEqual(made)
   })

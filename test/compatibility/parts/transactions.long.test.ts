@@ -5,7 +5,7 @@ import { createCoordinator } from '../../../src/transaction/index.ts'
 import { describe, expect, it } from 'vitest'
 import type { Participant } from '../../../src/databases/participant-contract.ts'
 import { runSql } from '../dumps.ts'
-import { deploymentOf, type Release, releases } from '../releases.ts'
+import { deploymentOf, epochTableOf, type Release, releases } from '../releases.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile, storedJson } from './stored.ts'
 
 interface InDoubt {
@@ -31,7 +31,7 @@ async function prepareAgain(release: Release, urls: Record<'stock' | 'wallet', s
     await runSql(
       urls[database],
       database === 'stock'
-        ? `begin; select from ${epochs} for share; ${rows.join('')} prepare transaction ${name}`
+        ? `begin; select from ${epochTableOf(release)} for share; ${rows.join('')} prepare transaction ${name}`
         : `xa start ${name}; insert into ${epochs} values ('other', ${index}, 1); ${ofThisSession(rows.join(''))} xa end ${name}; xa prepare ${name}`,
     )
   return transactions

@@ -4,8 +4,8 @@ import { runSql } from '../dumps.ts'
 
 const inPostgres = `
 select concat_ws(' ', table_name, column_name, data_type, character_maximum_length, collation_name, 'null:' || is_nullable, column_default, identity_generation) as line
-  from information_schema.columns where table_schema = 'public'
-union all select concat_ws(' ', tablename, 'index', indexdef) from pg_indexes where schemaname = 'public'`
+  from information_schema.columns where table_schema in ('public', 'headrace')
+union all select concat_ws(' ', tablename, 'index', indexdef) from pg_indexes where schemaname in ('public', 'headrace')`
 
 /** The dumps are of MariaDB, and MySQL has another default collation: only its kind counts. */
 const inMysql = `
@@ -23,7 +23,10 @@ union all select concat_ws(' ', t.name, 'index', iif(i.origin = 'c', i.name, i.o
 
 const linesIn = (rows: readonly unknown[]): string[] => rows.map((row) => (row as { line: string }).line).sort()
 
+/** The lines name no schema, so a table that exists in both schemas has each of its lines twice. */
 export const shapeOnServer = async (url: string): Promise<string[]> =>
   linesIn(await runSql(url, url.startsWith('postgres') ? inPostgres : inMysql))
+    .map((line) => line.replace(/\b(?:public|headrace)\./g, ''))
+    .sort()
 
 export const shapeInFile = (database: DatabaseSyncInstance): string[] => linesIn(database.prepare(inSqlite).all())

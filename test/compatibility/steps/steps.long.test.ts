@@ -16,9 +16,9 @@ import { outboxTables } from '../../../src/queue/tables-contract.ts'
 import { newDatabase } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
 import { closedAtEnd, describeOn } from '../parts/stored.ts'
-import { type Release, releases } from '../releases.ts'
+import { type Release, releases, schemaOf } from '../releases.ts'
 import { shapeInFile, shapeOnServer } from './shapes.ts'
-import { type Engine, stored, type Subjects } from './subjects.ts'
+import { type Engine, stored, storedIn, type Subjects } from './subjects.ts'
 
 /**
  * Lines in which the upgraded tables of 0.1.0 differ from new ones, for good. Its own tables on servers stay, since
@@ -71,6 +71,14 @@ const servers = {
   },
 } as const
 
+/** A URL whose search path is the schema that has these tables, because most steps name no schema. */
+async function inSchemaOf(tables: Tables, url: string): Promise<string> {
+  const [row] = await runSql(url, `select schemaname from pg_tables where tablename = '${bare(lastTable(tables))}'`)
+  const scoped = new URL(url)
+  scoped.searchParams.set('options', `-csearch_path=${row?.['schemaname'] ?? 'public'}`)
+  return scoped.href
+}
+
 for (const engine of ['postgres', 'mysql'] as const) {
   const { kind, script, selectVersion, cutOff } = servers[engine]
   describeOn([kind], `the tables in ${engine}`, () => {
@@ -82,26 +90,30 @@ for (const engine of ['postgres', 'mysql'] as const) {
     })
 
     describe.each(releases)('of %s', (release) => {
-      it.each(Object.entries(stored[engine]))('in %s become those of today, and take a further step once', async (file, subjects) => {
-        const url = await newDatabase(kind)
-        const versionOf = async (tables: Tables) => Number((await runSql(url, selectVersion(tables)))[0]?.['version'])
-        const all = Object.values(subjects)
-        await runSql(url, readFileSync(pathOf(release, file), 'utf8'))
-        for (const tables of all) await runSql(url, script(tables))
-        expect(compared(await shapeOnServer(url), subjects, engine, release)).toEqual(compared(fresh, subjects, engine, release))
+      it.each(Object.entries(storedIn(schemaOf(release))[engine]))(
+        'in %s become those of today, and take a further step once',
+        async (file, subjects) => {
+          const url = await newDatabase(kind)
+          const run = async (tables: Tables, sql: string) => runSql(engine === 'postgres' ? await inSchemaOf(tables, url) : url, sql)
+          const versionOf = async (tables: Tables) => Number((await run(tables, selectVersion(tables)))[0]?.['version'])
+          const all = Object.values(subjects)
+          await runSql(url, readFileSync(pathOf(release, file), 'utf8'))
+          for (const tables of all) await run(tables, script(tables))
+          expect(compared(await shapeOnServer(url), subjects, engine, release)).toEqual(compared(fresh, subjects, engine, release))
 
-        // Each subject is cut off in the tables of one release, and has two starts at one moment in both.
-        for (const tables of release === '0.1.0' ? all : []) {
-          await expect(runSql(url, cutOff(tables))).rejects.toThrow(/terminat|killed|lost|interrupted/i)
-          expect(await versionOf(tables)).toBe(tables.steps.at(-1)?.version)
-        }
-        for (const tables of all) {
-          await Promise.all([1, 2].map(() => runSql(url, script(withStep(tables)))))
-          expect(await versionOf(tables)).toBe(further)
-        }
-        const shape = await shapeOnServer(url)
-        expect(all.filter((tables) => !hasStep(shape, tables))).toEqual([])
-      })
+          // Each subject is cut off in the tables of one release, and has two starts at one moment in all.
+          for (const tables of release === '0.1.0' ? all : []) {
+            await expect(run(tables, cutOff(tables))).rejects.toThrow(/terminat|killed|lost|interrupted/i)
+            expect(await versionOf(tables)).toBe(tables.steps.at(-1)?.version)
+          }
+          for (const tables of all) {
+            await Promise.all([1, 2].map(() => run(tables, script(withStep(tables)))))
+            expect(await versionOf(tables)).toBe(further)
+          }
+          const shape = await shapeOnServer(url)
+          expect(all.filter((tables) => !hasStep(shape, tables))).toEqual([])
+        },
+      )
     })
 
     it('get no version for a step that fails', async () => {

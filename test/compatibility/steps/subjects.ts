@@ -20,10 +20,11 @@ export type Subjects = Readonly<Record<string, Tables>>
 const boxes = (engine: Engine): Subjects => ({ inbox: inboxTables[engine], outbox: outboxTables[engine] })
 const runs = (engine: Engine): Subjects => ({ sagas: sagaTables[engine], barrier: barrierTables[engine] })
 
-export const stored: Readonly<Record<Engine, Readonly<Record<string, Subjects>>>> = {
+/** `schema` is the schema of Headrace's own tables in PostgreSQL. A queue in the same database uses that schema too. */
+export const storedIn = (schema: string): Readonly<Record<Engine, Readonly<Record<string, Subjects>>>> => ({
   postgres: {
     'parts/runs/postgres.sql': { own: ownInPostgres, ...runs('postgres') },
-    'parts/queues/postgres.sql': { queue: queueInPostgres('public'), ...boxes('postgres') },
+    'parts/queues/postgres.sql': { queue: queueInPostgres(schema), ...boxes('postgres') },
     'parts/locks/postgres.sql': { locks: locksInPostgres('public'), fence: fenceTables.postgres },
   },
   mysql: {
@@ -39,4 +40,6 @@ export const stored: Readonly<Record<Engine, Readonly<Record<string, Subjects>>>
     'apps/files/orders.sqlite': { home: homeTables },
     'apps/files/stock.sqlite': { 'beside home': sideTables },
   },
-}
+})
+
+export const stored = storedIn('public')

@@ -41,7 +41,8 @@ export async function store({ folder, start, dumpOf }) {
   }
   const redis = new Redis(urls.redis)
   const keys = {}
-  for (const key of await redis.keys('*')) keys[key] = await redis.get(key)
+  // The index lists only locks that are held or awaited, and no token depends on it.
+  for (const key of await redis.keys('*')) if (key !== 'headrace:lock:index') keys[key] = await redis.get(key)
   redis.disconnect()
   writeFileSync(join(folder, 'locks.json'), JSON.stringify({ tokens, redis: keys }))
 }

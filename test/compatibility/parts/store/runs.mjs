@@ -5,7 +5,6 @@
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { mysql } from 'headrace/mysql'
 import { postgres } from 'headrace/postgres'
@@ -18,8 +17,10 @@ const { barrier, createOrchestrator, defineSaga, defineTcc, defineThreePhase, pa
 const input = z.object({ state: z.string() })
 const limits = { retriesMax: 1, retryBaseMs: 1 }
 const first = () => 'seat 7'
+let noteLastCall = () => {}
 const last = ({ input: { state } }) => {
   if (state === 'parked') throw new Error('out of paper')
+  noteLastCall()
   return state === 'middle' ? new Promise(() => {}) : 'sent'
 }
 const runs = [
@@ -56,8 +57,11 @@ export async function store({ folder, start, dumpOf }) {
     const orchestrator = createOrchestrator({ deployment: 'shop', log, runs, closeTimeoutMs: 0 })
     for (const run of runs)
       for (const state of ['done', 'parked', 'middle']) {
+        const lastCall = new Promise((resolve) => {
+          noteLastCall = resolve
+        })
         const started = await orchestrator.start(run, `${run.name}-${state}`, { state })
-        await (state === 'middle' ? sleep(300) : started.wait())
+        await (state === 'middle' ? lastCall : started.wait())
       }
     if (name === 'sqlite') new DatabaseSync(file).exec(`vacuum into '${join(folder, 'runs.sqlite')}'`)
     else writeFileSync(join(folder, `${name}.sql`), dumpOf(urls[name]))
