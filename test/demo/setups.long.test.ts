@@ -74,6 +74,7 @@ describe('the flash sale adds up', { timeout: 300_000 }, () => {
     it.skipIf(missing !== null)(title + because(missing), async () => {
       const ended = await sell('--orders', '1500', ...flags.split(' '))
       const sale = onlyDocument<Sale>(ended)
+      expect(sale, ended.stdout).toHaveProperty('checks')
       expect(sale.checks.filter(({ ok }) => !ok)).toEqual([])
       if (check !== undefined) expect(sale.checks.map(({ name }) => name)).toContain(check)
       expect(sale).toMatchObject({ ok: true, ...figures })
