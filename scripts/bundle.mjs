@@ -18,13 +18,12 @@ const entries = Object.values(exports).flatMap((target) => target.default ?? [])
 const files = ['./dist/node/owner-main.js', './dist/node/reader-main.js', ...entries]
 
 /**
- * Each chunk has these files and what they import, except for what an earlier chunk has. Both processes load `app`
- * first, and then `reader`. Only the owner needs `owner`. Without this list, there would be about 100 chunks.
+ * Each chunk has these files and what they import, except for what an earlier chunk has. Without this list, there would
+ * be about 100 chunks. The client comes first, so that an app's worker thread can load the client without the rest.
  */
 const chunks = {
-  app: ['node/obey.js', 'node/order.js', 'owner/strays.js', 'index.js', 'entries/sqlite.js'],
-  reader: ['node/reader.js', 'observe/process-metrics.js'],
-  owner: ['node/owner.js'],
+  client: ['client/index.js'],
+  node: ['index.js', 'entries/sqlite.js', 'node/obey.js', 'node/order.js', 'node/reader.js', 'observe/process-metrics.js'],
 }
 const groups = Object.entries(chunks).map(([name, roots]) => ({
   name,

@@ -17,7 +17,7 @@ import { traced } from '../link/traced.ts'
 import { abortable } from '../owner/abortable.ts'
 import { loaderIn } from '../owner/loader.ts'
 import { newLife } from '../nodes/life.ts'
-import type { RunningApp } from '../nodes/open.ts'
+import { openApp, type RunningApp } from '../nodes/open.ts'
 import { warnDeprecated } from '../std/deprecation.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
@@ -117,8 +117,6 @@ export class HeadraceApp implements App {
     const { now, seen } = this.#parts
     this.#dataDir = dataDir
     keepDataPrivate({ ...definition, dataDir }, named === undefined && options.isDataDirDefault)
-    // The owner is most of the package. A process that only defines the app, such as the reader, does not load it.
-    const { openApp } = await import('../nodes/open.ts')
     let readers: Readers | null = null
     try {
       const owner = await openApp({

@@ -1,17 +1,44 @@
-/**
- * The process of the owner. It loads the app first and the owner's own code
- * second, because the node starts the reader as soon as it knows that the app needs one.
- */
+/** The process of the owner: loads the app, opens its home, and serves the link until its parent ends it. */
+import { rmSync } from 'node:fs'
+import { describeApp } from '../app/openapi.ts'
+import type { OpenHome } from '../home/contract.ts'
+import type { Life } from '../home/nodes-contract.ts'
 import { keepDataPrivate } from '../home/privacy.ts'
+import type { NodeAddress, PastOwner } from '../link/contract.ts'
+import { joinFigures, LinkServer } from '../link/server.ts'
+import { createMetrics } from '../observe/metrics.ts'
+import { openApp, type RunningApp } from '../nodes/open.ts'
 import { blame } from '../owner/strays.ts'
 import { warnDeprecated } from '../std/deprecation.ts'
+import { detach } from '../std/detach.ts'
+import { listen } from '../std/diagnostics.ts'
+import { HeadraceError } from '../std/errors.ts'
+import { insist } from '../std/insist.ts'
+import { Lifetime } from '../std/lifetime.ts'
 import { leaveWarningsOfOpenFiles } from '../std/open-files.ts'
+import { BatchFile } from './batch-file.ts'
+import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
-import { loadOrdered } from './order.ts'
-import type { OwnerOrder } from './owner.ts'
+import { OwnerWatch, type PastSent, pastMessages } from './owner-watch.ts'
+import { version } from './package.ts'
+import type { NodePaths } from './paths.ts'
+import { ReaderLink } from './reader-link.ts'
+
+export interface OwnerOrder extends AppOrder {
+  readonly paths: NodePaths
+  readonly life: Life
+  /** Where the node listens, if that is known already. */
+  readonly address: NodeAddress | null
+  /** Whether the log wants a line for each command. */
+  readonly logCommands: boolean
+  readonly past: (PastOwner & { readonly sent: PastSent }) | null
+}
+
+/** Between two signs that the event loop turns, in milliseconds. */
+const turnEveryMs = 1_000
 
 obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
-  const { past, logCommands } = order
+  const { paths, past, life, address, logCommands } = order
   if (past !== null) leaveWarningsOfOpenFiles()
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
   if (past === null) definition.deprecations.forEach(warnDeprecated)
@@ -21,6 +48,68 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   logFrom(definition.name, logCommands)
   // Before the first batch: it may have waited in home.
   strayRejections(definition.name, blame)
-  const { runOwner } = await import('./owner.ts')
-  return runOwner(order, { definition, dataDir, leaveQueue, hasReader }, failed)
+  const metrics = createMetrics(definition)
+  const reader = new ReaderLink(paths.reader)
+  const watch = new OwnerWatch(paths, definition, past?.sent)
+  const links = { watch, ...(past === null ? {} : { past: pastMessages(past) }) }
+  const ownFigures = async (): Promise<string> => metrics.figures(owner.status(), owner.operations.vitals?.())
+  let hasFailed = false
+  const owner: RunningApp = await openApp({
+    definition,
+    dataDir,
+    leaveQueue,
+    seen: patiently,
+    life: { ...life, hasFailed: () => hasFailed },
+    memory: new BatchFile(paths.lastBatch),
+    version,
+    links,
+    past,
+    watch,
+    openLoader: async () => reader,
+    identify: (headers) => reader.identify(headers, definition.options.queryTimeoutMs),
+    services: {
+      metrics: async () => joinFigures(await Promise.all([ownFigures(), hasReader ? reader.figures() : '[]'])),
+      openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
+    },
+  })
+  rmSync(paths.owner, { force: true })
+  if (address !== null) await owner.operations.reached(...address)
+  watch.turns()
+  const server = await LinkServer.open(owner, { at: { path: paths.owner }, ...links })
+  watch.flushing(() => {
+    server.flush()
+    owner.flush?.()
+  })
+  const giveUpIfFailed = async (code: unknown, message?: string): Promise<void> => {
+    // One that has failed always answers; the others may ask a home that is away.
+    const status = await owner.status().catch(() => null)
+    if (status?.state !== 'failed') return
+    server.flush()
+    failed(new HeadraceError(code === 'fenced' ? 'fenced' : 'storage-failed', message ?? status.reason ?? undefined))
+  }
+  listen('headrace:notice', ({ level, message, details }) => {
+    if (level === 'error') detach(giveUpIfFailed(details?.['code'], message))
+  })
+  // It has applied what waited in home before anybody listened.
+  detach(giveUpIfFailed(undefined))
+  const turning = new Lifetime()
+  turning.every(turnEveryMs, 'idle', () => watch.turns())
+  return {
+    async stop(failing) {
+      hasFailed = failing
+      await owner.stop()
+      await server.close()
+      turning.end()
+    },
+  }
 })
+
+/** Longest wait, in milliseconds, for the owner of a node that was killed: it needs a moment to notice (see `obey.ts`). */
+const inheritMsMax = 1_000
+const inheritPauseMs = 64
+
+function patiently(open: OpenHome): OpenHome {
+  const passes = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'data-in-use'
+  const how = { passes, patienceMs: inheritMsMax, baseMs: inheritPauseMs, maxMs: inheritPauseMs }
+  return (options) => insist(() => open(options), { ...how, signal: options.stopping })
+}
