@@ -1,10 +1,6 @@
 /**
- * Bundles the compiled files into `dist/bundle`, which the owner and the reader of a node run. Node.js needs
- * about a millisecond to find, read and link a file, and the owner consists of 400 files.
- *
- * The app runs in those processes too, and must share their modules. So the bundle also has every entry point, at the
- * same relative path as in `dist`. The export condition `headrace-bundle` in package.json selects these entry points.
- * Dependencies are not bundled.
+ * Bundles the compiled files into `dist/bundle`, which the processes of a node run. Node.js needs about a millisecond
+ * to find, read and link a file, and the owner alone consists of 400 files. Dependencies are not bundled.
  *
  *   node scripts/bundle.mjs [FOLDER]    FOLDER is a copy of the package, with package.json and dist
  */
@@ -13,38 +9,54 @@ import path from 'node:path'
 import { build } from 'rolldown'
 
 process.chdir(process.argv[2] ?? '.')
-const { exports } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
-const entries = Object.values(exports).flatMap((target) => target.default ?? [])
-const files = ['./dist/node/owner-main.js', './dist/node/reader-main.js', ...entries]
-
-/**
- * Each chunk has these files and what they import, except for what an earlier chunk has. Without this list, there would
- * be about 100 chunks. The client comes first, so that an app's worker thread can load the client without the rest.
- */
-const chunks = {
-  client: ['client/index.js'],
-  node: ['index.js', 'entries/sqlite.js', 'node/obey.js', 'node/order.js', 'node/reader.js', 'observe/process-metrics.js'],
-}
-const groups = Object.entries(chunks).map(([name, roots]) => ({
-  name,
-  test: (id) => roots.some((root) => id === path.resolve('dist', root)),
-}))
-
-await build({
-  input: Object.fromEntries(files.map((file) => [file.slice('./dist/'.length, -'.js'.length), file])),
-  platform: 'node',
-  preserveEntrySignatures: 'strict',
-  external: (id) => id.endsWith('/here.cjs') || !(id.startsWith('.') || path.isAbsolute(id)),
-  makeAbsoluteExternalsRelative: true,
-  output: {
-    dir: 'dist/bundle',
-    cleanDir: true,
-    chunkFileNames: 'chunks/[name]-[hash].js',
-    codeSplitting: { groups },
-    comments: false,
-    keepNames: true,
-    minifyInternalExports: false,
-  },
-})
+await bundleOwnerAndReader()
+await bundleEdge()
 // This file reports its own location, from which `package.ts` finds the entry points.
 fs.copyFileSync('dist/node/here.cjs', 'dist/bundle/node/here.cjs')
+
+/**
+ * The app runs in these processes too, and must share their modules. So the bundle also has every entry point, at the
+ * same relative path as in `dist`. The export condition `headrace-bundle` in package.json selects these entry points.
+ */
+function bundleOwnerAndReader() {
+  const { exports } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
+  const entries = Object.values(exports).flatMap((target) => target.default ?? [])
+  const files = ['./dist/node/owner-main.js', './dist/node/reader-main.js', ...entries]
+  // Each chunk has these files and what they import, except for what an earlier chunk has. Without this list, there would
+  // be about 100 chunks. The client comes first, so that an app's worker thread can load the client without the rest.
+  const chunks = {
+    client: ['client/index.js'],
+    node: ['index.js', 'entries/sqlite.js', 'node/obey.js', 'node/order.js', 'node/reader.js', 'observe/process-metrics.js'],
+  }
+  const groups = Object.entries(chunks).map(([name, roots]) => ({
+    name,
+    test: (id) => roots.some((root) => id === path.resolve('dist', root)),
+  }))
+  const input = Object.fromEntries(files.map((file) => [file.slice('./dist/'.length, -'.js'.length), file]))
+  return bundle(input, 'dist/bundle', { codeSplitting: { groups } })
+}
+
+/** The edge loads no app, so its bundle shares nothing with the other bundle. Of the commands, it has only `start`. */
+function bundleEdge() {
+  const input = { 'main': './dist/cli/program.js', 'edge-main': './dist/cli/edge-main.js' }
+  return bundle(input, 'dist/bundle/cli', {}, (id) => /^\.\/commands\/(?!start\.js)/.test(id))
+}
+
+function bundle(input, dir, output, isLeftOut = (_id) => false) {
+  return build({
+    input,
+    platform: 'node',
+    preserveEntrySignatures: 'strict',
+    external: (id) => id.endsWith('/here.cjs') || !(id.startsWith('.') || path.isAbsolute(id)) || isLeftOut(id),
+    makeAbsoluteExternalsRelative: true,
+    output: {
+      dir,
+      cleanDir: true,
+      chunkFileNames: 'chunks/[name]-[hash].js',
+      comments: false,
+      keepNames: true,
+      minifyInternalExports: false,
+      ...output,
+    },
+  })
+}

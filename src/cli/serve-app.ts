@@ -1,8 +1,7 @@
 /** Serves an app until it is told to stop: what `headrace start` does. */
 import cluster from 'node:cluster'
 import { existsSync } from 'node:fs'
-import { dirname, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { join } from 'node:path'
 import type { FastifyBaseLogger } from 'fastify'
 import { environmentName, limitTable } from '../app/options.ts'
 import { shownUrl } from '../connections/url.ts'
@@ -18,7 +17,7 @@ import { endOfLife } from './end-of-life.ts'
 import { exitCodes } from './exit.ts'
 import { givenLimits } from './flags.ts'
 import { type InputSchemas, invitation } from './invitation.ts'
-import { version } from '../node/package.ts'
+import { packageRoot, version } from '../node/package.ts'
 import { checkServerFlags, logOf, type ServerFlags } from './server-flags.ts'
 import { counted, duration, noteTrouble, table, type Terminal } from './terminal.ts'
 import { watched } from './watch/watched.ts'
@@ -95,7 +94,7 @@ async function openEdges(
 ): Promise<Door> {
   await node.start()
   cluster.schedulingPolicy = cluster.SCHED_NONE
-  cluster.setupPrimary({ exec: join(dirname(fileURLToPath(import.meta.url)), 'edge-main.js'), args: [] })
+  cluster.setupPrimary({ exec: join(packageRoot, 'dist/bundle/cli/edge-main.js'), args: [] })
   const flags = { json, host, port, logLevel, adminToken, ...rest } as ServerFlags
   const { host: given, drainDelayMs } = resolveServerOptions(
     { ...givenLimits(flags, { drainDelayMs: serverTable.drainDelayMs }), ...(host === undefined ? {} : { host }) },

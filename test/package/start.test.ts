@@ -1,4 +1,5 @@
 /** A node spends most of its start on loading modules, so these tests count them. `npm run bench -- start` measures the time. */
+import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
@@ -39,9 +40,9 @@ test.each([
   const node = await startNode(app, temporaryFolder(), [], { environment: listingIn(lists) })
   expect((await node.stop()).code).toBe(0)
 
-  const edge = loadedWith('cli/main.js', lists)
-  expect(edge.files.length).toBeLessThan(170)
-  expect(edge.files.filter((file) => file.startsWith('cli/commands/'))).toEqual(['cli/commands/start.js'])
+  const edge = loadedWith('bundle/cli/main.js', lists)
+  expect(edge.files.filter((file) => !file.startsWith('bundle/'))).toEqual(['cli/main.js'])
+  expect(edge.files.length).toBeLessThan(30)
   expect(edge.packages).toContain('fastify')
   for (const name of ['ajv', 'jiti', 'undici', '@photostructure/sqlite']) expect(edge.packages).not.toContain(name)
 
@@ -52,14 +53,19 @@ test.each([
     expect(files.length).toBeLessThan(20)
     for (const name of ['fastify', 'pino', 'commander', 'undici', 'pg']) expect(packages).not.toContain(name)
   }
-  const isOwnerChunk = (file: string): boolean => file.startsWith('bundle/chunks/owner-')
-  expect([owner.files.some(isOwnerChunk), reader.files.some(isOwnerChunk)]).toEqual([true, false])
 })
 
 test('the help loads no package but the parser of the command line', async () => {
   const lists = temporaryFolder()
   await headrace(['--help'], { environment: listingIn(lists) })
   expect(loadedWith('cli/main.js', lists).packages).toEqual(['commander'])
+})
+
+// Jest compiles a module when it is loaded. Inside `app.start()`, that would count against the time limit of a user's test.
+test('importing the package loads the owner', () => {
+  const lists = temporaryFolder()
+  execFileSync(process.execPath, [join(root, 'dist/index.js')], { env: { ...process.env, ...listingIn(lists) } })
+  expect(loadedWith('index.js', lists).files).toContain('owner/owner.js')
 })
 
 test('each entry point names its file in the bundle before its default', () => {
