@@ -12,10 +12,10 @@ import { powerCuts } from './power-cuts.ts'
 import { mustHold, tell } from './story.ts'
 
 const cutsPerStory = 3
-/** The first cut may come while the node starts, in milliseconds; the others come at work. */
-const firstCutMsMax = 700
+/** The first cut comes while the node creates its files. The other cuts come while it applies commands. */
+const startingMsMax = 100
 const acknowledgedMax = 120
-const stories = rounds({ some: 1, all: 2 })
+const stories = rounds({ some: 2, all: 10 })
 
 const why = whyNoPowerCut()
 describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
@@ -26,7 +26,7 @@ describe.skipIf(why !== null)(`a power cut${because(why)}`, () => {
     async (seed, { onTestFinished }) => {
       const random = createRandom(seed)
       const cuts = Array.from({ length: cutsPerStory }, (_, index) =>
-        index === 0 ? { killAfterMs: 100 + random.int(firstCutMsMax) } : { killAtAcknowledged: 1 + random.int(acknowledgedMax) },
+        index === 0 ? { startingMs: random.int(startingMsMax) } : { killAtAcknowledged: 1 + random.int(acknowledgedMax) },
       )
       const told = await tell({
         ...powerCuts(seed, new Disk(onTestFinished), cuts),
