@@ -14,6 +14,8 @@ test.each([
   const folder = mkdtempSync(join(tmpdir(), 'headrace-mount-'))
   try {
     writeFileSync(join(folder, 'mount'), '#!/bin/sh\necho "mount: must be superuser" >&2\nexit 1\n', { mode: 0o755 })
+    // The machine may lack these programs, and their absence would be reported first.
+    for (const program of ['mkfs.ext4', 'perl']) writeFileSync(join(folder, program), '#!/bin/sh\n', { mode: 0o755 })
     vi.stubEnv('PATH', `${folder}:${process.env['PATH']}`)
     const says = /this needs the right to mount disks: .*docker run --privileged.* \(mount: must be superuser\)/
     vi.stubEnv('CI', '')

@@ -1,5 +1,5 @@
 /** A failure that Headrace only warns of, since nobody waits for that work, fails the test during which it happens. */
-import { afterAll, afterEach } from 'vitest'
+import { afterAll, afterEach, beforeAll } from 'vitest'
 import { defectCode } from '../../src/std/detach.ts'
 
 const defects: Error[] = []
@@ -13,7 +13,8 @@ function fail(): void {
   if (first !== undefined) throw first
 }
 
-process.on('warning', hear)
+// A file whose tests are all skipped runs no hooks, and so must add no listener.
+beforeAll(() => void process.on('warning', hear))
 afterEach(fail)
 afterAll(() => {
   process.off('warning', hear)

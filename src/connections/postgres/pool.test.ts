@@ -81,25 +81,28 @@ describe.skipIf(missing !== null)(`a session that PostgreSQL ends as it begins${
   })
 })
 
-it.skipIf(missing !== null)('a pool that is doubted hands out no old connection, and closes only those that wait in vain', async () => {
-  const url = new URL(await newDatabase('postgres'))
-  const proxy = await TcpProxy.to(Number(url.port))
-  url.port = String(proxy.port)
-  const users = new pg.Pool({ connectionString: url.href })
-  const pool = ConnectionPool.over(users, { name: 'test', connectTimeoutMs: 20_000, statementsMax: 0 })
-  onTestFinished(async () => {
-    await pool.destroy()
-    await users.end()
-    await proxy.close()
-  })
-  const [waiting, resting, idle] = [await pool.take(), await pool.take(), await pool.take()]
-  idle.release()
-  proxy.forget()
-  const asked = waiting.script('select 1', 'call', 60_000)
-  const leave = pool.doubt()
-  const fresh = await pool.take()
-  expect(await fresh.script('select 1', 'call', 60_000)).toHaveLength(1)
-  leave()
-  await expect(asked).rejects.toMatchObject({ code: 'engine-unavailable' })
-  expect(resting.lost).toBeNull()
-})
+it.skipIf(missing !== null)(
+  `a pool that is doubted hands out no old connection, and closes only those that wait in vain${missing === null ? '' : ` (${missing})`}`,
+  async () => {
+    const url = new URL(await newDatabase('postgres'))
+    const proxy = await TcpProxy.to(Number(url.port))
+    url.port = String(proxy.port)
+    const users = new pg.Pool({ connectionString: url.href })
+    const pool = ConnectionPool.over(users, { name: 'test', connectTimeoutMs: 20_000, statementsMax: 0 })
+    onTestFinished(async () => {
+      await pool.destroy()
+      await users.end()
+      await proxy.close()
+    })
+    const [waiting, resting, idle] = [await pool.take(), await pool.take(), await pool.take()]
+    idle.release()
+    proxy.forget()
+    const asked = waiting.script('select 1', 'call', 60_000)
+    const leave = pool.doubt()
+    const fresh = await pool.take()
+    expect(await fresh.script('select 1', 'call', 60_000)).toHaveLength(1)
+    leave()
+    await expect(asked).rejects.toMatchObject({ code: 'engine-unavailable' })
+    expect(resting.lost).toBeNull()
+  },
+)
