@@ -21,7 +21,7 @@ jobs:
       image: node:${{ matrix.node }}-bookworm
       # Tests mount disks of their own. Loop devices that the kernel makes meanwhile are seen only in its own /dev.
       options: --privileged --volume /dev:/dev
-    timeout-minutes: 45
+    timeout-minutes: 55
     strategy:
       fail-fast: false
       matrix:
