@@ -8,17 +8,31 @@ import path from 'node:path'
 
 const root = path.join(import.meta.dirname, '..')
 const source = path.join(root, 'test/simulation')
-const record = path.join(root, '.cache/simulation/.tsbuildinfo')
+const compiled = path.join(root, '.cache/simulation')
 
 const changedAt = fs.readdirSync(source, { recursive: true, encoding: 'utf8' }).map((file) => fs.statSync(path.join(source, file)).mtimeMs)
-if (Math.max(...changedAt) > (fs.statSync(record, { throwIfNoEntry: false })?.mtimeMs ?? 0)) {
-  fs.rmSync(path.dirname(record), { recursive: true, force: true })
+const isStale = () => Math.max(...changedAt) > (fs.statSync(path.join(compiled, 'run.js'), { throwIfNoEntry: false })?.mtimeMs ?? 0)
+
+// Tests start several simulations at once. Each compiles into its own folder, so that none runs half-written files.
+if (isStale()) {
+  const draft = `${compiled}-${process.pid}`
   const compiler = path.join(root, 'node_modules/typescript-7/bin/tsc')
-  const { status } = spawnSync(process.execPath, [compiler, '-p', source], { stdio: ['ignore', 2, 2] })
+  const { status } = spawnSync(process.execPath, [compiler, '-p', source, '--outDir', draft], { stdio: ['ignore', 2, 2] })
+  try {
+    if (status === 0 && isStale()) {
+      fs.rmSync(compiled, { recursive: true, force: true })
+      fs.renameSync(draft, compiled)
+    }
+  } catch (error) {
+    // Another process may have finished at the same moment.
+    if (isStale()) throw error
+  } finally {
+    fs.rmSync(draft, { recursive: true, force: true })
+  }
   if (status !== 0) process.exit(2)
 }
 // The search for planted faults only starts simulations. It shares code with other tests, so it runs from its source.
 if (process.argv[2] === 'planted') {
   const { createJiti } = await import('jiti')
   await createJiti(import.meta.url).import(path.join(source, 'run-planted.ts'))
-} else await import(path.join(root, '.cache/simulation/run.js'))
+} else await import(path.join(compiled, 'run.js'))

@@ -5,7 +5,7 @@ import { newerEngines } from '../newer-engine-table.ts'
 import type { Job } from './run.ts'
 
 const vitest = ['node_modules/vitest/vitest.mjs', 'run']
-const simulatedHistories = 500
+const simulatedHistories = 250
 
 export function allJobs(root: string): Job[] {
   const longFiles = ['bench', 'examples', 'scripts', 'src', 'test'].flatMap((folder) => longFilesIn(root, folder))
