@@ -45,3 +45,7 @@ it('saves no template without a folder for templates', async () => {
   await filled({ folder: undefined })
   expect(readFileSync(await filled({ folder: undefined }), 'utf8')).toBe('run 2')
 })
+
+it('initialises the data if the folder for templates cannot be created', async () => {
+  expect(readFileSync(await filled({ folder: join(root, 'server', 'templates') }), 'utf8')).toBe('run 1')
+})

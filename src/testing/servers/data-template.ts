@@ -39,7 +39,8 @@ export async function fillDataFolder(data: string, template: DataTemplate, owner
   }
   // The data is initialised in place, because the server's user may have no access to the templates.
   await template.initialise()
-  if (path !== null) await save(data, path)
+  // A server needs no template. Saving fails if the folder is read-only, or if another process saved the same template first.
+  if (path !== null) await save(data, path).catch(() => {})
 }
 
 function pathOf({ folder, program, inputs }: DataTemplate): string | null {
@@ -56,10 +57,8 @@ async function save(data: string, path: string): Promise<void> {
   try {
     await copy(data, draft)
     renameSync(draft, path)
-  } catch (error) {
+  } finally {
     await rm(draft, { recursive: true, force: true })
-    // Another process may have saved the same template first.
-    if (!existsSync(path)) throw error
   }
 }
 
