@@ -101,10 +101,11 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     const [owner] = partsOf(first.child.pid as number, 'owner')
     await send(sent)
     await expect.poll(() => partsOf(first.child.pid as number, 'owner'), patience).not.toContain(owner)
-    await first.stop('SIGKILL')
-    expect(await applied()).not.toEqual([])
+    const { stdout } = await first.stop('SIGKILL')
+    const appliedBefore = await applied()
     await node()
     const repeated = await mustHave(sent)
+    expect(appliedBefore, `The owner ended before it applied a command:\n${stdout}`).not.toEqual([])
     if (point.startsWith('log.after-page')) expect(repeated).toBeGreaterThan(0)
   })
 
