@@ -55,7 +55,7 @@ export class MemoryLockStore {
 
   constructor(options: MemoryLockStoreOptions = {}) {
     this.#now = options.now ?? (() => performance.now())
-    this.#wallUs = options.wallUs ?? (() => Math.floor((performance.timeOrigin + performance.now()) * 1_000))
+    this.#wallUs = options.wallUs ?? strictWallClock()
   }
 
   join(client: string, events: LockEvents): void {
@@ -225,5 +225,14 @@ export function memoryLocks(options: MemoryLocksOptions = {}): LockEngine {
     list: async (max) => store.list(max),
     break: async (key, id) => store.break(key, id),
     close: async () => store.leave(client),
+  }
+}
+
+/** The wall clock in microseconds. No two readings are equal, because the store forgets the last token of an idle key. */
+function strictWallClock(): () => number {
+  let lastUs = 0
+  return () => {
+    lastUs = Math.max(lastUs + 1, Date.now() * 1_000)
+    return lastUs
   }
 }

@@ -304,4 +304,4 @@ class SqliteLockEngine implements LockEngine {
 }
 
 const nowUs = (): number => Number(process.hrtime.bigint() / 1_000n)
-const wallUs = (): number => Math.floor((performance.timeOrigin + performance.now()) * 1_000)
+const wallUs = (): number => Date.now() * 1_000
