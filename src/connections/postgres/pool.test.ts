@@ -60,15 +60,15 @@ describe.skipIf(missing !== null)(`a session that PostgreSQL ends as it begins${
     const unheard: unknown[] = []
     const hear = (error: unknown): unknown => unheard.push(error)
     process.on('uncaughtException', hear)
-    const others = 'from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()'
+    const others = `from pg_stat_activity where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()`
+    const sessions = async (): Promise<number[]> => (await admin.query(`select pid ${others}`)).rows.map(({ pid }) => pid)
     try {
-      const before = (await admin.query(`select ${others}`)).rowCount ?? 0
+      const before = await sessions()
       proxy.hold('down')
       const running = run().catch(() => null)
-      const count = async (): Promise<number | null> => (await admin.query(`select ${others}`)).rowCount
-      await expect.poll(count).toBeGreaterThan(before)
+      await expect.poll(async () => (await sessions()).some((pid) => !before.includes(pid))).toBe(true)
       await admin.query(`select pg_terminate_backend(pid) ${others}`)
-      await expect.poll(count).toBe(0)
+      await expect.poll(sessions).toEqual([])
       // That the session is ready, and that it is over, arrive as one.
       proxy.heal()
       await running
