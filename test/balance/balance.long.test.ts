@@ -44,10 +44,12 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
     expect(balance.url).toBe(null)
     expect((await answersOf(server.url, 20)).size).toBe(2)
     await server.kill('SIGTERM')
-    await expect.poll(() => troubles).toEqual(['balancer-unreachable'])
+    // A trouble is reported again when its reason changes, such as from a closed connection to a refused one.
+    const changes = (): unknown[] => troubles.filter((code, index) => code !== troubles[index - 1])
+    await expect.poll(changes).toEqual(['balancer-unreachable'])
     await server.restart()
     await expect.poll(async () => (await answersOf(server.url, 20)).size).toBe(2)
-    await expect.poll(() => troubles).toEqual(['balancer-unreachable', null])
+    await expect.poll(changes).toEqual(['balancer-unreachable', null])
     // Nobody follows it any more: it goes on with what it has.
     await balance.close()
     expect((await answersOf(server.url, 20)).size).toBe(2)
