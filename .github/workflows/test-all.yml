@@ -17,7 +17,7 @@ jobs:
       # The same container as in ci.yml, which gives the reasons.
       image: node:20-bookworm
       options: --privileged --volume /dev:/dev
-    timeout-minutes: 120
+    timeout-minutes: 240
     strategy:
       fail-fast: false
       matrix:
