@@ -93,7 +93,13 @@ interface Blow {
 }
 
 /** Tries that outlast every trouble: nothing is refused for want of them, and nothing may be lost. */
-const patient = { HEADRACE_BATCH_RETRIES_MAX: 100, HEADRACE_RETRY_MAX_MS: 200, HEADRACE_BATCH_COMMANDS_MAX: 4 }
+const patient = {
+  HEADRACE_BATCH_RETRIES_MAX: 100,
+  HEADRACE_RETRY_MAX_MS: 200,
+  HEADRACE_BATCH_COMMANDS_MAX: 4,
+  // An outage lasts longer than this, and must not count as a failure of the handler.
+  HEADRACE_HANDLER_TIMEOUT_MS: 500,
+}
 /** Commands for a database that is away are refused when they stand in the way of commands for others, and are sent again. */
 const makingWay = { later: 'engine-unavailable' } as const
 const long: LoadShape = { senders: 8, commandsPerSender: 40, enqueued: 0.3, poisoned: 0 }

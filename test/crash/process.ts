@@ -240,6 +240,8 @@ function environmentOf({ crashAt, limits = {} }: ProcessOptions): NodeJS.Process
     HEADRACE_RETRY_MAX_MS: 40,
     HEADRACE_QUEUE_PARTITIONS: 16,
     HEADRACE_EXPECTED_WAIT_MS_MAX: 86_400_000,
+    // On a busy machine, the first handler of a new process can exceed the default, and a healthy command would fail.
+    HEADRACE_HANDLER_TIMEOUT_MS: 10_000,
     ...limits,
   }
   for (const [name, value] of Object.entries(all)) environment[name] = String(value)

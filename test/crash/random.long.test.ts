@@ -21,7 +21,7 @@ const killMsMax = 700
 const visitsMax = 60
 
 const soakSeconds = Number(process.env['HEADRACE_SOAK_SECONDS'] ?? 0)
-const marginMs = 120_000
+const marginMs = stories * 120_000
 
 test('killed at random times, a node loses, doubles and halves nothing', { timeout: soakSeconds * 1000 + marginMs }, async () => {
   const until = performance.now() + soakSeconds * 1000
