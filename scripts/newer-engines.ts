@@ -6,13 +6,11 @@
  *
  *   npm run test:newer                   all of them
  *   npm run test:newer -- mysql valkey   those named
- *   npm run test:newer -- --in-turn      one, which the commit's hash selects
  */
 import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
-import { seedOfRun } from './commit-seed.ts'
 import { newerEngines as engines } from './newer-engine-table.ts'
 
 process.chdir(path.join(import.meta.dirname, '..'))
@@ -29,10 +27,9 @@ const maySkip = process.env['HEADRACE_CASES'] !== 'all'
 process.exitCode = outcomes.every(({ outcome }) => outcome === 'passed' || (maySkip && outcome !== 'failed')) ? 0 : 1
 
 function chosen(given: readonly string[]): Name[] {
-  if (given.join() === '--in-turn') return names.filter((_, index) => index === seedOfRun('.') % names.length)
   const unknown = given.filter((name) => !Object.hasOwn(engines, name))
   if (unknown.length > 0) {
-    console.error(`No such engine: ${unknown.join(', ')}. Engines: ${names.join(', ')}; or --in-turn alone.`)
+    console.error(`No such engine: ${unknown.join(', ')}. Engines: ${names.join(', ')}.`)
     process.exit(2)
   }
   return names.filter((name) => given.length === 0 || given.includes(name))
