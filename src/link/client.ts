@@ -63,7 +63,7 @@ export interface LinkClientOptions {
 /** What was sent may not have been read when a sign of life takes longer, in milliseconds. */
 const unreadMsMax = 200
 /**
- * An owner checks the input of a query itself. Who is calling, it asks the reader: that cannot end it.
+ * An owner checks the input of a query itself. Who is calling, it asks the authenticator: that cannot end it.
  * A query has to outlast a command that ends its owners: five of them, with the default of `retries`.
  */
 const requestTriesDefault: Readonly<Record<string, number>> = { ask: 8 }

@@ -20,6 +20,7 @@ import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { late, within } from '../std/within.ts'
 import { packageRoot } from './package.ts'
+import type { ReaderRole } from './paths.ts'
 import { type Sign, SignReader } from './signs.ts'
 
 /** How often signs are looked at, in milliseconds. */
@@ -59,7 +60,7 @@ interface Life {
 export type ToParent =
   /** It listens: what is sent before is lost in a process of `node:cluster`. */
   | { readonly kind: 'here' }
-  | { readonly kind: 'loaded'; readonly reads: boolean }
+  | { readonly kind: 'loaded'; readonly roles: readonly ReaderRole[] }
   | { readonly kind: 'ready'; readonly listening: Listening }
   | { readonly kind: 'failed'; readonly error: string }
   | { readonly kind: 'log'; readonly level: 'debug' | 'info' | 'warn' | 'error'; readonly fields: object; readonly message: string }
@@ -97,13 +98,13 @@ process.on('exit', () => {
 })
 
 export class Child<Order> {
-  /** Resolves when the first process has read the app, with whether it needs a reader; rejects with why it cannot start. */
-  readonly loaded: Promise<boolean>
+  /** Resolves when the first process has read the app, with the processes that the app needs besides the owner; rejects with why it cannot start. */
+  readonly loaded: Promise<readonly ReaderRole[]>
   /** Resolves when it runs for the first time, with the url where it listens if it does; rejects with why it cannot start. */
   readonly ready: Promise<Listening>
   readonly #options: ChildOptions<Order>
   readonly #signs: readonly SignReader[]
-  readonly #loaded: Deferred<boolean> = deferred()
+  readonly #loaded: Deferred<readonly ReaderRole[]> = deferred()
   readonly #ready: Deferred<Listening> = deferred()
   readonly #lifetime = new Lifetime()
   readonly #running: Promise<void>
@@ -197,7 +198,7 @@ export class Child<Order> {
         else sendOrder()
       } else if (message.kind === 'loaded') {
         hasRead()
-        this.#loaded.resolve(message.reads)
+        this.#loaded.resolve(message.roles)
       } else if (message.kind === 'ready') {
         hasRead()
         ran = true

@@ -1,9 +1,10 @@
 /**
  * The processes behind an edge:
  *
- *   edge (this process) ──link──> owner ──link──> reader
+ *   edge (this process) ──link──> owner ──link──> reader, if the app has queries
+ *                                   └─────link──> authenticator, if the app has `identify`
  *
- * This process loads no code of the app. Owner and reader do; when one of them
+ * This process loads no code of the app. The other processes do; when one of them
  * hangs or ends, it is started anew, and callers only wait a little longer.
  */
 import { rmSync } from 'node:fs'
@@ -22,7 +23,7 @@ import { Child, type Ended, forkBundled } from './child.ts'
 import type { AppOrder } from './order.ts'
 import type { OwnerOrder } from './owner-main.ts'
 import { pastOwner } from './owner-watch.ts'
-import { makePaths, type NodePaths } from './paths.ts'
+import { makePaths, type NodePaths, type ReaderRole } from './paths.ts'
 import type { ReaderOrder } from './reader-main.ts'
 import { lastSign } from './signs.ts'
 
@@ -31,7 +32,7 @@ const waitingMax = 1_000_000
 const waitingUnitsMax = 1024 ** 3
 /** How much longer than its own stopTimeoutMs the app may take to stop. */
 const stopSlackMs = 500
-/** Longest time for the reader to stop, in milliseconds. */
+/** Longest time for the reader or the authenticator to stop, in milliseconds. */
 const readerStopMsMax = 250
 
 export interface NodeOptions extends AppOrder {
@@ -57,7 +58,7 @@ export class Node implements Served {
   #hasFailed = false
   #address: NodeAddress | null = null
   readonly #removeFolder = (): void => rmSync(this.paths.folder, { recursive: true, force: true })
-  #reader: Child<ReaderOrder> | null = null
+  #readers: readonly Child<ReaderOrder>[] = []
   readonly #lifetime = new Lifetime()
   /** What the last owner was told of the one before. */
   #past: OwnerOrder['past'] = null
@@ -105,9 +106,9 @@ export class Node implements Served {
   }
 
   async #start(): Promise<void> {
-    const reads = await this.#owner.loaded
-    if (reads && !this.#lifetime.isOver) this.#reader = this.#startReader()
-    await Promise.all([this.#owner.ready, this.#reader?.ready])
+    const roles = await this.#owner.loaded
+    if (!this.#lifetime.isOver) this.#readers = roles.map((role) => this.#startReader(role))
+    await Promise.all([this.#owner, ...this.#readers].map(({ ready }) => ready))
     await this.link.describe()
   }
 
@@ -115,16 +116,16 @@ export class Node implements Served {
     return this.link.limits ?? { jsonDepthMax: limitTable.jsonDepthMax.default, stopTimeoutMs: limitTable.stopTimeoutMs.default }
   }
 
-  #startReader(): Child<ReaderOrder> {
+  #startReader(role: ReaderRole): Child<ReaderOrder> {
     const { log, ...app } = this.#options
     const { paths } = this
     return new Child<ReaderOrder>({
-      name: 'reader',
+      name: role,
       fork: () => forkBundled('reader-main'),
-      signs: [paths.querySigns],
+      signs: [paths.readers[role].signs],
       readsApp: true,
       log,
-      order: () => ({ ...app, paths }),
+      order: () => ({ ...app, paths, role }),
       cannotStart: () => {},
       failed: (error) => this.#fail(error),
     })
@@ -165,7 +166,7 @@ export class Node implements Served {
 
   async #stop(): Promise<void> {
     await this.#owner.stop(this.limits.stopTimeoutMs + stopSlackMs, this.#hasFailed)
-    await this.#reader?.stop(readerStopMsMax)
+    await Promise.all(this.#readers.map((reader) => reader.stop(readerStopMsMax)))
     this.link.close()
     process.off('exit', this.#removeFolder)
     this.#removeFolder()

@@ -7,11 +7,11 @@ import { tell as publish } from '../std/diagnostics.ts'
 import { errorMessage, isError } from '../std/thrown.ts'
 import type { Listening, ToChild, ToParent } from './child.ts'
 import { showCrashes } from './crash.ts'
-import type { NodePaths } from './paths.ts'
+import type { NodePaths, ReaderRole } from './paths.ts'
 
 export interface Superior {
-  /** Tells that the app is read, and whether it needs a reader. */
-  loaded(reads: boolean): void
+  /** Tells that the app is read, and which processes it needs besides the owner. */
+  loaded(roles: readonly ReaderRole[]): void
   /** Tells that this process has to give up, and ends it. */
   failed(error: unknown): void
   /** Hands what happens in an app to the log of the node; with `commands`, a line for each of them too. */
@@ -45,7 +45,7 @@ export function obey<Order extends { readonly paths: NodePaths }>(start: (order:
   const leave = (): void => process.exit(1)
   const failed = (error: unknown): void => tell({ kind: 'failed', error: errorText(error) }, leave)
   const superior: Superior = {
-    loaded: (reads) => tell({ kind: 'loaded', reads }),
+    loaded: (roles) => tell({ kind: 'loaded', roles }),
     failed,
     logFrom: (app, commands) => void logEvents(app, parentLog(tell, commands === true ? 'debug' : 'info')),
   }

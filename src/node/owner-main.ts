@@ -21,7 +21,7 @@ import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
 import { OwnerWatch, type PastSent, pastMessages } from './owner-watch.ts'
 import { version } from './package.ts'
-import type { NodePaths } from './paths.ts'
+import type { NodePaths, ReaderRole } from './paths.ts'
 import { ReaderLink } from './reader-link.ts'
 
 export interface OwnerOrder extends AppOrder {
@@ -43,13 +43,18 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
   const { definition, dataDir, leaveQueue } = await loadOrdered(order)
   if (past === null) definition.deprecations.forEach(warnDeprecated)
   keepDataPrivate({ ...definition, dataDir }, order.dataDir === undefined && definition.options.isDataDirDefault)
-  const hasReader = definition.queries.size > 0 || definition.identify !== null
-  loaded(hasReader)
+  const roles: ReaderRole[] = []
+  if (definition.queries.size > 0) roles.push('reader')
+  if (definition.identify !== null) roles.push('authenticator')
+  loaded(roles)
   logFrom(definition.name, logCommands)
   // Before the first batch: it may have waited in home.
   strayRejections(definition.name, blame)
   const metrics = createMetrics(definition)
-  const reader = new ReaderLink(paths.reader)
+  const readers = {
+    reader: new ReaderLink(paths.readers.reader.socket),
+    authenticator: new ReaderLink(paths.readers.authenticator.socket),
+  }
   const watch = new OwnerWatch(paths, definition, past?.sent)
   const links = { watch, ...(past === null ? {} : { past: pastMessages(past) }) }
   const ownFigures = async (): Promise<string> => metrics.figures(owner.status(), owner.operations.vitals?.())
@@ -65,10 +70,10 @@ obey<OwnerOrder>(async (order, { loaded, failed, logFrom }) => {
     links,
     past,
     watch,
-    openLoader: async () => reader,
-    identify: (headers) => reader.identify(headers, definition.options.queryTimeoutMs),
+    openLoader: async () => readers.reader,
+    identify: (headers) => readers.authenticator.identify(headers, definition.options.queryTimeoutMs),
     services: {
-      metrics: async () => joinFigures(await Promise.all([ownFigures(), hasReader ? reader.figures() : '[]'])),
+      metrics: async () => joinFigures(await Promise.all([ownFigures(), ...roles.map((role) => readers[role].figures())])),
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
     },
   })

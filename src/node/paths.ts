@@ -4,16 +4,21 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { makeTemporaryFolder } from '../std/private-files.ts'
 
+/**
+ * What a process that runs `reader-main.ts` is for: the reader runs queries, and the authenticator runs the check of
+ * `identify`. They are two processes because commands wait for the check, and a query can block or end its process.
+ */
+export type ReaderRole = 'reader' | 'authenticator'
+
 export interface NodePaths {
   readonly folder: string
   /** Where edges find the owner: a socket, or a pipe on Windows. */
   readonly owner: string
-  /** Where the owner finds the reader. */
-  readonly reader: string
+  /** For each role, the socket where the owner finds the process, and the file of its signs. */
+  readonly readers: Readonly<Record<ReaderRole, { readonly socket: string; readonly signs: string }>>
   /** Files of signs (`signs.ts`). */
   readonly batchSigns: string
   readonly checkSigns: string
-  readonly querySigns: string
   /** The last batch that the node knows of (`batch-file.ts`). */
   readonly lastBatch: string
 }
@@ -24,10 +29,12 @@ export function makePaths(): NodePaths {
   return {
     folder,
     owner: meeting('owner'),
-    reader: meeting('reader'),
+    readers: {
+      reader: { socket: meeting('reader'), signs: join(folder, 'queries') },
+      authenticator: { socket: meeting('auth'), signs: join(folder, 'identities') },
+    },
     batchSigns: join(folder, 'batch'),
     checkSigns: join(folder, 'check'),
-    querySigns: join(folder, 'queries'),
     lastBatch: join(folder, 'last-batch'),
   }
 }

@@ -1,4 +1,4 @@
-/** The owner's way to the reader: a link like that of an edge, on which only queries are asked, who is calling, and its metrics. */
+/** The owner's link to the reader or to the authenticator. It is like the link of an edge, but carries only queries, checks and metrics. */
 import { connect } from 'node:net'
 import type { QueryLoader, QueryMessage, Sender } from '../link/contract.ts'
 import { LinkClient } from '../link/client.ts'
@@ -24,7 +24,7 @@ const answers: ReadonlySet<ErrorCode> = new Set(['caller-unknown', 'caller-refus
 
 export class ReaderLink implements QueryLoader {
   readonly #path: string
-  /** Opened by the first question: an app that neither has queries nor asks who is calling has no reader. */
+  /** Opened by the first request, because the process exists only if the app needs it. */
   #client: LinkClient | null = null
   #figures = '[]'
   #asking: Promise<string> | null = null
@@ -46,7 +46,7 @@ export class ReaderLink implements QueryLoader {
     }
   }
 
-  /** Throws as `identified` does, also when the reader ends or hangs while it is asked. */
+  /** Throws as `identified` does, also when the authenticator ends or hangs while it is asked. */
   async identify(headers: Readonly<Record<string, string>>, timeoutMs: number): Promise<Sender> {
     const late = new AbortController()
     const endLimit = answerLimit(timeoutMs, () => late.abort())

@@ -1,23 +1,27 @@
-/** The process of the reader: queries and the check of who is calling run where no command waits for either. */
+/** The process of the reader or of the authenticator: runs queries, or the check of `identify`, where they cannot block the owner. */
 import { rmSync } from 'node:fs'
 import { readerFigures } from '../observe/process-metrics.ts'
 import { leaveWarningsOfOpenFiles } from '../std/open-files.ts'
 import { type AppOrder, loadOrdered } from './order.ts'
 import { obey, strayRejections } from './obey.ts'
-import type { NodePaths } from './paths.ts'
+import type { NodePaths, ReaderRole } from './paths.ts'
 import { openReader } from './reader.ts'
 import { SignWriter } from './signs.ts'
 
 export interface ReaderOrder extends AppOrder {
   readonly paths: NodePaths
+  readonly role: ReaderRole
 }
 
 obey<ReaderOrder>(async (order, { logFrom }) => {
   leaveWarningsOfOpenFiles()
-  const { paths, queue: _, ...app } = order
+  const { paths, role, queue: _, ...app } = order
   const { definition, dataDir } = await loadOrdered(app)
   logFrom(definition.name)
   strayRejections(definition.name)
-  rmSync(paths.reader, { force: true })
-  return openReader({ definition, dataDir, path: paths.reader, signs: new SignWriter(paths.querySigns), figures: readerFigures() })
+  const { socket, signs } = paths.readers[role]
+  rmSync(socket, { force: true })
+  // The timeout of a query must not extend the time for which the authenticator may hang.
+  const served = role === 'reader' ? definition : { ...definition, queries: new Map() }
+  return openReader({ definition: served, dataDir, path: socket, signs: new SignWriter(signs), figures: readerFigures(role) })
 })

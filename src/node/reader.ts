@@ -1,4 +1,4 @@
-/** What the process of the reader does: loads the answers of queries on read-only connections, and finds out who is calling. */
+/** Serves the owner's requests: in the reader, queries on read-only connections; in the authenticator, the check of `identify`. */
 import { identified, type IdentifyOptions, identityRule } from '../app/identify.ts'
 import type { Definition } from '../app/definition.ts'
 import type { Readers } from '../home/contract.ts'

@@ -1,7 +1,7 @@
 /** How busy a process is. A node is at its end where one of its processes always has something to do. */
 import { Counter, Gauge, type Registry } from 'prom-client'
 
-export function countBusyTime(registry: Registry, process: 'edge' | 'owner' | 'reader'): void {
+export function countBusyTime(registry: Registry, process: 'edge' | 'owner' | 'reader' | 'authenticator'): void {
   const shared = { labelNames: ['process'], registers: [registry] }
   new Gauge({ name: 'headrace_processes', help: 'Running processes.', ...shared }).set({ process }, 1)
   new Counter({

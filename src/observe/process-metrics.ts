@@ -13,10 +13,10 @@ export function addProcessMetrics(registry: Registry): void {
   for (const { name } of shared.getMetricsAsArray()) registry.registerMetric(shared.getSingleMetric(name) as Metric)
 }
 
-/** Makes what tells the metrics of the reader's process, as a JSON list that can be added to that of other processes. */
-export function readerFigures(): () => Promise<string> {
+/** Makes what tells the metrics of the reader or the authenticator, as a JSON list that can be added to that of other processes. */
+export function readerFigures(role: 'reader' | 'authenticator'): () => Promise<string> {
   const registry = new Registry()
   addProcessMetrics(registry)
-  countBusyTime(registry, 'reader')
+  countBusyTime(registry, role)
   return async () => JSON.stringify(await registry.getMetricsAsJSON())
 }

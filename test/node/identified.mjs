@@ -1,5 +1,6 @@
-/** An app without queries whose check does what no check should, when it is asked to. */
-import { accept, command, defineApp } from 'headrace'
+/** An app whose check does what no check should, when it is asked to. It has a query only if WITH_QUERY is set. */
+import { writeFileSync } from 'node:fs'
+import { accept, command, defineApp, query } from 'headrace'
 import { z } from 'zod'
 
 const who = command('who.sends', { input: z.object({}), key: () => 'k', run: ({ caller }) => accept(caller) })
@@ -24,6 +25,16 @@ const faults = {
   reject: () => void Promise.reject(new Error('nobody waits for this')),
 }
 
+/** Creates the file, and then blocks its thread for ever. */
+const hangs = query('who.hangs', {
+  input: z.object({ file: z.string() }),
+  timeoutMs: 600_000,
+  load: ({ file }) => {
+    writeFileSync(file, '')
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)
+  },
+})
+
 export default defineApp({
   name: 'identified',
   queryTimeoutMs: 3_000,
@@ -36,4 +47,5 @@ export default defineApp({
     },
   },
   commands: [who, checked],
+  queries: process.env.WITH_QUERY === undefined ? [] : [hangs],
 })

@@ -1,7 +1,8 @@
-/** Who is calling is found out in the reader: a check that hangs or ends its process holds no command up. */
+/** The check of `identify` runs in its own process. The check cannot block the owner, and a query cannot block the check. */
+import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { post, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { get, post, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('identified.mjs', import.meta.url))
@@ -39,4 +40,18 @@ test('a check that leaves a rejected promise behind ends no process, be it of a 
   expect(await post(node.url, 'who.sends', '4', {}, { 'x-user': 'ann' })).toMatchObject({ status: 200 })
   expect(parts()).toEqual(before)
   expect((await node.stop()).stdout).toContain('has an unhandled promise rejection')
+})
+
+test('a new caller is identified, and its command is committed, while a query blocks the reader', async ({ onTestFinished }) => {
+  const folder = temporaryFolder()
+  onTestFinished(() => folder.drop())
+  const node = await startNode(app, `${folder.path}/data`, [], { environment: { WITH_QUERY: '1' } })
+  const file = `${folder.path}/hangs`
+  get(`${node.url}/queries/who.hangs?file=${file}`).catch(() => undefined)
+  await expect.poll(() => existsSync(file), { timeout: 20_000 }).toBe(true)
+  const response = await post(node.url, 'who.sends', 'during', {}, { 'x-user': 'bob' })
+  const metrics = await (await fetch(`${node.url}/metrics`)).text()
+  await node.stop('SIGKILL')
+  expect(response).toMatchObject({ status: 200, body: { result: { id: 'bob' } } })
+  expect(metrics).toContain('headrace_processes{process="authenticator"} 1')
 })

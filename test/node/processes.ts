@@ -1,6 +1,7 @@
 /** The processes of a node, for tests that end them. */
 import { readFileSync } from 'node:fs'
 
+/** 'reader' includes the authenticator, which runs the same program. */
 export type Part = 'owner' | 'reader' | 'edge'
 
 /** The processes that a node has for one of its parts. */

@@ -164,6 +164,10 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
       file: 'test/node/faults.long.test.ts',
       name: 'a query that holds the reader > for ever, is answered with an error, while commands go on, and queries after it',
     },
+    {
+      file: 'test/node/identify.long.test.ts',
+      name: 'a new caller is identified, and its command is committed, while a query blocks the reader',
+    },
   ],
   'More commands arrive than can be written.': [
     {
