@@ -78,6 +78,22 @@ describe('on SQLite', () => {
     expect([await add('run', [item('x')]), await add('run', [{}], 'by sql')]).toEqual([['no-x'], ['no-x']])
   })
 
+  it.each([
+    ['abort', "-- A comment.\ninsert into item (id, file) values ('x', 'x')"],
+    ['rollback', "/* A comment. */ insert into item (id, file) values ('x', 'x')"],
+    ['rollback', "with given (id) as (values ('x')) insert into item (id, file) select id, 'returning' from given"],
+    ['abort', "insert into item (id, file) values ('x', 'x') returning id"],
+    ['fail', "with given (id) as (values ('x')) insert into item (id, file) select id, id from given returning id"],
+  ])('knows the message of raise(%s) in %j', async (action, sql) => {
+    // The message is also that of a failing disk.
+    const more = `create trigger if not exists no_x before insert on item begin select raise(${action}, 'disk I/O error'); end`
+    const { add } = await openShop(shop(more), {
+      constraints: { 'disk I/O error': 'no-x' },
+      write: (shop) => shop.run({ sql, params: [] }),
+    })
+    expect(await add('run', [{}])).toEqual(['no-x'])
+  })
+
   it('makes dead letters of all when save breaks a constraint for each, in two tries a command', async () => {
     let saves = 0
     const { add } = await openShop(shop(), {

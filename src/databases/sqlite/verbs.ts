@@ -17,13 +17,13 @@ import type { Row, Selecting, SqlValue } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { isStorable } from '../../std/text.ts'
-import { errorMessage } from '../../std/thrown.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import type { Inserting, SqlVerb, Upserting, Verb as VerbOf } from '../sql/calls.ts'
 import { keyText } from '../sql/key-text.ts'
 import { type Spreading, spreadLists } from '../sql/lists.ts'
 import { notReturned, placesColumn } from '../sql/returning.ts'
 import { changedColumns, columnsBeside, Names, refuseOwnTables, statementRefused, valueRefused } from '../sql/rules.ts'
+import { allRows, type Bound, isTooLarge } from './all-rows.ts'
 import { isLarge, OldKeys, operandsOf } from './large-numbers.ts'
 import { type RowSet, rowSetOf } from './rows.ts'
 import { predicatesOf, TableKeys } from './table-keys.ts'
@@ -42,12 +42,9 @@ const refusedStatement =
   /^(?:\s|--[^\n]*\n|\/\*[\s\S]*?\*\/|;)*(begin|commit|end|rollback|savepoint|release|attach|detach|pragma|vacuum|create|alter|drop|reindex|analyze)\b/i
 /** What may hold a semicolon that ends nothing, and the semicolon that ends a statement. */
 const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
-const writesWithoutRows = /^\s*(?:insert|update|delete|replace)\b(?!.*returning)/is
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
 
 const lists: Spreading = { pads: true }
-
-type Bound = string | number | bigint | null | Uint8Array
 
 export class Verbs {
   readonly #name: string
@@ -108,6 +105,7 @@ export class Verbs {
       )
     return this.#attempt(text, (statement) =>
       rowsOf(
+        this.#database,
         statement,
         values.map((value, index) =>
           isLarge(value) && this.#operandsOf(statement, parts)[index] ? value : bound(value, `parameter ${index + 1}`),
@@ -133,11 +131,13 @@ export class Verbs {
     const { values } = keys
     const head = `select ${this.#wanted(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
     if (values.length === 1 && !isTiny(values[0]))
-      return this.#attempt(`${head} = ?${limitOf(options)}`, (statement) => rowsOf(statement, [bound(values[0], column)]))
+      return this.#attempt(`${head} = ?${limitOf(options)}`, (statement) => rowsOf(this.#database, statement, [bound(values[0], column)]))
     const json = asJson(values, column)
     if (json === null) return this.#selectEach(table, keys, options)
     // The plus takes the affinity of json_each from the values, so that they get that of the column.
-    return this.#attempt(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) => rowsOf(statement, [json]))
+    return this.#attempt(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
+      rowsOf(this.#database, statement, [json]),
+    )
   }
 
   /** Key by key. Two keys find the same rows or no common one, so the first row that a key finds tells whether its rows are new. */
@@ -153,6 +153,7 @@ export class Verbs {
       for (let start = 0; start < keys.values.length && rowsLeft > 0; start += by.length) {
         const key = keys.values.slice(start, start + by.length)
         const found = rowsOf(
+          this.#database,
           key.some(isTiny) ? this.#prepared(withTinyNumbers(text.split('?'), key)) : statement,
           keys.columns.map((column, place) => bound(key[place], column)),
         )
@@ -413,23 +414,23 @@ function onlyRow(statement: StatementSyncInstance, parameters: readonly Bound[])
  * refuses them unless asked, so a read that meets one is repeated; a statement
  * that changes rows must not be, and reads them as bigint from the start.
  */
-function rowsOf(statement: StatementSyncInstance, parameters: readonly Bound[]): RowSet {
+function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly Bound[]): RowSet {
   const readsOnly = /^\s*(select|values)\b/i.test(statement.sourceSQL)
   if (readsOnly) {
     try {
-      return rowSetOf(statement.all(...parameters) as Row[])
+      return rowSetOf(allRows(database, statement, parameters))
     } catch (error) {
-      if (!errorMessage(error).includes('too large to be represented')) throw error
+      if (!isTooLarge(error)) throw error
     }
   }
   statement.setReadBigInts(true)
   try {
-    // The errors of `all` have no code, and nothing else tells that a trigger has refused a row.
-    if (writesWithoutRows.test(statement.sourceSQL)) {
+    // Unlike those of `all`, the errors of `run` have a code, also when they end the transaction.
+    if (statement.columns().length === 0) {
       statement.run(...parameters)
       return rowSetOf([])
     }
-    const { columns, values } = rowSetOf(statement.all(...parameters) as Row[])
+    const { columns, values } = rowSetOf(allRows(database, statement, parameters))
     return { columns, values: values.map(narrowed), even: true }
   } finally {
     statement.setReadBigInts(false)
