@@ -4,6 +4,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { afterTest, codeOf, errorOf, heard, next, notes, started, stateOf, temporaryFolder } from '../../test/support/apps.ts'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
+import { sqlite } from '../entries/sqlite.ts'
 import { accept, command, defineApp } from '../index.ts'
 
 /** Locks a file of an app as another program would, until the way back is called. */
@@ -152,6 +153,49 @@ describe('a home that another program has locked', () => {
     await n.app.stop()
     expect(['sql-busy', 'stopping']).toContain(await waiting)
     release()
+  })
+})
+
+describe('a statement that SQLite refuses with the code of a storage failure', () => {
+  // The index has a row that the table lacks, and lacks a row that the table has.
+  const schema = [
+    `create table note (id integer primary key, body text); insert into note values (1, 'never indexed');
+     create virtual table search using fts5(body, content='note', content_rowid='id');
+     create trigger gone after delete on note begin insert into search (search, rowid, body) values ('delete', old.id, old.body); end;
+     create virtual table word using fts5(body, content='');
+     insert into word (rowid, body) values (1, 'common'), (2, 'common'), (3, 'other');
+     insert into word (word, rowid, body) values ('delete', 2, '');
+     create table counter (id integer primary key autoincrement)`,
+  ]
+
+  async function sending(statements: readonly string[] = schema) {
+    const db = sqlite('db', { schema: statements })
+    const send = command('send', {
+      input: z.object({ key: z.string(), sql: z.string() }),
+      key: ({ key }) => key,
+      databases: { db },
+      retries: 0,
+      run: async ({ input: { sql }, databases }) => accept((await databases.db.run({ sql, params: [] })).length),
+    })
+    return { send, app: await started(defineApp({ name: 'send', commands: [send], dataDir: temporaryFolder(), ...fast })) }
+  }
+
+  it.each([
+    ['delete from note', 'virtual table'],
+    ['delete from note returning id', 'virtual table'],
+    ["select rowid, bm25(word) from word where word match 'common'", 'virtual table'],
+    ['insert into counter values (9223372036854775807), (null)', 'AUTOINCREMENT'],
+  ])('fails alone: %s', async (sql, cause) => {
+    const { app, send } = await sending()
+    const good = 'insert into counter values (null)'
+    const outcomes = await Promise.all([good, sql, good].map((sql, key) => app.submit(send, { key: String(key), sql })))
+    expect(outcomes.map(({ status }) => status)).toEqual(['committed', 'failed', 'committed'])
+    expect(await app.deadLetters.list()).toMatchObject([{ code: 'sql-failed', message: expect.stringContaining(cause) }])
+  })
+
+  it('is not blamed when the file has reached max_page_count', async () => {
+    const { app, send } = await sending(['create table page (id integer primary key, bytes blob); pragma max_page_count = 100'])
+    expect(await codeOf(app.submit(send, { key: 'a', sql: 'insert into page values (1, zeroblob(1000000))' }))).toBe('disk-full')
   })
 })
 

@@ -24,6 +24,11 @@ const messages: Readonly<Record<string, number>> = {
   'file is not a database': primary.notadb,
 }
 
+/** SQLITE_CORRUPT_VTAB. The file is intact: ordinary statements can make the index of a virtual table differ from its content. */
+const corruptVirtualTable = 267
+const virtualTableRemedy =
+  ". The index of a virtual table does not match its content. Rebuild the index, as with the 'rebuild' command of FTS5."
+
 function codeOf(primaryCode: number): ErrorCode {
   switch (primaryCode) {
     case primary.busy:
@@ -51,10 +56,11 @@ export function sqliteError(name: string, error: unknown, statement?: string): H
   const { errcode, sqliteExtendedCode } = error as SqliteError
   const message = errorMessage(error)
   const extended = sqliteExtendedCode ?? errcode ?? messages[message] ?? 0
-  const code = codeOf(extended & 0xff)
+  const code = extended === corruptVirtualTable ? 'sql-failed' : codeOf(extended & 0xff)
+  const remedy = extended === corruptVirtualTable ? virtualTableRemedy : ''
   const what = statement === undefined ? '' : ` in ${JSON.stringify(statement.length > 200 ? `${statement.slice(0, 200)}…` : statement)}`
   const details = { database: name, sqliteCode: extended, ...violated(violatedNames(extended, message)) }
-  return new HeadraceError(code, `SQLite '${name}': ${message}${what}`, { details, cause: error })
+  return new HeadraceError(code, `SQLite '${name}': ${message}${what}${remedy}`, { details, cause: error })
 }
 
 /** SQLITE_CONSTRAINT_TRIGGER: the message is that of `raise`. */
