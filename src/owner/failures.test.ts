@@ -353,6 +353,36 @@ describe('a suspect, whose owner died with it,', () => {
     expect(valuesOf(n, 'a')).toEqual([1, 2])
   })
 
+  it('is not overtaken when a client repeats it and the next suspect of its key', async () => {
+    const n = notes(fast)
+    await started(n.app)
+    const send = (value: number, suspect: boolean) => take(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
+    const suspects = [send(1, true), send(2, true)]
+    await Promise.all([send(1, false).kept(), send(2, false).kept(), ...suspects.map(({ outcome }) => outcome)])
+    expect(valuesOf(n, 'a')).toEqual([1, 2])
+  })
+
+  it.each([
+    ['in memory', 8],
+    ['in home', 40],
+  ])('does not overtake the repeat of an earlier suspect that waits behind other keys %s', async (_, others) => {
+    const n = notes({ ...fast, batchCommandsMax: 2, memoryCommandsMax: 16 })
+    await started(n.app)
+    const send = (value: number, suspect: boolean) => take(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
+    const backlog = Array.from({ length: others }, (_, value) => take(n.app, 'note.run', { key: 'b', value }))
+    await send(1, false).kept()
+    await Promise.all([send(1, true), send(2, true), ...backlog].map(({ outcome }) => outcome))
+    expect(valuesOf(n, 'a')).toEqual([1, 2])
+  })
+
+  it('keeps its place when its repeat and a later command of its key arrive before it', async () => {
+    const n = notes(fast)
+    await started(n.app)
+    const send = (value: number, suspect: boolean) => take(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
+    await Promise.all([send(1, false), send(2, false), send(1, true)].map(({ outcome }) => outcome))
+    expect(valuesOf(n, 'a')).toEqual([1, 2])
+  })
+
   it('waits behind the dead letter of its key, as all do', async () => {
     const n = notes({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
     await started(n.app)

@@ -41,6 +41,11 @@ export class Ready {
     return { after: this.#last, limit: this.room, bytesMax: memoryBytesMax - this.#bytes }
   }
 
+  /** The lowest position that the next command of a batch can have. */
+  get nextPosition(): number {
+    return this.peek()?.entry.position ?? this.#last + 1
+  }
+
   peek(): CommandState | undefined {
     return this.#commands.peek()
   }
@@ -62,8 +67,8 @@ export class Ready {
   before(commands: readonly CommandState[]): CommandState[] {
     const ends = new Map<string, number>()
     for (const { stage, entry } of commands) {
-      const { key, position, suspect } = entry
-      if ((stage === 'home' || stage === 'ready') && !suspect) ends.set(key, Math.max(position, ends.get(key) ?? 0))
+      const { key, position } = entry
+      if (stage === 'home' || stage === 'ready') ends.set(key, Math.max(position, ends.get(key) ?? 0))
     }
     const before: CommandState[] = []
     // By index, since this comes with each batch while callers want 202: an iterator takes three times as long.

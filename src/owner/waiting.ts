@@ -243,11 +243,15 @@ export class Waiting {
     return taken
   }
 
-  /** Commands to put into home now, one for each id. Those of a batch are left out: its commit does it. */
+  /**
+   * Commands to put into home now, in order of position. Of several commands with one id, the first is taken, so that
+   * the id keeps its place in the order of its key. Commands of a batch are left out, because its commit stores them.
+   */
   takeToKeep(): readonly Command[] {
     const byId = new Map<string, CommandState>()
     const later: CommandState[] = []
-    for (const command of new Set([...this.#ready.before(this.#toKeep), ...this.#toKeep])) {
+    const commands = [...this.#ready.before(this.#toKeep), ...this.#toKeep].sort((a, b) => a.entry.position - b.entry.position)
+    for (const command of new Set(commands)) {
       if (command.inHome || (command.stage !== 'ready' && command.stage !== 'home')) continue
       if (byId.has(command.entry.id)) later.push(command)
       else byId.set(command.entry.id, command)
@@ -282,10 +286,17 @@ export class Waiting {
 
   /** The parked commands that go into one batch, of those that home gave for due keys. */
   takeParked(keys: readonly string[], entries: readonly Entry[]): Command[] {
-    const taken = chooseParked(entries)
+    const chosen = chooseParked(entries)
+    // A suspect is parked without having had its turn, so earlier commands of its key may still wait in memory or in home.
+    const taken = chosen[0]?.suspect === true && this.#waitsBefore(chosen[0].position) ? [] : chosen
     const applied = new Set(taken.map(({ key }) => key))
     for (const key of keys) if (!applied.has(key)) this.#keys.goOn(key)
     return taken.map((entry) => this.#fromHome(entry, 'batch'))
+  }
+
+  /** Whether a command before this position may not have been in a batch yet. */
+  #waitsBefore(position: number): boolean {
+    return (this.#ready.length > 0 || this.#unread) && this.#ready.nextPosition < position
   }
 
   // The owner tells what became of it.
