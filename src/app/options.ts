@@ -37,7 +37,12 @@ export const limitTable = Object.freeze({
   memoryCommandsMax: number(8192, 16, 1_000_000, 'Maximum number of waiting commands kept in memory. The rest wait in home.'),
   memoryBytesMax: number(32 * 1024 ** 2, 1024, 2 ** 40, 'Maximum total size of the waiting commands kept in memory.'),
   batchCommandsMax: number(512, 1, 10_000, 'Maximum number of commands in one batch.'),
-  batchBytesMax: number(4 * 1024 ** 2, 1024, 2 ** 30, 'Maximum total input size of one batch.'),
+  batchBytesMax: number(
+    4 * 1024 ** 2,
+    1024,
+    2 ** 30,
+    'Maximum total input size of one batch, and of one write of waiting commands to home.',
+  ),
   batchRetriesMax: number(8, 0, 100, 'How many times a whole batch is retried after a transient failure.'),
   retryBaseMs: number(50, 1, 60_000, 'Delay before the first retry. The delay doubles with each retry, with jitter.'),
   retryMaxMs: number(5_000, 1, 3_600_000, 'Maximum delay before a retry.'),

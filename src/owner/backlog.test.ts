@@ -42,6 +42,21 @@ describe('an enqueued command', () => {
     expect(await receipt.outcome).toMatchObject({ status: 'committed' })
   })
 
+  it('goes to home in appends of at most batchBytesMax, in the order of its key', async () => {
+    const n = notes({ ...tiny, batchBytesMax: 1_024 })
+    await started(n.app)
+    const key = 'k'.repeat(100)
+    const appends = heard('headrace:append')
+    const receipts = upTo(30).map((value) => take(n.app, 'note.run', { key, value }))
+    // The later commands ask first.
+    await Promise.all(receipts.toReversed().map((receipt) => receipt.kept()))
+    await Promise.all(receipts.map(({ outcome }) => outcome))
+    expect(appends.reduce((sum, { commands }) => sum + commands, 0)).toBe(30)
+    expect(Math.max(...appends.map(({ commands }) => commands))).toBeLessThanOrEqual(8)
+    expect(valuesOf(n, key)).toEqual(upTo(30))
+    expect(await n.app.status()).toMatchObject({ inFlight: 0, counts: { waiting: 0 } })
+  })
+
   it('goes to home with all that wait, in one append', async () => {
     const n = notes()
     await started(n.app)

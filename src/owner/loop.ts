@@ -2,7 +2,7 @@
  * The loop that applies what waits, one batch after the other:
  *
  *   keep    commands whose callers are told 202, and those that do not fit in
- *           memory, go to home
+ *           memory, go to home, in order and in appends of bounded size
  *   read    commands that are in home alone come back to memory, in order
  *   apply   what waits is one batch (apply.ts); when it is committed, cached
  *           answers that are old are dropped, and then the outcomes go out
@@ -42,7 +42,7 @@ import type { Stalls } from './stalls.ts'
 import { TableSchemas } from './tables/schemas.ts'
 import type { TenantCounts } from './tenant-counts.ts'
 import { Violations } from './violations.ts'
-import type { Waiting } from './waiting.ts'
+import { nextAppend, type Waiting } from './waiting.ts'
 
 export interface LoopParts {
   readonly definition: Definition
@@ -150,18 +150,24 @@ export class Loop {
   async #keep(): Promise<void> {
     const { definition, home, waiting, impairment } = this.#parts
     let commands = waiting.takeToKeep()
-    if (commands.length > 0) this.#parts.stalls.begins('keep', commands.length)
-    for (const outage = new Outage(this.#context); commands.length > 0; ) {
+    let outage: Outage | null = null
+    while (commands.length > 0) {
+      const step = nextAppend(commands, definition.options.batchBytesMax)
+      if (outage === null) this.#parts.stalls.begins('keep', step.length)
       const startedAt = performance.now()
       try {
-        const known = await this.#append(commands)
+        const known = await this.#append(step)
         const decided = known.filter((each) => each.known === 'decided').map(({ id }) => id)
-        waiting.kept(commands, known, decided.length === 0 ? new Map() : await this.#patient(() => home.outcomes(decided)))
+        waiting.kept(step, known, decided.length === 0 ? new Map() : await this.#patient(() => home.outcomes(decided)))
         impairment.written()
-        tell('headrace:append', () => ({ app: definition.name, commands: commands.length, ms: performance.now() - startedAt }))
-        return
+        tell('headrace:append', () => ({ app: definition.name, commands: step.length, ms: performance.now() - startedAt }))
+        commands = commands.slice(step.length)
+        outage = null
+        // A home in files holds the thread while it writes: responses and heartbeats go out between two appends.
+        if (commands.length > 0) await new Promise(setImmediate)
       } catch (error) {
         if (!isOutage(error)) throw error
+        outage ??= new Outage(this.#context)
         const { refused } = await outage.after(error, { ready: [], all: commands, wasCalled: false })
         commands = commands.filter((command) => !refused.has(command))
       }

@@ -25,9 +25,9 @@ export class Ready {
     return this.#commands.length
   }
 
-  /** For how many commands there is room. */
+  /** For how many commands there is room; for none once their inputs have reached `memoryBytesMax`. */
   get room(): number {
-    return Math.max(0, this.#limits.memoryCommandsMax - this.length)
+    return this.#bytes < this.#limits.memoryBytesMax ? Math.max(0, this.#limits.memoryCommandsMax - this.length) : 0
   }
 
   hasRoom(bytes: number): boolean {

@@ -1,6 +1,6 @@
 /** What callers hear of what waits: once, whatever ends. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { entryFor } from '../../test/support/commands.ts'
+import { commandFor, entryFor } from '../../test/support/commands.ts'
 import { type AnyCommand, accept } from '../app/command.ts'
 import { type Limits, resolveOptions } from '../app/options.ts'
 import { noCounts, type StoredOutcome } from '../home/contract.ts'
@@ -9,7 +9,7 @@ import { HeadraceError } from '../std/errors.ts'
 import { Arrivals } from './arrivals.ts'
 import type { Command } from './command.ts'
 import { outcomeOf } from './outcome.ts'
-import { Waiting } from './waiting.ts'
+import { nextAppend, Waiting } from './waiting.ts'
 
 const definition = { name: 'thing.do', options: {} } as AnyCommand
 
@@ -136,6 +136,23 @@ it('a command is known here until home has it', () => {
   waiting.kept(onTheirWay, [], new Map())
   expect(heard).toEqual(['a kept'])
   expect(waiting.has(id)).toBe(false)
+})
+
+it('an append has a bounded number of commands, and at least one however large it is', () => {
+  const small = Array.from({ length: 3_000 }, (_, position) => commandFor(position))
+  expect(nextAppend(small, 2 ** 30)).toEqual(small.slice(0, 2_048))
+  const large = [1, 2].map((position) => commandFor(position, { caller: JSON.stringify('x'.repeat(2_000)) }))
+  expect(nextAppend(large, 1_024)).toEqual(large.slice(0, 1))
+})
+
+it('a queue may deliver nothing while memory has memoryBytesMax', () => {
+  const { waiting } = waitingRoom({ memoryBytesMax: 1_024 })
+  const entry = entryFor(0, { input: JSON.stringify('x'.repeat(1_024)) })
+  const message = { ...entry, patient: false, prompt: false, again: false }
+  waiting.deliver({ ...entry, command: definition }, message, { settled: () => {}, kept: () => {}, refused: () => {} })
+  expect(waiting.room).toBe(0)
+  waiting.takeBatch()
+  expect(waiting.room).toBeGreaterThan(0)
 })
 
 it('nothing passes a suspect that waits for another one under its id', () => {

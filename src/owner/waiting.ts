@@ -39,6 +39,19 @@ export interface WaitingStart {
   readonly tookOver?: boolean
 }
 
+/** Commands in one append to home. It is larger than a batch, because a burst is to be stored faster than it can be applied. */
+const appendCommandsMax = 2_048
+
+/** The first of these commands that fit into one append; at least one. A driver holds an append in memory several times, and as one string. */
+export function nextAppend(commands: readonly Command[], bytesMax: number): readonly Command[] {
+  let bytes = 0
+  const end = commands.findIndex(({ entry: { input, caller, key } }, index) => {
+    bytes += input.length + caller.length + key.length
+    return index > 0 && (index === appendCommandsMax || bytes > bytesMax)
+  })
+  return end < 0 ? commands : commands.slice(0, end)
+}
+
 export class Waiting {
   readonly load: Load
   readonly callers: Callers

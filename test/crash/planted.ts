@@ -17,8 +17,8 @@ export const crashFaults = {
   'a command is said to be safe before home keeps it': [
     [
       'owner/loop.js',
-      'const known = await this.#append(commands);',
-      `for (const command of commands) command.tell('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await this.#append(commands);`,
+      'const known = await this.#append(step);',
+      `for (const command of step) command.tell('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await this.#append(step);`,
     ],
   ],
   'a command that has an outcome is applied again': [
