@@ -45,6 +45,8 @@ export interface AcceptOptions {
   readonly invalidates?: readonly string[] | undefined
 }
 
+const acceptNames = ['emit', 'invalidates']
+
 export interface Rejected<Code extends string> {
   readonly accepted: false
   readonly code: Code
@@ -55,12 +57,13 @@ export type Decision = Accepted<unknown> | Rejected<string>
 /**
  * The command takes effect; `result` goes into its outcome, as JSON. What it
  * emits is published once it has committed, to topics that the app declares in
- * `events`.
+ * `events`. Throws 'option-unknown'.
  */
 export function accept(): Accepted<null>
 export function accept<Result>(result: Result, options?: AcceptOptions): Accepted<Result>
 export function accept(result: unknown = null, options?: AcceptOptions): Accepted<unknown> {
   if (options === undefined) return { accepted: true, result }
+  checkNames('accept()', options, acceptNames)
   const { emit = [], invalidates = [] } = options
   return { accepted: true, result, events: emit, invalidates }
 }

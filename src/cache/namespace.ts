@@ -4,6 +4,9 @@
  * A hit in L1 is synchronous and short; everything else is in `fill.ts`.
  */
 import type { Change } from './contract.ts'
+import { getNames } from './options.ts'
+import { unknownName } from '../std/option-names.ts'
+import { checkNames } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { BatchLoad, type Load, type Loaded, type Loader, type LoadMany } from './load.ts'
 import { handedOut } from './copies.ts'
@@ -88,7 +91,8 @@ export class Namespace {
         this.#countHit(entry)
         return Promise.resolve(entry.value as T)
       }
-      if (this.#serves(entry, options, now)) {
+      // A call with an unknown option continues as a miss, which rejects it.
+      if (this.#serves(entry, options, now) && (options === undefined || unknownName(options, getNames) === undefined)) {
         this.#countHit(entry)
         if (now >= entry.calmUntil) this.#refreshEarly(entry, load, options, now)
         return Promise.resolve(handedOut(entry.value) as T)
@@ -110,6 +114,7 @@ export class Namespace {
 
   /** The values of many keys; those that are nowhere are loaded with one call. What does not exist is left out. */
   async getMany<T>(keys: readonly string[], load: LoadMany<T>, options?: GetOptions): Promise<Map<string, T>> {
+    if (options !== undefined) checkNames('getMany()', options, getNames)
     if (keys.length > manyKeysMax)
       throw new HeadraceError('option-invalid', `getMany() takes at most ${manyKeysMax} keys at once, not ${keys.length}.`)
     const result = new Map<string, T>()

@@ -133,7 +133,7 @@ export interface Settings extends GetNumbers {
   readonly signal: AbortSignal | undefined
 }
 
-const getNames = [...Object.keys(getTable), 'tags', 'minVersion', 'signal']
+export const getNames = [...Object.keys(getTable), 'tags', 'minVersion', 'signal']
 export const namespaceNames = [...Object.keys(getTable), 'tags', 'serializer', 'freeze']
 const cacheNames = [...namespaceNames, ...Object.keys(limitTable), 'name', 'l1', 'store', 'bus', 'whenBusLost', 'now', 'random']
 const setNames = ['version', 'ttlMs', 'tags']

@@ -1,4 +1,5 @@
 /** Warm-up: loads keys before they are asked for, a few at a time, and says how far it is. */
+import { checkNames } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { pause } from '../std/backoff.ts'
 import { detach } from '../std/detach.ts'
@@ -42,6 +43,7 @@ export async function warm(
   options: WarmOptions,
   core: Pick<Core, 'now' | 'life'>,
 ): Promise<WarmReport> {
+  checkNames('warm()', options, ['concurrency', 'perSecondMax', 'onProgress', 'signal'])
   const { concurrency = 8, perSecondMax = Number.POSITIVE_INFINITY, onProgress, signal } = options
   if (!Number.isSafeInteger(concurrency) || concurrency < 1 || concurrency > concurrencyMax) {
     throw new HeadraceError('option-invalid', `concurrency must be a whole number from 1 to ${concurrencyMax}, not ${String(concurrency)}.`)

@@ -1,5 +1,6 @@
 /** `createClient`: an app as an object, whose calls go to its nodes over HTTP. */
 import type { App } from '../app/contract.ts'
+import { unknownName, unknownNameMessage } from '../std/option-names.ts'
 import { fieldOf } from '../std/thrown.ts'
 import { type Call, sendCommand, sendQuery, waitAborted } from './call.ts'
 import { ClientError } from './error.ts'
@@ -26,6 +27,8 @@ export interface ClientOptions {
 }
 
 const optionNames = ['urls', 'headers', 'timeoutMs', 'retryShare', 'fetch']
+const queryNames = ['headers', 'signal', 'timeoutMs']
+const commandNames = ['id', ...queryNames]
 /** Longest delay that a timer can hold. */
 const timeoutMsMax = 2 ** 31 - 1
 
@@ -36,9 +39,7 @@ const timeoutMsMax = 2 ** 31 - 1
  * Throws 'option-invalid' and 'option-unknown'.
  */
 export function createClient<Of extends App = App>(options: ClientOptions): Client<Of> {
-  for (const name of Object.keys(options))
-    if (!optionNames.includes(name))
-      throw new ClientError('option-unknown', `A client has no option '${name}'. Known: ${optionNames.join(', ')}.`)
+  checkNames('A client', options, optionNames)
   const { headers, retryShare = 0.2, fetch = platformFetch() } = options
   const timeoutMsDefault = checked('timeoutMs', options.timeoutMs ?? 30_000, 1, timeoutMsMax)
   const requests = new Requests({
@@ -59,11 +60,13 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
   }
   // Input and options are read before the first await: the caller may change them for its next call.
   const command = async (name: string, input: unknown, options: WithAnyHeaders<CommandOptions> = {}): Promise<unknown> => {
+    checkNames(name, options, commandNames)
     const id = options.id === undefined ? newId() : checkedId(options.id)
     const body = JSON.stringify(input) ?? null
     return sendCommand(requests, await callOf(name, options, id), id, body)
   }
   const query = async (name: string, input: unknown, options: WithAnyHeaders<CallOptions> = {}): Promise<unknown> => {
+    checkNames(name, options, queryNames)
     const parameters = parametersOf(input)
     return sendQuery(requests, await callOf(name, options), parameters)
   }
@@ -125,6 +128,11 @@ function urlsOf(given: string | readonly string[]): string[] {
       `'${url}' is not a valid app URL. It must look like https://api.example.com or https://api.example.com/prefix, without a password.`,
     )
   })
+}
+
+function checkNames(owner: string, given: object, known: readonly string[]): void {
+  const name = unknownName(given, known)
+  if (name !== undefined) throw new ClientError('option-unknown', unknownNameMessage(owner, name, known))
 }
 
 function checked(name: string, value: number, min: number, max: number): number {

@@ -1,5 +1,5 @@
 /** What an operator sees and does: which locks are held and waited for, and taking one away. */
-import { checkWhole } from '../std/bounds.ts'
+import { checkNames, checkWhole } from '../std/bounds.ts'
 import { type LockEngine, type LockStatus, wholeLimit } from './contract.ts'
 import { checkKey } from './options.ts'
 
@@ -34,6 +34,7 @@ export interface ListLocksOptions {
 
 /** The locks that are held or waited for, by key. */
 export async function listLocks(engine: LockEngine, options: ListLocksOptions = {}): Promise<LockListing[]> {
+  checkNames('list', options, ['max', 'scan'])
   const { max = 1_000, scan } = options
   checkWhole('max', max, 1, listKeysMax)
   const found = await engine.list(max, scan)
@@ -52,6 +53,7 @@ export async function findLock(engine: LockEngine, key: string): Promise<LockLis
  * database stops what it still writes. Returns how many leases were broken.
  */
 export async function breakLock(engine: LockEngine, key: string, options: { readonly id?: string | undefined } = {}): Promise<number> {
+  checkNames('break', options, ['id'])
   checkKey(key)
   return engine.break(key, options.id)
 }

@@ -18,6 +18,7 @@ import { abortable } from '../owner/abortable.ts'
 import { loaderIn } from '../owner/loader.ts'
 import { newLife } from '../nodes/life.ts'
 import { openApp, type RunningApp } from '../nodes/open.ts'
+import { checkNames } from '../std/bounds.ts'
 import { warnDeprecated } from '../std/deprecation.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
@@ -63,8 +64,11 @@ export class HeadraceApp implements App {
     this.link = { ...link, identity: identityRule(this.definition), take: traced(link.take) }
     this.gateway = gatewayOf(definition, this.link)
     this.deadLetters = {
-      list: async ({ after = 0, limit = 100 } = {}) =>
-        (await owner().operations.deadLetters({ after, limit })).map((letter) => inPartition(letter, definition)),
+      list: async (options = {}) => {
+        checkNames('deadLetters.list()', options, ['after', 'limit'])
+        const { after = 0, limit = 100 } = options
+        return (await owner().operations.deadLetters({ after, limit })).map((letter) => inPartition(letter, definition))
+      },
       get: async (position) => inPartition(await owner().operations.deadLetter(position), definition),
       redrive: async (position) => owner().operations.redrive(position),
       drop: async (position) => owner().operations.drop(position),
@@ -81,6 +85,7 @@ export class HeadraceApp implements App {
   }
 
   async start(options: StartOptions = {}): Promise<void> {
+    checkNames('start()', options, ['dataDir', 'queue'])
     const before = this.#life.isOver ? 'stopped' : this.#starting !== null ? 'started' : null
     if (before !== null) throw new HeadraceError('app-invalid', `The app '${this.name}' was already ${before}. Define a new app.`)
     this.definition.deprecations.forEach(warnDeprecated)
@@ -179,6 +184,7 @@ export class HeadraceApp implements App {
     input: NoInfer<Input>,
     options: SubmitOptions = {},
   ): Promise<Outcome<Result, Code>> {
+    checkCall('submit()', 'command', command, options)
     const settled = await this.#send(this.#message(command.name, input, options), false, options.signal)
     return JSON.parse((settled as Settled).body) as Outcome<Result, Code>
   }
@@ -188,22 +194,28 @@ export class HeadraceApp implements App {
     input: NoInfer<Input>,
     options: SubmitOptions = {},
   ): Promise<Enqueued<Result, Code> & Receipt> {
+    checkCall('enqueue()', 'command', command, options)
     const message = this.#message(command.name, input, options)
     const known = await this.#send(message, true, options.signal)
     const address = { command: message.command, tenant: message.tenant, id: message.id }
     const settled = async (signal = new AbortController().signal): Promise<Settled> => known ?? this.link.awaitOutcome(address, signal)
     const enqueued: Enqueued<Result, Code> = {
       id: message.id,
-      outcome: async ({ signal } = {}) => JSON.parse((await settled(signal)).body) as Outcome<Result, Code>,
+      outcome: async (waiting = {}) => {
+        checkNames('outcome()', waiting, ['signal'])
+        return JSON.parse((await settled(waiting.signal)).body) as Outcome<Result, Code>
+      },
     }
     return new EnqueuedReceipt(enqueued, settled, message, this.definition)
   }
 
   async query<Name extends string, Input, Output, Result>(
-    { name }: Query<Name, Input, Output, Result>,
+    query: Query<Name, Input, Output, Result>,
     input: NoInfer<Input>,
     options: Omit<SubmitOptions, 'id'> = {},
   ): Promise<Result> {
+    checkCall('query()', 'query', query, options)
+    const { name } = query
     const text = inputText(`query '${name}'`, input, this.definition.options)
     return JSON.parse(await this.link.ask({ query: name, ...senderOf(options), input: text }, options.signal)) as Result
   }
@@ -245,6 +257,17 @@ export class HeadraceApp implements App {
   #notStarted(): HeadraceError {
     return new HeadraceError('app-not-started', `The app '${this.name}' is not started: await app.start() first.`)
   }
+}
+
+const callNames = { command: ['id', 'tenant', 'caller', 'signal'], query: ['tenant', 'caller', 'signal'] }
+
+/** Checks what only the compiler would otherwise check. Throws 'command-unknown', 'query-unknown' and 'option-unknown'. */
+function checkCall(method: string, kind: 'command' | 'query', called: { readonly name: string }, options: object): void {
+  if (typeof called?.name !== 'string') {
+    const given = typeof called === 'string' ? 'its name' : called === null ? 'null' : `a value of type ${typeof called}`
+    throw new HeadraceError(`${kind}-unknown`, `${method} takes the ${kind} that ${kind}('…', { … }) returned, not ${given}.`)
+  }
+  checkNames(method, options, callNames[kind])
 }
 
 async function closeReaders(readers: Readers | null): Promise<void> {

@@ -6,6 +6,7 @@
  * order of the commits, whatever crashes. One that is published twice, since a
  * crash came between publishing and forgetting it, has the same id both times.
  */
+import { checkNames } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { Entry, StoredEvent } from '../home/contract.ts'
 import { messageBytesLimit } from '../queue/contract.ts'
@@ -16,13 +17,17 @@ import type { EmittedEvent } from '../app/command.ts'
 /** Most events of one command. */
 const eventsPerCommandMax = 100
 
-/** What is stored of the events of a command. Throws 'topic-unknown', 'message-invalid', 'message-too-large'. */
+const eventNames = ['topic', 'message', 'key', 'headers']
+
+/** What is stored of the events of a command. Throws 'option-unknown', 'topic-unknown', 'message-invalid', 'message-too-large'. */
 export function storedEvents(entry: Entry, emitted: readonly EmittedEvent[], topics: ReadonlySet<string>): StoredEvent[] {
   const { command, id: scoped, traceparent } = entry
   if (!Array.isArray(emitted) || emitted.length > eventsPerCommandMax)
     throw new HeadraceError('message-invalid', `Command '${command}' must emit a list of at most ${eventsPerCommandMax} events.`)
   const now = Date.now()
-  return emitted.map(({ topic, message, key = entry.key, headers: given = {} }: EmittedEvent, index) => {
+  return emitted.map((event: EmittedEvent, index) => {
+    checkNames('An emitted event', event, eventNames)
+    const { topic, message, key = entry.key, headers: given = {} } = event
     const headers = traceparent === undefined ? given : { traceparent, ...given }
     if (!topics.has(topic))
       throw new HeadraceError(

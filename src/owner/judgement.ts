@@ -43,6 +43,7 @@ const final: readonly ErrorCode[] = [
   'table-limit',
   'protocol-unavailable',
   'topic-unknown',
+  'option-unknown',
   'message-invalid',
   'message-too-large',
 ]

@@ -190,7 +190,7 @@ export function note({ work, limits, topics }: Calls, command: Command, from: Su
   const byInput = command.definition?.options.invalidates
   if (byInput !== undefined) noteOld(work, byInput(from.input as never, from as never))
   if (invalidates !== undefined) noteOld(work, invalidates)
-  if (events !== undefined && events.length > 0) work.events.set(command, storedEvents(command.entry, events, topics))
+  if (events !== undefined && events.length !== 0) work.events.set(command, storedEvents(command.entry, events, topics))
 }
 
 /** Notes keys of cached answers that are old. They are checked now: once the batch is committed, nothing can be refused. */

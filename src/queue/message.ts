@@ -6,6 +6,7 @@
  * and the user's own. https://github.com/cloudevents/spec
  */
 import { randomFillSync } from 'node:crypto'
+import { checkNames } from '../std/bounds.ts'
 import { isDate } from '../std/date.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { parseJson } from '../std/json-input.ts'
@@ -89,10 +90,7 @@ const invalid = (message: string): HeadraceError => new HeadraceError('message-i
 
 /** Checks everything before anything is kept. Throws 'message-invalid', 'message-too-large' and 'option-unknown'. */
 export function newMessage(value: unknown, options: PublishOptions, topic: Partitioning, bytesMax: number, now: number): NewMessage {
-  for (const name of Object.keys(options)) {
-    if (!publishNames.includes(name))
-      throw new HeadraceError('option-unknown', `publish has no option '${name}'. Known: ${publishNames.join(', ')}.`)
-  }
+  checkNames('publish', options, publishNames)
   const { key = '', id = newId(now), headers: given = noHeaders, priority = 'normal', track = false } = options
   if (typeof key !== 'string' || Buffer.byteLength(key) > messageKeyBytesMax || !isStorable(key))
     throw invalid(`The key of a message must be a string of up to ${messageKeyBytesMax} bytes, without NUL characters.`)

@@ -56,8 +56,10 @@ export const outboxSchema: Readonly<Record<InboxEngine, string>> = scriptsOf(out
 export async function addToOutbox(
   database: Database,
   messages: readonly OutboxMessage[],
-  { messageBytesMax = queueLimitTable.messageBytesMax.default }: { readonly messageBytesMax?: number | undefined } = {},
+  limits: { readonly messageBytesMax?: number | undefined } = {},
 ): Promise<string[]> {
+  checkNames('addToOutbox', limits, ['messageBytesMax'])
+  const { messageBytesMax = queueLimitTable.messageBytesMax.default } = limits
   const now = Date.now()
   const rows = messages.map(({ topic, message, ...options }) => {
     const { id, key, headers, body, availableAt } = newMessage(message, options, { partitions: 1 }, messageBytesMax, now)

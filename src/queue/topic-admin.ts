@@ -1,4 +1,5 @@
 /** What an operator sees of a topic and does to it: the calls of the engine, with their defaults. */
+import { checkNames } from '../std/bounds.ts'
 import { type LeasedCounts, withLeased } from '../deprecated/queue/options.ts'
 import { type DeadMessage, type QueueMessage, type QueueTopic, sharedPartition, standardGroup } from './contract.ts'
 import { timeOf } from './message.ts'
@@ -48,16 +49,34 @@ export function admin(topic: QueueTopic): TopicAdmin {
   return {
     groups: () => topic.groups(),
     counts: async (group = standardGroup) => withLeased(await topic.counts(group)),
-    peek: ({ group = standardGroup, partition = sharedPartition, limit = 10 } = {}) => topic.peek(group, partition, limit),
-    delayed: ({ group = standardGroup, limit = 100 } = {}) => topic.delayed(group, limit),
+    async peek(options = {}) {
+      checkNames('peek', options, ['group', 'partition', 'limit'])
+      const { group = standardGroup, partition = sharedPartition, limit = 10 } = options
+      return topic.peek(group, partition, limit)
+    },
+    async delayed(options = {}) {
+      checkNames('delayed', options, ['group', 'limit'])
+      const { group = standardGroup, limit = 100 } = options
+      return topic.delayed(group, limit)
+    },
     reschedule: async (id, at) => topic.reschedule(id, timeOf(at)),
     cancel: (ids) => topic.cancel(ids),
     status: (id, options = {}) => statusOf(topic, options.group ?? standardGroup, id, options),
-    deadLetters: ({ group = standardGroup, limit = 100, after } = {}) =>
-      topic.deadLetters({ group, limit, ...(after === undefined ? {} : { after }) }),
-    redrive: ({ group = standardGroup, letters, limit = Math.max(pageMax, letters?.length ?? 0) } = {}) =>
-      topic.redrive({ group, limit, ...(letters === undefined ? {} : { letters }) }),
-    drop: ({ group = standardGroup, letters }) => topic.drop({ group, letters }),
+    async deadLetters(options = {}) {
+      checkNames('deadLetters', options, ['group', 'after', 'limit'])
+      const { group = standardGroup, limit = 100, after } = options
+      return topic.deadLetters({ group, limit, ...(after === undefined ? {} : { after }) })
+    },
+    async redrive(options = {}) {
+      checkNames('redrive', options, ['group', 'letters', 'limit'])
+      const { group = standardGroup, letters, limit = Math.max(pageMax, letters?.length ?? 0) } = options
+      return topic.redrive({ group, limit, ...(letters === undefined ? {} : { letters }) })
+    },
+    async drop(options) {
+      checkNames('drop', options, ['group', 'letters'])
+      const { group = standardGroup, letters } = options
+      return topic.drop({ group, letters })
+    },
     purge: (group = standardGroup) => topic.purge(group),
     pause: (group = standardGroup) => topic.setPaused(group, true),
     resume: (group = standardGroup) => topic.setPaused(group, false),

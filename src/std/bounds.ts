@@ -3,7 +3,7 @@
  * type, default, check and documentation; and the check of the names of options.
  */
 import { HeadraceError } from './errors.ts'
-import { nearest } from './nearest.ts'
+import { unknownName, unknownNameMessage } from './option-names.ts'
 
 /** What is checked of a bound. */
 interface Bound {
@@ -46,17 +46,14 @@ export function checkOrder<Name extends string>(bounds: { readonly [K in Name]: 
   throw new HeadraceError('option-invalid', `${high} (${bounds[high]}) must be at least ${low} (${bounds[low]}).`)
 }
 
-/** Refuses a name that is not known, with the nearest one that is. Throws 'option-unknown'. */
-export function checkNames(owner: string, given: object, known: readonly string[]): void {
-  for (const name of Object.keys(given)) {
-    if (known.includes(name)) continue
-    const proposal = nearest(name, known)
-    throw new HeadraceError(
-      'option-unknown',
-      `${owner} has no option '${name}'${proposal === null ? '' : `; did you mean '${proposal}'?`} Known: ${known.join(', ')}.`,
-      { details: { option: name, known } },
-    )
-  }
+/**
+ * Refuses a name that is not known, with the nearest one that is. Throws 'option-unknown'.
+ * `accepted` may add internal options, which the message does not offer.
+ */
+export function checkNames(owner: string, given: object, known: readonly string[], accepted: readonly string[] = known): void {
+  const name = unknownName(given, accepted)
+  if (name === undefined) return
+  throw new HeadraceError('option-unknown', unknownNameMessage(owner, name, known), { details: { option: name, known } })
 }
 
 /** Throws 'option-invalid', naming the option and its limits. */

@@ -16,6 +16,7 @@ import type { BatchRecord, Home, OpenHome } from '../home/contract.ts'
 import { whenFree } from '../home/sqlite/file.ts'
 import { HeadraceApp } from '../node/app.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
+import { checkNames } from '../std/bounds.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { makeTemporaryFolder } from '../std/private-files.ts'
@@ -51,10 +52,12 @@ const retryMs = 1
 
 /**
  * Starts a copy of the app for one test. The app itself stays as it is, and the
- * files that it names are not touched. Throws 'option-invalid' for an app with
+ * files that it names are not touched. Throws 'option-unknown', and 'option-invalid' for an app with
  * databases on servers, unless `onSqlite` is set.
  */
-export async function createTestApp(app: App, { onSqlite = false, ...options }: TestAppOptions = {}): Promise<TestApp> {
+export async function createTestApp(app: App, given: TestAppOptions = {}): Promise<TestApp> {
+  checkNames('createTestApp', given, ['now', 'onSqlite'])
+  const { onSqlite = false, ...options } = given
   if (!onSqlite) refuseServers(app.definition)
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-test-'))
   const test = new AppInTest(inFolder(app.definition, folder), folder, options)

@@ -13,6 +13,7 @@
  * - every wait is side by side, and every promise is waited for.
  */
 import type { Database } from '../databases/contract.ts'
+import { checkNames } from '../std/bounds.ts'
 import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, PartitionEpoch } from '../databases/participant-contract.ts'
@@ -152,7 +153,9 @@ export class OpenTransaction implements GlobalTransaction {
     return planCommit({ branches, home: this.home, externalHome: this.#callerDecides })
   }
 
-  async commit<T = undefined>({ decide }: CommitOptions<T> = {}): Promise<CommitReceipt<T>> {
+  async commit<T = undefined>(options: CommitOptions<T> = {}): Promise<CommitReceipt<T>> {
+    checkNames('commit', options, ['decide'])
+    const { decide } = options
     this.#mustBeOpen()
     this.#state = 'committing'
     await this.#branches.close()

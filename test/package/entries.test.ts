@@ -66,6 +66,8 @@ test('headrace/client is for browsers, too: nothing of Node.js is in what it loa
   expect(others.map((url) => url.slice(dist.length)).sort()).toEqual([
     'std/answer-limit.js',
     'std/backoff.js',
+    'std/nearest.js',
+    'std/option-names.js',
     'std/parameter-text.js',
     'std/silence.js',
     'std/thrown.js',

@@ -1,5 +1,6 @@
 /** The verbs of a database in memory, over the session of a branch or over what is committed. */
 import type { Database, ReadDatabase, Row, SqlParameter, SqlValue } from '../contract.ts'
+import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/verb-options.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Inserting, Upserting } from '../sql/calls.ts'
 import { partsOf } from '../sql/compiled.ts'
@@ -163,14 +164,17 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
     run: runBy(sqlOf),
     selectIn: (table, column, values, options = {}) =>
       runner.run(async (session, lock) => {
+        checkSelectOptions(options)
         const fits = hasOneOf(column, values)
         // The branch must stay until the end: a locked read counts as a write.
         if (options.lock !== false) session.wrote = true
         const hits = options.lock === false ? seen(store, session, table).filter(fits) : await locked(table, fits, session, lock)
         return hits.map((row) => pick(row, options.columns)) as never
       }),
-    insertMany: (table: string, rows: readonly Row[], { onConflict, returning }: Inserting = {}) =>
+    insertMany: (table: string, rows: readonly Row[], options: Inserting = {}) =>
       runner.run(async (session, lock) => {
+        checkInsertOptions(options)
+        const { onConflict, returning } = options
         store.table(table)
         const keys: (string | null)[] = []
         for (const row of rows) {
@@ -183,6 +187,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, g
     addMany: (table, key, rows) => change(table, key, rows, (old, row) => added(old, row, names(key), null)),
     upsertMany: (table: string, key: string | readonly string[], rows: readonly Row[], options: Upserting = {}) =>
       runner.run(async (session, lock) => {
+        checkUpsertOptions(options)
         const { add = [], returning } = options
         const stored = store.table(table)
         const by = names(key)

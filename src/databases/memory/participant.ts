@@ -11,6 +11,7 @@
  * does not, or it arrives when the client has long given up.
  */
 import type { ReadDatabase } from '../contract.ts'
+import { checkNames } from '../../std/bounds.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors.ts'
 import type {
   Branch,
@@ -36,8 +37,11 @@ export interface MemoryHandle<Name extends string = string> extends ParticipantH
   connect(): Promise<MemoryParticipant>
 }
 
+const memoryOptionNames = ['tables', 'canPrepare', 'canDecide', 'store', 'fault', 'delayMs', 'lateMs', 'lockWaitMs', 'pause', 'sql']
+
 /** A database in memory, by name. */
 export function memory<Name extends string>(name: Name, options: MemoryOptions): MemoryHandle<Name> {
+  checkNames(`memory '${name}'`, options, memoryOptionNames)
   const store = options.store ?? new MemoryStore(name, options.tables)
   return {
     kind: 'database',
@@ -62,6 +66,7 @@ export class MemoryParticipant implements Participant {
   #dead = false
 
   constructor(name: string, store: MemoryStore, options: MemoryOptions) {
+    checkNames(`memory '${name}'`, options, memoryOptionNames)
     this.name = name
     this.store = store
     this.canPrepare = options.canPrepare ?? true

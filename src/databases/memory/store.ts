@@ -7,6 +7,7 @@
  * prepared session outlives its client and a crash of the server.
  */
 import type { Row } from '../contract.ts'
+import { checkNames } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { keyText } from '../sql/key-text.ts'
@@ -57,7 +58,9 @@ export class MemoryStore {
   constructor(name: string, tables: Readonly<Record<string, MemoryTable>>) {
     this.name = name
     this.tables = new Map(
-      Object.entries(tables).map(([table, { key, rows = [] }]) => {
+      Object.entries(tables).map(([table, given]) => {
+        checkNames(`The table '${table}' of memory '${name}'`, given, ['key', 'rows'])
+        const { key, rows = [] } = given
         const columns = typeof key === 'string' ? [key] : [...key]
         return [table, { key: columns, rows: new Map(rows.map((row) => [keyOf(columns, row), row])) }]
       }),

@@ -6,6 +6,7 @@ import { partsOf } from './compiled.ts'
 import { keyText } from './key-text.ts'
 import type { Template } from './lists.ts'
 import { inGivenOrder } from './returning.ts'
+import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from './verb-options.ts'
 import type {
   Database,
   InsertOptions,
@@ -61,12 +62,14 @@ export function databaseOf(run: Run): Database {
     run: runCompiled,
     selectIn,
     insertMany(table: string, rows: readonly Row[], options: Inserting = {}) {
+      checkInsertOptions(options)
       const verb: Verb = { verb: 'insertMany', table, rows, options }
       return options.returning === undefined ? write(rows, verb) : returned(run, verb)
     },
     updateMany: (table, key, rows) => write(rows, { verb: 'updateMany', table, key: listOf(key), rows }),
     addMany: (table, key, rows) => write(rows, { verb: 'addMany', table, key: listOf(key), rows }),
     upsertMany(table: string, key: string | readonly string[], rows: readonly Row[], options: Upserting = {}) {
+      checkUpsertOptions(options)
       const verb: Verb = { verb: 'upsertMany', table, key: listOf(key), rows, options }
       return options.returning === undefined ? write(rows, verb) : returned(run, verb)
     },
@@ -88,6 +91,7 @@ function readsOf(run: Run, lock: boolean): ReadDatabase {
     sql: (parts, ...values) => mayBeLeft(run({ verb: 'sql', parts, values })) as Promise<never>,
     run: (query) => mayBeLeft((async () => run({ verb: 'sql', ...partsOf(query) }))()) as Promise<never>,
     selectIn: (table, column, values, given = {}) => {
+      checkSelectOptions(given)
       if (values.length === 0) return Promise.resolve([])
       const options = { ...given, lock: given.lock ?? lock }
       const verb: Verb =

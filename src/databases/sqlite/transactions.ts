@@ -5,7 +5,7 @@
  * Not for a database of an app: there home decides (`src/home`).
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { checkWhole } from '../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../std/bounds.ts'
 import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { Lifetime } from '../../std/lifetime.ts'
@@ -32,7 +32,9 @@ export interface SqliteTransactions {
 }
 
 /** Opens a file for transactions. Throws 'data-unreadable' and 'sql-failed'. */
-export function sqliteTransactions({ file, schema, timeoutMs = 5_000 }: SqliteTransactionsOptions): SqliteTransactions {
+export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTransactions {
+  checkNames('sqliteTransactions', options, ['file', 'schema', 'timeoutMs'])
+  const { file, schema, timeoutMs = 5_000 } = options
   checkWhole('timeoutMs', timeoutMs, 10, 600_000)
   const life = new Lifetime(() => new HeadraceError('sql-failed', `SQLite '${file}' is closed: do not use it after close().`))
   const define = (database: DatabaseSyncInstance): void => {

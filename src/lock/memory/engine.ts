@@ -2,7 +2,7 @@
  * Locks in the memory of one process: for tests, and for a program that is
  * alone. Engines on the same store are clients of the same locks.
  */
-import { checkWhole } from '../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../std/bounds.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../std/client-name.ts'
 
@@ -54,6 +54,7 @@ export class MemoryLockStore {
   readonly #clients = new Map<string, LockEvents>()
 
   constructor(options: MemoryLockStoreOptions = {}) {
+    checkNames('MemoryLockStore', options, ['now', 'wallUs'])
     this.#now = options.now ?? (() => performance.now())
     this.#wallUs = options.wallUs ?? strictWallClock()
   }
@@ -211,6 +212,7 @@ const clientOf = (id: string): string => id.slice(0, id.lastIndexOf('/'))
 
 /** Locks in memory: `createLocks(memoryLocks())`. */
 export function memoryLocks(options: MemoryLocksOptions = {}): LockEngine {
+  checkNames('memoryLocks', options, ['store', 'waitersMax'])
   const { store = new MemoryLockStore(), waitersMax = 10_000 } = options
   checkWhole('waitersMax', waitersMax, 1, 1_000_000)
   const client = clientName()

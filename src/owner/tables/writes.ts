@@ -158,19 +158,16 @@ export function send({ table, verb, added, insertOnly }: Shape, rows: readonly R
   const { database, key } = table
   const { name } = table.schema
   // Ids from `nextId` must be accepted by an identity column.
-  const inserting = {
-    setsIdentity: key.length === 1 && table.schema.sequences?.has(key[0] as string) === true,
-    onConflict: 'fail',
-  } as const
+  const identity = { setsIdentity: key.length === 1 && table.schema.sequences?.has(key[0] as string) === true }
   switch (verb) {
     case 'insert':
-      return database.insertMany(name, rows, inserting)
+      return database.insertMany(name, rows, { ...identity, onConflict: 'fail' })
     case 'update':
       return database.updateMany(name, key, rows)
     case 'add':
       return database.addMany(name, key, rows)
     case 'upsert':
-      return database.upsertMany(name, key, rows, { ...inserting, add: added.map((column) => column.name), insertOnly })
+      return database.upsertMany(name, key, rows, { ...identity, add: added.map((column) => column.name), insertOnly })
     case 'delete':
       return database.deleteIn(name, ...asArguments(key, rows))
   }

@@ -21,6 +21,7 @@
  * The idea is that of the sub-transaction barrier of DTM (https://dtm.pub).
  */
 import type { Database } from '../../databases/contract.ts'
+import { checkNames } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Optional } from '../../std/optional.ts'
 import { errorMessage } from '../../std/thrown.ts'
@@ -237,8 +238,10 @@ export interface CallReply {
  *     return reply.code(status).send(body)
  *   })
  */
-export async function receiveCall({ headers, transaction, handlers }: ReceiveOptions): Promise<CallReply> {
+export async function receiveCall(options: ReceiveOptions): Promise<CallReply> {
   try {
+    checkNames('receiveCall', options, ['headers', 'transaction', 'handlers'])
+    const { headers, transaction, handlers } = options
     const call = branchCall(headers)
     const handler = handlers[call.operation]
     if (handler === undefined) throw new HeadraceError('call-invalid', `This service has no handler for ${call.operation}.`)

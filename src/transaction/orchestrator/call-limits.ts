@@ -1,5 +1,5 @@
 /** How often and how long something of a run is called: the bounds of a step, a try, a confirm, a cancel. */
-import { checkWhole } from '../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../std/bounds.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import type { Optional } from '../../std/optional.ts'
 
@@ -23,8 +23,9 @@ export const finishLimits: CallLimits = Object.freeze({ retriesMax: 20, retryBas
 
 export const callLimitNames = ['retriesMax', 'retryBaseMs', 'retryMaxMs', 'timeoutMs'] as const
 
-/** Throws 'option-invalid', naming whose option it is. */
+/** Throws 'option-unknown' and 'option-invalid', naming whose option it is. */
 export function checkCallLimits(owner: string, given: Optional<CallLimits>, defaults: CallLimits): CallLimits {
+  checkNames(owner, given, callLimitNames)
   const limits = {
     retriesMax: given.retriesMax ?? defaults.retriesMax,
     retryBaseMs: given.retryBaseMs ?? defaults.retryBaseMs,

@@ -46,6 +46,13 @@ export function checkFunction(owner: string, name: string, value: unknown): void
   if (typeof value !== 'function') throw new HeadraceError('saga-invalid', `${owner} needs a function ${name}.`)
 }
 
+/** Throws 'saga-invalid' for a value that is not a definition, such as its name. */
+export function checkDefinition(method: string, definition: { readonly storedName: string }): void {
+  if (typeof definition?.storedName === 'string') return
+  const hint = typeof definition === 'string' ? ', not its name' : ''
+  throw new HeadraceError('saga-invalid', `${method} takes the definition that defineSaga, defineTcc or defineThreePhase returned${hint}.`)
+}
+
 export function checkKeys(owner: string, given: unknown, known: readonly string[]): void {
   if (typeof given !== 'object' || given === null) throw new HeadraceError('saga-invalid', `${owner} must be an object.`)
   checkNames(owner, given, known)

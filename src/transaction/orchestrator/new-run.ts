@@ -1,11 +1,11 @@
 /** A run that is to be started: its names and its input, checked. */
 import { createHash } from 'node:crypto'
-import { checkWhole } from '../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../std/bounds.ts'
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors.ts'
 import { newRunRow, type NewRun, runIdPattern, runTable } from './log-contract.ts'
 import { checkDeployment } from '../gid.ts'
-import type { RunDefinition } from './definition.ts'
+import { checkDefinition, type RunDefinition } from './definition.ts'
 import { orchestratorLimitTable } from './options.ts'
 
 const issuesMax = 20
@@ -83,8 +83,11 @@ export async function enqueueSaga<Input>(
   definition: RunDefinition<string, Input>,
   id: string,
   input: unknown,
-  { deployment, inputBytesMax = orchestratorLimitTable.inputBytesMax.default }: EnqueueOptions,
+  options: EnqueueOptions,
 ): Promise<boolean> {
+  checkDefinition('enqueueSaga()', definition)
+  checkNames('enqueueSaga', options, ['deployment', 'inputBytesMax'])
+  const { deployment, inputBytesMax = orchestratorLimitTable.inputBytesMax.default } = options
   checkDeployment(deployment)
   checkWhole('inputBytesMax', inputBytesMax, 2, orchestratorLimitTable.inputBytesMax.max)
   const run = await newRun(definition as RunDefinition, deployment, id, input, '', inputBytesMax)

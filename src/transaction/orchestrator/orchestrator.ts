@@ -31,7 +31,7 @@ import { Permits } from '../../std/permits.ts'
 import { linked } from '../signals.ts'
 import { Census } from './census.ts'
 import { Claims } from './claims.ts'
-import type { RunDefinition } from './definition.ts'
+import { checkDefinition, type RunDefinition } from './definition.ts'
 import { redriveRun } from './inspect.ts'
 import { newRun } from './new-run.ts'
 import { checkOrchestratorOptions, type OrchestratorLimits } from './options.ts'
@@ -113,6 +113,7 @@ class LogOrchestrator implements Orchestrator {
 
   async start<Input, Results>(definition: RunDefinition<string, Input, Results>, id: string, input: unknown): Promise<StartedRun<Results>> {
     this.#life.check()
+    checkDefinition('start()', definition)
     if (!this.#definitions.has(definition.storedName))
       throw new HeadraceError('saga-invalid', `This orchestrator does not run '${definition.storedName}'. Add it to the option 'runs'.`)
     const { runsMax, startsMax, inputBytesMax } = this.#limits
@@ -142,6 +143,7 @@ class LogOrchestrator implements Orchestrator {
     id: string,
     options: WaitOptions = {},
   ): Promise<RunEnd<Results>> {
+    checkDefinition('wait()', definition)
     checkNames('wait', options, ['signal'])
     this.#life.check()
     if (this.#waiters.count >= this.#limits.waitersMax)

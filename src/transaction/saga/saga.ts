@@ -183,11 +183,11 @@ class Steps {
     if (!final && steps.some((each) => each.final))
       throw new HeadraceError('saga-invalid', `${owner} comes after a final step, so it must be final too.`)
     if (!final) checkFunction(owner, 'undo (or final: true)', step.undo)
-    const undo = step.undo
+    const { undo, retriesMax, retryBaseMs, retryMaxMs, timeoutMs } = step
     return {
       name,
       final,
-      limits: checkCallLimits(owner, step, forwardLimits),
+      limits: checkCallLimits(owner, { retriesMax, retryBaseMs, retryMaxMs, timeoutMs }, forwardLimits),
       undoLimits: checkCallLimits(`undo of ${owner}`, step.undoLimits ?? {}, finishLimits),
       do: (context) => step.do(context),
       ...(undo === undefined ? {} : { undo: (context) => undo.call(step, context) }),

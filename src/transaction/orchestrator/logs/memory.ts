@@ -2,6 +2,7 @@
  * A saga log in memory: for tests of sagas, and for simulations. The store is
  * what survives; each log is a client of it, as a process would have.
  */
+import { checkNames } from '../../../std/bounds.ts'
 import { HeadraceError } from '../../../std/errors.ts'
 import {
   type ClaimRequest,
@@ -46,6 +47,7 @@ export interface MemorySagaLog extends SagaLog {
 
 /** A saga log in memory. */
 export function memorySagaLog(options: MemorySagaLogOptions = {}): MemorySagaLog {
+  checkNames('memorySagaLog', options, ['store', 'fault', 'travel'])
   return new MemoryLog(options)
 }
 

@@ -9,7 +9,7 @@
  * commands then start runs in their own commit (`enqueueSaga`).
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { checkWhole } from '../../../std/bounds.ts'
+import { checkNames, checkWhole } from '../../../std/bounds.ts'
 import { HeadraceError } from '../../../std/errors.ts'
 import { Lifetime } from '../../../std/lifetime.ts'
 import {
@@ -82,6 +82,7 @@ type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstan
 
 /** A saga log in a SQLite file. Throws 'option-invalid', and what opening the file throws. */
 export function sqliteSagaLog(options: SqliteSagaLogOptions): SagaLog {
+  checkNames('sqliteSagaLog', options, ['file', 'timeoutMs', 'callsMax'])
   return new SqliteLog(options)
 }
 
