@@ -111,7 +111,6 @@ async function openEdges(
         signs: [],
         log,
         order: () => ({ paths: node.paths, flags, edges }),
-        cannotStart: () => {},
         failed: (error) => {
           // Of a first start the caller hears.
           if (hasServed) log.error({}, `Edge ${index + 1} cannot be restarted and stays down: ${error.message}`)

@@ -165,7 +165,7 @@ export class LinkClient implements Link {
   }
 
   /** No owner will come soon: callers hear it now. One that comes all the same is welcome. */
-  lose(reason: HeadraceError, what = 'The process that applies commands is down and is being restarted.'): void {
+  lose(reason: HeadraceError, what = 'The process that handles this request is down and is being restarted.'): void {
     if (this.#state !== 'away') return
     clearTimeout(this.#losing)
     this.#state = 'lost'

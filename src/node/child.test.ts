@@ -9,7 +9,7 @@ import { SignWriter } from './signs.ts'
 const nothing = (): void => {}
 const log = { level: 'error', debug: nothing, info: nothing, warn: nothing, error: nothing }
 const childOf = (fork: ChildOptions<null>['fork'], more: Partial<ChildOptions<null>> = {}) =>
-  new Child({ name: 'owner', fork, signs: [], log, order: () => null, cannotStart: nothing, failed: nothing, ...more })
+  new Child({ name: 'owner', fork, signs: [], log, order: () => null, failed: nothing, ...more })
 
 it('tells whoever waits for its start that it was stopped before', async () => {
   const child = childOf(() => spawn(process.execPath, ['-e', 'setTimeout(() => {}, 60_000)']))

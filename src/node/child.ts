@@ -85,8 +85,6 @@ export interface ChildOptions<Order> {
   readonly log: Logger
   /** What it is told at its start, and how the last life ended; null for the first. */
   readonly order: (past: Ended | null) => Order
-  /** It could not start, and is tried again. */
-  readonly cannotStart: (error: HeadraceError) => void
   /** It cannot be kept running. */
   readonly failed: (error: HeadraceError) => void
 }
@@ -151,10 +149,7 @@ export class Child<Order> {
         this.#options.failed(error)
         break
       }
-      if (error !== null) {
-        this.#options.log.error({}, `The ${this.#options.name} failed and is being restarted: ${error.message}`)
-        this.#options.cannotStart(error)
-      }
+      if (error !== null) this.#options.log.error({}, `The ${this.#options.name} failed and is being restarted: ${error.message}`)
       const delay = error === null ? shortLives - shortLivesMax : failures
       if (delay > 0) await pause(backoffMs(delay, pauseBaseMs, pauseMaxMs), this.#lifetime.signal)
     }

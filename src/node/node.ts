@@ -83,7 +83,6 @@ export class Node implements Served {
         logCommands: wantsCommands(log),
         past: this.#remember(past),
       }),
-      cannotStart: (error) => this.link.lose(error),
       failed: (error) => this.#fail(error),
     })
     process.once('exit', this.#removeFolder)
@@ -126,7 +125,6 @@ export class Node implements Served {
       readsApp: true,
       log,
       order: () => ({ ...app, paths, role }),
-      cannotStart: () => {},
       failed: (error) => this.#fail(error),
     })
   }

@@ -168,6 +168,29 @@ test('an owner that is killed from outside, again and again, loses nobody, and m
   expect((await get(`${node.url}/admin/dead-letters`)).body['deadLetters']).toEqual([])
 })
 
+test.each(['owner', 'reader'] as const)('callers keep waiting when one restart of the %s fails', async (part) => {
+  const [file, breaks] = [`${folder.path}/${part}-fails-once.mjs`, `${folder.path}/${part}-breaks`]
+  writeFileSync(
+    file,
+    `import { existsSync, rmSync } from 'node:fs'
+    export { default } from '${app}'
+    if (existsSync('${breaks}')) {
+      rmSync('${breaks}')
+      process.exit(7)
+    }`,
+  )
+  const node = await startNode(file, `${folder.path}/${part}-fails-once`)
+  running.push(node)
+  const pid = node.child.pid as number
+  const [first] = partsOf(pid, part) as [number]
+  writeFileSync(breaks, '')
+  process.kill(first, 'SIGKILL')
+  await nextPart(pid, part, first)
+  const responses = await Promise.all([post(node.url, 'note.add', 'waits', {}), get(`${node.url}/queries/note.long?ms=0`)])
+  expect(responses).toMatchObject([{ status: 200 }, { status: 200 }])
+  expect((await node.stop()).stdout).toContain(`The ${part} exited with code 7 before it was ready.`)
+})
+
 test('a query that computes for as long as it may is not ended for a shorter one that waits beside it', async () => {
   const node = await start()
   const [reader] = partsOf(node.child.pid as number, 'reader')
