@@ -3,6 +3,7 @@
  * test that stops, restarts or configures a server starts one of its own
  * instead: see `src/testing/servers`.
  */
+import pg from 'pg'
 import { inject } from 'vitest'
 
 /**
@@ -11,6 +12,17 @@ import { inject } from 'vitest'
  * other test has.
  */
 export const newDatabase = (kind: 'postgres' | 'mariadb'): Promise<string> => ask(kind)
+
+/** As `newDatabase('postgres')`, with an encoding other than UTF8. */
+export async function newDatabaseIn(encoding: string): Promise<string> {
+  const url = new URL(await newDatabase('postgres'))
+  const client = new pg.Client(url.href)
+  await client.connect()
+  url.pathname += '_encoded'
+  await client.query(`create database ${url.pathname.slice(1)} encoding '${encoding}' locale 'C' template template0`)
+  await client.end()
+  return url.href
+}
 
 /** The url of an empty virtual host of the caller alone, on RabbitMQ. */
 export const newVirtualHost = (): Promise<string> => ask('rabbitmq')

@@ -43,6 +43,8 @@ export interface Greeting {
   readonly readOnly: boolean
   /** The time zone of the session, before Headrace has set any. */
   readonly zone: string
+  /** Of the database, such as UTF8 or WIN1252. */
+  readonly encoding: string
 }
 
 /** What is known of a client from one use to the next. */

@@ -46,7 +46,8 @@ function wireOf(client: EventEmitter & { readonly connection?: object }): object
 const greetingQuery = {
   text: `select current_setting('server_version_num')::int as version,
   current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
-  ${serverIsReadOnly} as read_only, pg_backend_pid() as process, current_setting('timezone') as zone`,
+  ${serverIsReadOnly} as read_only, pg_backend_pid() as process, current_setting('timezone') as zone,
+  current_setting('server_encoding') as encoding`,
   // As text, whatever the app has set for its own queries.
   types: { getTypeParser: () => String },
 }
@@ -186,7 +187,7 @@ export class ConnectionPool {
     const { name, connectTimeoutMs, sessionSettings } = this.options
     const ask = async (): Promise<Memory> => {
       const { rows } = await client.query(greetingQuery)
-      const { version, prepared_max, standby, read_only, process, zone = 'UTC' } = rows[0] as Record<string, unknown>
+      const { version, prepared_max, standby, read_only, process, zone = 'UTC', encoding = 'UTF8' } = rows[0] as Record<string, unknown>
       // A pooler answers the start of a connection itself, with a number of its own.
       const { processID = Number(process) } = client as { readonly processID?: number }
       const pooled = processID !== Number(process)
@@ -199,6 +200,7 @@ export class ConnectionPool {
           standby: isTrue(standby),
           readOnly: isTrue(read_only),
           zone: String(zone),
+          encoding: String(encoding),
         },
         prepared: new PreparedStatements(this.#plans),
         settings: null,

@@ -5,8 +5,11 @@
  * schema that was found on their way out. None is sent while the tables cannot be trusted:
  * they are missing, there twice, or row-level security may hide their rows. When a table
  * is missed later, they are looked for again: they may have been moved.
+ *
+ * Their values are ASCII or JSON, and characters that the database lacks are escaped on the way out (`connections/postgres/encoding.ts`).
  */
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
+import { completeEncoding, encodingOf } from '../../connections/postgres/encoding.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
 import {
   hasTables,
@@ -64,6 +67,7 @@ export class OwnSchema {
   #named: string | undefined
   #schema = 'headrace'
   #prefix = written
+  #encoding = completeEncoding
   #refusal: HeadraceError | null = null
   #isKnown = false
   #wasKnown = false
@@ -121,6 +125,7 @@ export class OwnSchema {
       const { usage, hidden, isFirstLayout } = await this.access(connection, schema)
       if (usage !== null) throw new HeadraceError('engine-refused', `${database} ${usageProblem(schema)} ${usage}`, { details })
       refuseRowSecurity(database, hidden)
+      this.#encoding = await encodingOf(connection, this.#deadlineMs)
       this.#schema = schema
       this.#prefix = schema === 'headrace' ? written : ` ${quoted(schema)}.headrace_`
       this.isFirstLayout = isFirstLayout
@@ -140,8 +145,14 @@ export class OwnSchema {
   }
 
   placed(parts: readonly Part[]): readonly Part[] {
-    if (this.#prefix === written && this.#refusal === null) return parts
-    return parts.map((part) => (part.text.includes(written) ? { ...part, text: this.text(part.text) } : part))
+    if (this.#prefix === written && this.#refusal === null && this.#encoding.isComplete) return parts
+    return parts.map((part) => (part.text.includes(written) ? { ...part, text: this.text(part.text), values: this.#storable(part) } : part))
+  }
+
+  #storable({ text, values }: Part): Part['values'] {
+    if (this.#encoding.isComplete) return values
+    const backslashAt = (index: number): string => (text.includes(`$${index + 1}::text[]`) ? '\\\\' : '\\')
+    return values.map((value, index) => (typeof value === 'string' ? this.#encoding.json(value, backslashAt(index)) : value))
   }
 
   /** For the error of a statement on these tables. A table that has gone is the fault of no command. */

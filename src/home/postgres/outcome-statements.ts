@@ -3,6 +3,7 @@
  * its segment (turns.ts), then the fingerprint of its id. Two ids may share one.
  */
 import { crc32 } from 'node:zlib'
+import { unescapedJson } from '../../connections/postgres/encoding.ts'
 import type { Part } from '../../connections/postgres/flight.ts'
 import type { Row } from '../../databases/contract.ts'
 import { idPageTable, outcomeTables } from '../../databases/postgres/home-tables.ts'
@@ -49,7 +50,7 @@ export const forgetById = (table: number, ids: readonly string[]): Part =>
   planned(write(`delete from ${named(table)} where id = any($1::text[])`, list(ids)))
 
 export function outcomeIn({ locator: _, ...outcome }: Row): StoredOutcome {
-  return outcome as unknown as StoredOutcome
+  return { ...outcome, body: unescapedJson(String(outcome['body'])) } as unknown as StoredOutcome
 }
 
 export const insertOutcomes = (table: number, outcomes: readonly StoredOutcome[], locators: readonly number[]): Part =>

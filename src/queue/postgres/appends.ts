@@ -83,7 +83,7 @@ export class QueueAppends {
     for (const partition of partitions) this.#busy.add(partition)
     this.#running += 1
     try {
-      const rows = group.flatMap(({ messages }) => messages.map(rowOf))
+      const rows = group.flatMap(({ messages }) => messages.map((message) => rowOf(message, this.#client.encoding)))
       const answers = await this.placing.append(this.#client.calls.append, [this.#topic, partitions, JSON.stringify(rows)], partitions)
       let next = 0
       for (const { messages, answer } of group) {

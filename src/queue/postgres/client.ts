@@ -10,6 +10,7 @@ import { HeadraceError } from '../../std/errors.ts'
 import { clientName } from '../../std/client-name.ts'
 import { Lifetime } from '../../std/lifetime.ts'
 import { errorMessage } from '../../std/thrown.ts'
+import { completeEncoding, encodingOf, type ServerEncoding } from '../../connections/postgres/encoding.ts'
 import { sqlState } from '../../connections/postgres/errors.ts'
 import { noResult, type Result } from '../../connections/postgres/flight.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
@@ -67,6 +68,7 @@ export class QueueClient {
   #firstFormatTopics = 0
   #trustedUntil = 0
   #schema = 'public'
+  #encoding: ServerEncoding | null = null
   #calls = queueCalls(this.#schema)
 
   constructor(options: QueueClientOptions) {
@@ -92,6 +94,11 @@ export class QueueClient {
   /** They name the schema of the tables, which is known once `setUp` has resolved. */
   get calls(): QueueCalls {
     return this.#calls
+  }
+
+  /** Of the database, once `setUp` has resolved. */
+  get encoding(): ServerEncoding {
+    return this.#encoding ?? completeEncoding
   }
 
   /** Of a topic by its number, after the first call. */
@@ -213,6 +220,7 @@ export class QueueClient {
     try {
       connection = await this.#callPool.take()
       if (signal?.aborted === true) throw queueClosed()
+      this.#encoding ??= await encodingOf(connection, timeoutMs)
       let result: Result | undefined
       if (values === null) result = (await connection.script(text, 'statement', timeoutMs)).at(-1) ?? noResult
       else if (reads)

@@ -35,7 +35,7 @@ import { standingIn } from '../job.ts'
 import { purgeInSteps } from '../purge.ts'
 import { afterLatest } from '../schedule-contract.ts'
 import { QueueAppends } from './appends.ts'
-import { QueueClient } from './client.ts'
+import { QueueClient, type QueueRow } from './client.ts'
 import { PostgresLease } from './lease.ts'
 import { appendedOf, messageIn, rowOf } from './rows.ts'
 import { recordChanged } from './schedule-sql.ts'
@@ -195,7 +195,7 @@ class PostgresTopic implements QueueTopic {
       const values = [
         this.#n,
         message.partition,
-        appends ? JSON.stringify(rowOf(message)) : null,
+        appends ? JSON.stringify(rowOf(message, this.#client.encoding)) : null,
         schedule,
         record,
         JSON.stringify(changes),
@@ -212,7 +212,7 @@ class PostgresTopic implements QueueTopic {
     const { publish, publishCounting } = this.#client.calls
     const answers: Appended[] = []
     for (const message of messages) {
-      const values = [this.#n, JSON.stringify([rowOf(message)])]
+      const values = [this.#n, JSON.stringify([rowOf(message, this.#client.encoding)])]
       const [row] = await (this.#isCounted
         ? callWithin(transaction, publishCounting, [...values, message.partition, message.id])
         : callWithin(transaction, publish, values))
@@ -266,13 +266,13 @@ class PostgresTopic implements QueueTopic {
   async peek(group: string, partition: number, limit: number): ReturnType<QueueTopic['peek']> {
     await this.isPaused(group)
     const { rows } = await this.#client.read(this.#client.calls.peek, [this.#n, partition, group, limit])
-    return rows.map((row) => messageIn(row, partition))
+    return rows.map((row) => messageIn(row, partition, this.#client.encoding))
   }
 
   async delayed(group: string, limit: number): ReturnType<QueueTopic['delayed']> {
     await this.isPaused(group)
     const { rows } = await this.#client.read(this.#client.calls.delayed, [this.#n, group, limit])
-    return rows.map((row) => messageIn(row, Number(row['partition'])))
+    return rows.map((row) => messageIn(row, Number(row['partition']), this.#client.encoding))
   }
 
   async reschedule(id: string, dueAt: number): Promise<boolean> {
@@ -289,8 +289,12 @@ class PostgresTopic implements QueueTopic {
     const { rows } = await this.#client.read(this.#client.calls.dead, [this.#n, group, letterNumbers([after])[0] ?? '0', limit])
     return rows.map((row) => ({
       letter: String(row['n']),
-      message: messageIn(row, Number(row['partition'])),
-      reason: { code: String(row['code']), message: String(row['reason']), attempts: Number(row['attempts']) },
+      message: messageIn(row, Number(row['partition']), this.#client.encoding),
+      reason: {
+        code: String(row['code']),
+        message: this.#client.encoding.textIn(String(row['reason'])),
+        attempts: Number(row['attempts']),
+      },
       diedAt: Number(row['died_at']),
     }))
   }
@@ -324,7 +328,8 @@ class PostgresTopic implements QueueTopic {
   }
 
   async keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void> {
-    await this.#client.query(this.#client.calls.keepStatus, [this.#n, group, id, status, retentionMs, job ?? null])
+    const { calls, encoding } = this.#client
+    await this.#client.query(calls.keepStatus, [this.#n, group, id, encoding.json(status), retentionMs, job ?? null])
   }
 
   tryWrite(group: string): Promise<void> {
@@ -333,13 +338,18 @@ class PostgresTopic implements QueueTopic {
 
   async status(group: string, id: string): Promise<string | null> {
     const { rows } = await this.#client.read(this.#client.calls.standing, [this.#n, group, id])
-    return standingIn(rows[0] ?? {}).status
+    return this.#standingIn(rows[0] ?? {}).status
   }
 
   async standing(group: string, id: string): Promise<Standing> {
     const { rows } = await this.#client.read(this.#client.calls.standing, [this.#n, group, id])
     if (rows[0] === undefined) throw await this.#unknown(group)
-    return standingIn(rows[0])
+    return this.#standingIn(rows[0])
+  }
+
+  #standingIn(row: QueueRow): Standing {
+    const { status } = row
+    return standingIn(typeof status === 'string' ? { ...row, status: this.#client.encoding.jsonIn(status) } : row)
   }
 
   watchStatus(group: string, id: string, wake: () => void): Promise<() => void> {

@@ -103,7 +103,7 @@ export class PostgresLease implements QueueLease {
         if (rows[0]?.['position'] != null) {
           this.#turns += 1
           if (!isShared) this.#taken = Number(rows.at(-1)?.['position'])
-          return rows.map((row) => messageIn(row, Number(row['partition'])))
+          return rows.map((row) => messageIn(row, Number(row['partition']), this.#client.encoding))
         }
         if (waitMs > 0) await this.#client.refuseHiddenWhenDue()
         const leftMs = deadline - performance.now()
@@ -153,7 +153,8 @@ export class PostgresLease implements QueueLease {
   }
 
   async bury({ partition, position }: QueueMessage, { code, message, attempts }: DeathReason): Promise<void> {
-    await this.#call('bury', partition, position, code, message.replaceAll('\0', '').slice(0, reasonCharactersMax), attempts)
+    const reason = this.#client.encoding.text(message.replaceAll('\0', '').slice(0, reasonCharactersMax))
+    await this.#call('bury', partition, position, code, reason, attempts)
   }
 
   async extend(): Promise<boolean> {

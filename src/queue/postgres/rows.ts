@@ -1,4 +1,5 @@
 /** Messages as rows of the queue's tables, and back. */
+import type { ServerEncoding } from '../../connections/postgres/encoding.ts'
 import type { Appended, MessageHeaders, NewMessage, QueueMessage } from '../contract.ts'
 import type { QueueRow } from './client.ts'
 
@@ -8,19 +9,27 @@ const states: readonly Appended[] = ['kept', 'duplicate', 'full']
 export const appendedOf = (state: unknown): Appended => states[Number(state)] as Appended
 
 /** The fields of a message under short names, as the functions take them. */
-export function rowOf(message: NewMessage): Readonly<Record<string, unknown>> {
+export function rowOf(message: NewMessage, encoding: ServerEncoding): Readonly<Record<string, unknown>> {
   const { partition, id, key, headers, body, publishedAt, availableAt } = message
-  return { p: partition, i: id, k: key, h: JSON.stringify(headers), b: body, t: publishedAt, a: availableAt }
+  return {
+    p: partition,
+    i: id,
+    k: encoding.text(key),
+    h: encoding.json(JSON.stringify(headers)),
+    b: encoding.json(body),
+    t: publishedAt,
+    a: availableAt,
+  }
 }
 
-export function messageIn(row: QueueRow, partition: number): QueueMessage {
+export function messageIn(row: QueueRow, partition: number, encoding: ServerEncoding): QueueMessage {
   return {
     partition,
     position: Number(row['position']),
-    key: String(row['key']),
+    key: encoding.textIn(String(row['key'])),
     id: String(row['id']),
     headers: JSON.parse(String(row['headers'])) as MessageHeaders,
-    body: String(row['body']),
+    body: encoding.jsonIn(String(row['body'])),
     publishedAt: Number(row['published_at']),
     availableAt: row['available_at'] === null ? null : Number(row['available_at']),
     attempts: Number(row['attempts']),

@@ -1,0 +1,88 @@
+/** Home and the queue in a database whose encoding lacks characters. */
+import fc from 'fast-check'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { because } from '../../../test/crash/disk.ts'
+import { newDatabaseIn } from '../../../test/support/shared-servers.ts'
+import type { Entry } from '../../home/contract.ts'
+import { newStore, opened } from '../../home/postgres/database-harness.ts'
+import { postgresQueue } from '../../queue/postgres/engine.ts'
+import { testSeed } from '../../testing/seed.ts'
+import { serverMissing } from '../../testing/servers/index.ts'
+import { ServerEncoding, unescapedJson } from './encoding.ts'
+
+it('stores any text in the characters of the encoding, and reads the same text back', () => {
+  const encoding = new ServerEncoding(new Set(['é']))
+  const pieces = ['\\', '"', 'u', '\\u20AC', '\\uD83D\\uDE00', '\0', '\ud83d', '\ude00', 'é', '€', '😀', 'headrace-json:']
+  fc.assert(
+    fc.property(fc.string({ unit: fc.constantFrom(...pieces) }), (text) => {
+      const json = JSON.stringify({ text })
+      expect(encoding.json(json) + encoding.text(text)).not.toMatch(/[€\ud800-\udfff]/)
+      expect(JSON.parse(encoding.json(json))).toEqual({ text })
+      expect([unescapedJson(encoding.json(json)), encoding.textIn(encoding.text(text))]).toEqual([json, text])
+    }),
+    { seed: testSeed },
+  )
+})
+
+const missing = serverMissing('postgres')
+/** Both encodings have `é`. Only WIN1252 has `€` and `¥`, which EUC_JP converts to a backslash. Only EUC_JP has `日`. */
+const text = 'é € ¥ 日 😀 \\uD83D\\uDE00 \\😀'
+const json = JSON.stringify({ text })
+
+describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in %s${because(missing)}`, (name) => {
+  it('home keeps commands, outcomes, dead letters and events with any character', async () => {
+    const at = await newStore(await newDatabaseIn(name))
+    onTestFinished(() => at.remove())
+    const home = await opened(at.open())
+    const entryAt = (position: number, key: string): Entry => ({
+      position,
+      id: `put/default/${position}`,
+      command: 'put',
+      key,
+      tenant: 'default',
+      caller: json,
+      input: json,
+      digest: 'digest',
+      acceptedAt: 1,
+      attempts: 0,
+      kills: 0,
+      suspect: false,
+    })
+    const [waiting, parked, plain, { suspect: _, ...died }] = [entryAt(1, text), entryAt(2, text), entryAt(3, 'é'), entryAt(4, text)]
+    const outcome = { id: died.id, status: 'failed', digest: 'digest', body: json, position: 4, at: 1 } as const
+    const letter = { ...died, code: 'handler-failed', message: text, diedAt: 1, blocks: false } as const
+    const event = { topic: 'sold', key: text, id: 'event', headers: json, body: json, at: 1 }
+
+    await home.append([waiting])
+    const batch = await home.begin([], [])
+    const record = { outcomes: [outcome], parked: [parked, plain], dead: [letter], events: [event], stale: [text] }
+    await batch.commit({ position: 4, done: [], blocked: [], ...record })
+
+    const page = { after: 0, limit: 10, bytesMax: 10_000 }
+    expect(await home.read(page)).toEqual([waiting])
+    expect(await home.parked({ ...page, keys: [text, 'é'], keyLimit: 10 })).toEqual([parked, plain])
+    expect((await home.blockedKeys()).map(({ key }) => key).sort()).toEqual(['é', text])
+    expect((await home.outcomes([outcome.id])).get(outcome.id)).toEqual(outcome)
+    expect(await home.deadLetters(page)).toEqual([letter])
+    expect(await home.events(10)).toMatchObject([event])
+    // Earlier releases look for a key by this text.
+    expect(await at.sql(`select from headrace.headrace_blocked_key where key = '"é"'`)).toHaveLength(1)
+  })
+
+  it('the queue keeps messages, statuses and dead letters with any character', async () => {
+    const engine = postgresQueue({ url: await newDatabaseIn(name), timeoutMs: 20_000 })
+    onTestFinished(() => engine.close())
+    const topic = await engine.declare({ name: 'sold', partitions: 1, messagesMax: 10, groups: ['mail'] })
+    const message = { partition: 0, key: text, id: 'one', headers: { subject: text }, body: json, publishedAt: 1, availableAt: null }
+    expect(await topic.append([message])).toEqual(['kept'])
+    await topic.keepStatus('mail', 'one', json, 60_000)
+    expect(await topic.status('mail', 'one')).toBe(json)
+
+    const lease = await topic.lease({ group: 'mail', partition: 0, ttlMs: 60_000 })
+    const taken = (await lease?.take({ messagesMax: 1, bytesMax: 10_000, waitMs: 0 })) ?? []
+    expect(taken).toMatchObject([message])
+    const reason = { code: 'handler-failed', message: text, attempts: 1 } as const
+    for (const each of taken) await lease?.bury(each, reason)
+    expect(await topic.deadLetters({ group: 'mail', limit: 10 })).toMatchObject([{ message, reason }])
+  })
+})
