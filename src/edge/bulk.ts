@@ -17,7 +17,8 @@
  * When the request is given up (too large, too slow, the node stops, another
  * tenant gets its place), the answer ends with a problem for the first line that
  * was not taken; lines after it were not taken either, and all before it have
- * their answers.
+ * their answers. When the client has gone, the lines that were taken go on as if
+ * it had asked for no outcomes.
  */
 import { Readable } from 'node:stream'
 import type { Caller, Sender, Settled, Taken } from '../link/contract.ts'
@@ -170,6 +171,9 @@ class BulkAnswer extends Readable {
     this.#over = true
     this.#wakeup.wake()
     this.begun.resolve()
+    // Nothing else ends the waits of these lines now, and the owner counts each as a caller until its wait has ended.
+    const now = performance.now()
+    for (const line of this.#lines) if (line.text === null && line.expiredAt === null) this.#expire(line, now)
     callback(error)
   }
 

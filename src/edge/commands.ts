@@ -3,8 +3,8 @@
  * with its outcome, or with 202 once it would survive a crash.
  *
  * The stored outcome goes out byte for byte, so a repeated Idempotency-Key
- * gets the same bytes. A client that has gone changes nothing: the command
- * goes on, and its outcome can be asked for.
+ * gets the same bytes. When the client has gone, its wait ends and it no longer
+ * counts as a caller. The command goes on, and its outcome can be asked for.
  *
  * This is the way of every write, so it is bare: one object that the owner calls
  * back, and no promise.
@@ -26,6 +26,9 @@ import { reported, sendProblem } from './problem.ts'
 
 /** Refusals of a node that works as it should. */
 const noFailures: ReadonlySet<string> = new Set(['overloaded', 'queue-full', 'queue-slow', 'key-blocked', 'stopping'])
+
+/** How often a request that waits checks whether its client is still connected, in milliseconds. A listener would cost every request. */
+const connectedCheckMs = 250
 
 export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sender: Sender): void {
   const { headers } = request.raw
@@ -79,7 +82,20 @@ class Answer implements Caller {
   wait(taken: Taken): void {
     if (this.#given) return
     if (this.#preference.waitMs === 0) this.#keep(taken)
-    else this.#timer = setTimeout(() => this.#keep(taken), this.#preference.waitMs)
+    else this.#waitFor(taken, this.#preference.waitMs)
+  }
+
+  /** `endsAt` is on the monotonic clock, which is not read before the first check. */
+  #waitFor(taken: Taken, leftMs: number, endsAt?: number): void {
+    this.#timer = setTimeout(
+      () => {
+        if (leftMs <= connectedCheckMs || this.#reply.request.raw.socket?.destroyed === true) return this.#keep(taken)
+        const now = performance.now()
+        const end = endsAt ?? now + leftMs - connectedCheckMs
+        this.#waitFor(taken, Math.max(1, Math.ceil(end - now)), end)
+      },
+      Math.min(leftMs, connectedCheckMs),
+    )
   }
 
   #keep(taken: Taken): void {

@@ -9,7 +9,12 @@ import type { FastifyBaseLogger } from 'fastify'
 export interface Request {
   readonly method: string
   readonly url: string
-  readonly raw: { readonly headers: IncomingHttpHeaders; readonly httpVersionMajor: number }
+  readonly raw: {
+    readonly headers: IncomingHttpHeaders
+    readonly httpVersionMajor: number
+    /** The connection, or the stream in HTTP/2. Node removes it from a request that a pipeline has consumed. */
+    readonly socket: { readonly destroyed: boolean } | null
+  }
   readonly log: FastifyBaseLogger
 }
 

@@ -83,7 +83,7 @@ export class ShortWay implements Way {
     const request: NamedRequest = {
       method: kind === 'query' ? 'GET' : 'POST',
       url,
-      raw: { headers, httpVersionMajor: 1 },
+      raw: { headers, httpVersionMajor: 1, socket: connection.socket },
       log: edge.log,
       params: { name },
       query: parameters,
