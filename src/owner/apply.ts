@@ -40,6 +40,12 @@ export type ApplyContext = BatchContext &
     readonly committed: (result: BatchResult, ms: number) => Promise<void>
   }
 
+/**
+ * Where the commands of a batch come from. The keys of parked commands are blocked by nothing but those commands.
+ * 'parked-as-suspects': home stores the commands as suspects until their batch commits.
+ */
+export type Origin = 'memory' | 'parked' | 'parked-as-suspects'
+
 /** What the parts of one batch share. */
 interface Whole {
   readonly context: ApplyContext
@@ -49,21 +55,22 @@ interface Whole {
   /** Commands that wait for something that is not their fault: they are parked, and lose no try. */
   readonly aside: Set<Command>
   readonly kept: Inputs['kept']
+  readonly clearsSuspects: boolean
   /** Until an attempt has failed. Later attempts wait for each step, so that a failure shows where it belongs. */
   mayDefer: boolean
 }
 
-/** `due` says that the commands were parked, and that their keys are blocked by nothing but them. */
-export async function applyCommands(context: ApplyContext, commands: readonly Command[], due: boolean): Promise<void> {
+export async function applyCommands(context: ApplyContext, commands: readonly Command[], origin: Origin): Promise<void> {
   context.violations.batchBegins()
   const blocked = new Set<string>()
-  const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (!due && context.waiting.isBlocked(entry.key))
+  const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (origin === 'memory' && context.waiting.isBlocked(entry.key))
   const hopeless: Judged[] = []
   for (const command of commands) {
     const error = hopelessSuspect(command)
     if (error !== null) hopeless.push(judge(command, error, context.limits))
   }
-  const whole: Whole = { context, mustWait, blocked, aside: new Set(), kept: new Map(), mayDefer: true }
+  const clearsSuspects = origin === 'parked-as-suspects'
+  const whole: Whole = { context, mustWait, blocked, aside: new Set(), kept: new Map(), clearsSuspects, mayDefer: true }
   await applyPart(whole, without(commands, hopeless), hopeless, new Outage(context))
 }
 
@@ -78,9 +85,9 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     const startedAt = performance.now()
     let result: BatchResult
     let wasCalled = false
-    const { kept, mayDefer } = whole
+    const { kept, mayDefer, clearsSuspects } = whole
     try {
-      result = await applyBatch(context, { ready, held, aside, failed, kept, mayDefer, calling: () => (wasCalled = true) })
+      result = await applyBatch(context, { ready, held, aside, failed, kept, mayDefer, clearsSuspects, calling: () => (wasCalled = true) })
     } catch (error) {
       whole.mayDefer = false
       const violation = violationOf(error)

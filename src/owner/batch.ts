@@ -40,6 +40,8 @@ export interface BatchPlan {
   readonly kept: Inputs['kept']
   /** If true, and all of `ready` are table commands, BEGIN goes with the first reads, and the last writes go with the commit. */
   readonly mayDefer?: boolean
+  /** Home stores the commands as suspects, although they are none. Those that stay parked are therefore written again. */
+  readonly clearsSuspects?: boolean
   /** Called when some of `ready` have no outcome yet, before their handlers. */
   readonly calling: () => void
 }
@@ -117,7 +119,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
 
     context.stalls.step('commit')
     const committing = performance.now()
-    const record = recordOf(context.waiting.position, { work, outcomes, parked: [...parked.values()], verdicts })
+    const record = recordOf(context.waiting.position, plan, { work, outcomes, parked: [...parked.values()], verdicts })
     // A command that was decided before may be another one under the same id: that is known only when its caller is told.
     const read = context.log?.recordWith([...work.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
     crashPoint('apply.before-commit')
@@ -262,7 +264,7 @@ interface Ends {
   readonly verdicts: readonly Judged[]
 }
 
-function recordOf(position: number, { work, outcomes, parked, verdicts }: Ends): BatchRecord {
+function recordOf(position: number, { clearsSuspects = false }: BatchPlan, { work, outcomes, parked, verdicts }: Ends): BatchRecord {
   const done: number[] = []
   for (const decided of [work.outcomes, outcomes])
     for (const command of decided.keys()) if (command.inHome) done.push(command.entry.position)
@@ -271,7 +273,7 @@ function recordOf(position: number, { work, outcomes, parked, verdicts }: Ends):
     outcomes: [...work.outcomes.values()],
     done,
     // Home has those already that stay as they are.
-    parked: parked.filter(({ command, entry }) => !command.parked || command.entry !== entry).map(({ entry }) => entry),
+    parked: parked.filter(({ command, entry }) => clearsSuspects || !command.parked || command.entry !== entry).map(({ entry }) => entry),
     blocked: verdicts.filter(({ blocks }) => blocks).map(({ entry, retryAt }) => ({ key: entry.key, retryAt })),
     dead: verdicts.flatMap(({ letter }) => (letter === null ? [] : [letter])),
     events: work.events.size === 0 ? [] : [...work.events.values()].flat(),

@@ -21,7 +21,7 @@ import { insist } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { within } from '../std/within.ts'
-import { type ApplyContext, applyCommands } from './apply.ts'
+import { type ApplyContext, applyCommands, type Origin } from './apply.ts'
 import { applyBatch, type BatchResult, decidedIn } from './batch.ts'
 import { BatchSigns } from './batch-signs.ts'
 import type { Answer } from './callers.ts'
@@ -115,14 +115,14 @@ export class Loop {
         this.#refuseTooMany()
         await this.#keep()
         await this.#readBack()
-        await this.#apply(waiting.takeBatch(), false)
+        await this.#apply(waiting.takeBatch(), 'memory')
         await this.#applyParked()
         if (queues.log !== null) await this.#keepPositions(queues.log)
         this.#parts.stalls.ended()
         waiting.turnEnded(impairment.failure !== null)
       }
       await this.#keep()
-      for (let rest = waiting.takeBatch(); rest.length > 0; rest = waiting.takeBatch()) await this.#apply(rest, false)
+      for (let rest = waiting.takeBatch(); rest.length > 0; rest = waiting.takeBatch()) await this.#apply(rest, 'memory')
       if (queues.log !== null) await this.#keepPositions(queues.log)
     } catch (error) {
       // What was not applied is left in its order, to the next owner and to those who send it again.
@@ -199,9 +199,23 @@ export class Loop {
     const { batchCommandsMax, batchBytesMax } = definition.options
     const entries = await this.#patient(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
     const commands = waiting.takeParked(keys, entries)
+    await this.#apply(commands, await this.#recordAttempt(commands))
+  }
+
+  /**
+   * Records in home what the next owner must know if these parked commands kill the process. Home does not show which
+   * parked commands were in the last batch. So after a crash, those that the last owner may have run are stored as
+   * suspects before their batch begins. They still run together, and the commit of the batch clears them.
+   */
+  async #recordAttempt(commands: readonly Command[]): Promise<Origin> {
+    const { home } = this.#parts
     const [first] = commands
     if (first?.entry.suspect === true) await this.#patient(() => home.trying(first.entry.position))
-    await this.#apply(commands, true)
+    else if (first !== undefined && home.interrupted && first.entry.position < home.firstPosition) {
+      await this.#patient(() => home.suspect(commands.map(({ entry }) => entry.position)))
+      return 'parked-as-suspects'
+    }
+    return 'parked'
   }
 
   /** A batch of no commands, unless one with commands follows. */
@@ -224,13 +238,13 @@ export class Loop {
     return insist(ask, { passes: isOutage, signal: this.#life.signal, baseMs: retryBaseMs, maxMs: Math.min(retryMaxMs, askHomeMs) })
   }
 
-  async #apply(commands: readonly Command[], due: boolean): Promise<void> {
+  async #apply(commands: readonly Command[], origin: Origin): Promise<void> {
     const { definition, waiting, openGates } = this.#parts
     if (commands.length === 0) return
     this.#parts.stalls.begins('begin', commands.length)
     this.#signs.begins(commands, definition.options.handlerTimeoutMs)
     try {
-      await applyCommands(this.#context, commands, due)
+      await applyCommands(this.#context, commands, origin)
     } finally {
       waiting.callers.committing = []
       this.#signs.ended()

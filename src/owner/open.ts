@@ -77,7 +77,7 @@ export async function openOwner({ openHome, openQueries, leaveQueue, stopping, p
 /**
  * The commands that the last owner was applying when it died are suspects: they
  * run alone. After the death of a whole node nobody knows them, and they are
- * among the first that wait in home.
+ * among the first that wait in home. Parked commands are found at the next crash (loop.ts).
  */
 async function suspect(home: Home, past: PastOwner | null, commandsMax: number, bytesMax: number): Promise<void> {
   if (home.tried !== null && past?.killed === true) await home.excuse(home.tried.position)
