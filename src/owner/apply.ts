@@ -22,6 +22,7 @@
  * is parked behind it.
  */
 import { violationOf } from '../databases/failure-contract.ts'
+import type { Mutex } from '../std/mutex.ts'
 import { isInstance } from '../std/thrown.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from './command.ts'
@@ -36,6 +37,8 @@ import { Culprits, type Failure, HandlerFailed, type Inputs } from './work.ts'
 export type ApplyContext = BatchContext &
   OutageContext & {
     readonly waiting: Pick<Waiting, 'isBlocked'>
+    /** Held from the start of an attempt until it has failed, or `committed` has resolved. See `Loop.betweenBatches`. */
+    readonly turn: Mutex
     /** A part of the commands is committed. Resolves when the next part may begin. */
     readonly committed: (result: BatchResult, ms: number) => Promise<void>
   }
@@ -76,11 +79,14 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
 
 async function applyPart(whole: Whole, commands: readonly Command[], failures: readonly Judged[], outage: Outage): Promise<void> {
   const { context } = whole
-  const { definition, limits, neighbours } = context
+  const { definition, limits, neighbours, turn } = context
   let rest = commands
   let failed = failures
   let conflicts = 0
   while (rest.length + failed.length > 0) {
+    // An operator's commit to a home in files holds the event loop for as long as the disk needs.
+    if (!context.home.shared) context.signs.waitsForDisk()
+    await turn.acquire()
     const { ready, held, aside } = separate(rest, failed, whole)
     const startedAt = performance.now()
     let result: BatchResult
@@ -89,6 +95,7 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     try {
       result = await applyBatch(context, { ready, held, aside, failed, kept, mayDefer, clearsSuspects, calling: () => (wasCalled = true) })
     } catch (error) {
+      turn.release()
       whole.mayDefer = false
       const violation = violationOf(error)
       let isAmongThem = false
@@ -148,7 +155,11 @@ async function applyPart(whole: Whole, commands: readonly Command[], failures: r
     }
     // What fails from here on is no failure of a command.
     for (const { key } of result.blocked) whole.blocked.add(key)
-    await context.committed(result, performance.now() - startedAt)
+    try {
+      await context.committed(result, performance.now() - startedAt)
+    } finally {
+      turn.release()
+    }
     return
   }
 }

@@ -67,9 +67,12 @@ export interface BatchResult {
   readonly times: Readonly<Work['times']> & { readonly commitMs: number }
 }
 
-/** The outcomes that this batch has decided itself. */
-export function decidedIn({ outcomes, repeated }: Pick<BatchResult, 'outcomes' | 'repeated'>): StoredOutcome[] {
-  return [...outcomes].flatMap(([command, outcome]) => (repeated.has(command) ? [] : [outcome]))
+/**
+ * The outcomes that this batch has decided itself, which must wait until every database shows the batch. That excludes
+ * failed commands: they have written nothing, and a redrive may replace their outcomes in the meantime.
+ */
+export function outcomesToShow({ outcomes, repeated }: Pick<BatchResult, 'outcomes' | 'repeated'>): StoredOutcome[] {
+  return [...outcomes].flatMap(([command, outcome]) => (repeated.has(command) || outcome.status === 'failed' ? [] : [outcome]))
 }
 
 export interface BatchContext extends HandlerContext {

@@ -74,7 +74,7 @@ export class Callers {
 
   /** Every database shows this outcome: whoever waits for its id is told. */
   show(outcome: StoredOutcome): void {
-    // A dead letter that was redriven has another one by now.
+    // The id may have expired, and have another outcome by now.
     if (this.#unshown.get(outcome.id) !== outcome) return
     this.#unshown.delete(outcome.id)
     this.tell(this.answersTo(outcome))

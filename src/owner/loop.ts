@@ -19,10 +19,11 @@ import { tell } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { insist } from '../std/insist.ts'
 import { Lifetime } from '../std/lifetime.ts'
+import { Mutex } from '../std/mutex.ts'
 import { errorMessage } from '../std/thrown.ts'
 import { within } from '../std/within.ts'
 import { type ApplyContext, applyCommands, type Origin } from './apply.ts'
-import { applyBatch, type BatchResult, decidedIn } from './batch.ts'
+import { applyBatch, type BatchResult, outcomesToShow } from './batch.ts'
 import { BatchSigns } from './batch-signs.ts'
 import type { Answer } from './callers.ts'
 import type { Command } from './command.ts'
@@ -89,6 +90,7 @@ export class Loop {
       costs: new Costs((costs) => parts.costHistory.add(costs)),
       givenUpAt: new Map(),
       stopped: this.#life.signal,
+      turn: new Mutex(),
       committed: (result, ms) => this.#committed(result, ms),
     }
     detach(this.#life.keep(this.#run()))
@@ -101,6 +103,20 @@ export class Loop {
       // A handler that does not come to its end is left behind, with its batch.
       return within(this.#life.settled(), withinMs)
     })
+  }
+
+  /**
+   * Runs an operator's change of home and of `Waiting`, so that both get it in the same order relative to the batches.
+   * Home's own lock is not enough: home shows a batch during phase 2, before `Waiting` knows of it.
+   */
+  async betweenBatches<T>(change: () => Promise<T>): Promise<T> {
+    const { turn } = this.#context
+    await turn.acquire()
+    try {
+      return await change()
+    } finally {
+      turn.release()
+    }
   }
 
   async #run(): Promise<void> {
@@ -270,7 +286,7 @@ export class Loop {
     const told = shown.then(async () => {
       // What was loaded until now may be from before the batch.
       await queries.drop(result.invalidated)
-      for (const outcome of decidedIn(result)) waiting.callers.show(outcome)
+      for (const outcome of outcomesToShow(result)) waiting.callers.show(outcome)
     })
     detach(this.#life.keep(told))
   }

@@ -4,6 +4,7 @@ import type { Operations, OwnerOperationName } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors.ts'
 import { shared } from '../std/shared.ts'
 import { listOf } from './blocked-keys.ts'
+import type { Loop } from './loop.ts'
 import type { EventRelay } from './queue/event-relay.ts'
 import type { Redrives } from './redrives.ts'
 import type { Troubles } from './troubles.ts'
@@ -25,12 +26,20 @@ export const noServices: Services = {
 interface Operated {
   readonly home: Home
   readonly waiting: Waiting
+  readonly loop: Pick<Loop, 'betweenBatches'>
   readonly redrives: Redrives
   readonly relay: EventRelay
   readonly troubles: Troubles
 }
 
-export function ownerOperations({ home, waiting, redrives, relay, troubles }: Operated): Pick<Required<Operations>, OwnerOperationName> {
+export function ownerOperations({
+  home,
+  waiting,
+  loop,
+  redrives,
+  relay,
+  troubles,
+}: Operated): Pick<Required<Operations>, OwnerOperationName> {
   const unknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }
@@ -42,11 +51,12 @@ export function ownerOperations({ home, waiting, redrives, relay, troubles }: Op
     deadLetter: async (position) => (await home.deadLetter(position)) ?? unknown(position),
     redrive: async (position) => ((await redrives.one(position)) ?? unknown(position)).known,
     redriveMany: (letters) => redrives.step(letters),
-    drop: async (position) => {
-      const { key, blocked } = (await home.drop(position)) ?? unknown(position)
-      waiting.load.raised(1)
-      if (blocked) waiting.dropped(key)
-    },
+    drop: (position) =>
+      loop.betweenBatches(async () => {
+        const { key, blocked } = (await home.drop(position)) ?? unknown(position)
+        waiting.load.raised(1)
+        if (blocked) waiting.dropped(key)
+      }),
     blockedKeys: async () => listOf(waiting.blocked()),
     troubles: shared(() => troubles.findings()),
     deadEvents: (options) => home.deadEvents(options),

@@ -186,7 +186,8 @@ export class Owner implements Link {
       ...ownerOperations({
         home,
         waiting,
-        redrives: new Redrives(definition.options, waiting, this.#ids, home),
+        loop: this.#loop,
+        redrives: new Redrives(definition.options, waiting, this.#ids, home, this.#loop),
         relay: parts.queues.relay,
         troubles,
       }),

@@ -19,6 +19,7 @@ import type { ListedLetter, RedriveStep } from '../link/contract.ts'
 import { pause } from '../std/backoff.ts'
 import { Mutex } from '../std/mutex.ts'
 import type { KnownIds } from './known-ids.ts'
+import type { Loop } from './loop.ts'
 import type { Waiting } from './waiting.ts'
 
 /** Longest wait of a step for the one before it, and the pause between two looks, in milliseconds. */
@@ -32,12 +33,20 @@ export class Redrives {
   readonly #waiting: Waiting
   readonly #ids: Pick<KnownIds, 'redrive'>
   readonly #home: Pick<Home, 'letterBytes'>
+  readonly #loop: Pick<Loop, 'betweenBatches'>
   readonly #turn = new Mutex()
   /** Keys that steps have made due, and that were still due at the last look: those of the last step, and older ones. */
   #last: readonly string[] = []
   #older: readonly string[] = []
 
-  constructor(limits: Limits, waiting: Waiting, ids: Pick<KnownIds, 'redrive'>, home: Pick<Home, 'letterBytes'>) {
+  constructor(
+    limits: Limits,
+    waiting: Waiting,
+    ids: Pick<KnownIds, 'redrive'>,
+    home: Pick<Home, 'letterBytes'>,
+    loop: Pick<Loop, 'betweenBatches'>,
+  ) {
+    this.#loop = loop
     this.#home = home
     this.#limits = limits
     this.#waiting = waiting
@@ -87,18 +96,20 @@ export class Redrives {
     this.#last = []
   }
 
-  async #redrive(positions: readonly number[], wanted: (letter: DeadLetter) => boolean): Promise<Redriven[]> {
-    const bytes = new Map<number, number>()
-    const redriven = await this.#ids.redrive(positions, (letter) => {
-      bytes.set(letter.position, letter.input.length)
-      return wanted(letter)
+  #redrive(positions: readonly number[], wanted: (letter: DeadLetter) => boolean): Promise<Redriven[]> {
+    return this.#loop.betweenBatches(async () => {
+      const bytes = new Map<number, number>()
+      const redriven = await this.#ids.redrive(positions, (letter) => {
+        bytes.set(letter.position, letter.input.length)
+        return wanted(letter)
+      })
+      this.#waiting.load.raised(redriven.length)
+      for (const { position, key, known, blocked } of redriven) {
+        if (known === undefined) this.#waiting.redriven(key, bytes.get(position) ?? 0)
+        if (blocked) this.#waiting.dropped(key)
+      }
+      return redriven
     })
-    this.#waiting.load.raised(redriven.length)
-    for (const { position, key, known, blocked } of redriven) {
-      if (known === undefined) this.#waiting.redriven(key, bytes.get(position) ?? 0)
-      if (blocked) this.#waiting.dropped(key)
-    }
-    return redriven
   }
 }
 

@@ -20,7 +20,7 @@ import type { Caller, CommandMessage, Taken } from '../link/contract.ts'
 import type { HeadraceError } from '../std/errors.ts'
 import type { Accepted, Checked } from './accept.ts'
 import { Load } from './admission.ts'
-import { type BatchResult, decidedIn } from './batch.ts'
+import { type BatchResult, outcomesToShow } from './batch.ts'
 import { type Blocked, BlockedKeys, chooseParked, type Due, type KeyState } from './blocked-keys.ts'
 import { type Answer, Callers } from './callers.ts'
 import { type Command, CommandState, entryOf } from './command.ts'
@@ -348,7 +348,7 @@ export class Waiting {
   committed(result: BatchResult, ms: number): Answer[] {
     const answers: Answer[] = []
     const drained = new Set<string>()
-    if (result.committed.shown !== null) for (const outcome of decidedIn(result)) this.callers.hide(outcome)
+    if (result.committed.shown !== null) for (const outcome of outcomesToShow(result)) this.callers.hide(outcome)
     // First, since the command that they stand for may be in the same batch.
     for (const [command, known] of result.elsewhere as ReadonlyMap<CommandState, KnownId>) this.#follow(command, known)
     for (const [command, outcome] of result.outcomes as ReadonlyMap<CommandState, StoredOutcome>) {
