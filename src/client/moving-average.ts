@@ -18,6 +18,11 @@ export class MovingAverage {
     this.#at = now
   }
 
+  /** The average at the last observation, without the fall since then. Null until something was seen. */
+  get last(): number | null {
+    return this.#value
+  }
+
   /** Null until something was seen. */
   value(now: number): number | null {
     return this.#value === null ? null : this.#value * Math.exp((this.#at - now) / this.#windowMs)

@@ -9,6 +9,10 @@
  * power of two choices in randomized load balancing", M. Mitzenmacher, 2001).
  * The load is what waits there, times the latency in a moving average.
  *
+ * A refusal is fast because the node did no work, so a node that refuses everything
+ * would look idle and fast. A refusal therefore counts as a request that takes longer
+ * than a served request, both in the node's latency and in its waiting requests.
+ *
  * While every node rests, requests wait here, and one at a time finds out whether
  * a node is back. A request may be slow by itself, so after `trialAloneMs` without an
  * answer the next one tries, too.
@@ -22,11 +26,18 @@ const latencyWindowMs = 10_000
 const restMsMin = 20
 const restMsMax = 2_000
 const trialAloneMs = 250
+/** A refusal counts as this many times the average latency of the served requests. */
+const refusalTimes = 2
+/** How long a refusal counts as waiting until the first request has been served, in milliseconds. */
+const refusalMsDefault = 1_000
 
 export class Node {
   readonly url: string
   readonly latency = new MovingAverage(latencyWindowMs)
   inFlight = 0
+  /** The refusals that counted as waiting at `refusedAt`. The number decays from then on. */
+  refusals = 0
+  refusedAt = 0
   /** Why it rests; null while it is in use. */
   failure: Reply | null = null
   /** Failures since the last answer. */
@@ -54,6 +65,8 @@ export class Nodes {
   /** Why the node that failed last did. */
   lastFailure: Reply | null = null
   readonly #waiting = new Set<() => void>()
+  /** The latency of the served requests of all nodes. */
+  readonly #served = new MovingAverage(latencyWindowMs)
 
   constructor(urls: readonly string[], clock: Clock) {
     this.#clock = clock
@@ -66,7 +79,7 @@ export class Nodes {
     return this.#inUse.length > 0
   }
 
-  /** A node for one request, which must come to `answered`, `failed` or `left`. Null when there was none until `endAt`, or none will be. It is none of the `shunned`, which are not all. */
+  /** A node for one request, which must come to `answered`, `refused`, `failed` or `left`. Null when there was none until `endAt`, or none will be. It is none of the `shunned`, which are not all. */
   async take(endAt: number, signal: AbortSignal | undefined, shunned: readonly Node[] = none): Promise<Node | null> {
     for (let now = this.#clock.now(); ; ) {
       const node = this.#choose(now, shunned)
@@ -84,8 +97,23 @@ export class Nodes {
   }
 
   answered(node: Node, latencyMs: number): void {
+    const now = this.#clock.now()
+    node.latency.observe(latencyMs, now)
+    this.#served.observe(latencyMs, now)
+    this.#responded(node)
+  }
+
+  /** The node has responded after `ms`, but has not served the request. It stays in use, because the request may be at fault. */
+  refused(node: Node, ms: number): void {
+    const now = this.#clock.now()
+    if (this.#served.last !== null) node.latency.observe(Math.max(ms, this.#refusalMs), now)
+    node.refusals = this.#refusalsOf(node, now) + 1
+    node.refusedAt = now
+    this.#responded(node)
+  }
+
+  #responded(node: Node): void {
     node.inFlight -= 1
-    node.latency.observe(latencyMs, this.#clock.now())
     node.onTrial = false
     node.failures = 0
     if (node.failure === null) return
@@ -134,7 +162,25 @@ export class Nodes {
     if (count < 2) return inUse[0] ?? null
     const first = Math.floor(this.#clock.random() * count)
     const second = (first + 1 + Math.floor(this.#clock.random() * (count - 1))) % count
-    return lessLoaded(inUse[first] as Node, inUse[second] as Node, now)
+    return this.#lessLoaded(inUse[first] as Node, inUse[second] as Node, now)
+  }
+
+  #lessLoaded(one: Node, other: Node, now: number): Node {
+    const [ofOne, ofOther] = [one.latency.value(now), other.latency.value(now)]
+    // A node that nobody has seen yet is as fast as the other.
+    const ratio = ofOne === null || ofOther === null ? 1 : ofOne / ofOther
+    return (one.inFlight + this.#refusalsOf(one, now) + 1) * ratio <= other.inFlight + this.#refusalsOf(other, now) + 1 ? one : other
+  }
+
+  get #refusalMs(): number {
+    const { last } = this.#served
+    // A coarse clock can measure a latency of 0.
+    return last === null ? refusalMsDefault : Math.max(1, refusalTimes * last)
+  }
+
+  /** With exponential decay, each refusal counts for `#refusalMs` on average, and needs no timer. */
+  #refusalsOf({ refusals, refusedAt }: Node, now: number): number {
+    return refusals === 0 ? 0 : refusals * Math.exp((refusedAt - now) / this.#refusalMs)
   }
 
   /** Resolves when a node has failed or is back, after `ms`, or when the signal aborts. */
@@ -161,11 +207,4 @@ const none: readonly Node[] = []
 
 function without(nodes: readonly Node[], shunned: readonly Node[]): readonly Node[] {
   return shunned.length === 0 ? nodes : nodes.filter((node) => !shunned.includes(node))
-}
-
-function lessLoaded(one: Node, other: Node, now: number): Node {
-  const [ofOne, ofOther] = [one.latency.value(now), other.latency.value(now)]
-  // A node that nobody has seen yet is as fast as the other.
-  const ratio = ofOne === null || ofOther === null ? 1 : ofOne / ofOther
-  return (one.inFlight + 1) * ratio <= other.inFlight + 1 ? one : other
 }

@@ -21,6 +21,13 @@ export function documentOf(text: string): Readonly<Record<string, unknown>> | nu
   }
 }
 
+/** Whether a final reply serves its request. The outcome of a rejected or failed command does, although its status is an error. */
+export function isServed({ status, text }: Reply): boolean {
+  if (status < 400) return true
+  const outcome = documentOf(text)?.['status']
+  return outcome === 'rejected' || outcome === 'failed'
+}
+
 /** Codes with a status from 500 that promise that nothing was written. */
 const unwritten: ReadonlySet<unknown> = new Set(['queue-full', 'queue-slow', 'key-blocked', 'identify-failed', 'not-ready'])
 

@@ -17,7 +17,7 @@ import { backoffMs, pause } from '../std/backoff.ts'
 import { exchange, type Fetch, type Lingering, type Reply } from './exchange.ts'
 import { Limit } from './limit.ts'
 import { type Clock, type Node, Nodes } from './nodes.ts'
-import { leavesDoubt, problemOf } from './problem.ts'
+import { isServed, leavesDoubt, problemOf } from './problem.ts'
 import { RetryBudget } from './retry-budget.ts'
 import { SilentNodes, type Watch } from './silent-nodes.ts'
 
@@ -136,13 +136,16 @@ export class Requests {
       if (watch !== undefined) silent?.end(watch)
       const answer = answerTo(request, reply)
       if (reply.lingering === undefined && (answer === undefined || reply.status >= 400)) inDoubt ||= leavesDoubt(reply)
-      if (answer !== undefined) this.#nodes.answered(node, now() - sentAt)
-      if (answer !== undefined && request.hedge?.isRefusal(answer, reply) === false) silent?.served(node)
-      if (answer !== undefined) return { answer, reply, inDoubt }
+      if (answer !== undefined) {
+        if (isServed(reply)) this.#nodes.answered(node, now() - sentAt)
+        else this.#nodes.refused(node, now() - sentAt)
+        if (request.hedge?.isRefusal(answer, reply) === false) silent?.served(node)
+        return { answer, reply, inDoubt }
+      }
 
       // A node that has no room is as good as one that answers when it has.
       let retryAfterMs = retryAfterRefusal(reply)
-      if (retryAfterMs !== null) this.#nodes.answered(node, Math.max(retryAfterMs, now() - sentAt))
+      if (retryAfterMs !== null) this.#nodes.refused(node, Math.max(retryAfterMs, now() - sentAt))
       else if (signal?.aborted === true || (reply.late === true && !node.onTrial && watch?.alone !== true))
         this.#nodes.left(node, now() - sentAt)
       else this.#nodes.failed(node, reply)
